@@ -45,8 +45,12 @@ const (
 	// Models: how models did is agreed, and one may be promoted (docs/adr/0290).
 	Models Rules = 4
 
-	// Newest are the rules of this release.
-	Newest = Followers
+	// Availability enables manual failover in any state, rolling restarts, API tokens
+	// and the spec fields that were added with them.
+	Availability Rules = 5
+
+	// Newest is the highest cluster feature version that this release supports.
+	Newest = Availability
 )
 
 // known refuses those of a later release.

@@ -12,7 +12,7 @@ import (
 
 // Version names this planner. A stored decision is re-run only by the planner
 // that made it: raise it with every change that may decide otherwise.
-const Version = "plan/11"
+const Version = "plan/12"
 
 // Snapshot is the planner's whole input for one group: Decide looks at nothing
 // else. It is made of integers, text and UTC times (the spec's own decimals are
