@@ -1,0 +1,179 @@
+package postgres
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/durable"
+)
+
+// mode says which configuration a server gets.
+type mode struct {
+	armed bool // a start fails: a promotion is under way, and standby.signal away for a moment
+	drill bool // nobody but us reaches it, and it reaches nobody
+	// released: its owner has it, and may promote it.
+	released bool
+	// between is a synchronous_standby_names on the way to another; empty: none.
+	between string
+}
+
+// settings is the content of our configuration.
+func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, error) {
+	spec := ref.Spec.Postgres
+	var b strings.Builder
+	set := func(name, value string) { fmt.Fprintf(&b, "%s = %s\n", name, setting(value)) }
+	b.WriteString("# Written by Forestall at every start and change of role; edit the group's postgres section instead.\n")
+	set("recovery_init_sync_method", "syncfs") // one call, instead of one a file, before a crashed server recovers
+	set("track_wal_io_timing", "on")           // the agent watches how long commits wait for the disk
+	set("wal_receiver_timeout", "10s")
+	set("wal_sender_timeout", "10s")
+	for _, name := range slices.Sorted(maps.Keys(spec.Settings)) {
+		set(name, spec.Settings[name])
+	}
+	if r.Adopted == nil { // else these are its owner's
+		set("wal_level", "replica")
+		set("listen_addresses", ref.Host)
+		set("port", strconv.Itoa(r.Port))
+		set("unix_socket_directories", "../run")
+		set("hba_file", filepath.Join(p.Conf(), "pg_hba.conf"))
+		set("ident_file", filepath.Join(p.Conf(), "pg_ident.conf"))
+		set("cluster_name", string(ref.Resource))
+	}
+	set("hot_standby", "on")
+	set("wal_log_hints", "on") // pg_rewind needs it, or checksums
+	set("recovery_target_timeline", "latest")
+	set("max_slot_wal_keep_size", fmt.Sprintf("%dMB", int64(spec.MaxSlotWAL)>>20))
+	set("synchronous_standby_names", cmp.Or(m.between, anyOf(r.Sync)))
+	if !m.released {
+		for _, s := range d.lastly(p, r) {
+			set(s[0], s[1])
+		}
+	}
+	if m.drill {
+		set("primary_conninfo", "") // whatever the copied configuration says
+		set("primary_slot_name", "")
+		set("listen_addresses", "")
+		set("archive_mode", "off")
+		set("synchronous_standby_names", "")
+		r.Source = ""
+	}
+	// A promotion asked for while the default of 5 s runs waits for its end. With
+	// nothing to follow nothing is retried, and the log need not say so each time.
+	set("wal_retrieve_retry_interval", "1s")
+	if r.Source != "" && !r.Writer {
+		set("wal_retrieve_retry_interval", "50ms")
+		host, port, err := split(r.Source)
+		if err != nil {
+			return "", err
+		}
+		set("primary_slot_name", slotName(ref.Resource))
+		set("primary_conninfo", conninfo("host", host, "port", strconv.Itoa(int(port)), "user", spec.User, "application_name", string(ref.Resource),
+			"passfile", filepath.Join(p.Run(), passFile), "sslmode", spec.SSLMode, "connect_timeout", "2"))
+	}
+	if m.armed {
+		// The running server has the true one on its command line.
+		set("data_directory", filepath.Join(p.String(), "a-promotion-was-cut-short-so-only-the-agent-may-start-this"))
+	}
+	return b.String(), nil
+}
+
+// configure writes what the server reads: our settings, and who may connect.
+func (d *Driver) configure(ref drivers.Ref, p place, r record, a owned.Account, m mode) error {
+	ours, err := d.settings(ref, p, r, m)
+	if err != nil {
+		return err
+	}
+	hba, ident, err := entrance(ref.Spec.Postgres, a)
+	if err != nil {
+		return err
+	}
+	hba += strings.Join(ref.Spec.Postgres.HBA, "\n") + "\n"
+	for _, f := range []struct{ name, content string }{{"pg_hba.conf", hba}, {"pg_ident.conf", ident}, {ourConf, ours}} {
+		path := filepath.Join(p.Conf(), f.name)
+		if was, err := os.ReadFile(path); err == nil && string(was) == f.content {
+			continue
+		}
+		if err := durable.WriteFile(path, []byte(f.content), 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// entrance is how we come in: lines of pg_hba.conf and pg_ident.conf.
+func entrance(spec *forestall.PostgresSpec, a owned.Account) (hba, ident string, err error) {
+	self, err := user.Current()
+	if err != nil {
+		return "", "", err
+	}
+	hba = fmt.Sprintf("local all %[1]s peer map=forestall\nlocal replication %[1]s peer map=forestall\nlocal all all peer\nhost replication %[1]s all scram-sha-256\nhost all %[1]s all scram-sha-256\n", spec.User)
+	return hba, fmt.Sprintf("forestall \"%s\" %[3]s\nforestall \"%[2]s\" %[3]s\n", self.Username, a.Name, spec.User), nil
+}
+
+// include makes our file the last that postgresql.conf reads.
+func include(data string, a owned.Account) error {
+	root, err := os.OpenRoot(data)
+	if err != nil {
+		return err
+	}
+	defer root.Close() //nolint:errcheck // only read
+	b, err := root.ReadFile(mainConf)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // Debian's has none beside the data, and neither has its copy
+		return err
+	}
+	with := included(string(b), includeLine)
+	if with == string(b) {
+		return nil
+	}
+	return a.Write(data, mainConf, []byte(with))
+}
+
+// included is a configuration whose last line is line, with no other of ours: a
+// copy brings its source's. Without a line: as its owner has it.
+func included(conf, line string) string {
+	var out strings.Builder
+	for l := range strings.Lines(conf) {
+		if !strings.HasSuffix(l, ourMark) {
+			out.WriteString(l)
+		}
+	}
+	if line == "" {
+		return out.String()
+	}
+	if s := out.String(); s != "" && !strings.HasSuffix(s, "\n") {
+		out.WriteByte('\n')
+	}
+	return out.String() + line
+}
+
+// decided are the settings that ALTER SYSTEM must not set: the server reads
+// those after our file.
+var decided = []string{
+	"recovery_end_command", "restart_after_crash", "primary_conninfo", "primary_slot_name", "recovery_target_timeline",
+	"synchronous_standby_names", "hot_standby", "wal_log_hints",
+}
+
+// overruled names the settings of the gate's kind that ALTER SYSTEM has set, of
+// the file in which it keeps them.
+func overruled(auto string, names []string) []string {
+	var out []string
+	for line := range strings.Lines(auto) {
+		name, _, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if slices.Contains(names, name) {
+			out = append(out, name)
+		}
+	}
+	return out
+}
