@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 
@@ -126,13 +127,14 @@ func (a Account) Enter(dir string) error {
 	if !a.SwitchTo {
 		return nil
 	}
+	groups := a.groups()
 	for ; ; dir = filepath.Dir(dir) {
 		st, err := os.Stat(dir)
 		if err != nil {
 			return err
 		}
 		s, ok := st.Sys().(*syscall.Stat_t)
-		if ok && int(s.Uid) != a.UID && int(s.Gid) != a.GID && st.Mode()&1 == 0 {
+		if ok && int(s.Uid) != a.UID && !slices.Contains(groups, s.Gid) && st.Mode()&1 == 0 {
 			return fmt.Errorf("user %s cannot pass through %s: chmod o+x it: %w", a.Name, dir, forestall.ErrRefused)
 		}
 		if dir == filepath.Dir(dir) {
@@ -145,7 +147,24 @@ func (a Account) Enter(dir string) error {
 func (a Account) Attributes() *syscall.SysProcAttr {
 	attr := &syscall.SysProcAttr{Setsid: true}
 	if a.SwitchTo {
-		attr.Credential = &syscall.Credential{Uid: uint32(a.UID), Gid: uint32(a.GID)}
+		attr.Credential = &syscall.Credential{Uid: uint32(a.UID), Gid: uint32(a.GID), Groups: a.groups()}
 	}
 	return attr
+}
+
+// groups returns the account's primary and supplementary group IDs. Debian's
+// PostgreSQL, for example, reads its TLS key as a member of ssl-cert. If the
+// group database is unreadable, the account gets only its primary group.
+func (a Account) groups() []uint32 {
+	groups := []uint32{uint32(a.GID)}
+	ids, err := (&user.User{Username: a.Name, Gid: strconv.Itoa(a.GID)}).GroupIds()
+	if err != nil {
+		return groups
+	}
+	for _, id := range ids {
+		if gid, err := strconv.ParseUint(id, 10, 32); err == nil && int(gid) != a.GID {
+			groups = append(groups, uint32(gid))
+		}
+	}
+	return groups
 }
