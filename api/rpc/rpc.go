@@ -202,6 +202,21 @@ type Item struct {
 // sentinels of package forestall; all may be called concurrently. Objects have
 // been validated by themselves before; what only the state knows is its affair.
 type Backend interface {
+	Reader
+	SpecWriter
+	OperationRunner
+	ModelStore
+	Membership
+	HoldWriter
+	TokenIssuer
+	Restorer
+	Planner
+	EventSource
+	AgentHandler
+}
+
+// Reader provides the cluster state and the server's own status.
+type Reader interface {
 	// Serves is nil unless this server must not answer any more, whoever asks.
 	Serves() error
 	// Revoked reports whether the access of a person was revoked, as far as this
@@ -214,11 +229,18 @@ type Backend interface {
 	// LeaderConn gives the connection to the leader; self when that is us, or
 	// ErrNoLeader.
 	LeaderConn(ctx context.Context) (conn grpc.ClientConnInterface, self bool, err error)
+}
 
+// SpecWriter changes environments and groups.
+type SpecWriter interface {
 	ApplyEnvironment(context.Context, Write, forestall.Environment) (forestall.Environment, error)
 	DeleteEnvironment(context.Context, Write, forestall.EnvironmentID) error
 	ApplyGroup(context.Context, Write, forestall.GroupSpec) (Applied, error)
 	DeleteGroup(context.Context, Write, forestall.GroupID, forestall.Disposition) (Deleted, error)
+}
+
+// OperationRunner starts and controls operations for an operator.
+type OperationRunner interface {
 	// StartOperation gives the operation, and the decision with all its guards,
 	// also beside ErrRefused and ErrBusy.
 	StartOperation(context.Context, Write, Ask) (forestall.Operation, forestall.Decision, error)
@@ -226,6 +248,10 @@ type Backend interface {
 	// PauseOperation is for a rollout; ApproveOperation lets it go on.
 	PauseOperation(context.Context, Write, forestall.OperationID) (forestall.Operation, error)
 	CancelOperation(context.Context, Write, forestall.OperationID) (forestall.Operation, error)
+}
+
+// ModelStore manages prediction models and the outcomes that rate them.
+type ModelStore interface {
 	// MarkOutcome labels an operation that has ended, a recommendation, or an alarm, by its
 	// id. The answer says which, and has the whole outcome.
 	MarkOutcome(ctx context.Context, w Write, subject string, label forestall.OutcomeLabel) (string, forestall.Outcome, error)
@@ -237,20 +263,35 @@ type Backend interface {
 	// PromoteModel and DemoteModel give the model as it is then.
 	PromoteModel(ctx context.Context, w Write, version string) (JudgedModel, error)
 	DemoteModel(ctx context.Context, w Write, version string) (JudgedModel, error)
+}
+
+// Membership removes nodes and servers, and transfers leadership.
+type Membership interface {
 	RemoveNode(context.Context, Write, Removal) error
 	RemoveServer(context.Context, Write, forestall.ServerID) error
 	// TransferLeadership hands the leadership to a server, or to any when empty,
 	// and returns the new leader.
 	TransferLeadership(context.Context, Write, forestall.ServerID) (forestall.ServerID, error)
+}
+
+// HoldWriter sets and clears pause, maintenance, the kill switch and storm mode.
+type HoldWriter interface {
 	// SetHold fills in actor and times: the hold ends after lasts, or never when 0.
 	SetHold(ctx context.Context, w Write, h forestall.Hold, lasts time.Duration) (forestall.Hold, error)
 	LiftHold(context.Context, Write, forestall.Mode, forestall.ScopeKind, string) error
 	ClearStorm(context.Context, Write, forestall.EnvironmentID) error
+}
+
+// TokenIssuer creates and revokes join tokens.
+type TokenIssuer interface {
 	// CreateToken returns the token and its secret, which nobody can ask for again.
 	// Only a token for a person has a name.
 	CreateToken(ctx context.Context, w Write, role, name string, env forestall.EnvironmentID, ttl time.Duration) (forestall.JoinToken, string, error)
 	RevokeToken(context.Context, Write, string) error
+}
 
+// Restorer saves and restores snapshots, and completes a recovery.
+type Restorer interface {
 	// SaveSnapshot calls send with the parts of a file, in order.
 	SaveSnapshot(ctx context.Context, w Write, send func([]byte) error) error
 	StageSnapshot(ctx context.Context, w Write, id string, part int, data []byte) error
@@ -260,17 +301,27 @@ type Backend interface {
 	// AcceptGroup gives what is known of the group, also beside ErrRefused.
 	AcceptGroup(context.Context, Write, forestall.GroupID) (Accepted, error)
 	WaiveNode(context.Context, Write, forestall.NodeID) error
+}
 
+// Planner previews and explains decisions.
+type Planner interface {
 	// Plan says what the planner would do now for group (all when empty), under
 	// spec instead of the stored one when that is not nil.
 	Plan(ctx context.Context, group forestall.GroupID, spec *forestall.GroupSpec) ([]forestall.Decision, uint64, error)
 	// Explain takes a group's or a decision's id.
 	Explain(ctx context.Context, subject string) (Explanation, error)
+}
+
+// EventSource lists and streams events.
+type EventSource interface {
 	// Events returns at most limit events after a revision, oldest first.
 	Events(ctx context.Context, after uint64, group forestall.GroupID, limit int) ([]forestall.Event, uint64, error)
 	// Watch calls send, from one goroutine, until ctx ends or send fails.
 	Watch(ctx context.Context, w Watching, send func(Item) error) error
+}
 
+// AgentHandler handles enrollment, agent streams and lease renewals.
+type AgentHandler interface {
 	// Enroll is asked by anybody who has a token; from is the peer's address.
 	Enroll(ctx context.Context, from string, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error)
 	// AgentStream is the node's own stream; its end is the connection's end.

@@ -1,0 +1,92 @@
+package proxy
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// drain closes the connections of endpoints whose drain is over and returns
+// when the next one is.
+func (rt *route) drain(now time.Time) (next time.Time) {
+	for _, l := range rt.overdue(now, &next) {
+		l.drop("drain")
+	}
+	return next
+}
+
+func (rt *route) overdue(now time.Time, next *time.Time) (out []*link) {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	for _, e := range rt.endpoints {
+		if !e.Draining || e.DrainBy.IsZero() || len(e.links) == 0 {
+			continue
+		}
+		if e.DrainBy.After(now) {
+			if next.IsZero() || e.DrainBy.Before(*next) {
+				*next = e.DrainBy
+			}
+			continue
+		}
+		rt.p.cfg.Log.Warn("drain is over: closing the rest", "group", rt.now.Group, "resource", e.Resource, "connections", len(e.links))
+		out = slices.AppendSeq(out, maps.Keys(e.links))
+	}
+	return out
+}
+
+// deafen takes no more connections.
+func (rt *route) deafen() {
+	rt.mu.Lock()
+	l := rt.listener
+	rt.listener, rt.bound = nil, ""
+	rt.mu.Unlock()
+	if l != nil {
+		l.Close() //nolint:errcheck // it was only listened on
+	}
+}
+
+// underway reports whether connections are open that may end by themselves. Sessions of
+// PostgreSQL are told to, between two transactions.
+func (rt *route) underway() bool {
+	return rt.spec().Listen.Protocol != forestall.ProtocolPostgres && len(rt.links()) > 0
+}
+
+func (rt *route) shut() {
+	rt.deafen()
+	rt.mu.Lock()
+	if rt.http != nil {
+		rt.http.end()
+	}
+	rt.mu.Unlock()
+	for _, l := range rt.links() {
+		l.drop("shutdown")
+	}
+}
+
+func (rt *route) links() (all []*link) {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	for _, e := range rt.endpoints {
+		all = slices.AppendSeq(all, maps.Keys(e.links))
+	}
+	return all
+}
+
+// fence drops the links of epochs that do not stand any more.
+func (rt *route) fence() {
+	if rt.p.cfg.Authority == nil {
+		return
+	}
+	for _, l := range rt.links() {
+		if !l.spare.Load() && !rt.stands(l.epoch) {
+			l.drop("fenced")
+		}
+	}
+}
+
+// stands reports whether an endpoint chosen in epoch may still answer.
+func (rt *route) stands(epoch uint64) bool {
+	return rt.p.cfg.Authority == nil || rt.p.cfg.Authority(rt.group, epoch)
+}

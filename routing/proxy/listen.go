@@ -1,0 +1,139 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// listen makes the listener fit the route: the new one is open before the old
+// one is closed, and one that fits stays. It returns when to try again.
+func (rt *route) listen(ctx context.Context, now time.Time) time.Time {
+	rt.mu.Lock()
+	want, bound, again := rt.now.Listen.Address, rt.bound, rt.again
+	if n := rt.now.Listen.Nodes; len(n) > 0 && !slices.Contains(n, rt.p.cfg.Node) {
+		want = ""
+	}
+	if want == bound { // also when the address in err is not wanted any more
+		rt.err, rt.tries, rt.again = nil, 0, time.Time{}
+	}
+	rt.mu.Unlock()
+	switch {
+	case want == bound:
+		return time.Time{}
+	case now.Before(again), ctx.Err() != nil:
+		return again
+	}
+	var l net.Listener
+	var err error
+	if want != "" {
+		l, err = rt.p.cfg.Listen(want)
+	}
+	if err != nil {
+		return rt.fail(err, now)
+	}
+	if old := rt.swap(ctx, l, want); old != nil {
+		old.Close() //nolint:errcheck // it was only listened on
+	}
+	return time.Time{}
+}
+
+// fail notes why there is no listener and returns when to try again.
+func (rt *route) fail(err error, now time.Time) time.Time {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if rt.err == nil {
+		rt.p.cfg.Log.Error("route has no listener; trying again", "group", rt.now.Group, "err", err)
+	}
+	rt.err, rt.again = err, now.Add(relisten.Delay(rt.tries))
+	rt.tries++
+	return rt.again
+}
+
+// swap puts l in place and returns what to close: the listener before it, or l
+// itself when the router is shutting down.
+func (rt *route) swap(ctx context.Context, l net.Listener, want string) net.Listener {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if rt.err != nil {
+		rt.p.cfg.Log.Info("route has its listener again", "group", rt.now.Group)
+	}
+	rt.err, rt.tries, rt.again = nil, 0, time.Time{}
+	if ctx.Err() != nil {
+		return l
+	}
+	old := rt.listener
+	rt.listener, rt.bound = l, want
+	if l != nil {
+		rt.p.conns.Go(func() { rt.accept(ctx, l) })
+	}
+	return old
+}
+
+// accept takes connections until its listener is closed.
+func (rt *route) accept(ctx context.Context, l net.Listener) {
+	for wait := time.Duration(0); ; {
+		c, err := l.Accept()
+		switch {
+		case err == nil:
+			wait = 0
+		case ctx.Err() != nil || errors.Is(err, net.ErrClosed):
+			return
+		default: // out of file descriptors, most likely
+			wait = min(max(2*wait, 5*time.Millisecond), time.Second)
+			rt.p.cfg.Log.Warn("connection not accepted", "group", rt.spec().Group, "err", err)
+			select {
+			case <-time.After(wait):
+			case <-ctx.Done():
+			}
+			continue
+		}
+		if rt.p.open.Add(1) > int64(rt.p.cfg.MaxConns) {
+			rt.p.open.Add(-1)
+			rt.refuse(c, "limit")
+			continue
+		}
+		rt.p.conns.Go(func() {
+			protocol := rt.spec().Listen.Protocol
+			if protocol != forestall.ProtocolHTTP {
+				rt.asked.Add(1)
+			}
+			switch protocol {
+			case forestall.ProtocolPostgres:
+				rt.converse(ctx, c)
+			case forestall.ProtocolHTTP:
+				rt.web(ctx).serve(c)
+			default:
+				rt.carry(ctx, c, nil)
+			}
+			rt.p.open.Add(-1)
+		})
+	}
+}
+
+// web is what answers clients by HTTP, from the first one on.
+func (rt *route) web(ctx context.Context) *web {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if rt.http == nil {
+		rt.http = newWeb(ctx, rt)
+	}
+	return rt.http
+}
+
+// refuse resets c, so that the client sees at once that nothing was taken.
+func (rt *route) refuse(c net.Conn, reason string) {
+	rt.p.refused.WithLabelValues(string(rt.group), reason).Inc()
+	reset(c)
+}
+
+func reset(c net.Conn) {
+	if t, ok := c.(*net.TCPConn); ok {
+		t.SetLinger(0) //nolint:errcheck // then it is closed the ordinary way
+	}
+	c.Close() //nolint:errcheck // closing is all that is wanted
+}

@@ -1,0 +1,72 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/reconcile"
+)
+
+// AgentStream hands a node's stream to the leader loop.
+func (b backend) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink_ConnectServer) error {
+	if id, addr := b.node.Leader(); id != b.cfg.ID {
+		return stream.Send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Redirect{Redirect: &forestallpb.Redirect{Address: addr}}})
+	}
+	c := rpc.CallerOf(stream.Context())
+	err := b.agents.serve(node, c.Key, b.node.State, func(h *forestallpb.Hello) error { return b.admit(stream.Context(), node, c, h) }, stream)
+	if denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied; denied && b.agents.news(node, err) {
+		b.noteRefusal(stream.Context(), "agent "+string(node), err.Error())
+	}
+	return err
+}
+
+// Renew answers a writer's lease: leadership is confirmed by a quorum after the
+// request arrived (rule 2), then the epoch is compared.
+func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error) {
+	s, err := b.node.Read(ctx, consensus.Linearizable)
+	if err != nil {
+		return nil, err
+	}
+	c := rpc.CallerOf(ctx)
+	if _, known := s.Node(node); !known && unheardOf(s, c) { // who writes there does as if nobody had answered
+		return nil, fmt.Errorf("renew for %q: %w: its node is not known yet", req.GetResource(), forestall.ErrUnavailable)
+	}
+	if _, err := speaksFor(s, node, c.Key); err != nil {
+		return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
+	}
+	clock := b.leases.Load()
+	ask := reconcile.Renewal{
+		Group: forestall.GroupID(req.GetGroup()), Resource: forestall.ResourceID(req.GetResource()), Epoch: req.GetEpoch(), Revision: req.GetRevision(), Holds: req.GetHolds(),
+	}
+	g, ok := s.Group(ask.Group)
+	r, known := s.Resource(forestall.ResourceID(req.GetResource()))
+	switch {
+	case clock == nil:
+		return nil, forestall.ErrNotLeader
+	case s.Recovers(ask.Group) && (!known || r.Node == node):
+		grant := reconcile.Renew(s, clock, ask, time.Now())
+		if grant.Unknown { // routers ask the writer's own agent then
+			return nil, fmt.Errorf("renew for %q: %w: %s", ask.Resource, forestall.ErrUnavailable, grant.Reason)
+		}
+		return renewal(true, grant.TTL, ""), nil
+	case !ok:
+		return &forestallpb.RenewResponse{Released: true, Reason: "there is no such group any more"}, nil
+	case req.GetResource() == "":
+		return stands(g, req.GetEpoch(), clock.Left(g.Spec.ID, req.GetEpoch(), time.Now())), nil
+	case !known || r.Group != g.Spec.ID || r.Node != node:
+		return nil, fmt.Errorf("renew for %q on %q: %w", req.GetResource(), node, forestall.ErrPermissionDenied)
+	}
+	grant := reconcile.Renew(s, clock, ask, time.Now())
+	m := renewal(grant.TTL > 0, grant.TTL, grant.Reason)
+	m.OnControlLoss, m.Revision, m.Members = grant.OnControlLoss, grant.Revision, members(s, grant.Members)
+	return m, nil
+}

@@ -1,0 +1,94 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+func (b backend) CreateToken(ctx context.Context, w rpc.Write, role, name string, env forestall.EnvironmentID, ttl time.Duration) (forestall.JoinToken, string, error) {
+	t, err := tlsx.NewToken(cmp.Or(name, token(6)), b.ca.CertificatePEM())
+	if err != nil {
+		return forestall.JoinToken{}, "", err
+	}
+	now := time.Now().UTC()
+	j := forestall.JoinToken{ID: t.ID, Hash: t.Hash(), Role: role, Environment: env, CreatedBy: w.Caller.Name, CreatedAt: now, ExpiresAt: now.Add(ttl)}
+	s, err := b.change(ctx, w, fsm.PutToken{Token: j})
+	if err != nil {
+		return forestall.JoinToken{}, "", err
+	}
+	if kept, _ := s.Token(t.ID); !t.Matches(kept.Hash) { // of an earlier call by the same request_id
+		return forestall.JoinToken{}, "", fmt.Errorf("token for request %q: %w: its secret was shown once and is not kept; ask with another request_id", w.RequestID, forestall.ErrExists)
+	}
+	return j, t.String(), nil
+}
+
+func (b backend) RevokeToken(ctx context.Context, w rpc.Write, id string) error {
+	_, err := b.change(ctx, w, fsm.DeleteToken{ID: id})
+	return err
+}
+
+// Enroll trades a token for a certificate. Every server can sign; the token is
+// consumed through Raft, so it admits one name once, whoever is asked.
+func (b backend) Enroll(ctx context.Context, from string, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
+	if c := rpc.CallerOf(ctx); req.GetToken() == "" {
+		return b.reissue(ctx, c, req)
+	}
+	t, err := tlsx.ParseToken(req.GetToken())
+	if err != nil {
+		return nil, forestall.FieldErrors{{Field: "token", Remedy: err.Error()}}
+	}
+	s, err := b.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return nil, err
+	}
+	j, ok := s.Token(t.ID)
+	if !ok || !t.Matches(j.Hash) || j.Role == forestall.Revoked {
+		b.log.Warn("join refused", "reason", "unknown token", "peer", from)
+		return nil, fmt.Errorf("join token: %w: it is of another cluster, revoked or mistyped: forestall token create", forestall.ErrPermissionDenied)
+	}
+	id := tlsx.Identity{Role: j.Role, Name: req.GetName()}
+	if person := slices.Contains(forestall.Accesses, j.Role); person {
+		id = tlsx.Identity{Role: tlsx.RoleOperator, Access: j.Role, Name: j.ID}
+	} else if err := forestall.CheckName("name", req.GetName()); err != nil {
+		return nil, err
+	}
+	chain, key, err := b.sign(req, id) // before the token is used: a bad request must not use it up
+	if err != nil {
+		return nil, err
+	}
+	w := rpc.Write{Caller: rpc.Caller{Name: id.Role + " " + id.Name, From: from}}
+	commands := []fsm.Command{fsm.UseToken{ID: t.ID, Hash: t.Hash(), Role: j.Role, By: holder(id.Name, key)}}
+	if j.Role == tlsx.RoleAgent {
+		commands = append(commands, fsm.PutNode{Node: forestall.Node{
+			ID: forestall.NodeID(req.GetName()), Environment: j.Environment, Address: req.GetAddress(), Slots: int(req.GetSlots()),
+			InstanceID: req.GetInstanceId(), Version: req.GetVersion(), JoinedAt: time.Now().UTC(), Key: key,
+		}})
+	}
+	if _, err := b.change(ctx, w, commands...); err != nil {
+		return nil, err
+	}
+	out := &forestallpb.EnrollResponse{Certificate: chain, Ca: b.ca.CertificatePEM(), Cluster: s.ClusterID(), Environment: string(j.Environment), Servers: b.addresses()}
+	if id.Role == tlsx.RoleOperator {
+		return out, nil
+	}
+	out.GossipKey, out.Gossip = b.gossipKey, b.gossipAddresses()
+	if j.Role == tlsx.RoleServer {
+		if out.CaKey, err = b.ca.KeyPEM(); err != nil {
+			return nil, err
+		}
+	}
+	return out, nil
+}
+
+// holder is who used a token: a name, and the key that goes by it from then on.
+func holder(name, key string) string { return fmt.Sprintf("%s (key %s)", name, key) }

@@ -1,0 +1,75 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// Plan says what the planner would do now, by the same function as the loop.
+func (b backend) Plan(ctx context.Context, id forestall.GroupID, spec *forestall.GroupSpec) ([]forestall.Decision, uint64, error) {
+	s, err := b.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return nil, 0, err
+	}
+	now := time.Now().UTC()
+	if spec != nil {
+		after, results, _ := s.Apply(s.Index()+1, fsm.Entry{At: now, Requests: []fsm.Request{{Commands: []fsm.Command{fsm.PutGroup{Spec: *spec}}}}})
+		if results[0].Err != nil {
+			return nil, 0, results[0].Err
+		}
+		s = after
+	}
+	var out []forestall.Decision
+	for _, d := range scheduler.Plan(s, b.seen.View(s, now), now) {
+		if id == "" || d.Group == id {
+			out = append(out, d)
+		}
+	}
+	if _, ok := s.Group(id); id != "" && !ok {
+		return nil, 0, fmt.Errorf("group %q: %w", id, forestall.ErrUnknown)
+	}
+	return out, s.Index(), nil
+}
+
+// Explain gives a stored decision, re-run on its snapshot.
+func (b backend) Explain(ctx context.Context, subject string) (rpc.Explanation, error) {
+	s, err := b.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return rpc.Explanation{}, err
+	}
+	out := rpc.Explanation{Planner: scheduler.Version}
+	d, ok := s.Decision(forestall.DecisionID(subject))
+	if !ok {
+		g, known := s.Group(forestall.GroupID(subject))
+		if !known {
+			return out, fmt.Errorf("%q is neither a group nor a decision: %w", subject, forestall.ErrUnknown)
+		}
+		if d, known = rpc.Newest(s, g.Spec.ID); !known {
+			return out, fmt.Errorf("decisions of %q: %w yet: the planner looks once a second", subject, forestall.ErrUnknown)
+		}
+		for _, r := range s.ResourcesOf(g.Spec.ID) {
+			if sc, ok := b.seen.Score(r.ID, time.Now()); ok {
+				out.Scores = append(out.Scores, sc)
+			}
+		}
+	}
+	out.Decision = d
+	out.Decision.Waited = max(d.Waited, b.seen.Looks(d.Group, d.ID))
+	for _, op := range s.OperationsOf(d.Group) {
+		if op.Decision == d.ID || !ok && !op.State.Final() {
+			out.Operation = &op
+		}
+	}
+	if d.Planner != scheduler.Version { // of before an upgrade: told as it is stored
+		return out, nil
+	}
+	_, out.Identical, err = scheduler.Rerun(d)
+	return out, err
+}

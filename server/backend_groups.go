@@ -1,0 +1,82 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+func (b backend) ApplyEnvironment(ctx context.Context, w rpc.Write, e forestall.Environment) (forestall.Environment, error) {
+	s, err := b.change(ctx, w, fsm.PutEnvironment{Environment: e, IfIndex: w.Etag})
+	if err != nil {
+		return forestall.Environment{}, err
+	}
+	e, _ = s.Environment(e.ID)
+	return e, nil
+}
+
+func (b backend) DeleteEnvironment(ctx context.Context, w rpc.Write, id forestall.EnvironmentID) error {
+	_, err := b.change(ctx, w, fsm.DeleteEnvironment{ID: id})
+	return err
+}
+
+func (b backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (rpc.Applied, error) {
+	s, err := b.change(ctx, w, fsm.PutGroup{Spec: spec, IfIndex: w.Etag})
+	if err != nil {
+		return rpc.Applied{}, err
+	}
+	g, _ := s.Group(spec.ID)
+	out := rpc.Applied{Group: g, Departures: conf.Departures(spec)}
+	now := time.Now().UTC()
+	out.Plan = scheduler.Decide(scheduler.Snap(s, b.seen.View(s, now), g, now))
+	return out, nil
+}
+
+// DeleteGroup forgets a group and its route, and does with what runs for it
+// what was asked: nobody's processes are stopped or left alone by default.
+func (b backend) DeleteGroup(ctx context.Context, w rpc.Write, id forestall.GroupID, how forestall.Disposition) (rpc.Deleted, error) {
+	s, err := b.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return rpc.Deleted{}, err
+	}
+	out := rpc.Deleted{Resources: s.ResourcesOf(id)}
+	c := fsm.DeleteGroup{ID: id, IfIndex: w.Etag, Disposition: how}
+	if how == forestall.HandBack || how == forestall.HandBackAlone {
+		if err := b.reachable(s, id); err != nil {
+			return rpc.Deleted{}, b.refuse(ctx, w, err)
+		}
+	}
+	if how != forestall.Refuse && how != forestall.Release {
+		c.Operation = operationID(w, rpc.Ask{Group: id, Kind: forestall.Deprovision})
+	}
+	after, err := b.change(ctx, w, c)
+	if err != nil {
+		return rpc.Deleted{}, err
+	}
+	if g, ok := after.Group(id); ok && g.Deleting {
+		out.Operation, _ = after.Operation(g.Operation)
+	}
+	return out, nil
+}
+
+// reachable refuses to begin to hand a group back while an agent that would have
+// to do it is away: from then on nobody would take over from a writer that fails.
+func (b backend) reachable(s fsm.State, id forestall.GroupID) error {
+	if g, ok := s.Group(id); !ok || g.Deleting {
+		return nil
+	}
+	for _, r := range s.ResourcesOf(id) {
+		if !b.agents.Connected(r.Node) {
+			return fmt.Errorf("release group %s: %w: guard agents: that on %s, which has %s (%s), is not connected; bring it back; or remove %s first: forestall group standby remove %s %s; or leave all as it is, and what Forestall changed for its owner to undo: forestall group release %s --as-is",
+				id, forestall.ErrRefused, r.Node, r.ID, r.State(), r.ID, id, r.ID, id)
+		}
+	}
+	return nil
+}

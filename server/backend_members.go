@@ -1,0 +1,100 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// RemoveNode forgets a node. Whether its agent is gone is the leader's word:
+// neither gossip nor its stream knows of it. Whether its host is, others may
+// know better, and then it takes a person's word (docs/adr/0016).
+func (b backend) RemoveNode(ctx context.Context, w rpc.Write, r rpc.Removal) error {
+	s, err := b.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return err
+	}
+	now := time.Now().UTC()
+	gone := !b.agents.Connected(r.Node) && !b.gossip.Alive(agentName(r.Node))
+	if signs := lives(s, b.seen.View(s, now), r.Node, now); gone && len(signs) > 0 {
+		if !r.Lost {
+			return b.refuse(ctx, w, fmt.Errorf("remove node %s: %w: guard host: its agent is silent, but %s; stop the host first, or say that it is lost: forestall node remove %s --lost",
+				r.Node, forestall.ErrRefused, strings.Join(signs, "; "), r.Node))
+		}
+		b.log.Warn("a node is removed as lost on a person's word", "node", r.Node, "reason", strings.Join(signs, "; "), "peer", w.Caller.Name)
+	}
+	_, err = b.change(ctx, w, fsm.DeleteNode{ID: r.Node, Gone: gone})
+	return err
+}
+
+// lives is what speaks for a node's host being there although its agent is
+// silent: probes of its resources pass from elsewhere, or routes send them work.
+func lives(s fsm.State, v scheduler.View, node forestall.NodeID, now time.Time) []string {
+	var out []string
+	for r := range s.Resources() {
+		if r.Node != node {
+			continue
+		}
+		if seen := v.Seen[r.ID]; now.Sub(seen.At) <= evidence.TTL {
+			for _, from := range seen.PassingFrom {
+				if from != node {
+					out = append(out, fmt.Sprintf("probes of %s pass from %s", r.ID, from))
+				}
+			}
+		}
+		g, _ := s.Group(r.Group)
+		for _, e := range g.Route.Endpoints {
+			if e.Resource == r.ID && e.Weight > 0 {
+				out = append(out, fmt.Sprintf("%s gets %d%% of the work of %s", r.ID, e.Weight, r.Group))
+			}
+		}
+	}
+	return out
+}
+
+// RemoveServer also forgets that the server joined, so that it is not admitted
+// again while it still runs and gossips: it must be given another token.
+func (b backend) RemoveServer(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
+	if w.ValidateOnly {
+		return nil
+	}
+	var forget []fsm.Command
+	for t := range b.node.State().Tokens() {
+		if joined(t, id) {
+			forget = append(forget, fsm.DeleteToken{ID: t.ID})
+		}
+	}
+	if len(forget) > 0 {
+		if _, err := b.change(ctx, w, forget...); err != nil {
+			return err
+		}
+	}
+	return b.node.RemoveServer(ctx, id)
+}
+
+func (b backend) TransferLeadership(ctx context.Context, w rpc.Write, to forestall.ServerID) (forestall.ServerID, error) {
+	if to == b.cfg.ID {
+		return to, nil // it leads already
+	}
+	if err := b.node.TransferLeadership(ctx, to); err != nil {
+		return "", err
+	}
+	for {
+		if id, _ := b.node.Leader(); id != "" && id != b.cfg.ID {
+			return id, nil
+		}
+		select {
+		case <-ctx.Done():
+			return "", fmt.Errorf("leadership was handed over: %w: %w", forestall.ErrOutcomeUnknown, ctx.Err())
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+}

@@ -1,0 +1,168 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/scoring/calibrate"
+	"github.com/forestall/forestall/scoring/consolidate"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// MarkOutcome labels the operation of that id, or that a decision of that id started,
+// or else the decision, if it recommends something, each with the alarm that was open
+// then; or an alarm.
+func (b backend) MarkOutcome(ctx context.Context, w rpc.Write, subject string, label forestall.OutcomeLabel) (string, forestall.Outcome, error) {
+	s, err := b.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return "", forestall.Outcome{}, err
+	}
+	out := forestall.Outcome{Label: label, Reason: fmt.Sprintf("%s says so: %s", w.Caller.Name, cmp.Or(w.Reason, "without a reason")), At: time.Now().UTC()}
+	if a, ok := s.Alarm(subject); ok {
+		a.Outcome = &out
+		_, err = b.change(ctx, w, fsm.RecordAlarm{Alarm: a})
+		return a.ID, out, err
+	}
+	op, ok := s.Operation(forestall.OperationID(subject))
+	d, decided := s.Decision(forestall.DecisionID(subject))
+	if decided && !ok {
+		for o := range s.History(d.Group) {
+			if o.Decision == d.ID {
+				op, ok = o, true
+			}
+		}
+	}
+	switch {
+	case !ok && !decided:
+		return "", out, fmt.Errorf("operation or decision %q: %w", subject, forestall.ErrUnknown)
+	case ok && !op.Foretold(), !ok && (!d.Predictive || !strings.HasPrefix(d.Class, "recommend-")):
+		return "", out, fmt.Errorf("mark %s: %w: it foretold no failure; name an operation that began before one, or a decision that recommends one", subject, forestall.ErrRefused)
+	case ok:
+		_, err = b.change(ctx, w, append(behind(s, op.Source, op.CreatedAt, out), fsm.LabelOperation{ID: op.ID, Outcome: out})...)
+		return string(op.ID), out, err
+	}
+	d.Outcome = &out
+	_, err = b.change(ctx, w, append(behind(s, d.Source, d.At, out), fsm.RecordDecision{Decision: d})...)
+	return string(d.ID), out, err
+}
+
+// behind labels the alarm about source that was open at a time, or raised within the
+// seconds after it, in which models count.
+func behind(s fsm.State, source forestall.ResourceID, at time.Time, out forestall.Outcome) []fsm.Command {
+	for _, a := range s.Alarms() {
+		if a.Resource == source && len(a.By) > 0 && a.At.Before(at.Add(time.Minute)) && (a.Outcome == nil || a.Outcome.At.After(at)) {
+			a.Outcome = &out
+			return []fsm.Command{fsm.RecordAlarm{Alarm: a}}
+		}
+	}
+	return nil
+}
+
+// Models says how each model did here.
+func (b backend) Models(ctx context.Context, c rpc.Consistency) (rpc.Models, error) {
+	s, err := b.node.Read(ctx, string(c))
+	if err != nil {
+		return rpc.Models{}, err
+	}
+	out := rpc.Models{Alarms: s.Alarms(), Index: s.Index()}
+	slices.SortFunc(out.Alarms, func(a, b forestall.Alarm) int { return cmp.Or(b.At.Compare(a.At), cmp.Compare(a.ID, b.ID)) })
+	for _, m := range s.Models() {
+		out.All = append(out.All, b.judged(s, m))
+	}
+	return out, nil
+}
+
+// judged is m with how it did since it runs here, and the one that makes the score beside
+// it.
+func (b backend) judged(s fsm.State, m forestall.Model) rpc.JudgedModel {
+	alarms := calibrate.Since(m.Since, s.Alarms())
+	acting := b.seen.Models()[0].Version
+	out := rpc.JudgedModel{Model: m, Tally: calibrate.Judge(m.Version, alarms), Acting: calibrate.Judge(acting, alarms)}
+	if _, err := b.merit(s, m); m.Standing == forestall.InShadow && err != nil {
+		out.Lacks = err.Error()
+	}
+	return out
+}
+
+// merit is why m may be promoted, or what it lacks.
+func (b backend) merit(s fsm.State, m forestall.Model) (forestall.Promotion, error) {
+	if _, err := consolidate.Parse(m.Parameters); err != nil {
+		return forestall.Promotion{}, fmt.Errorf("this release cannot run it: %w", err)
+	}
+	return calibrate.Merit(m.Version, b.seen.Models()[0].Version, calibrate.Since(m.Since, s.Alarms()))
+}
+
+// PromoteModel gives a model a say in the Failure Score, once it has earned that.
+func (b backend) PromoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
+	return b.stand(ctx, w, version, func(s fsm.State, m *forestall.Model) error {
+		was := m.Standing
+		if m.Standing = forestall.Promoted; was != forestall.InShadow { // nothing to do, or nothing to promote
+			return nil
+		}
+		p, err := b.merit(s, *m)
+		if err != nil {
+			return b.refuse(ctx, w, fmt.Errorf("promote %s: %w: %w", m.Version, forestall.ErrRefused, err))
+		}
+		m.Merit = &p
+		return nil
+	})
+}
+
+// AddModel brings a learned model, as backtest --train wrote it, to run in shadow.
+func (b backend) AddModel(ctx context.Context, w rpc.Write, file []byte) (rpc.JudgedModel, error) {
+	l, err := consolidate.Offered(file)
+	if err != nil {
+		return rpc.JudgedModel{}, fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
+	}
+	if m, known := b.node.State().Model(l.Version()); known {
+		return rpc.JudgedModel{}, fmt.Errorf("model %s, which came with %s: %w", m.Version, m.Origin, forestall.ErrExists)
+	}
+	m, err := evidence.Model(l, w.Caller.Name+": "+cmp.Or(w.Reason, "without a reason"))
+	if err != nil {
+		return rpc.JudgedModel{}, err
+	}
+	s, err := b.change(ctx, w, fsm.PutModel{Model: m})
+	if err != nil {
+		return rpc.JudgedModel{}, err
+	}
+	m, _ = s.Model(m.Version)
+	return b.judged(s, m), nil
+}
+
+// DemoteModel takes it away again, at once.
+func (b backend) DemoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
+	return b.stand(ctx, w, version, func(_ fsm.State, m *forestall.Model) error {
+		m.Standing = forestall.InShadow
+		return nil
+	})
+}
+
+func (b backend) stand(ctx context.Context, w rpc.Write, version string, change func(fsm.State, *forestall.Model) error) (rpc.JudgedModel, error) {
+	s, err := b.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return rpc.JudgedModel{}, err
+	}
+	known := s.Models()
+	i := slices.IndexFunc(known, func(m forestall.Model) bool { return m.Called(version) })
+	if i < 0 {
+		return rpc.JudgedModel{}, fmt.Errorf("model %q: %w", version, forestall.ErrUnknown)
+	}
+	m := known[i]
+	if err := change(s, &m); err != nil {
+		return rpc.JudgedModel{}, err
+	}
+	m.Reason = w.Reason
+	if s, err = b.change(ctx, w, fsm.PutModel{Model: m}); err != nil {
+		return rpc.JudgedModel{}, err
+	}
+	m, _ = s.Model(m.Version)
+	return b.judged(s, m), nil
+}

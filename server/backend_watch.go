@@ -1,0 +1,112 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/rpc"
+)
+
+func (b backend) Events(_ context.Context, after uint64, group forestall.GroupID, limit int) ([]forestall.Event, uint64, error) {
+	index := b.events.revision() // before: what comes meanwhile is not skipped
+	events, complete, _ := b.events.since(after)
+	if !complete {
+		b.events.mu.Lock()
+		floor := b.events.floor
+		b.events.mu.Unlock()
+		events, _, _ = b.events.since(floor)
+	}
+	if group != "" {
+		events = slices.DeleteFunc(slices.Clone(events), func(e forestall.Event) bool { return e.Group != group })
+	}
+	if after == 0 && len(events) > limit { // without a revision to go on from, the newest are meant
+		return events[len(events)-limit:], index, nil
+	}
+	var out []forestall.Event
+	for _, e := range events {
+		// An index is given whole: the client goes on after it.
+		if len(out) >= limit && e.Index != out[len(out)-1].Index {
+			return out, out[len(out)-1].Index, nil
+		}
+		out = append(out, e)
+	}
+	return out, index, nil
+}
+
+// Watch sends events in order, and scores as they change, from one goroutine.
+func (b backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item) error) error {
+	after := w.After
+	if after == 0 {
+		after = b.events.revision()
+	}
+	items := make(chan rpc.Item)
+	failed := make(chan error, 1)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	push := func(it rpc.Item) error {
+		select {
+		case items <- it:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	go func() {
+		failed <- b.events.follow(ctx, after, func(e forestall.Event) error {
+			if w.Group != "" && e.Group != w.Group {
+				return nil
+			}
+			return push(rpc.Item{Event: &e})
+		}, func(to uint64) error { return push(rpc.Item{Resync: to}) })
+	}()
+	defer func() { cancel(); <-failed }() // after failed was read once it stays closed to us
+	scores := time.NewTicker(time.Second)
+	defer scores.Stop()
+	type told struct {
+		at    time.Time
+		stale bool
+	}
+	sent := map[forestall.ResourceID]told{}
+	for {
+		select {
+		case err := <-failed:
+			failed <- nil
+			return err
+		case it := <-items:
+			if err := send(it); err != nil {
+				return err
+			}
+		case <-scores.C:
+			if err := b.serves(); err != nil {
+				return err
+			}
+			if !w.Scores {
+				continue
+			}
+			for _, sc := range b.scores(w.Group) {
+				if last := sent[sc.Resource]; last.at.Equal(sc.At) && last.stale == sc.Stale {
+					continue
+				}
+				sent[sc.Resource] = told{sc.At, sc.Stale}
+				if err := send(rpc.Item{Score: &sc}); err != nil {
+					return err
+				}
+			}
+		}
+	}
+}
+
+func (b backend) scores(group forestall.GroupID) []forestall.FailureScore {
+	var out []forestall.FailureScore
+	for r := range b.node.State().Resources() {
+		if group != "" && r.Group != group {
+			continue
+		}
+		if sc, ok := b.seen.Score(r.ID, time.Now()); ok {
+			out = append(out, sc)
+		}
+	}
+	return out
+}

@@ -1,0 +1,77 @@
+package evidence
+
+import (
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+func (s *Store) node(id forestall.NodeID) *node {
+	n := s.nodes[id]
+	if n == nil {
+		n = &node{}
+		s.nodes[id] = n
+	}
+	return n
+}
+
+// Connected notes that a node's evidence stream began or ended.
+func (s *Store) Connected(id forestall.NodeID, connected bool, at time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := s.node(id)
+	if n.connected != connected {
+		n.connected, n.since = connected, at
+	}
+	if n.ended = at; connected {
+		n.ended = time.Time{}
+	}
+}
+
+// Alive notes gossip's hint about a node.
+func (s *Store) Alive(id forestall.NodeID, alive bool, at time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if n := s.node(id); n.alive != alive {
+		n.alive, n.since = alive, at
+	}
+}
+
+// NodeInfo is what is known of a node beside the replicated record.
+type NodeInfo struct {
+	Alive      bool      // by gossip
+	Connected  bool      // its stream is there and brings reports
+	Since      time.Time // either changed
+	LastReport time.Time
+}
+
+// Node is what is known of one node at now; false when it was never heard of.
+func (s *Store) Node(id forestall.NodeID, now time.Time) (NodeInfo, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := s.nodes[id]
+	if n == nil {
+		return NodeInfo{}, false
+	}
+	connected, since := n.reporting(now)
+	return NodeInfo{n.alive, connected, since, n.reported}, true
+}
+
+// reporting tells a stream that brings reports from one that merely stands, as
+// that of a frozen agent does, and since when it is so (docs/adr/0022).
+func (n *node) reporting(now time.Time) (bool, time.Time) {
+	last := n.since // a stream that began brings its first report within a second
+	if n.reported.After(last) {
+		last = n.reported
+	}
+	if n.connected && now.Sub(last) > TTL {
+		return false, last
+	}
+	return n.connected, n.since
+}
+
+// mute reports that what a node said last it could not take back by now: its
+// stream ended, or two reports did not come (docs/adr/0085).
+func (n *node) mute(now time.Time) bool {
+	return !n.ended.IsZero() && !n.reported.After(n.ended) || now.Sub(n.reported) > muteAfter
+}

@@ -1,0 +1,163 @@
+package evidence
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/scoring/consolidate"
+)
+
+// Report takes what a node said. Node is the one of its certificate and becomes
+// the vantage point, whatever the payload says; at is when this server received
+// it, by its own clock. Of its own resources a node may say anything; of others
+// only what its probes found, and no hard facts.
+func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.Evidence, observed []forestall.Observed, routers []forestall.RouterStatus) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := s.node(id)
+	n.reported = at
+	refuse := func(class, format string, args ...any) {
+		s.metrics.refused.WithLabelValues(class).Inc()
+		n.refusal = Refusal{Node: id, Reason: fmt.Sprintf(format, args...), At: at, Count: n.refusal.Count + 1}
+	}
+	if len(evidence) > MaxPerReport {
+		refuse("bound", "%d pieces of evidence in one report, %d are read", len(evidence), MaxPerReport)
+		evidence = evidence[:MaxPerReport]
+	}
+	accepted := 0
+	for _, e := range evidence {
+		r := s.resources[e.Resource]
+		if class, why := unbelievable(r, id, e, at); why != "" {
+			refuse(class, "%s of %s: %s", e.Signal, e.Resource, why)
+			continue
+		}
+		e.Vantage, e.At, e.TTL = id, e.At.UTC(), min(e.TTL, forestall.Duration(TTL))
+		k := key{e.Signal, id}
+		old, known := r.evidence[k]
+		switch {
+		case known && e.At.Before(old.At), began(e).Before(r.bornAt): // overtaken on the way
+			continue
+		case !known && len(r.evidence) >= MaxPerResource:
+			refuse("bound", "%s of %s: %d signals are kept", e.Signal, e.Resource, MaxPerResource)
+			continue
+		}
+		if k.signal == signalGone && id == r.owner && e.Value == 0 && old.Value > 0 { // it runs again, by whomever
+			*r = reborn(r.owner, e.At)
+		}
+		r.evidence[k] = e
+		if e.At.After(old.At) { // not the same verdict once more
+			r.count(e)
+		}
+		if id == r.owner {
+			r.told(e.At)
+		}
+		accepted++
+	}
+	s.metrics.accepted.Add(float64(accepted))
+	for _, o := range observed {
+		r := s.resources[o.Resource]
+		switch {
+		case r == nil:
+			refuse("unknown", "observed %s: no such resource", o.Resource)
+		case r.owner != id:
+			refuse("owner", "observed %s: it is on %s", o.Resource, r.owner)
+		case o.At.After(at.Add(consolidate.Skew)):
+			refuse("future", "observed %s: dated %s ahead", o.Resource, o.At.Sub(at))
+		case o.Running != "yes" && o.Running != "no" && o.Running != "unknown":
+			refuse("absurd", "observed %s: running %q", o.Resource, o.Running)
+		case o.At.Before(r.observed.At), o.At.Before(r.bornAt):
+		default:
+			o = s.follows(o)
+			o.At = o.At.UTC()
+			if o.Commits {
+				r.committedAt = o.At
+			}
+			r.observed = o
+			r.told(o.At)
+			if o.Ready {
+				r.readyAt = o.At
+			}
+		}
+	}
+	for _, of := range s.routers { // a report has all routes that the node has
+		delete(of, id)
+	}
+	for _, st := range routers {
+		if s.routers[st.Group] == nil {
+			s.routers[st.Group] = map[forestall.NodeID]forestall.RouterStatus{}
+		}
+		s.routers[st.Group][id] = st
+	}
+}
+
+// began is when what e says began to be seen: a probe waited for its answer, and
+// speaks of the life in which it asked.
+func began(e forestall.Evidence) time.Time {
+	if probing(e.Signal) && e.Unit == "seconds" && e.Measure > 0 {
+		return e.At.Add(-time.Duration(min(e.Measure, TTL.Seconds()) * float64(time.Second)))
+	}
+	return e.At
+}
+
+// unbelievable says why e is refused; empty when it is not.
+func unbelievable(r *resource, from forestall.NodeID, e forestall.Evidence, now time.Time) (class, why string) {
+	switch t := e.ToLimit; {
+	case r == nil:
+		return "unknown", "no such resource"
+	case r.owner != from && !strings.HasPrefix(e.Signal, "probe."):
+		return "owner", fmt.Sprintf("it is on %s, so others may only probe it", r.owner)
+	case r.owner != from && e.Hard:
+		return "owner", "only its own node may state facts"
+	case e.Signal == "" || len(e.Signal) > 256 || len(e.Reason) > 4096:
+		return "absurd", "signal or reason missing or too long"
+	case !(e.Value >= 0 && e.Value <= 1):
+		return "absurd", fmt.Sprintf("value %v is outside [0, 1]", e.Value)
+	case !finite(e.Measure) || !finite(e.Limit) || t != nil && !(t.Probability >= 0 && t.Probability <= 1):
+		return "absurd", "not a number"
+	case !consolidate.Readable(e.Signals):
+		return "absurd", "its signals are not those that learned models read"
+	case e.TTL <= 0:
+		return "absurd", "no time to live"
+	case e.At.After(now.Add(consolidate.Skew)):
+		return "future", fmt.Sprintf("dated %s ahead of this server's clock", e.At.Sub(now).Round(time.Millisecond))
+	}
+	return "", ""
+}
+
+// count counts a probe's verdict, once the resource was ready: before, it was
+// only starting.
+func (r *resource) count(e forestall.Evidence) {
+	if !probing(e.Signal) || r.readyAt.IsZero() {
+		return
+	}
+	r.probed++
+	if e.Value < 0.5 {
+		r.passed++
+	}
+}
+
+// probing reports that a signal is a probe's verdict.
+func probing(signal string) bool {
+	return strings.HasPrefix(signal, "probe.") && !strings.HasSuffix(signal, ".forecast")
+}
+
+func finite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }
+
+// Refusals is the newest refusal of each node that had one, by node.
+func (s *Store) Refusals() []Refusal {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var out []Refusal
+	for _, n := range s.nodes {
+		if n.refusal.Count > 0 {
+			out = append(out, n.refusal)
+		}
+	}
+	slices.SortFunc(out, func(a, b Refusal) int { return cmp.Compare(a.Node, b.Node) })
+	return out
+}

@@ -1,0 +1,34 @@
+package fsm
+
+import (
+	"fmt"
+
+	"github.com/forestall/forestall"
+)
+
+func (t *tx) initCluster(c InitCluster) error {
+	switch {
+	case c.ID == "":
+		return badField("cluster", "", "give the cluster an id")
+	case c.LeaseTTL <= 0:
+		return badField("lease_ttl", c.LeaseTTL.String(), "use a duration above 0")
+	case t.cluster.ID != "" && t.cluster.ID != c.ID:
+		return fmt.Errorf("cluster %q: this state is that of cluster %q, which %w", c.ID, t.cluster.ID, forestall.ErrExists)
+	}
+	t.cluster.ID, t.cluster.LeaseTTL = c.ID, c.LeaseTTL
+	t.emit(EventClusterChanged, info, forestall.Event{}, nil, "cluster %s has lease TTL %s", c.ID, c.LeaseTTL)
+	if c.Rules > t.cluster.Rules {
+		t.cluster.Rules = c.Rules
+		t.emit(EventClusterChanged, info, forestall.Event{}, nil, "cluster %s goes by rules %d: a server of a release that does not know them stops", c.ID, c.Rules)
+	}
+	return nil
+}
+
+// same compares the etag that a writer read with the present one; 0 does not
+// compare.
+func same(what string, id any, read, present uint64) error {
+	if read != 0 && read != present {
+		return fmt.Errorf("%s %q: you read index %d, it is at %d: %w", what, id, read, present, forestall.ErrConflict)
+	}
+	return nil
+}

@@ -1,0 +1,54 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forestall/forestall"
+)
+
+func (t *tx) putEnvironment(c PutEnvironment) error {
+	e := c.Environment
+	if err := forestall.CheckName("id", string(e.ID)); err != nil {
+		return fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
+	}
+	if e.Capacity < 0 {
+		return badField("capacity", fmt.Sprint(e.Capacity), "use 0 (as many as its nodes say) or more")
+	}
+	if e.HourlyCost < 0 {
+		return badField("hourly_cost", e.HourlyCost.String(), "use 0 or more")
+	}
+	old, _ := t.Environment(e.ID)
+	if err := same("environment", e.ID, c.IfIndex, old.Index); err != nil {
+		return err
+	}
+	if used := t.countResources(func(r forestall.Resource) bool { return r.Environment == e.ID }); e.Capacity > 0 && used > e.Capacity {
+		return no("environment %s: it holds %d resources, more than capacity %d", e.ID, used, e.Capacity)
+	}
+	e.Index = t.index
+	t.environments.put(string(e.ID), e)
+	t.emit(EventEnvironmentChanged, info, forestall.Event{}, e, "environment %s: capacity %d, %s an hour", e.ID, e.Capacity, e.HourlyCost)
+	return nil
+}
+
+func (t *tx) deleteEnvironment(c DeleteEnvironment) error {
+	e, ok := t.Environment(c.ID)
+	if !ok {
+		return unknown("environment", c.ID)
+	}
+	for n := range t.Nodes() {
+		if n.Environment == c.ID {
+			return no("environment %s: node %s is in it", c.ID, n.ID)
+		}
+	}
+	for g := range t.Groups() {
+		if g.Spec.Home == c.ID || slices.ContainsFunc(g.Spec.Standbys, func(r forestall.StandbyRule) bool { return r.Environment == c.ID }) {
+			return no("environment %s: group %s names it", c.ID, g.Spec.ID)
+		}
+	}
+	t.environments.del(string(c.ID))
+	t.storms.del(string(c.ID))
+	t.dropHolds(forestall.ScopeEnvironment, string(c.ID))
+	t.emit(EventEnvironmentDeleted, info, forestall.Event{}, e, "environment %s deleted", c.ID)
+	return nil
+}

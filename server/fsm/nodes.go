@@ -1,0 +1,127 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forestall/forestall"
+)
+
+func (t *tx) putNode(c PutNode) error {
+	n := c.Node
+	if err := forestall.CheckName("id", string(n.ID)); err != nil {
+		return fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
+	}
+	if _, ok := t.Environment(n.Environment); !ok {
+		return badField("environment", string(n.Environment), "name an environment that exists")
+	}
+	if n.Slots <= 0 {
+		return badField("slots", fmt.Sprint(n.Slots), "use 1 or more")
+	}
+	if n.InstanceID == "" {
+		return badField("instance_id", "", "send the id that was made with the data directory")
+	}
+	old, known := t.Node(n.ID)
+	if known && old.InstanceID != n.InstanceID {
+		return no("node %s: it comes with another host's data directory; remove the node first, or give this one another name", n.ID)
+	}
+	used := t.countResources(func(r forestall.Resource) bool { return r.Node == n.ID })
+	if used > n.Slots {
+		return no("node %s: it holds %d resources, more than %d slots", n.ID, used, n.Slots)
+	}
+	if known && used > 0 && old.Environment != n.Environment {
+		return no("node %s: it holds %d resources of environment %s and cannot move to %s", n.ID, used, old.Environment, n.Environment)
+	}
+	n.Index = t.index
+	switch {
+	case known:
+		n.JoinedAt, n.Recovery = old.JoinedAt, old.Recovery
+	case n.JoinedAt.IsZero():
+		n.JoinedAt = t.now
+	}
+	t.nodes.put(string(n.ID), n)
+	kind, words := EventNodeJoined, "joined"
+	if known {
+		kind, words = EventNodeChanged, "changed"
+	}
+	t.emit(kind, info, forestall.Event{Node: n.ID}, n, "node %s %s: environment %s, %d slots, at %s", n.ID, words, n.Environment, n.Slots, n.Address)
+	return nil
+}
+
+// deleteNode forgets a node, and with Gone what was on it.
+func (t *tx) deleteNode(c DeleteNode) error {
+	n, ok := t.Node(c.ID)
+	if !ok {
+		return unknown("node", c.ID)
+	}
+	var left []forestall.Resource
+	for r := range t.Resources() {
+		if r.Node == c.ID {
+			left = append(left, r)
+		}
+	}
+	for _, r := range left {
+		if err := t.forgettable(r, c.Gone); err != nil {
+			return fmt.Errorf("remove node %s: %w", c.ID, err)
+		}
+	}
+	for _, r := range left {
+		t.unroute(r)
+		t.delResource(r)
+		t.dropHolds(forestall.ScopeResource, string(r.ID))
+		severity := warning
+		if r.Carries() {
+			severity = critical
+		}
+		t.emitResource(EventResourceRemoved, severity, r, "resource %s of group %s (%s) is forgotten with its node %s, which was gone: nobody has seen it stopped", r.ID, r.Group, r.State(), r.Node)
+	}
+	t.nodes.del(string(c.ID))
+	t.dropHolds(forestall.ScopeNode, string(c.ID))
+	t.emit(EventNodeLeft, info, forestall.Event{Node: c.ID}, n, "node %s left", c.ID)
+	return nil
+}
+
+// forgettable refuses to forget a resource together with its node while that
+// lives, and ever what may still write as the only writer: another could then be
+// made without rule 1's proof. What a deleted group has left may be forgotten.
+func (t *tx) forgettable(r forestall.Resource, gone bool) error {
+	g, _ := t.Group(r.Group)
+	switch {
+	case !gone && r.Carries():
+		return no("guard resources: %s on it carries the work of group %s, and its agent lives; move the work first: forestall group switchover %s", r.ID, r.Group, r.Group)
+	case !gone:
+		return no("guard resources: %s of group %s (%s) is on it, and its agent lives; remove that first: forestall group standby remove %s --from %s", r.ID, r.Group, r.State(), r.Group, r.ID)
+	case g.Deleting:
+		return nil
+	case r.Claim != "":
+		return no("guard claim: operation %s uses resource %s on it; wait for its end, or cancel it: forestall operation cancel %s", r.Claim, r.ID, r.Claim)
+	case writers(g) == forestall.Single && mayWrite(r):
+		return no("guard proof: %s on it may still write as the only writer of group %s; bring the node back, or give the group up: forestall group release %s --as-is", r.ID, r.Group, r.Group)
+	}
+	return nil
+}
+
+// unroute takes all work from r. It stays in the route without weight: that
+// there was a carrier must not be forgotten, or an empty one would be placed.
+func (t *tx) unroute(r forestall.Resource) {
+	g, _ := t.Group(r.Group)
+	i := slices.IndexFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == r.ID && e.Weight > 0 })
+	if i < 0 {
+		return
+	}
+	g.Route.Endpoints = slices.Clone(g.Route.Endpoints)
+	g.Route.Endpoints[i].Weight = 0
+	g.Route.Version++
+	t.putGroupRecord(g)
+	t.emitRoute(g.Route, "")
+}
+
+func (t *tx) countResources(is func(forestall.Resource) bool) int {
+	n := 0
+	for r := range t.Resources() {
+		if is(r) {
+			n++
+		}
+	}
+	return n
+}

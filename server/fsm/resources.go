@@ -1,0 +1,166 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forestall/forestall"
+)
+
+// addResource is T1: none -> provisioning.
+func (t *tx) addResource(c AddResource) error {
+	r := c.Resource
+	if err := forestall.CheckName("id", string(r.ID)); err != nil {
+		return fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
+	}
+	if old, ok := t.Resource(r.ID); ok {
+		return fmt.Errorf("resource %s of group %s: %w", r.ID, old.Group, forestall.ErrExists)
+	}
+	g, ok := t.Group(r.Group)
+	if !ok {
+		return unknown("group", r.Group)
+	}
+	n, ok := t.Node(r.Node)
+	if !ok {
+		return unknown("node", r.Node)
+	}
+	if r.Environment != "" && r.Environment != n.Environment {
+		return badField("environment", string(r.Environment), fmt.Sprintf("node %s is in %s", n.ID, n.Environment))
+	}
+	o, err := t.running(g, c.Claim)
+	switch {
+	case err != nil:
+		return fmt.Errorf("T1 of %s: %w", r.ID, err)
+	case o.State == forestall.Undoing:
+		return no("T1 of %s: operation %s is being undone", r.ID, o.ID)
+	case !slices.Contains(provisioners, o.Kind):
+		return no("T1 of %s: an operation of kind %s places no resource", r.ID, o.Kind)
+	}
+	r.Environment = n.Environment
+	r.Role, r.Health, r.Phase = forestall.RoleNone, forestall.Unknown, forestall.Provisioning
+	r.Claim, r.Epoch, r.Index, r.Joined = o.ID, g.Epoch, t.index, 0
+	if g.ControlLoss.Epoch == g.Epoch {
+		r.Joined = t.index
+	}
+	r.Artifact = t.releaseOf(r.ID, g, o)
+	r.HealthSince, r.PhaseSince = t.now, t.now
+	if err := t.mayPlace(g, o, r, n); err != nil {
+		return fmt.Errorf("T1 of %s: %w", r.ID, err)
+	}
+	t.putResource(r)
+	t.emitResource(EventResourceAdded, info, r, "resource %s of group %s is provisioned on node %s in %s for operation %s", r.ID, r.Group, r.Node, r.Environment, o.ID)
+	return nil
+}
+
+// releaseOf is what o places as id: the release that a rollout brings, beside it that
+// of its source, else the group's.
+func (t *tx) releaseOf(id forestall.ResourceID, g forestall.Group, o forestall.Operation) string {
+	switch source, _ := t.Resource(o.Source); {
+	case o.Kind == forestall.Rollout && o.Rollout != nil && id != o.Baseline:
+		return o.Rollout.Artifact
+	case id == o.Baseline && source.Artifact != "":
+		return source.Artifact
+	case g.Spec.Process != nil:
+		return g.Spec.Process.Artifact
+	}
+	return ""
+}
+
+// mayPlace checks the state after r is added.
+func (t *tx) mayPlace(g forestall.Group, o forestall.Operation, r forestall.Resource, n forestall.Node) error {
+	env, _ := t.Environment(r.Environment)
+	onNode, inEnv := 1, 1
+	for other := range t.Resources() {
+		if other.Node == r.Node {
+			onNode++
+		}
+		if other.Environment == r.Environment {
+			inEnv++
+		}
+	}
+	switch {
+	case onNode > n.Slots:
+		return no("guard slots: node %s would hold %d resources of %d", n.ID, onNode, n.Slots)
+	case env.Capacity > 0 && inEnv > env.Capacity:
+		return no("guard capacity: environment %s would hold %d resources of %d", env.ID, inEnv, env.Capacity)
+	case o.RequestedBy != ActorPlanner:
+		return nil
+	}
+	at := place{environments: []forestall.EnvironmentID{r.Environment, g.Spec.Home}, node: r.Node, group: r.Group}
+	for _, m := range Modes() {
+		if h, ok := t.holdOf(t.now, m.Mode, at); ok && m.BarsAutomatic {
+			return heldBy(h)
+		}
+	}
+	if storm, ok := t.storms.get(string(r.Environment)); ok && o.Predictive {
+		return no("guard storm: %s is in storm mode (%s)", r.Environment, storm.Reason)
+	}
+	return t.affordable(g, r)
+}
+
+// MissingInstances is how many instances a spec (defaults applied) wants at home
+// beyond the carriers that the group has. While any of those is elsewhere it is
+// none: the work left home, and what is added there would wait for its return.
+func MissingInstances(s forestall.GroupSpec, carriers []forestall.Resource) int {
+	if s.WriterPolicy == forestall.Single || slices.ContainsFunc(carriers, func(r forestall.Resource) bool { return r.Environment != s.Home }) {
+		return 0
+	}
+	return max(0, s.Instances-len(carriers))
+}
+
+// affordable checks the hourly cost of all standbys with r among them.
+func (t *tx) affordable(g forestall.Group, r forestall.Resource) error {
+	limit := g.Spec.Policy.SpendLimit
+	if limit <= 0 || t.carriers(g.Spec.ID) < max(1, g.Spec.Instances) {
+		return nil // what is placed to carry the work is no standby
+	}
+	total := t.hourly(g, r)
+	for _, other := range t.ResourcesOf(g.Spec.ID) {
+		if !other.Carries() && other.Phase != forestall.Quarantine && other.Phase != forestall.Retiring {
+			total += t.hourly(g, other)
+		}
+	}
+	if total > limit {
+		return no("guard spend-limit: the standbys of %s would cost %s an hour of %s", g.Spec.ID, total, limit)
+	}
+	return nil
+}
+
+func (t *tx) hourly(g forestall.Group, r forestall.Resource) forestall.Money {
+	env, _ := t.Environment(r.Environment)
+	return g.Spec.StandbyCost(env)
+}
+
+// removeResource ends T15.
+func (t *tx) removeResource(c RemoveResource) error {
+	r, ok := t.Resource(c.Resource)
+	if !ok {
+		return unknown("resource", c.Resource)
+	}
+	g, _ := t.Group(r.Group)
+	o, err := t.running(g, c.Operation)
+	left := c.Operation == "" && r.Claim == "" && t.Has(Rollouts) // a rollout's baseline, which outlived it
+	switch {
+	case err != nil && !left:
+		return fmt.Errorf("remove %s: %w", r.ID, err)
+	case r.Claim != "" && r.Claim != o.ID:
+		return no("remove %s: guard claim: operation %s uses it", r.ID, r.Claim)
+	case r.Phase != forestall.Retiring:
+		return no("remove %s: it is %s and must be retiring (T15)", r.ID, r.Phase)
+	}
+	if err := t.unrouted(r); err != nil {
+		return fmt.Errorf("remove %s: %w", r.ID, err)
+	}
+	why := "retired by operation " + string(o.ID)
+	if left {
+		why = r.Reason
+	}
+	t.dropResource(r, why)
+	return nil
+}
+
+func (t *tx) dropResource(r forestall.Resource, why string) {
+	t.delResource(r)
+	t.dropHolds(forestall.ScopeResource, string(r.ID))
+	t.emitResource(EventResourceRemoved, info, r, "resource %s of group %s removed: %s", r.ID, r.Group, why)
+}

@@ -1,0 +1,120 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+)
+
+// unrouted refuses to take away what the route still sends work to.
+func (t *tx) unrouted(r forestall.Resource) error {
+	g, _ := t.Group(r.Group)
+	for _, e := range g.Route.Endpoints {
+		if e.Resource == r.ID && e.Weight > 0 {
+			return no("guard route: %s gets weight %d in route version %d of %s", r.ID, e.Weight, g.Route.Version, r.Group)
+		}
+	}
+	return nil
+}
+
+func (t *tx) putRoute(c PutRoute) error {
+	route := c.Route
+	g, ok := t.Group(route.Group)
+	if !ok {
+		return unknown("group", route.Group)
+	}
+	if err := t.checkRoute(g, route, c.Operation); err != nil {
+		return fmt.Errorf("route of %s: %w", route.Group, err)
+	}
+	g.Route = route
+	t.putGroupRecord(g)
+	t.emitRoute(route, c.Operation)
+	return nil
+}
+
+func (t *tx) emitRoute(r forestall.Route, op forestall.OperationID) {
+	t.emit(EventRouteChanged, info, forestall.Event{Group: r.Group, Op: op}, r, "route of %s is at version %d: %s", r.Group, r.Version, shares(r))
+}
+
+func shares(r forestall.Route) string {
+	var parts []string
+	for _, e := range r.Endpoints {
+		p := fmt.Sprintf("%s %d", e.Resource, e.Weight)
+		if e.Draining {
+			p += " (draining)"
+		}
+		if e.Mirror {
+			p += " (copies)"
+		}
+		parts = append(parts, p)
+	}
+	if len(parts) == 0 {
+		return "no endpoint"
+	}
+	return strings.Join(parts, ", ")
+}
+
+// movesTraffic are the kinds that own their group's route while they run.
+var movesTraffic = []forestall.OperationKind{forestall.Switchover, forestall.Failover, forestall.Failback, forestall.Redirect, forestall.Rollout}
+
+func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.OperationID) error {
+	if op != "" {
+		if _, err := t.running(g, op); err != nil {
+			return err
+		}
+	} else if o, ok := t.Operation(g.Operation); ok && o.State != forestall.AwaitingApproval && slices.Contains(movesTraffic, o.Kind) {
+		return t.busy(g, "by hand")
+	}
+	if route.Version != g.Route.Version+1 {
+		return fmt.Errorf("version %d does not follow %d: %w", route.Version, g.Route.Version, forestall.ErrConflict)
+	}
+	if err := checkEpoch(g, route.Epoch); err != nil {
+		return err
+	}
+	total := 0
+	for i, e := range route.Endpoints {
+		field := fmt.Sprintf("endpoints[%d]", i)
+		r, ok := t.Resource(e.Resource)
+		switch {
+		case !ok || r.Group != route.Group:
+			return badField(field+".resource", string(e.Resource), "name a resource of group "+string(route.Group))
+		case i > 0 && route.Endpoints[i-1].Resource >= e.Resource:
+			return badField(field+".resource", string(e.Resource), "list each resource once, ordered by id")
+		case e.Address == "":
+			return badField(field+".address", "", "give the address that the resource serves")
+		case e.Weight < 0 || e.Weight > 100:
+			return badField(field+".weight", fmt.Sprint(e.Weight), "use 0 to 100")
+		case e.Weight > 0 && !r.Carries() && r.Phase != forestall.Activating && r.Phase != forestall.Baseline:
+			return no("guard role: %s would get weight %d, but is %s (%s, %s)", r.ID, e.Weight, r.State(), r.Role, r.Phase)
+		}
+		total += e.Weight
+	}
+	if g.Deleting {
+		return nil // nobody is to be served any more
+	}
+	if len(route.Endpoints) > 0 && total == 0 && !(writers(g) == forestall.Single && op != "") { // a writer that moves is waited for
+		return badField("endpoints", shares(route), "give at least one endpoint a weight above 0")
+	}
+	return t.reachesWork(route)
+}
+
+// reachesWork is invariant I17: while a healthy resource carries the work, some
+// weight goes to one that is not failed, fenced, quarantined or there to compare with.
+func (t *tx) reachesWork(route forestall.Route) error {
+	usable := func(r forestall.Resource) bool {
+		return r.Health != forestall.Broken && r.Phase != forestall.Fencing && r.Phase != forestall.Quarantine && r.Phase != forestall.Baseline
+	}
+	for _, e := range route.Endpoints {
+		if r, _ := t.Resource(e.Resource); e.Weight > 0 && usable(r) {
+			return nil
+		}
+	}
+	for _, r := range t.ResourcesOf(route.Group) {
+		if r.Carries() && usable(r) && r.Phase == forestall.Steady {
+			return no("guard reach: it would send everything to failed or fenced resources while %s is %s", r.ID, r.State())
+		}
+	}
+	return nil
+}
