@@ -422,14 +422,9 @@ func (s GroupSpec) WithDefaults() GroupSpec {
 	def(&s.WriterPolicy, Single)
 	def(&s.Instances, 1)
 	def(&s.CallerTimeout, Duration(time.Second))
-	if s.Process != nil {
-		p := *s.Process
-		def(&p.StopGrace, Duration(5*time.Second))
-		p.Ready, p.Drain, p.Serve = p.Ready.withDefaults(), p.Drain.withDefaults(), p.Serve.withDefaults()
-		s.Process = &p
+	for _, d := range driverTable {
+		s = d.defaults(s)
 	}
-	s.Postgres = s.Postgres.withDefaults()
-	s.Redis = s.Redis.withDefaults()
 	probes := make([]ProbeSpec, len(s.Probes))
 	for i, p := range s.Probes {
 		def(&p.Interval, Duration(time.Second))
@@ -506,5 +501,15 @@ func (c *HTTPCheck) withDefaults() *HTTPCheck {
 	def(&d.Method, "GET")
 	def(&d.Status, 200)
 	def(&d.Timeout, Duration(time.Second))
+	return &d
+}
+
+func (p *ProcessSpec) withDefaults() *ProcessSpec {
+	if p == nil {
+		return nil
+	}
+	d := *p
+	def(&d.StopGrace, Duration(5*time.Second))
+	d.Ready, d.Drain, d.Serve = d.Ready.withDefaults(), d.Drain.withDefaults(), d.Serve.withDefaults()
 	return &d
 }

@@ -91,9 +91,9 @@ func (s GroupSpec) Validate() error {
 	}
 	s.validateUnit(f)
 	f.span("caller_timeout", s.CallerTimeout, time.Millisecond, time.Hour)
-	s.validateProcess(f)
-	s.validatePostgres(f)
-	s.validateRedis(f)
+	for _, d := range driverTable {
+		d.validate(s, f)
+	}
 	switch m := s.Metrics; {
 	case m.Path != "" && !strings.HasPrefix(m.Path, "/"):
 		f.add("metrics.path", m.Path, "use a path beginning with /, such as /metrics")

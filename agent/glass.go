@@ -161,7 +161,7 @@ func (p *peers) write(ctx context.Context, as Assigned, b forestall.BrokenGlass)
 		Role: forestall.RoleWriter, Sync: &forestall.Synchrony{}, Glass: b.ID, Timeout: forestall.Duration(activateFor),
 	}
 	verbs := []forestall.TaskVerb{forestall.VerbBreakGlass}
-	if as.Spec.Postgres != nil { // others may be gone for good
+	if as.Spec.Capabilities().Synchronous { // the other standbys may be lost permanently
 		verbs = []forestall.TaskVerb{forestall.VerbSynchronize, forestall.VerbBreakGlass}
 	}
 	var res forestall.TaskResult

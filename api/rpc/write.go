@@ -129,7 +129,7 @@ func groupSpec(m *forestallpb.GroupSpec) (forestall.GroupSpec, error) {
 	if err != nil {
 		return spec, err
 	}
-	return spec, spec.Validate()
+	return spec, spec.ValidateNew()
 }
 
 func (p *controlPlane) ApplyEnvironment(ctx context.Context, r *forestallpb.ApplyEnvironmentRequest) (*forestallpb.ApplyEnvironmentResponse, error) {

@@ -74,7 +74,7 @@ func Documents(name string, data []byte) ([]Document, error) {
 		switch schema := schemaOf(n); schema {
 		case forestall.SchemaGroup:
 			d.Group = &forestall.GroupSpec{}
-			err = decodeValid(n, d.Group, func(said map[string]int) error { return withOverruled(d.Group.Validate(), *d.Group, said) })
+			err = decodeValid(n, d.Group, func(said map[string]int) error { return withOverruled(d.Group.ValidateNew(), *d.Group, said) })
 		case forestall.SchemaEnvironment:
 			var e environmentDocument
 			err = decodeValid(n, &e, func(map[string]int) error { return e.Environment.Validate() })

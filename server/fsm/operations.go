@@ -37,7 +37,7 @@ func (t *tx) startOperation(c StartOperation) error {
 		return badField("step", "", "name the first step")
 	case o.RequestedBy == "":
 		return badField("requested_by", "", "say who asks for it")
-	case o.Rollout != nil && (o.Kind != forestall.Rollout || g.Spec.Process == nil || writers(g) != forestall.Multi):
+	case o.Rollout != nil && (o.Kind != forestall.Rollout || !g.Spec.Capabilities().Rollouts || writers(g) != forestall.Multi):
 		return no("%s: guard writer-policy: only a group with writer_policy multi and driver process has rollouts", what)
 	}
 	if o.Rollout != nil {

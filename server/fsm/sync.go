@@ -130,7 +130,7 @@ func Follows(g forestall.Group, o forestall.Operation, r forestall.Resource) err
 // commits wait for standbys. A person who asks for one may accept a loss; nobody
 // was asked about one that a planned move became.
 func Keeps(g forestall.Group, o forestall.Operation) bool {
-	return g.Sync.Writer != "" && g.Spec.Postgres != nil && g.Spec.Postgres.Sync > 0 &&
+	return g.Sync.Writer != "" && g.Spec.Capabilities().Sync.Standbys > 0 &&
 		o.Kind == forestall.Failover && !o.Final.Known() && (o.RequestedBy == ActorPlanner || o.Escalated)
 }
 

@@ -18,7 +18,7 @@ func synchronous(t *testing.T) *replica {
 	r.world()
 	r.fill(20) // so that the budget for failures is not what refuses
 	s := spec("db", forestall.Single)
-	s.Postgres = &forestall.PostgresSpec{Sync: 1}
+	s.Driver, s.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1}
 	r.setSpec(s)
 	r.carrier("db", "db-1", "e1")
 	r.standby("db", "db-2", "w1")

@@ -90,8 +90,7 @@ func (r run) from() string {
 // adopts reports that the operation takes over a server which ran before us. It is
 // not ours to stop or to leave stopped because something went wrong on the way.
 func (r run) adopts() bool {
-	p := r.spec.Postgres
-	return r.op.Kind == forestall.PreProvision && r.op.Source == "" && p != nil && p.Adopt != nil
+	return r.op.Kind == forestall.PreProvision && r.op.Source == "" && r.spec.Capabilities().Adopt != nil
 }
 
 // patiently has the running step's order given again after a while.

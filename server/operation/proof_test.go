@@ -99,7 +99,7 @@ func TestWhoTakesOverIsTheFurthestOfAQuorum(t *testing.T) {
 	w.must(fsm.Transition{Resource: "shop-3", Trigger: fsm.T7, Hard: true})
 	for k, want := range map[int]forestall.ResourceID{1: "", 2: "shop-2"} {
 		g := w.group()
-		g.Spec.Postgres = &forestall.PostgresSpec{Sync: k}
+		g.Spec.Driver, g.Spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: k}
 		g.Sync = forestall.SyncState{Writer: "shop-1", Held: forestall.Synchrony{K: k, Members: []forestall.ResourceID{"shop-2", "shop-3"}}}
 		sight := func(offset uint64) Sight {
 			at := forestall.Position{Timeline: 1, Offset: offset}

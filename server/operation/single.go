@@ -72,7 +72,7 @@ func (r run) singleSwitchover() Step {
 			return r.abort("%s is not drained: %s", r.src.ID, bad)
 		case !done:
 			return r.inFlight(t, res)
-		case r.open(r.src.ID) > 0 && r.since() < settleWithin && r.spec.Listen != nil && r.spec.Listen.Protocol == forestall.ProtocolPostgres:
+		case r.open(r.src.ID) > 0 && r.since() < settleWithin && r.spec.Listen.HoldsSessions():
 			return wait("%d sessions may still have a request on its way to %s", r.open(r.src.ID), r.src.ID)
 		default:
 			return do(r.order(r.src.ID, fsm.T9, "drained"), r.advance("stop", "%s", cmp.Or(res.Message, "drained")))

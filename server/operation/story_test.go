@@ -169,7 +169,7 @@ func (p *player) play(line string) {
 		p.w.rounds, p.w.eventful = 0, nil
 	case "adopted":
 		g, _ := w.s.Group(shop)
-		g.Spec.Postgres = &forestall.PostgresSpec{Adopt: &forestall.AdoptSpec{Node: "e1", DataDir: "/data"}}
+		g.Spec.Driver, g.Spec.Postgres = "postgres", &forestall.PostgresSpec{Adopt: &forestall.AdoptSpec{Node: "e1", DataDir: "/data"}}
 		w.must(fsm.PutGroup{Spec: g.Spec})
 		w.out.Reset()
 	case "instances":

@@ -29,12 +29,12 @@ func SyncTask(g forestall.Group) forestall.TaskID {
 // it was seen to wait so and they have caught up.
 func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step {
 	g, _ := s.Group(id)
-	spec := g.Spec.WithDefaults()
+	can := g.Spec.Capabilities()
 	all := s.ResourcesOf(id)
 	i := slices.IndexFunc(all, func(m forestall.Resource) bool {
 		return m.Role == forestall.RoleWriter && m.Phase == forestall.Steady && m.Health != forestall.Broken
 	})
-	if spec.Postgres == nil || i < 0 {
+	if !can.Synchronous || i < 0 {
 		return Step{}
 	}
 	writer, seen := all[i], v.Seen[all[i].ID]
@@ -49,12 +49,11 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 		if op.Destination != "" {
 			return Step{}
 		}
-		alone := *spec.Postgres
-		alone.Sync, spec.Postgres = 0, &alone
+		can.Sync = forestall.SyncPolicy{}
 	}
 	order := fsm.OrderSync{Group: id, Epoch: g.Epoch}
 	var change bool
-	if order.Next, change = members(spec.Postgres, writer, all, agreed, now); !change {
+	if order.Next, change = members(can.Sync, writer, all, agreed, now); !change {
 		order.Next = agreed.Ordered
 	}
 	waits := seen.Waits != nil && seen.Waits.K > 0
@@ -123,11 +122,11 @@ func follows(m forestall.Resource) bool {
 // Lacking is how many standbys the writer of g waits for in vain: until so many are
 // back it acknowledges nothing.
 func Lacking(s fsm.State, g forestall.Group) int {
-	p := g.Spec.Postgres
-	if p == nil || p.Sync == 0 || g.Sync.Writer == "" {
+	p := g.Spec.Capabilities().Sync
+	if p.Standbys == 0 || g.Sync.Writer == "" {
 		return 0
 	}
-	k := p.Sync // what a new writer was told as a standby
+	k := p.Standbys // what a new writer was told as a standby
 	if g.Sync.Index > 0 {
 		k = g.Sync.Ordered.K
 	}
@@ -142,7 +141,7 @@ func Lacking(s fsm.State, g forestall.Group) int {
 // members are those for whom writer is to wait; false: it is to go on as it does.
 // With fewer standbys than are asked for it acknowledges nothing; the policy may
 // say that after some time it waits for those that there are.
-func members(p *forestall.PostgresSpec, writer forestall.Resource, all []forestall.Resource, agreed forestall.SyncState, now time.Time) (forestall.Synchrony, bool) {
+func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.Resource, agreed forestall.SyncState, now time.Time) (forestall.Synchrony, bool) {
 	var there []forestall.ResourceID
 	var left []time.Time
 	for _, m := range all {
@@ -155,19 +154,19 @@ func members(p *forestall.PostgresSpec, writer forestall.Resource, all []foresta
 		}
 	}
 	slices.Sort(there)
-	if p.Sync == 0 {
+	if p.Standbys == 0 {
 		return forestall.Synchrony{}, true
 	}
-	if len(there) >= p.Sync {
-		return forestall.Synchrony{K: p.Sync, Members: there}, true
+	if len(there) >= p.Standbys {
+		return forestall.Synchrony{K: p.Standbys, Members: there}, true
 	}
 	// They became too few when that many of those that left were there still.
 	since := slices.MaxFunc([]time.Time{writer.PhaseSince, agreed.Since}, time.Time.Compare)
 	slices.SortFunc(left, func(a, b time.Time) int { return cmp.Compare(b.UnixNano(), a.UnixNano()) })
-	if i := p.Sync - len(there) - 1; i < len(left) {
+	if i := p.Standbys - len(there) - 1; i < len(left) {
 		since = left[i]
 	}
-	if after, may := p.DegradeAfter(); may && now.Sub(since) >= after {
+	if p.Degrades && now.Sub(since) >= p.DegradeAfter {
 		return forestall.Synchrony{K: len(there), Members: there}, true
 	}
 	return forestall.Synchrony{}, false
@@ -188,18 +187,18 @@ func (r run) alone() string {
 // preset is for whom the destination is to wait once it is the writer, until it is
 // told anew; nil: its driver knows nothing of that.
 func (r run) preset() *forestall.Synchrony {
-	p := r.spec.Postgres
-	if p == nil {
+	can := r.spec.Capabilities()
+	if !can.Synchronous {
 		return nil
 	}
 	var s forestall.Synchrony
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
-		if m.ID != r.dst.ID && p.Sync > 0 {
+		if m.ID != r.dst.ID && can.Sync.Standbys > 0 {
 			s.Members = append(s.Members, m.ID)
 		}
 	}
 	slices.Sort(s.Members)
-	s.K = min(p.Sync, len(s.Members))
+	s.K = min(can.Sync.Standbys, len(s.Members))
 	return &s
 }
 

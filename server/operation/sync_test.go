@@ -90,7 +90,7 @@ func commits(rt *rapid.T, m mutant) (wrong string, held int) {
 	for range rapid.IntRange(10, 60).Draw(rt, "rounds") {
 		w.now = w.now.Add(time.Second)
 		if rapid.IntRange(0, 9).Draw(rt, "spec") == 0 {
-			spec.Postgres = &forestall.PostgresSpec{Sync: rapid.IntRange(0, 2).Draw(rt, "sync"), SyncPolicy: rapid.SampledFrom([]string{forestall.StrictSync, "degrade_after 5s"}).Draw(rt, "policy")}
+			spec.Driver, spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: rapid.IntRange(0, 2).Draw(rt, "sync"), SyncPolicy: rapid.SampledFrom([]string{forestall.StrictSync, "degrade_after 5s"}).Draw(rt, "policy")}
 			w.setSpec(spec)
 		}
 		p.at += uint64(rapid.IntRange(0, 3).Draw(rt, "written"))
@@ -197,7 +197,7 @@ func TestAWriterWaitsForFewerOnlyAsItsPolicySays(t *testing.T) {
 func TestAWriterThatIsHandedBackWaitsForNobodyBeforeAStandbyGoes(t *testing.T) {
 	w := furnishedAs(t, forestall.Single, true)
 	spec := w.group().Spec
-	spec.Postgres = &forestall.PostgresSpec{Sync: 1}
+	spec.Driver, spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1}
 	w.setSpec(spec)
 	both := forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2"}}
 	w.must(fsm.OrderSync{Group: shop, Epoch: w.group().Epoch, Next: both})
@@ -236,7 +236,7 @@ func TestAFailoverThatCannotCompareWaitsForWhoeverReturns(t *testing.T) {
 			w := furnishedAs(t, forestall.Single, true)
 			w.place("shop-3", "w2", "west", "shop-1")
 			spec := w.group().Spec
-			spec.Postgres = &forestall.PostgresSpec{Sync: 1}
+			spec.Driver, spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1}
 			w.setSpec(spec)
 			both := forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2", "shop-3"}}
 			w.must(fsm.OrderSync{Group: shop, Epoch: w.group().Epoch, Next: both})

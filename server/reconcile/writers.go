@@ -35,7 +35,7 @@ func (l *Loop) fenceable(ctx context.Context, now time.Time) {
 func (l *Loop) synchronize(ctx context.Context, now time.Time) {
 	s := l.cfg.State()
 	for g := range s.Groups() {
-		if g.Spec.Postgres == nil || g.Recovery != nil {
+		if !g.Spec.Capabilities().Synchronous || g.Recovery != nil {
 			continue
 		}
 		step := operation.Synchronize(s, g.Spec.ID, l.sights(s, g.Spec.ID, operation.SyncTask(g)), now)

@@ -270,7 +270,7 @@ func carrierThere(k *situation, p proposal) forestall.Guard {
 // replaceable: two releases at a time can only serve where many may write.
 func replaceable(k *situation, _ proposal) forestall.Guard {
 	s := k.in.Spec
-	return guard("writer-policy", s.WriterPolicy == forestall.Multi && s.Driver == "process", fmt.Sprintf("%s, driver %s", s.WriterPolicy, s.Driver), "multi, driver process",
+	return guard("writer-policy", s.WriterPolicy == forestall.Multi && s.Capabilities().Rollouts, fmt.Sprintf("%s, driver %s", s.WriterPolicy, s.Driver), "multi, driver process",
 		"nothing here: a database takes another release as its own manual says")
 }
 

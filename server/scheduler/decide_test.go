@@ -19,7 +19,7 @@ import (
 func base() Snapshot {
 	none := forestall.Duration(0)
 	spec := forestall.GroupSpec{
-		ID: "shop", Kind: forestall.Service, Driver: "fake", WriterPolicy: forestall.Multi, Home: "east",
+		ID: "shop", Kind: forestall.Service, Driver: "process", WriterPolicy: forestall.Multi, Home: "east",
 		Standbys: []forestall.StandbyRule{{Environment: "west"}},
 		Policy: forestall.Policy{
 			Autonomy: forestall.Auto, DrillAge: &none, HoldDown: forestall.Duration(10 * time.Second),
@@ -727,7 +727,7 @@ func TestAPlacementNeedsARoom(t *testing.T) {
 func TestAServerThatIsToBeAdoptedIsPlacedWhereItRunsOrNowhere(t *testing.T) {
 	in := base()
 	in.Members, in.Status.Routed = nil, false
-	in.Spec.WriterPolicy, in.Spec.Postgres = forestall.Single, &forestall.PostgresSpec{Adopt: &forestall.AdoptSpec{Node: "east-2", DataDir: "/data"}}
+	in.Spec.Driver, in.Spec.WriterPolicy, in.Spec.Postgres = "postgres", forestall.Single, &forestall.PostgresSpec{Adopt: &forestall.AdoptSpec{Node: "east-2", DataDir: "/data"}}
 	if d := Decide(in); d.Operation != "" || d.Vetoed() == nil || d.Vetoed().Name != "adoption" {
 		t.Errorf("its node is not there: %s %+v", d.Reason, d.Vetoed())
 	}

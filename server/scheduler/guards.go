@@ -355,11 +355,11 @@ func writers(k *situation, p proposal) forestall.Guard {
 // standby has not received is lost, and no lag seen before says how much (rule 3).
 func kept(k *situation, p proposal) forestall.Guard {
 	const name, limit = "acknowledged-writes", "none is lost"
-	spec, held := k.in.Spec, k.in.Status.Held
+	can, held := k.in.Spec.Capabilities(), k.in.Status.Held
 	switch {
-	case spec.Postgres == nil && spec.Redis == nil:
+	case !can.HoldsData:
 		return guard(name, true, "not known to hold any", limit, "")
-	case spec.Postgres == nil || spec.Postgres.Sync == 0:
+	case can.Sync.Standbys == 0:
 		said := k.pol.AutonomyFor[forestall.Failover] != "" || k.autonomy(p) != forestall.Auto
 		return guard(name, said, "what no standby has received yet is lost", limit, "postgres.sync, or policy.autonomy_for.failover: auto, which accepts that")
 	case held.K == 0:
@@ -380,12 +380,12 @@ func kept(k *situation, p proposal) forestall.Guard {
 // bars that.
 func waited(k *situation, p proposal) forestall.Guard {
 	const name = "synchrony"
-	pg := k.in.Spec.Postgres
-	if pg == nil || pg.Sync == 0 {
+	sync := k.in.Spec.Capabilities().Sync
+	if sync.Standbys == 0 {
 		return guard(name, true, "not asked", "", "")
 	}
-	if after, degrades := pg.DegradeAfter(); degrades {
-		return guard(name, true, "waits for fewer after "+after.String(), "", "")
+	if sync.Degrades {
+		return guard(name, true, "waits for fewer after "+sync.DegradeAfter.String(), "", "")
 	}
 	n := 0
 	for _, m := range append(slices.Clone(k.standby), p.source) {
@@ -393,7 +393,7 @@ func waited(k *situation, p proposal) forestall.Guard {
 			n++
 		}
 	}
-	return guard(name, n >= pg.Sync, fmt.Sprintf("%d standbys are left for the next writer", n), fmt.Sprint(pg.Sync),
+	return guard(name, n >= sync.Standbys, fmt.Sprintf("%d standbys are left for the next writer", n), fmt.Sprint(sync.Standbys),
 		"another standby, or sync_policy: degrade_after: without, it would acknowledge nothing")
 }
 

@@ -128,8 +128,8 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 // runsOn is the one node on which the group can begin, since its data is there: a
 // server that is to be adopted. Empty: any, or the work has begun.
 func (k *situation) runsOn() forestall.NodeID {
-	if p := k.in.Spec.Postgres; p != nil && p.Adopt != nil && k.source == nil {
-		return p.Adopt.Node
+	if adopt := k.in.Spec.Capabilities().Adopt; adopt != nil && k.source == nil {
+		return adopt.Node
 	}
 	return ""
 }

@@ -111,7 +111,7 @@ func (k *situation) missing() int {
 func (k *situation) placeFirst() proposal {
 	why := "the group was applied and nothing carries it yet"
 	if k.runsOn() != "" {
-		why += fmt.Sprintf("; the PostgreSQL on %s that has its data in %s is taken over as it runs", k.runsOn(), k.in.Spec.Postgres.Adopt.DataDir)
+		why += fmt.Sprintf("; the server on %s that has its data in %s is taken over as it runs", k.runsOn(), k.in.Spec.Capabilities().Adopt.DataDir)
 	}
 	if k.source != nil {
 		why = fmt.Sprintf("%d of %d instances carry the work", len(k.carry), k.in.Spec.Instances)
@@ -151,8 +151,7 @@ func (k *situation) irreplaceable() bool {
 	if k.in.Spec.WriterPolicy == forestall.Multi || !k.failed() || !k.gone(k.source) && !k.readOnly(k.source) || !k.site(k.source).Connected {
 		return false
 	}
-	pg := k.in.Spec.Postgres
-	apart := (pg == nil || pg.Sync == 0) && !k.abreast()
+	apart := k.in.Spec.Capabilities().Sync.Standbys == 0 && !k.abreast()
 	return (len(k.standby) == 0 || apart || !kept(k, proposal{kind: forestall.Failover}).OK) &&
 		k.in.Now.Sub(k.attempt(forestall.Restart).EndedAt) >= retryAfter<<min(max(k.source.Restarts-k.pol.OnFailure.Restarts, 0), 5)
 }

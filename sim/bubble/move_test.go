@@ -14,7 +14,7 @@ import (
 func spec(id forestall.GroupID) forestall.GroupSpec {
 	const s = forestall.Duration(time.Second)
 	return forestall.GroupSpec{
-		Schema: forestall.SchemaGroup, ID: id, Kind: forestall.Service, Driver: "fake", WriterPolicy: forestall.Multi, Home: "east",
+		Schema: forestall.SchemaGroup, ID: id, Kind: forestall.Service, Driver: "process", Process: &forestall.ProcessSpec{Command: []string{"shop"}}, WriterPolicy: forestall.Multi, Home: "east",
 		CallerTimeout: s, Probes: []forestall.ProbeSpec{{Name: "work", Type: "tcp", Interval: s, Timeout: s}},
 		Listen:   &forestall.ListenSpec{Address: "127.0.0.1:8080"},
 		Standbys: []forestall.StandbyRule{{Environment: "west"}},

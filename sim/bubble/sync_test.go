@@ -12,6 +12,7 @@ import (
 // have a write before it is acknowledged.
 func replicated(k, n int) forestall.GroupSpec {
 	s := database("db")
+	s.Kind, s.Process = forestall.Database, nil
 	s.Driver, s.Postgres = "postgres", &forestall.PostgresSpec{PasswordFile: "/none", Sync: k}
 	s.Standbys = []forestall.StandbyRule{{Environment: "west", Count: n, When: forestall.StandbyWhen{Always: true}}}
 	s.Policy.Autonomy = forestall.Auto

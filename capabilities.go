@@ -1,0 +1,140 @@
+package forestall
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// Capabilities describes what a group's driver supports and how the group's spec
+// configures that support. Servers and agents use it instead of testing for a
+// particular driver.
+type Capabilities struct {
+	// Driver is the driver's name in a group spec.
+	Driver string `json:"driver"`
+	// Kinds lists the resource kinds that the driver can run.
+	Kinds []Kind `json:"kinds,omitempty"`
+	// HoldsData is true if a failover can lose acknowledged writes.
+	HoldsData bool `json:"holds_data,omitempty"`
+	// Fenceable is true if the guardian can stop a resource when its lease expires.
+	Fenceable bool `json:"fenceable,omitempty"`
+	// Synchronous is true if the primary can wait for standbys before it
+	// acknowledges a commit.
+	Synchronous bool `json:"synchronous,omitempty"`
+	// Adoption is true if the driver can take over a server that is already running.
+	Adoption bool `json:"adoption,omitempty"`
+	// Rollouts is true if two releases can serve side by side.
+	Rollouts bool `json:"rollouts,omitempty"`
+
+	// Sync is the group's synchronous replication policy.
+	Sync SyncPolicy `json:"-"`
+	// Adopt is the running server that the group takes over, or nil.
+	Adopt *AdoptSpec `json:"-"`
+}
+
+// SyncPolicy is a group's synchronous replication policy. The zero value means
+// asynchronous replication.
+type SyncPolicy struct {
+	// Standbys is the number of standbys that must store a commit before the
+	// primary acknowledges it.
+	Standbys int
+	// Degrades is true if the primary may wait for fewer standbys after too few
+	// have been available for DegradeAfter.
+	Degrades     bool
+	DegradeAfter time.Duration
+}
+
+// driverEntry is one row of the driver table.
+type driverEntry struct {
+	Capabilities
+	// defaults fills in the defaults of the driver's section of a spec.
+	defaults func(GroupSpec) GroupSpec
+	// validate checks the driver's section. It runs for every spec, so that it can
+	// reject the section in a group that uses another driver.
+	validate func(GroupSpec, *faults)
+	// configure adds the capabilities that depend on the spec. It may be nil.
+	configure func(GroupSpec, Capabilities) Capabilities
+}
+
+// driverTable lists every driver of this release.
+var driverTable = []driverEntry{
+	{
+		Capabilities: Capabilities{Driver: "process", Kinds: []Kind{Service, Database, Network}, Fenceable: true, Rollouts: true},
+		defaults:     func(s GroupSpec) GroupSpec { s.Process = s.Process.withDefaults(); return s },
+		validate:     GroupSpec.validateProcess,
+	},
+	{
+		Capabilities: Capabilities{Driver: "postgres", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, Synchronous: true, Adoption: true},
+		defaults:     func(s GroupSpec) GroupSpec { s.Postgres = s.Postgres.withDefaults(); return s },
+		validate:     GroupSpec.validatePostgres,
+		configure:    GroupSpec.postgresCapabilities,
+	},
+	{
+		Capabilities: Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true},
+		defaults:     func(s GroupSpec) GroupSpec { s.Redis = s.Redis.withDefaults(); return s },
+		validate:     GroupSpec.validateRedis,
+	},
+}
+
+func (s GroupSpec) postgresCapabilities(c Capabilities) Capabilities {
+	if p := s.Postgres; p != nil {
+		c.Adopt, c.Sync.Standbys = p.Adopt, p.Sync
+		if p.SyncPolicy != "" && p.SyncPolicy != StrictSync {
+			c.Sync.DegradeAfter, c.Sync.Degrades = p.DegradeAfter()
+		}
+	}
+	return c
+}
+
+// Drivers returns the capabilities of every driver of this release.
+func Drivers() []Capabilities {
+	all := make([]Capabilities, len(driverTable))
+	for i, d := range driverTable {
+		all[i] = d.Capabilities
+	}
+	return all
+}
+
+// Capabilities returns the capabilities of the group's driver. An unknown driver
+// gets the safe assumptions: it holds data and cannot be fenced. The caller must not
+// modify Kinds or Adopt.
+func (s GroupSpec) Capabilities() Capabilities {
+	for _, d := range driverTable {
+		if d.Driver != s.Driver {
+			continue
+		}
+		if d.configure != nil {
+			return d.configure(s, d.Capabilities)
+		}
+		return d.Capabilities
+	}
+	return Capabilities{Driver: s.Driver, HoldsData: true}
+}
+
+// ValidateNew checks a spec that a user submits. In addition to the checks of
+// Validate, it rejects an unknown driver and a kind that the driver cannot run.
+// Stored specs are not checked again, so those of earlier releases still load.
+func (s GroupSpec) ValidateNew() error {
+	f := &faults{}
+	f.list, _ = s.Validate().(FieldErrors)
+	about := func(field string) func(*FieldError) bool {
+		return func(e *FieldError) bool { return e.Field == field }
+	}
+	switch kinds := s.Capabilities().Kinds; {
+	case s.Driver == "":
+	case len(kinds) == 0:
+		var names []string
+		for _, d := range driverTable {
+			names = append(names, d.Driver)
+		}
+		f.list = slices.DeleteFunc(f.list, about("driver"))
+		f.add("driver", s.Driver, "unknown driver; use one of "+strings.Join(names, ", "))
+	case !slices.Contains(kinds, s.Kind) && !slices.ContainsFunc(f.list, about("kind")):
+		f.add("kind", s.Kind, "driver "+s.Driver+" cannot run this kind; use "+string(kinds[0]))
+	}
+	return f.err()
+}
+
+// HoldsSessions reports whether routers pause client sessions between transactions
+// during a switchover. l may be nil.
+func (l *ListenSpec) HoldsSessions() bool { return l != nil && l.Protocol == ProtocolPostgres }
