@@ -127,5 +127,7 @@ type Observed struct {
 	CPUs float64 `json:"cpus,omitempty"`
 	// Glass says that it writes because a person broke glass for it; nil: it does not.
 	Glass *BrokenGlass `json:"glass,omitempty"`
-	At    time.Time    `json:"at"`
+	// Config reports whether the group spec is in effect. It is nil until the agent has checked.
+	Config *ConfigState `json:"config,omitempty"`
+	At     time.Time    `json:"at"`
 }

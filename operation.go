@@ -19,6 +19,9 @@ const (
 	Drill        OperationKind = "drill"
 	Rollout      OperationKind = "rollout"
 	Restart      OperationKind = "restart"
+	// RollingRestart restarts the running resources of a group one at a time. Only an
+	// operator starts it.
+	RollingRestart OperationKind = "rolling-restart"
 )
 
 // OperationState is how far a saga is.
@@ -168,6 +171,9 @@ const (
 	VerbDrill       TaskVerb = "drill"
 	VerbSynchronize TaskVerb = "synchronize" // have the writer wait for Task.Sync
 	VerbRelease     TaskVerb = "release"
+	// VerbReconfigure stops a running resource and starts it with the current spec, in
+	// the same role. If that fails, the agent starts it with the previous spec.
+	VerbReconfigure TaskVerb = "reconfigure"
 	// VerbWithhold is for the agent itself: it promises the group's writer no more
 	// that it may go on without servers, and is done when its last promise is over.
 	VerbWithhold TaskVerb = "withhold"

@@ -150,8 +150,12 @@ type GetStatusResponse struct {
 	QuorumLost    bool   `protobuf:"varint,20,opt,name=quorum_lost,json=quorumLost,proto3" json:"quorum_lost,omitempty"` // no leader, and no majority of servers: nothing is decided
 	// Rules that the cluster goes by, and the newest that the server that answered
 	// knows (docs/operate/upgrade.md). Absent: an older release, which knows the first.
-	Rules         uint32 `protobuf:"varint,30,opt,name=rules,proto3" json:"rules,omitempty"`
-	RulesKnown    uint32 `protobuf:"varint,31,opt,name=rules_known,json=rulesKnown,proto3" json:"rules_known,omitempty"`
+	Rules      uint32 `protobuf:"varint,30,opt,name=rules,proto3" json:"rules,omitempty"`
+	RulesKnown uint32 `protobuf:"varint,31,opt,name=rules_known,json=rulesKnown,proto3" json:"rules_known,omitempty"`
+	// Groups by Protection.state. Only the leader reports it.
+	ProtectionStates []*GroupsInState `protobuf:"bytes,90,rep,name=protection_states,json=protectionStates,proto3" json:"protection_states,omitempty"`
+	// Groups by Group.config_status. Only the leader reports it.
+	ConfigStates  []*GroupsInState `protobuf:"bytes,91,rep,name=config_states,json=configStates,proto3" json:"config_states,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -338,6 +342,20 @@ func (x *GetStatusResponse) GetRulesKnown() uint32 {
 		return x.RulesKnown
 	}
 	return 0
+}
+
+func (x *GetStatusResponse) GetProtectionStates() []*GroupsInState {
+	if x != nil {
+		return x.ProtectionStates
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetConfigStates() []*GroupsInState {
+	if x != nil {
+		return x.ConfigStates
+	}
+	return nil
 }
 
 // GroupsInState are the groups whose state is the same.
@@ -1019,7 +1037,9 @@ type ApplyGroupResponse struct {
 	// What differs from the defaults, each as path: value (default value).
 	Departures []string `protobuf:"bytes,2,rep,name=departures,proto3" json:"departures,omitempty"`
 	// What the planner would do under the new spec, now.
-	Plan          *Decision `protobuf:"bytes,3,opt,name=plan,proto3" json:"plan,omitempty"`
+	Plan *Decision `protobuf:"bytes,3,opt,name=plan,proto3" json:"plan,omitempty"`
+	// The fields that differ from the stored spec. Empty for a new group.
+	Changes       []*SpecChange `protobuf:"bytes,90,rep,name=changes,proto3" json:"changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1071,6 +1091,13 @@ func (x *ApplyGroupResponse) GetDepartures() []string {
 func (x *ApplyGroupResponse) GetPlan() *Decision {
 	if x != nil {
 		return x.Plan
+	}
+	return nil
+}
+
+func (x *ApplyGroupResponse) GetChanges() []*SpecChange {
+	if x != nil {
+		return x.Changes
 	}
 	return nil
 }
@@ -1206,19 +1233,21 @@ func (x *DeleteGroupResponse) GetOperation() *Operation {
 }
 
 type StartOperationRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	Source        string                 `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`           // resource; default: the one that carries the work
-	Destination   string                 `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"` // resource; default: the readiest standby
-	Environment   string                 `protobuf:"bytes,5,opt,name=environment,proto3" json:"environment,omitempty"` // for pre-provision, when there is no destination yet
-	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`           // for the audit log; required
-	ValidateOnly  bool                   `protobuf:"varint,7,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
-	RequestId     string                 `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	Weights       map[string]int32       `protobuf:"bytes,9,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // redirect: percent by resource
-	Alone         bool                   `protobuf:"varint,10,opt,name=alone,proto3" json:"alone,omitempty"`                                                                              // of a move: the rest of the group's unit stays where it is
-	Rollout       *RolloutSpec           `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"`                                                                           // what a rollout brings
-	Undo          bool                   `protobuf:"varint,71,opt,name=undo,proto3" json:"undo,omitempty"`                                                                                // of a rollout, in place of what it brings: back to the release before, or to the destination, while its copy is kept
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Group        string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Kind         string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Source       string                 `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`           // resource; default: the one that carries the work
+	Destination  string                 `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"` // resource; default: the readiest standby
+	Environment  string                 `protobuf:"bytes,5,opt,name=environment,proto3" json:"environment,omitempty"` // for pre-provision, when there is no destination yet
+	Reason       string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`           // for the audit log; required
+	ValidateOnly bool                   `protobuf:"varint,7,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	RequestId    string                 `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Weights      map[string]int32       `protobuf:"bytes,9,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // redirect: percent by resource
+	Alone        bool                   `protobuf:"varint,10,opt,name=alone,proto3" json:"alone,omitempty"`                                                                              // of a move: the rest of the group's unit stays where it is
+	Rollout      *RolloutSpec           `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"`                                                                           // what a rollout brings
+	Undo         bool                   `protobuf:"varint,71,opt,name=undo,proto3" json:"undo,omitempty"`                                                                                // of a rollout, in place of what it brings: back to the release before, or to the destination, while its copy is kept
+	// For a rolling restart: restart the active instance in place instead of switching over.
+	InPlace       bool `protobuf:"varint,90,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1333,6 +1362,13 @@ func (x *StartOperationRequest) GetRollout() *RolloutSpec {
 func (x *StartOperationRequest) GetUndo() bool {
 	if x != nil {
 		return x.Undo
+	}
+	return false
+}
+
+func (x *StartOperationRequest) GetInPlace() bool {
+	if x != nil {
+		return x.InPlace
 	}
 	return false
 }
@@ -3662,6 +3698,7 @@ type ExplainResponse struct {
 	LostWeights   []*LostWeight          `protobuf:"bytes,40,rep,name=lost_weights,json=lostWeights,proto3" json:"lost_weights,omitempty"` // now, for a group
 	Near          []*NearWork            `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                  // as above
 	Needless      *NeedlessMoves         `protobuf:"bytes,60,opt,name=needless,proto3" json:"needless,omitempty"`                          // for a group
+	Protection    *Protection            `protobuf:"bytes,90,opt,name=protection,proto3" json:"protection,omitempty"`                      // The current protection status, if the subject is a group.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3748,6 +3785,13 @@ func (x *ExplainResponse) GetNear() []*NearWork {
 func (x *ExplainResponse) GetNeedless() *NeedlessMoves {
 	if x != nil {
 		return x.Needless
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetProtection() *Protection {
+	if x != nil {
+		return x.Protection
 	}
 	return nil
 }
@@ -7796,7 +7840,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\n" +
 	"\x1cforestall/v1/forestall.proto\x12\fforestall.v1\x1a\x18forestall/v1/types.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"4\n" +
 	"\x10GetStatusRequest\x12 \n" +
-	"\vconsistency\x18\x01 \x01(\tR\vconsistency\"\xa4\x06\n" +
+	"\vconsistency\x18\x01 \x01(\tR\vconsistency\"\xb0\a\n" +
 	"\x11GetStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -7823,7 +7867,9 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"quorumLost\x12\x14\n" +
 	"\x05rules\x18\x1e \x01(\rR\x05rules\x12\x1f\n" +
 	"\vrules_known\x18\x1f \x01(\rR\n" +
-	"rulesKnownB\x12\n" +
+	"rulesKnown\x12H\n" +
+	"\x11protection_states\x18Z \x03(\v2\x1b.forestall.v1.GroupsInStateR\x10protectionStates\x12@\n" +
+	"\rconfig_states\x18[ \x03(\v2\x1b.forestall.v1.GroupsInStateR\fconfigStatesB\x12\n" +
 	"\x10_nodes_connected\"S\n" +
 	"\rGroupsInState\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
@@ -7872,13 +7918,14 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x04etag\x18\x02 \x01(\x04R\x04etag\x12#\n" +
 	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tR\trequestId\"\x8b\x01\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\"\xbf\x01\n" +
 	"\x12ApplyGroupResponse\x12)\n" +
 	"\x05group\x18\x01 \x01(\v2\x13.forestall.v1.GroupR\x05group\x12\x1e\n" +
 	"\n" +
 	"departures\x18\x02 \x03(\tR\n" +
 	"departures\x12*\n" +
-	"\x04plan\x18\x03 \x01(\v2\x16.forestall.v1.DecisionR\x04plan\"\xb9\x01\n" +
+	"\x04plan\x18\x03 \x01(\v2\x16.forestall.v1.DecisionR\x04plan\x122\n" +
+	"\achanges\x18Z \x03(\v2\x18.forestall.v1.SpecChangeR\achanges\"\xb9\x01\n" +
 	"\x12DeleteGroupRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04etag\x18\x02 \x01(\x04R\x04etag\x12\x1d\n" +
@@ -7888,7 +7935,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\vdisposition\x18\x05 \x01(\x0e2\x19.forestall.v1.DispositionR\vdisposition\"\x82\x01\n" +
 	"\x13DeleteGroupResponse\x124\n" +
 	"\tresources\x18\x01 \x03(\v2\x16.forestall.v1.ResourceR\tresources\x125\n" +
-	"\toperation\x18\x02 \x01(\v2\x17.forestall.v1.OperationR\toperation\"\xe0\x03\n" +
+	"\toperation\x18\x02 \x01(\v2\x17.forestall.v1.OperationR\toperation\"\xfb\x03\n" +
 	"\x15StartOperationRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -7903,7 +7950,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05alone\x18\n" +
 	" \x01(\bR\x05alone\x123\n" +
 	"\arollout\x18F \x01(\v2\x19.forestall.v1.RolloutSpecR\arollout\x12\x12\n" +
-	"\x04undo\x18G \x01(\bR\x04undo\x1a:\n" +
+	"\x04undo\x18G \x01(\bR\x04undo\x12\x19\n" +
+	"\bin_place\x18Z \x01(\bR\ainPlace\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"\x9d\x01\n" +
@@ -8060,7 +8108,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\tdecisions\x18\x01 \x03(\v2\x16.forestall.v1.DecisionR\tdecisions\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"*\n" +
 	"\x0eExplainRequest\x12\x18\n" +
-	"\asubject\x18\x01 \x01(\tR\asubject\"\x8a\x03\n" +
+	"\asubject\x18\x01 \x01(\tR\asubject\"\xc4\x03\n" +
 	"\x0fExplainResponse\x122\n" +
 	"\bdecision\x18\x01 \x01(\v2\x16.forestall.v1.DecisionR\bdecision\x12\x1c\n" +
 	"\tidentical\x18\x02 \x01(\bR\tidentical\x12\x18\n" +
@@ -8069,7 +8117,10 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\toperation\x18\x05 \x01(\v2\x17.forestall.v1.OperationR\toperation\x12;\n" +
 	"\flost_weights\x18( \x03(\v2\x18.forestall.v1.LostWeightR\vlostWeights\x12*\n" +
 	"\x04near\x18) \x03(\v2\x16.forestall.v1.NearWorkR\x04near\x127\n" +
-	"\bneedless\x18< \x01(\v2\x1b.forestall.v1.NeedlessMovesR\bneedless\"\x8a\x01\n" +
+	"\bneedless\x18< \x01(\v2\x1b.forestall.v1.NeedlessMovesR\bneedless\x128\n" +
+	"\n" +
+	"protection\x18Z \x01(\v2\x18.forestall.v1.ProtectionR\n" +
+	"protection\"\x8a\x01\n" +
 	"\x14ListDecisionsRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\x05R\bpageSize\x12\x1d\n" +
@@ -8615,24 +8666,26 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*Operation)(nil),                  // 132: forestall.v1.Operation
 	(*NeedlessMoves)(nil),              // 133: forestall.v1.NeedlessMoves
 	(*GroupSpec)(nil),                  // 134: forestall.v1.GroupSpec
-	(*Resource)(nil),                   // 135: forestall.v1.Resource
-	(*RolloutSpec)(nil),                // 136: forestall.v1.RolloutSpec
-	(*Outcome)(nil),                    // 137: forestall.v1.Outcome
-	(*Model)(nil),                      // 138: forestall.v1.Model
-	(*Alarm)(nil),                      // 139: forestall.v1.Alarm
-	(*FailureScore)(nil),               // 140: forestall.v1.FailureScore
-	(*Evidence)(nil),                   // 141: forestall.v1.Evidence
-	(*Observed)(nil),                   // 142: forestall.v1.Observed
-	(*Node)(nil),                       // 143: forestall.v1.Node
-	(*LostWeight)(nil),                 // 144: forestall.v1.LostWeight
-	(*NearWork)(nil),                   // 145: forestall.v1.NearWork
-	(*durationpb.Duration)(nil),        // 146: google.protobuf.Duration
-	(*JoinToken)(nil),                  // 147: forestall.v1.JoinToken
-	(*Event)(nil),                      // 148: forestall.v1.Event
-	(*RouterStatus)(nil),               // 149: forestall.v1.RouterStatus
-	(*Position)(nil),                   // 150: forestall.v1.Position
-	(*Route)(nil),                      // 151: forestall.v1.Route
-	(*Synchrony)(nil),                  // 152: forestall.v1.Synchrony
+	(*SpecChange)(nil),                 // 135: forestall.v1.SpecChange
+	(*Resource)(nil),                   // 136: forestall.v1.Resource
+	(*RolloutSpec)(nil),                // 137: forestall.v1.RolloutSpec
+	(*Outcome)(nil),                    // 138: forestall.v1.Outcome
+	(*Model)(nil),                      // 139: forestall.v1.Model
+	(*Alarm)(nil),                      // 140: forestall.v1.Alarm
+	(*FailureScore)(nil),               // 141: forestall.v1.FailureScore
+	(*Evidence)(nil),                   // 142: forestall.v1.Evidence
+	(*Observed)(nil),                   // 143: forestall.v1.Observed
+	(*Node)(nil),                       // 144: forestall.v1.Node
+	(*LostWeight)(nil),                 // 145: forestall.v1.LostWeight
+	(*NearWork)(nil),                   // 146: forestall.v1.NearWork
+	(*Protection)(nil),                 // 147: forestall.v1.Protection
+	(*durationpb.Duration)(nil),        // 148: google.protobuf.Duration
+	(*JoinToken)(nil),                  // 149: forestall.v1.JoinToken
+	(*Event)(nil),                      // 150: forestall.v1.Event
+	(*RouterStatus)(nil),               // 151: forestall.v1.RouterStatus
+	(*Position)(nil),                   // 152: forestall.v1.Position
+	(*Route)(nil),                      // 153: forestall.v1.Route
+	(*Synchrony)(nil),                  // 154: forestall.v1.Synchrony
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	124, // 0: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
@@ -8641,210 +8694,214 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	127, // 3: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
 	128, // 4: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
 	3,   // 5: forestall.v1.GetStatusResponse.group_states:type_name -> forestall.v1.GroupsInState
-	129, // 6: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
-	129, // 7: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
-	129, // 8: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
-	130, // 9: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
-	130, // 10: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
-	131, // 11: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
-	132, // 12: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
-	133, // 13: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	134, // 14: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
-	130, // 15: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
-	131, // 16: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
-	0,   // 17: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
-	135, // 18: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
-	132, // 19: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
-	121, // 20: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
-	136, // 21: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
-	132, // 22: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
-	131, // 23: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
-	132, // 24: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
-	132, // 25: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
-	131, // 26: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
-	132, // 27: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
-	132, // 28: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
-	132, // 29: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
-	137, // 30: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
-	138, // 31: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
-	138, // 32: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
-	139, // 33: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
-	138, // 34: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
-	138, // 35: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
-	138, // 36: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
-	135, // 37: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
-	135, // 38: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
-	140, // 39: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
-	141, // 40: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
-	142, // 41: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
-	143, // 42: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
-	143, // 43: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
-	135, // 44: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
-	124, // 45: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
-	126, // 46: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
-	134, // 47: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
-	131, // 48: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
-	131, // 49: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
-	140, // 50: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
-	132, // 51: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
-	144, // 52: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
-	145, // 53: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
-	133, // 54: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	131, // 55: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
-	124, // 56: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
-	125, // 57: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
-	146, // 58: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
-	124, // 59: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
-	146, // 60: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	147, // 61: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
-	147, // 62: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
-	84,  // 63: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
-	127, // 64: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
-	85,  // 65: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
-	88,  // 66: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
-	148, // 67: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
-	148, // 68: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
-	140, // 69: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
-	98,  // 70: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
-	100, // 71: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
-	101, // 72: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
-	122, // 73: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
-	99,  // 74: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
-	135, // 75: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
-	127, // 76: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
-	141, // 77: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
-	142, // 78: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
-	149, // 79: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
-	146, // 80: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	150, // 81: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	103, // 82: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	106, // 83: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	107, // 84: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	110, // 85: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	105, // 86: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	151, // 87: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	146, // 88: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	104, // 89: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	135, // 90: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	146, // 91: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	150, // 92: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	152, // 93: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	109, // 94: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	108, // 95: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	123, // 96: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	146, // 97: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	104, // 98: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	146, // 99: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	146, // 100: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	1,   // 101: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	4,   // 102: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	6,   // 103: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	8,   // 104: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	10,  // 105: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	12,  // 106: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	14,  // 107: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	16,  // 108: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	18,  // 109: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	20,  // 110: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	22,  // 111: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	24,  // 112: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	26,  // 113: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	28,  // 114: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	30,  // 115: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	32,  // 116: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	34,  // 117: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	36,  // 118: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	38,  // 119: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	40,  // 120: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	42,  // 121: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	44,  // 122: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	46,  // 123: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	48,  // 124: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	50,  // 125: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	52,  // 126: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	54,  // 127: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	56,  // 128: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	58,  // 129: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	60,  // 130: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	62,  // 131: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	64,  // 132: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	66,  // 133: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	68,  // 134: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	70,  // 135: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	72,  // 136: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	74,  // 137: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	76,  // 138: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	91,  // 139: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	78,  // 140: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	80,  // 141: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	82,  // 142: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	86,  // 143: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	89,  // 144: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	93,  // 145: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	95,  // 146: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	97,  // 147: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	111, // 148: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	113, // 149: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	115, // 150: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	119, // 151: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	117, // 152: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	2,   // 153: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	5,   // 154: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	7,   // 155: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	9,   // 156: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	11,  // 157: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	13,  // 158: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	15,  // 159: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	17,  // 160: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	19,  // 161: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	21,  // 162: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	23,  // 163: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	25,  // 164: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	27,  // 165: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	29,  // 166: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	31,  // 167: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	33,  // 168: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	35,  // 169: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	37,  // 170: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	39,  // 171: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	41,  // 172: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	43,  // 173: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	45,  // 174: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	47,  // 175: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	49,  // 176: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	51,  // 177: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	53,  // 178: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	55,  // 179: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	57,  // 180: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	59,  // 181: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	61,  // 182: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	63,  // 183: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	65,  // 184: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	67,  // 185: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	69,  // 186: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	71,  // 187: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	73,  // 188: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	75,  // 189: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	77,  // 190: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	92,  // 191: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	79,  // 192: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	81,  // 193: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	83,  // 194: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	87,  // 195: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	90,  // 196: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	94,  // 197: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	96,  // 198: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	102, // 199: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	112, // 200: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	114, // 201: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	116, // 202: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	120, // 203: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	118, // 204: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	153, // [153:205] is the sub-list for method output_type
-	101, // [101:153] is the sub-list for method input_type
-	101, // [101:101] is the sub-list for extension type_name
-	101, // [101:101] is the sub-list for extension extendee
-	0,   // [0:101] is the sub-list for field type_name
+	3,   // 6: forestall.v1.GetStatusResponse.protection_states:type_name -> forestall.v1.GroupsInState
+	3,   // 7: forestall.v1.GetStatusResponse.config_states:type_name -> forestall.v1.GroupsInState
+	129, // 8: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
+	129, // 9: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
+	129, // 10: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
+	130, // 11: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
+	130, // 12: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
+	131, // 13: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
+	132, // 14: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
+	133, // 15: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	134, // 16: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
+	130, // 17: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
+	131, // 18: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
+	135, // 19: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
+	0,   // 20: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
+	136, // 21: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
+	132, // 22: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
+	121, // 23: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
+	137, // 24: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
+	132, // 25: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
+	131, // 26: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
+	132, // 27: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
+	132, // 28: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
+	131, // 29: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
+	132, // 30: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
+	132, // 31: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
+	132, // 32: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
+	138, // 33: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
+	139, // 34: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
+	139, // 35: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
+	140, // 36: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
+	139, // 37: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
+	139, // 38: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
+	139, // 39: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
+	136, // 40: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
+	136, // 41: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
+	141, // 42: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
+	142, // 43: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
+	143, // 44: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
+	144, // 45: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
+	144, // 46: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
+	136, // 47: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
+	124, // 48: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
+	126, // 49: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
+	134, // 50: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
+	131, // 51: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
+	131, // 52: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
+	141, // 53: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
+	132, // 54: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
+	145, // 55: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
+	146, // 56: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
+	133, // 57: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	147, // 58: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
+	131, // 59: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
+	124, // 60: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
+	125, // 61: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
+	148, // 62: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
+	124, // 63: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
+	148, // 64: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	149, // 65: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
+	149, // 66: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
+	84,  // 67: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
+	127, // 68: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
+	85,  // 69: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
+	88,  // 70: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
+	150, // 71: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
+	150, // 72: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
+	141, // 73: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
+	98,  // 74: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
+	100, // 75: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
+	101, // 76: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
+	122, // 77: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
+	99,  // 78: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
+	136, // 79: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
+	127, // 80: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
+	142, // 81: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
+	143, // 82: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
+	151, // 83: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
+	148, // 84: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	152, // 85: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	103, // 86: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	106, // 87: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	107, // 88: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	110, // 89: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	105, // 90: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	153, // 91: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	148, // 92: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	104, // 93: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	136, // 94: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	148, // 95: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	152, // 96: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	154, // 97: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	109, // 98: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	108, // 99: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	123, // 100: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	148, // 101: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	104, // 102: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	148, // 103: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	148, // 104: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	1,   // 105: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	4,   // 106: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	6,   // 107: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	8,   // 108: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	10,  // 109: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	12,  // 110: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	14,  // 111: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	16,  // 112: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	18,  // 113: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	20,  // 114: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	22,  // 115: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	24,  // 116: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	26,  // 117: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	28,  // 118: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	30,  // 119: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	32,  // 120: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	34,  // 121: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	36,  // 122: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	38,  // 123: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	40,  // 124: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	42,  // 125: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	44,  // 126: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	46,  // 127: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	48,  // 128: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	50,  // 129: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	52,  // 130: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	54,  // 131: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	56,  // 132: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	58,  // 133: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	60,  // 134: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	62,  // 135: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	64,  // 136: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	66,  // 137: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	68,  // 138: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	70,  // 139: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	72,  // 140: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	74,  // 141: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	76,  // 142: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	91,  // 143: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	78,  // 144: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	80,  // 145: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	82,  // 146: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	86,  // 147: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	89,  // 148: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	93,  // 149: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	95,  // 150: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	97,  // 151: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	111, // 152: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	113, // 153: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	115, // 154: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	119, // 155: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	117, // 156: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	2,   // 157: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	5,   // 158: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	7,   // 159: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	9,   // 160: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	11,  // 161: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	13,  // 162: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	15,  // 163: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	17,  // 164: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	19,  // 165: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	21,  // 166: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	23,  // 167: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	25,  // 168: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	27,  // 169: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	29,  // 170: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	31,  // 171: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	33,  // 172: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	35,  // 173: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	37,  // 174: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	39,  // 175: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	41,  // 176: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	43,  // 177: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	45,  // 178: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	47,  // 179: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	49,  // 180: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	51,  // 181: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	53,  // 182: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	55,  // 183: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	57,  // 184: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	59,  // 185: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	61,  // 186: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	63,  // 187: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	65,  // 188: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	67,  // 189: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	69,  // 190: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	71,  // 191: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	73,  // 192: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	75,  // 193: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	77,  // 194: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	92,  // 195: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	79,  // 196: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	81,  // 197: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	83,  // 198: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	87,  // 199: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	90,  // 200: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	94,  // 201: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	96,  // 202: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	102, // 203: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	112, // 204: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	114, // 205: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	116, // 206: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	120, // 207: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	118, // 208: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	157, // [157:209] is the sub-list for method output_type
+	105, // [105:157] is the sub-list for method input_type
+	105, // [105:105] is the sub-list for extension type_name
+	105, // [105:105] is the sub-list for extension extendee
+	0,   // [0:105] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }

@@ -2414,7 +2414,11 @@ type Group struct {
 	Taken       uint64          `protobuf:"varint,27,opt,name=taken,proto3" json:"taken,omitempty"`                               // the highest epoch that a node has seen and no server issued; the next one is above it
 	// Since servers took up an older state, until a person accepts what runs: nothing
 	// is begun for the group meanwhile.
-	Recovery      *Recovery `protobuf:"bytes,30,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	Recovery *Recovery `protobuf:"bytes,30,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	// Whether the group would survive the loss of its active host now. Only the leader reports it.
+	Protection *Protection `protobuf:"bytes,90,opt,name=protection,proto3" json:"protection,omitempty"`
+	// Whether the spec is in effect: the worst Resource.config_status of the group's resources.
+	ConfigStatus  string `protobuf:"bytes,91,opt,name=config_status,json=configStatus,proto3" json:"config_status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2622,6 +2626,20 @@ func (x *Group) GetRecovery() *Recovery {
 		return x.Recovery
 	}
 	return nil
+}
+
+func (x *Group) GetProtection() *Protection {
+	if x != nil {
+		return x.Protection
+	}
+	return nil
+}
+
+func (x *Group) GetConfigStatus() string {
+	if x != nil {
+		return x.ConfigStatus
+	}
+	return ""
 }
 
 // Recovery is which state was taken up, and what nodes have of the group.
@@ -2919,6 +2937,14 @@ type Resource struct {
 	Joined        uint64                 `protobuf:"varint,22,opt,name=joined,proto3" json:"joined,omitempty"`                          // index at which it came, if its writer had been told before whom to ask when no server answers
 	StaleSince    *timestamppb.Timestamp `protobuf:"bytes,23,opt,name=stale_since,json=staleSince,proto3" json:"stale_since,omitempty"` // of a standby: it has not been ready since that writer began, and may lack what that acknowledged
 	Artifact      string                 `protobuf:"bytes,70,opt,name=artifact,proto3" json:"artifact,omitempty"`                       // release that it was placed with
+	// Replication status of a database. Absent if the resource's agent is not reporting.
+	Replication *Replication `protobuf:"bytes,90,opt,name=replication,proto3" json:"replication,omitempty"`
+	// Whether the group spec is in effect, from best to worst: applied, pending_restart,
+	// applying (the agent has not confirmed the current spec) or failed. Empty for a resource
+	// that is not running. Only the leader reports it.
+	ConfigStatus string `protobuf:"bytes,91,opt,name=config_status,json=configStatus,proto3" json:"config_status,omitempty"`
+	// The changes that are pending a restart, or the reload error.
+	Config        *ConfigState `protobuf:"bytes,92,opt,name=config,proto3" json:"config,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3119,6 +3145,27 @@ func (x *Resource) GetArtifact() string {
 		return x.Artifact
 	}
 	return ""
+}
+
+func (x *Resource) GetReplication() *Replication {
+	if x != nil {
+		return x.Replication
+	}
+	return nil
+}
+
+func (x *Resource) GetConfigStatus() string {
+	if x != nil {
+		return x.ConfigStatus
+	}
+	return ""
+}
+
+func (x *Resource) GetConfig() *ConfigState {
+	if x != nil {
+		return x.Config
+	}
+	return nil
 }
 
 type Evidence struct {
@@ -3638,6 +3685,7 @@ type Observed struct {
 	Commits       bool                   `protobuf:"varint,12,opt,name=commits,proto3" json:"commits,omitempty"` // a commit of its agent's ended within this look
 	Cpu           float64                `protobuf:"fixed64,40,opt,name=cpu,proto3" json:"cpu,omitempty"`        // processors that it uses
 	Cpus          float64                `protobuf:"fixed64,41,opt,name=cpus,proto3" json:"cpus,omitempty"`      // processors that it may use; 0: not known
+	Config        *ConfigState           `protobuf:"bytes,90,opt,name=config,proto3" json:"config,omitempty"`    // How the running resource differs from its group spec.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3768,6 +3816,13 @@ func (x *Observed) GetCpus() float64 {
 		return x.Cpus
 	}
 	return 0
+}
+
+func (x *Observed) GetConfig() *ConfigState {
+	if x != nil {
+		return x.Config
+	}
+	return nil
 }
 
 // BrokenGlass: a person made the resource the writer without any server.
@@ -6727,6 +6782,353 @@ func (x *JoinToken) GetFormer() string {
 	return ""
 }
 
+// Protection reports whether a group would survive the loss of its active host now.
+type Protection struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	State         string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`   // protected, manual (an operator must start or approve the failover) or unprotected.
+	Guard         string                 `protobuf:"bytes,2,opt,name=guard,proto3" json:"guard,omitempty"`   // The guard that would block the failover, if any.
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"` // What would happen, or what prevents a failover.
+	Remedy        string                 `protobuf:"bytes,4,opt,name=remedy,proto3" json:"remedy,omitempty"` // What to do about it. Empty when protected.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Protection) Reset() {
+	*x = Protection{}
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Protection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Protection) ProtoMessage() {}
+
+func (x *Protection) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Protection.ProtoReflect.Descriptor instead.
+func (*Protection) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *Protection) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *Protection) GetGuard() string {
+	if x != nil {
+		return x.Guard
+	}
+	return ""
+}
+
+func (x *Protection) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Protection) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
+// Replication is the replication status of one database resource.
+type Replication struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`                            // primary or replica, as the database reports it.
+	Timeline      uint32                 `protobuf:"varint,2,opt,name=timeline,proto3" json:"timeline,omitempty"`                   // Increases with each promotion.
+	Lsn           string                 `protobuf:"bytes,3,opt,name=lsn,proto3" json:"lsn,omitempty"`                              // Replayed log position in PostgreSQL's notation, such as 0/16B3748.
+	LagBytes      int64                  `protobuf:"varint,4,opt,name=lag_bytes,json=lagBytes,proto3" json:"lag_bytes,omitempty"`   // How far a replica is behind the primary.
+	Lag           *durationpb.Duration   `protobuf:"bytes,5,opt,name=lag,proto3" json:"lag,omitempty"`                              // The same, as time.
+	SyncState     string                 `protobuf:"bytes,6,opt,name=sync_state,json=syncState,proto3" json:"sync_state,omitempty"` // For a replica: sync, async or disconnected.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replication) Reset() {
+	*x = Replication{}
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replication) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replication) ProtoMessage() {}
+
+func (x *Replication) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Replication.ProtoReflect.Descriptor instead.
+func (*Replication) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *Replication) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *Replication) GetTimeline() uint32 {
+	if x != nil {
+		return x.Timeline
+	}
+	return 0
+}
+
+func (x *Replication) GetLsn() string {
+	if x != nil {
+		return x.Lsn
+	}
+	return ""
+}
+
+func (x *Replication) GetLagBytes() int64 {
+	if x != nil {
+		return x.LagBytes
+	}
+	return 0
+}
+
+func (x *Replication) GetLag() *durationpb.Duration {
+	if x != nil {
+		return x.Lag
+	}
+	return nil
+}
+
+func (x *Replication) GetSyncState() string {
+	if x != nil {
+		return x.SyncState
+	}
+	return ""
+}
+
+// ConfigState reports how a running resource differs from its group spec.
+type ConfigState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Spec          string                 `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`       // Digest of the spec that the resource was compared with.
+	Pending       []*PendingChange       `protobuf:"bytes,2,rep,name=pending,proto3" json:"pending,omitempty"` // Changes that take effect at the next restart.
+	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`     // Why the spec could not be loaded. The previous configuration stays in effect.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigState) Reset() {
+	*x = ConfigState{}
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigState) ProtoMessage() {}
+
+func (x *ConfigState) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
+func (*ConfigState) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *ConfigState) GetSpec() string {
+	if x != nil {
+		return x.Spec
+	}
+	return ""
+}
+
+func (x *ConfigState) GetPending() []*PendingChange {
+	if x != nil {
+		return x.Pending
+	}
+	return nil
+}
+
+func (x *ConfigState) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+// PendingChange is one setting or file that needs a restart to take effect.
+type PendingChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Field         string                 `protobuf:"bytes,1,opt,name=field,proto3" json:"field,omitempty"`                                    // Path in the group spec, such as postgres.settings.max_connections.
+	Detail        string                 `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`                                  // Describes the change, such as "200 -> 150".
+	PrimaryFirst  bool                   `protobuf:"varint,3,opt,name=primary_first,json=primaryFirst,proto3" json:"primary_first,omitempty"` // The primary must restart before the standbys.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PendingChange) Reset() {
+	*x = PendingChange{}
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PendingChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PendingChange) ProtoMessage() {}
+
+func (x *PendingChange) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
+func (*PendingChange) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *PendingChange) GetField() string {
+	if x != nil {
+		return x.Field
+	}
+	return ""
+}
+
+func (x *PendingChange) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *PendingChange) GetPrimaryFirst() bool {
+	if x != nil {
+		return x.PrimaryFirst
+	}
+	return false
+}
+
+// SpecChange is one field that differs between the stored group spec and a new one.
+type SpecChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Field string                 `protobuf:"bytes,1,opt,name=field,proto3" json:"field,omitempty"` // Path in the group spec.
+	From  string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`   // Previous value. Empty if the field was not set.
+	To    string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`       // New value. Empty if the field was removed.
+	// How the change takes effect: live (immediately), reload (agents reload the running
+	// resources and report what needs a restart), restart, rollout or immutable (refused).
+	Effect        string `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SpecChange) Reset() {
+	*x = SpecChange{}
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SpecChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SpecChange) ProtoMessage() {}
+
+func (x *SpecChange) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
+func (*SpecChange) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *SpecChange) GetField() string {
+	if x != nil {
+		return x.Field
+	}
+	return ""
+}
+
+func (x *SpecChange) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *SpecChange) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *SpecChange) GetEffect() string {
+	if x != nil {
+		return x.Effect
+	}
+	return ""
+}
+
 var File_forestall_v1_types_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_types_proto_rawDesc = "" +
@@ -6984,7 +7386,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06Window\x12\x12\n" +
 	"\x04days\x18\x01 \x03(\tR\x04days\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\tR\x05start\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\tR\x03end\"\xbc\b\n" +
+	"\x03end\x18\x03 \x01(\tR\x03end\"\x9b\t\n" +
 	"\x05Group\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1c\n" +
@@ -7014,7 +7416,11 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x04near\x18) \x03(\v2\x16.forestall.v1.NearWorkR\x04near\x12\x12\n" +
 	"\x04unit\x18\x1a \x03(\tR\x04unit\x12\x14\n" +
 	"\x05taken\x18\x1b \x01(\x04R\x05taken\x122\n" +
-	"\brecovery\x18\x1e \x01(\v2\x16.forestall.v1.RecoveryR\brecovery\"}\n" +
+	"\brecovery\x18\x1e \x01(\v2\x16.forestall.v1.RecoveryR\brecovery\x128\n" +
+	"\n" +
+	"protection\x18Z \x01(\v2\x18.forestall.v1.ProtectionR\n" +
+	"protection\x12#\n" +
+	"\rconfig_status\x18[ \x01(\tR\fconfigStatus\"}\n" +
 	"\bRecovery\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\tR\x05cause\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12)\n" +
@@ -7033,7 +7439,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vControlLoss\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
-	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\"\xfe\x05\n" +
+	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\"\x93\a\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
@@ -7061,7 +7467,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06joined\x18\x16 \x01(\x04R\x06joined\x12;\n" +
 	"\vstale_since\x18\x17 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"staleSince\x12\x1a\n" +
-	"\bartifact\x18F \x01(\tR\bartifact\"\x9a\x03\n" +
+	"\bartifact\x18F \x01(\tR\bartifact\x12;\n" +
+	"\vreplication\x18Z \x01(\v2\x19.forestall.v1.ReplicationR\vreplication\x12#\n" +
+	"\rconfig_status\x18[ \x01(\tR\fconfigStatus\x121\n" +
+	"\x06config\x18\\ \x01(\v2\x19.forestall.v1.ConfigStateR\x06config\"\x9a\x03\n" +
 	"\bEvidence\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12\x18\n" +
@@ -7111,7 +7520,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x9b\x03\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xce\x03\n" +
 	"\bObserved\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\tR\arunning\x12\x12\n" +
@@ -7127,7 +7536,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05glass\x18\v \x01(\v2\x19.forestall.v1.BrokenGlassR\x05glass\x12\x18\n" +
 	"\acommits\x18\f \x01(\bR\acommits\x12\x10\n" +
 	"\x03cpu\x18( \x01(\x01R\x03cpu\x12\x12\n" +
-	"\x04cpus\x18) \x01(\x01R\x04cpus\"\xa3\x01\n" +
+	"\x04cpus\x18) \x01(\x01R\x04cpus\x121\n" +
+	"\x06config\x18Z \x01(\v2\x19.forestall.v1.ConfigStateR\x06config\"\xa3\x01\n" +
 	"\vBrokenGlass\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bresource\x18\x02 \x01(\tR\bresource\x12\x14\n" +
@@ -7416,7 +7826,35 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"expires_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\x12\x17\n" +
 	"\aused_by\x18\a \x01(\tR\x06usedBy\x12\x14\n" +
 	"\x05index\x18\b \x01(\x04R\x05index\x12\x16\n" +
-	"\x06former\x18\t \x01(\tR\x06formerB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"\x06former\x18\t \x01(\tR\x06former\"h\n" +
+	"\n" +
+	"Protection\x12\x14\n" +
+	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
+	"\x05guard\x18\x02 \x01(\tR\x05guard\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x16\n" +
+	"\x06remedy\x18\x04 \x01(\tR\x06remedy\"\xb8\x01\n" +
+	"\vReplication\x12\x12\n" +
+	"\x04role\x18\x01 \x01(\tR\x04role\x12\x1a\n" +
+	"\btimeline\x18\x02 \x01(\rR\btimeline\x12\x10\n" +
+	"\x03lsn\x18\x03 \x01(\tR\x03lsn\x12\x1b\n" +
+	"\tlag_bytes\x18\x04 \x01(\x03R\blagBytes\x12+\n" +
+	"\x03lag\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x03lag\x12\x1d\n" +
+	"\n" +
+	"sync_state\x18\x06 \x01(\tR\tsyncState\"n\n" +
+	"\vConfigState\x12\x12\n" +
+	"\x04spec\x18\x01 \x01(\tR\x04spec\x125\n" +
+	"\apending\x18\x02 \x03(\v2\x1b.forestall.v1.PendingChangeR\apending\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"b\n" +
+	"\rPendingChange\x12\x14\n" +
+	"\x05field\x18\x01 \x01(\tR\x05field\x12\x16\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\x12#\n" +
+	"\rprimary_first\x18\x03 \x01(\bR\fprimaryFirst\"^\n" +
+	"\n" +
+	"SpecChange\x12\x14\n" +
+	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x03 \x01(\tR\x02to\x12\x16\n" +
+	"\x06effect\x18\x04 \x01(\tR\x06effectB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_types_proto_rawDescOnce sync.Once
@@ -7430,7 +7868,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*Node)(nil),                  // 1: forestall.v1.Node
@@ -7499,21 +7937,26 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*Event)(nil),                 // 64: forestall.v1.Event
 	(*Server)(nil),                // 65: forestall.v1.Server
 	(*JoinToken)(nil),             // 66: forestall.v1.JoinToken
-	nil,                           // 67: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 68: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 69: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 70: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 71: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 72: forestall.v1.Operation.WeightsEntry
-	(*timestamppb.Timestamp)(nil), // 73: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 74: google.protobuf.Duration
-	(*structpb.Struct)(nil),       // 75: google.protobuf.Struct
+	(*Protection)(nil),            // 67: forestall.v1.Protection
+	(*Replication)(nil),           // 68: forestall.v1.Replication
+	(*ConfigState)(nil),           // 69: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 70: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 71: forestall.v1.SpecChange
+	nil,                           // 72: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 73: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 74: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 75: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 76: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 77: forestall.v1.Operation.WeightsEntry
+	(*timestamppb.Timestamp)(nil), // 78: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 79: google.protobuf.Duration
+	(*structpb.Struct)(nil),       // 80: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
-	73,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	73,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	78,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	78,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
 	57,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	74,  // 3: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	79,  // 3: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	4,   // 4: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	10,  // 5: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	12,  // 6: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
@@ -7522,55 +7965,55 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	17,  // 9: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
 	5,   // 10: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
 	7,   // 11: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	67,  // 12: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	72,  // 12: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	8,   // 13: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	74,  // 14: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	79,  // 14: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	9,   // 15: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	9,   // 16: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	9,   // 17: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	68,  // 18: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	74,  // 19: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	74,  // 20: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	73,  // 18: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	79,  // 19: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	79,  // 20: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	6,   // 21: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	69,  // 22: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	74,  // 23: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	74,  // 24: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	74,  // 22: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	79,  // 23: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	79,  // 24: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
 	11,  // 25: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
 	9,   // 26: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	74,  // 27: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	74,  // 28: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	70,  // 29: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	74,  // 30: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	74,  // 31: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	74,  // 32: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	79,  // 27: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	79,  // 28: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	75,  // 29: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	79,  // 30: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	79,  // 31: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	79,  // 32: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
 	15,  // 33: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
 	16,  // 34: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	71,  // 35: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	74,  // 36: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	76,  // 35: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	79,  // 36: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
 	18,  // 37: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	74,  // 38: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	74,  // 39: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	79,  // 38: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	79,  // 39: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
 	19,  // 40: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
 	20,  // 41: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
 	21,  // 42: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	74,  // 43: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	74,  // 44: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	79,  // 43: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	79,  // 44: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
 	22,  // 45: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	74,  // 46: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	79,  // 46: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
 	23,  // 47: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
 	24,  // 48: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
 	24,  // 49: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	74,  // 50: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	74,  // 51: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	74,  // 52: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	74,  // 53: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	74,  // 54: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	79,  // 50: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	79,  // 51: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	79,  // 52: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	79,  // 53: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	79,  // 54: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
 	2,   // 55: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	73,  // 56: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	73,  // 57: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	73,  // 58: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	78,  // 56: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	78,  // 57: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	78,  // 58: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
 	54,  // 59: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	73,  // 60: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	78,  // 60: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
 	30,  // 61: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
 	33,  // 62: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
 	57,  // 63: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
@@ -7580,87 +8023,93 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	63,  // 67: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
 	62,  // 68: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
 	26,  // 69: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	73,  // 70: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	27,  // 71: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	30,  // 72: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	39,  // 73: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	39,  // 74: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	73,  // 75: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	73,  // 76: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	73,  // 77: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	73,  // 78: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	73,  // 79: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	73,  // 80: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	32,  // 81: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	73,  // 82: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	74,  // 83: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	74,  // 84: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	74,  // 85: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	74,  // 86: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	74,  // 87: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	74,  // 88: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	73,  // 89: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	35,  // 90: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	32,  // 91: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	74,  // 92: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	34,  // 93: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	73,  // 94: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	38,  // 95: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	37,  // 96: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	73,  // 97: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	40,  // 98: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	40,  // 99: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	74,  // 100: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	39,  // 101: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	73,  // 102: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	43,  // 103: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	54,  // 104: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	73,  // 105: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	73,  // 106: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	44,  // 107: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	72,  // 108: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	40,  // 109: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	42,  // 110: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	74,  // 111: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	74,  // 112: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	24,  // 113: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	73,  // 114: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	73,  // 115: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	74,  // 116: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	73,  // 117: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	73,  // 118: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	46,  // 119: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	75,  // 120: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	44,  // 121: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	73,  // 122: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	73,  // 123: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	73,  // 124: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	73,  // 125: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	73,  // 126: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	50,  // 127: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	51,  // 128: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	51,  // 129: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	73,  // 130: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	44,  // 131: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	73,  // 132: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	73,  // 133: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	13,  // 134: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	55,  // 135: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	73,  // 136: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	58,  // 137: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	59,  // 138: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	74,  // 139: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	61,  // 140: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	73,  // 141: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	75,  // 142: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	74,  // 143: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	73,  // 144: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	73,  // 145: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	146, // [146:146] is the sub-list for method output_type
-	146, // [146:146] is the sub-list for method input_type
-	146, // [146:146] is the sub-list for extension type_name
-	146, // [146:146] is the sub-list for extension extendee
-	0,   // [0:146] is the sub-list for field type_name
+	67,  // 70: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	78,  // 71: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	27,  // 72: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	30,  // 73: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	39,  // 74: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	39,  // 75: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	78,  // 76: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	78,  // 77: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	78,  // 78: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	78,  // 79: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	78,  // 80: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	78,  // 81: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	68,  // 82: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	69,  // 83: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	32,  // 84: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	78,  // 85: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	79,  // 86: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	79,  // 87: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	79,  // 88: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	79,  // 89: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	79,  // 90: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	79,  // 91: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	78,  // 92: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	35,  // 93: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	32,  // 94: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	79,  // 95: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	34,  // 96: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	78,  // 97: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	38,  // 98: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	37,  // 99: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	69,  // 100: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	78,  // 101: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	40,  // 102: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	40,  // 103: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	79,  // 104: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	39,  // 105: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	78,  // 106: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	43,  // 107: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	54,  // 108: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	78,  // 109: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	78,  // 110: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	44,  // 111: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	77,  // 112: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	40,  // 113: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	42,  // 114: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	79,  // 115: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	79,  // 116: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	24,  // 117: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	78,  // 118: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	78,  // 119: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	79,  // 120: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	78,  // 121: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	78,  // 122: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	46,  // 123: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	80,  // 124: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	44,  // 125: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	78,  // 126: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	78,  // 127: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	78,  // 128: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	78,  // 129: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	78,  // 130: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	50,  // 131: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	51,  // 132: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	51,  // 133: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	78,  // 134: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	44,  // 135: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	78,  // 136: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	78,  // 137: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	13,  // 138: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	55,  // 139: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	78,  // 140: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	58,  // 141: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	59,  // 142: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	79,  // 143: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	61,  // 144: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	78,  // 145: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	80,  // 146: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	79,  // 147: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	78,  // 148: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	78,  // 149: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	79,  // 150: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	70,  // 151: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	152, // [152:152] is the sub-list for method output_type
+	152, // [152:152] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -7676,7 +8125,7 @@ func file_forestall_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   73,
+			NumMessages:   78,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
