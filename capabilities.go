@@ -30,6 +30,8 @@ type Capabilities struct {
 	Sync SyncPolicy `json:"-"`
 	// Adopt is the running server that the group takes over, or nil.
 	Adopt *AdoptSpec `json:"-"`
+	// AdoptReplicas lists the running replicas that the group takes over.
+	AdoptReplicas []AdoptSpec `json:"-"`
 }
 
 // SyncPolicy is a group's synchronous replication policy. The zero value means
@@ -78,7 +80,7 @@ var driverTable = []driverEntry{
 
 func (s GroupSpec) postgresCapabilities(c Capabilities) Capabilities {
 	if p := s.Postgres; p != nil {
-		c.Adopt, c.Sync.Standbys = p.Adopt, p.Sync
+		c.Adopt, c.AdoptReplicas, c.Sync.Standbys = p.Adopt, p.AdoptReplicas, p.Sync
 		if p.SyncPolicy != "" && p.SyncPolicy != StrictSync {
 			c.Sync.DegradeAfter, c.Sync.Degrades = p.DegradeAfter()
 		}

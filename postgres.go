@@ -52,6 +52,13 @@ type PostgresSpec struct {
 	// objection; anything else, or no end within 10s, is one, with its last words.
 	Veto  []string   `json:"veto,omitempty"`
 	Adopt *AdoptSpec `json:"adopt,omitempty"` // take over a running server instead of making one
+	// AdoptReplicas lists running streaming replicas of the adopted primary that
+	// become standbys without being copied again. It requires Adopt. Default: none.
+	AdoptReplicas []AdoptSpec `json:"adopt_replicas,omitempty"`
+	// AdoptAsync permits adopting a primary that commits synchronously into a group
+	// whose Sync is lower, so that commits wait for fewer standbys or for none.
+	// Default: false, which refuses such an adoption.
+	AdoptAsync bool `json:"adopt_async,omitempty"`
 }
 
 // AdoptSpec names a PostgreSQL server that runs already and becomes the first
@@ -116,7 +123,7 @@ var postgresOwn = []string{
 	"listen_addresses", "max_slot_wal_keep_size", "port", "primary_conninfo", "primary_slot_name", "promote_trigger_file",
 	"recovery_end_command", "recovery_target", "recovery_target_action", "recovery_target_inclusive", "recovery_target_lsn",
 	"recovery_target_name", "recovery_target_time", "recovery_target_timeline", "recovery_target_xid", "restart_after_crash",
-	"synchronous_standby_names", "unix_socket_directories", "wal_level", "wal_log_hints", "wal_retrieve_retry_interval",
+	"synchronous_standby_names", "unix_socket_directories", "wal_log_hints", "wal_retrieve_retry_interval",
 }
 
 func (s GroupSpec) validatePostgres(f *faults) {
@@ -169,15 +176,12 @@ func (s GroupSpec) validatePostgres(f *faults) {
 	if len(p.Veto) > 0 && !strings.HasPrefix(p.Veto[0], "/") {
 		f.add("postgres.veto[0]", p.Veto[0], "use an absolute path")
 	}
-	if a := p.Adopt; a != nil {
-		if a.Node == "" {
-			f.missing("postgres.adopt.node", "name the node on which the server runs")
+	for _, name := range slices.Sorted(maps.Keys(p.Settings)) {
+		if strings.EqualFold(name, "wal_level") {
+			oneOf(f, "postgres.settings."+name, p.Settings[name], "replica", "logical")
 		}
-		if !strings.HasPrefix(a.DataDir, "/") {
-			f.add("postgres.adopt.data_dir", a.DataDir, "use the absolute path that SHOW data_directory gives")
-		}
-		f.within("postgres.adopt.port", a.Port, 0, 65535)
 	}
+	s.validateAdoption(f)
 }
 
 // section reports whether the section called name, of the driver so called, is

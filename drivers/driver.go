@@ -20,6 +20,7 @@ type Ref struct {
 	Task     forestall.TaskID
 	Group    forestall.GroupID
 	Resource forestall.ResourceID
+	Node     forestall.NodeID // the node that runs the task; empty outside a task
 	Epoch    uint64
 	Spec     forestall.GroupSpec
 	Dir      string // the resource's own directory on this node; the driver owns all below it

@@ -687,8 +687,12 @@ type PostgresSpec struct {
 	SyncPolicy       string                 `protobuf:"bytes,19,opt,name=sync_policy,json=syncPolicy,proto3" json:"sync_policy,omitempty"` // strict, or "degrade_after 30s"
 	Veto             []string               `protobuf:"bytes,20,rep,name=veto,proto3" json:"veto,omitempty"`
 	Adopt            *AdoptSpec             `protobuf:"bytes,21,opt,name=adopt,proto3" json:"adopt,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Running replicas of the adopted primary that become standbys without a new copy.
+	AdoptReplicas []*AdoptSpec `protobuf:"bytes,60,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
+	// Permits adoption to make commits wait for fewer standbys than they do now.
+	AdoptAsync    bool `protobuf:"varint,61,opt,name=adopt_async,json=adoptAsync,proto3" json:"adopt_async,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PostgresSpec) Reset() {
@@ -866,6 +870,20 @@ func (x *PostgresSpec) GetAdopt() *AdoptSpec {
 		return x.Adopt
 	}
 	return nil
+}
+
+func (x *PostgresSpec) GetAdoptReplicas() []*AdoptSpec {
+	if x != nil {
+		return x.AdoptReplicas
+	}
+	return nil
+}
+
+func (x *PostgresSpec) GetAdoptAsync() bool {
+	if x != nil {
+		return x.AdoptAsync
+	}
+	return false
 }
 
 // AdoptSpec names a server that runs already.
@@ -7209,7 +7227,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bartifact\x18F \x01(\tR\bartifact\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x98\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf9\x06\n" +
 	"\fPostgresSpec\x12\x17\n" +
 	"\abin_dir\x18\x01 \x01(\tR\x06binDir\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -7237,7 +7255,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vsync_policy\x18\x13 \x01(\tR\n" +
 	"syncPolicy\x12\x12\n" +
 	"\x04veto\x18\x14 \x03(\tR\x04veto\x12-\n" +
-	"\x05adopt\x18\x15 \x01(\v2\x17.forestall.v1.AdoptSpecR\x05adopt\x1a;\n" +
+	"\x05adopt\x18\x15 \x01(\v2\x17.forestall.v1.AdoptSpecR\x05adopt\x12>\n" +
+	"\x0eadopt_replicas\x18< \x03(\v2\x17.forestall.v1.AdoptSpecR\radoptReplicas\x12\x1f\n" +
+	"\vadopt_async\x18= \x01(\bR\n" +
+	"adoptAsync\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"N\n" +
@@ -7975,141 +7996,142 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	79,  // 19: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
 	79,  // 20: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	6,   // 21: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	74,  // 22: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	79,  // 23: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	79,  // 24: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	11,  // 25: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	9,   // 26: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	79,  // 27: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	79,  // 28: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	75,  // 29: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	79,  // 30: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	79,  // 31: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	79,  // 32: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	15,  // 33: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	16,  // 34: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	76,  // 35: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	79,  // 36: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	18,  // 37: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	79,  // 38: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	79,  // 39: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	19,  // 40: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	20,  // 41: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	21,  // 42: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	79,  // 43: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	79,  // 44: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	22,  // 45: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	79,  // 46: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	23,  // 47: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	24,  // 48: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	24,  // 49: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	79,  // 50: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	79,  // 51: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	79,  // 52: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	79,  // 53: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	79,  // 54: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	2,   // 55: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	78,  // 56: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	78,  // 57: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	78,  // 58: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	54,  // 59: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	78,  // 60: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	30,  // 61: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	33,  // 62: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	57,  // 63: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	28,  // 64: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	29,  // 65: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	3,   // 66: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	63,  // 67: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	62,  // 68: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	26,  // 69: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	67,  // 70: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	78,  // 71: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	27,  // 72: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	30,  // 73: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	39,  // 74: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	39,  // 75: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	78,  // 76: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	78,  // 77: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	78,  // 78: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	78,  // 79: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	78,  // 80: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	78,  // 81: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	68,  // 82: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	69,  // 83: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	32,  // 84: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	78,  // 85: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	79,  // 86: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	79,  // 87: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	79,  // 88: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	79,  // 89: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	79,  // 90: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	79,  // 91: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	78,  // 92: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	35,  // 93: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	32,  // 94: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	79,  // 95: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	34,  // 96: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	78,  // 97: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	38,  // 98: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	37,  // 99: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	69,  // 100: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	78,  // 101: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	40,  // 102: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	40,  // 103: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	79,  // 104: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	39,  // 105: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	78,  // 106: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	43,  // 107: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	54,  // 108: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	78,  // 109: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	78,  // 110: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	44,  // 111: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	77,  // 112: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	40,  // 113: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	42,  // 114: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	79,  // 115: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	79,  // 116: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	24,  // 117: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	78,  // 118: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	78,  // 119: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	79,  // 120: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	78,  // 121: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	78,  // 122: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	46,  // 123: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	80,  // 124: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	44,  // 125: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	78,  // 126: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	78,  // 127: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	78,  // 128: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	78,  // 129: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	78,  // 130: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	50,  // 131: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	51,  // 132: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	51,  // 133: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	78,  // 134: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	44,  // 135: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	78,  // 136: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	78,  // 137: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	13,  // 138: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	55,  // 139: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	78,  // 140: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	58,  // 141: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	59,  // 142: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	79,  // 143: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	61,  // 144: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	78,  // 145: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	80,  // 146: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	79,  // 147: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	78,  // 148: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	78,  // 149: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	79,  // 150: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	70,  // 151: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	152, // [152:152] is the sub-list for method output_type
-	152, // [152:152] is the sub-list for method input_type
-	152, // [152:152] is the sub-list for extension type_name
-	152, // [152:152] is the sub-list for extension extendee
-	0,   // [0:152] is the sub-list for field type_name
+	6,   // 22: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	74,  // 23: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	79,  // 24: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	79,  // 25: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	11,  // 26: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	9,   // 27: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	79,  // 28: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	79,  // 29: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	75,  // 30: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	79,  // 31: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	79,  // 32: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	79,  // 33: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	15,  // 34: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	16,  // 35: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	76,  // 36: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	79,  // 37: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	18,  // 38: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	79,  // 39: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	79,  // 40: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	19,  // 41: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	20,  // 42: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	21,  // 43: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	79,  // 44: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	79,  // 45: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	22,  // 46: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	79,  // 47: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	23,  // 48: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	24,  // 49: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	24,  // 50: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	79,  // 51: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	79,  // 52: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	79,  // 53: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	79,  // 54: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	79,  // 55: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	2,   // 56: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	78,  // 57: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	78,  // 58: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	78,  // 59: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	54,  // 60: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	78,  // 61: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	30,  // 62: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	33,  // 63: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	57,  // 64: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	28,  // 65: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	29,  // 66: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	3,   // 67: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	63,  // 68: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	62,  // 69: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	26,  // 70: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	67,  // 71: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	78,  // 72: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	27,  // 73: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	30,  // 74: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	39,  // 75: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	39,  // 76: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	78,  // 77: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	78,  // 78: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	78,  // 79: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	78,  // 80: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	78,  // 81: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	78,  // 82: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	68,  // 83: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	69,  // 84: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	32,  // 85: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	78,  // 86: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	79,  // 87: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	79,  // 88: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	79,  // 89: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	79,  // 90: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	79,  // 91: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	79,  // 92: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	78,  // 93: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	35,  // 94: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	32,  // 95: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	79,  // 96: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	34,  // 97: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	78,  // 98: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	38,  // 99: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	37,  // 100: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	69,  // 101: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	78,  // 102: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	40,  // 103: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	40,  // 104: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	79,  // 105: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	39,  // 106: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	78,  // 107: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	43,  // 108: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	54,  // 109: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	78,  // 110: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	78,  // 111: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	44,  // 112: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	77,  // 113: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	40,  // 114: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	42,  // 115: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	79,  // 116: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	79,  // 117: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	24,  // 118: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	78,  // 119: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	78,  // 120: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	79,  // 121: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	78,  // 122: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	78,  // 123: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	46,  // 124: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	80,  // 125: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	44,  // 126: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	78,  // 127: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	78,  // 128: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	78,  // 129: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	78,  // 130: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	78,  // 131: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	50,  // 132: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	51,  // 133: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	51,  // 134: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	78,  // 135: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	44,  // 136: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	78,  // 137: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	78,  // 138: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	13,  // 139: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	55,  // 140: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	78,  // 141: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	58,  // 142: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	59,  // 143: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	79,  // 144: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	61,  // 145: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	78,  // 146: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	80,  // 147: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	79,  // 148: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	78,  // 149: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	78,  // 150: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	79,  // 151: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	70,  // 152: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	153, // [153:153] is the sub-list for method output_type
+	153, // [153:153] is the sub-list for method input_type
+	153, // [153:153] is the sub-list for extension type_name
+	153, // [153:153] is the sub-list for extension extendee
+	0,   // [0:153] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }

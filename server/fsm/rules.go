@@ -87,6 +87,9 @@ func since(c Command) Rules {
 			return People
 		}
 	case PutGroup:
+		if c.Spec.UsesExtendedAdoption() {
+			return Availability
+		}
 		if p := c.Spec.Policy; p.Ramp.MaxLatency != 0 || p.Canary.WarmUp != 0 {
 			return Rollouts
 		}

@@ -1,0 +1,62 @@
+package forestall
+
+import (
+	"fmt"
+	"strings"
+)
+
+// validateAdoption checks postgres.adopt and the fields that depend on it.
+func (s GroupSpec) validateAdoption(f *faults) {
+	p := s.Postgres
+	if p.Adopt == nil {
+		if len(p.AdoptReplicas) > 0 || p.AdoptAsync {
+			f.missing("postgres.adopt", "name the primary to adopt, or remove postgres.adopt_replicas and postgres.adopt_async")
+		}
+		return
+	}
+	p.Adopt.validate(f, "postgres.adopt")
+	used := map[NodeID]bool{p.Adopt.Node: true}
+	for i, r := range p.AdoptReplicas {
+		field := fmt.Sprintf("postgres.adopt_replicas[%d]", i)
+		r.validate(f, field)
+		if used[r.Node] && r.Node != "" {
+			f.add(field+".node", r.Node, "adopt at most one server per node")
+		}
+		used[r.Node] = true
+	}
+	kept := 0
+	for _, r := range s.Standbys {
+		if r.When.Always && r.Tier != Warm {
+			kept = max(kept, r.Count, 1)
+		}
+	}
+	if n := len(p.AdoptReplicas); n > kept {
+		f.add("postgres.adopt_replicas", n, fmt.Sprintf("add a rule for hot standbys with when: {always: true} and count: %d, so that the group keeps every replica", n))
+	}
+}
+
+func (a AdoptSpec) validate(f *faults, field string) {
+	if a.Node == "" {
+		f.missing(field+".node", "name the node on which the server runs")
+	}
+	if !strings.HasPrefix(a.DataDir, "/") {
+		f.add(field+".data_dir", a.DataDir, "use the absolute path that SHOW data_directory returns")
+	}
+	f.within(field+".port", a.Port, 0, 65535)
+}
+
+// UsesExtendedAdoption reports whether the spec sets postgres.adopt_replicas,
+// postgres.adopt_async or wal_level. Servers reject these before cluster feature
+// version 5.
+func (s GroupSpec) UsesExtendedAdoption() bool {
+	p := s.Postgres
+	if p == nil {
+		return false
+	}
+	for name := range p.Settings {
+		if strings.EqualFold(name, "wal_level") {
+			return true
+		}
+	}
+	return len(p.AdoptReplicas) > 0 || p.AdoptAsync
+}
