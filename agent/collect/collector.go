@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/dbstats"
 )
 
 // Config says where to look. The zero value looks at this host.
@@ -54,7 +55,7 @@ type resource struct {
 	dir       *dirSize
 	log       *logTail
 	scraper   *scraper
-	database  *database
+	database  dbstats.Source
 	failing   map[string]bool // what of it cannot be read; said once
 	samples   []Sample
 	seen      bool
@@ -114,7 +115,7 @@ func (r *resource) close() {
 		r.scraper.close()
 	}
 	if r.database != nil {
-		r.database.close()
+		r.database.Close()
 	}
 }
 
@@ -156,7 +157,7 @@ func (c *Collector) Sample(ctx context.Context, now time.Time, targets []Target)
 			scrapes.Go(func() { c.read(r, targets[i].Resource, "metrics", r.scraper.fetch(ctx)) })
 		}
 		if r.database != nil {
-			scrapes.Go(func() { c.read(r, targets[i].Resource, "database", r.database.ask(ctx, now)) })
+			scrapes.Go(func() { c.read(r, targets[i].Resource, "database", r.database.Query(ctx, now)) })
 		}
 	}
 	for id, r := range c.resources {
@@ -196,8 +197,9 @@ func (c *Collector) Sample(ctx context.Context, now time.Time, targets []Target)
 		}
 		if r.database != nil {
 			s.samples = r.samples
-			r.database.report(targets[i].Spec.Postgres, targets[i].Dir, &s)
-			logDisk(targets[i].Dir, &s)
+			for _, v := range r.database.Samples(targets[i].Spec, targets[i].Dir) {
+				s.blame(v.Cause).add(v.Series, v.Value, v.Limit, v.Unit, Role(v.Role))
+			}
 			r.samples = s.samples
 		}
 		c.batches[i+1].Samples = r.samples
@@ -233,13 +235,13 @@ func (c *Collector) resource(t *Target) *resource {
 	if r.scraper == nil && wanted {
 		r.scraper = newScraper(t.Spec, t.Address)
 	}
-	wanted = t.Spec.Postgres != nil && t.Address != "" && len(t.PIDs) > 0
-	if r.database != nil && (!wanted || !r.database.fits(t)) {
-		r.database.close()
+	wanted = t.Address != "" && len(t.PIDs) > 0
+	if r.database != nil && (!wanted || !r.database.Matches(t.Spec, t.Address)) {
+		r.database.Close()
 		r.database = nil
 	}
 	if r.database == nil && wanted {
-		r.database = newDatabase(t.Spec, t.Address)
+		r.database = dbstats.New(t.Spec, t.Address)
 	}
 	return r
 }

@@ -30,9 +30,7 @@ import (
 	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/drivers/postgres"
 	"github.com/forestall/forestall/drivers/process"
-	"github.com/forestall/forestall/drivers/redis"
 	"github.com/forestall/forestall/internal/conf"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/probes/http"
@@ -212,16 +210,9 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 	}()
 	defer func() { cancel(); <-done }()
 	return agent.Run(ctx, cfg, agent.Parts{
-		Drivers: map[string]drivers.Driver{
-			"process": process.New(process.Config{
-				Helper: []string{"/proc/self/exe", "exec-with-limits"}, // this very program, even after an upgrade
-				Cgroup: cfg.Cgroup, Check: http.Check, Log: log,
-			}),
-			"postgres": postgres.New(postgres.Config{Log: log}),
-			"redis":    redis.New(redis.Config{Log: log}),
-		},
-		Probes: allProbes(),
-		Ask:    http.Ask,
+		Drivers: newDrivers(cfg, log),
+		Probes:  allProbes(),
+		Ask:     http.Ask,
 		Router: func(file string, stands func(forestall.GroupID, uint64) bool, advise func(forestall.Route) routing.Advice) (agent.Router, error) {
 			own, err := proxy.New(proxy.Config{Node: cfg.Node, File: file, Authority: stands, Advise: advise, Log: log, Metrics: metrics})
 			if err != nil {
@@ -269,14 +260,7 @@ func (g guarding) run(ctx context.Context, f func(ctx context.Context, log *slog
 
 // stop ends a resource's process set, whichever driver made it.
 func (g guarding) stop(ctx context.Context, r forestall.ResourceID) error {
-	dir := filepath.Join(*g.resources, string(r))
-	if postgres.Owns(dir) {
-		return postgres.Stop(ctx, dir)
-	}
-	if redis.Owns(dir) {
-		return redis.Stop(ctx, dir)
-	}
-	return errors.Join(process.Stop(ctx, dir, r, *g.cgroup), postgres.Stop(ctx, dir), redis.Stop(ctx, dir)) // a lost record saves nobody
+	return stopResource(ctx, filepath.Join(*g.resources, string(r)), r, *g.cgroup)
 }
 
 // runGuardian is the guardian process: it stops what it must by itself.

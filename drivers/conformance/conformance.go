@@ -37,6 +37,10 @@ type Subject struct {
 	Data bool
 	// BadSpecs are specs that Check must refuse, by name.
 	BadSpecs map[string]forestall.GroupSpec
+	// Owns and Stop are the functions that the guardian uses to fence the resource
+	// in a directory. They are nil for a driver that the guardian does not run.
+	Owns func(dir string) bool
+	Stop func(ctx context.Context, dir string) error
 }
 
 // verb is a method of a driver.
@@ -55,6 +59,9 @@ func Run(t *testing.T, s Subject) {
 	t.Run("what it did not create stays", s.strangers)
 	t.Run("a drill leaves nothing and hurts nothing", s.drill)
 	t.Run("every tier can be activated", s.tiers)
+	if s.Stop != nil {
+		t.Run("the guardian stops it without a driver", s.guardianStop)
+	}
 	for name, spec := range s.BadSpecs {
 		t.Run("refuses "+name, func(t *testing.T) {
 			var faults forestall.FieldErrors
@@ -62,6 +69,24 @@ func Run(t *testing.T, s Subject) {
 				t.Errorf("got %v, want forestall.FieldErrors", err)
 			}
 		})
+	}
+}
+
+func (s Subject) guardianStop(t *testing.T) {
+	ref := s.begin(t, "guarded")
+	ref.Tier, ref.Task = forestall.Hot, "guarded"
+	s.prepare(t, ref)
+	s.do(t, drivers.Driver.Activate, ref)
+	if !s.Owns(ref.Dir) || s.Owns(t.TempDir()) {
+		t.Error("Owns must be true for the resource's directory and false for an empty one")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	defer cancel()
+	if err := s.Stop(ctx, ref.Dir); err != nil {
+		t.Fatal(err)
+	}
+	if n := s.Instances(t, ref); n != 0 {
+		t.Errorf("%d instances are running after Stop", n)
 	}
 }
 

@@ -16,7 +16,7 @@ func TestTheDriverKeepsTheContract(t *testing.T) {
 		s.Postgres = &p
 		return s
 	}
-	conformance.Run(t, b.Subject(func() *Driver { return New(b.Driver.cfg) }, crash, instances, map[string]forestall.GroupSpec{
+	subject := b.Subject(func() *Driver { return New(b.Driver.cfg) }, crash, instances, map[string]forestall.GroupSpec{
 		"no postgres section":       {},
 		"missing programs":          bad(func(p *forestall.PostgresSpec) { p.BinDir = "/no/such/place" }),
 		"a user that is not there":  bad(func(p *forestall.PostgresSpec) { p.OSUser = "no-such-user" }),
@@ -25,5 +25,7 @@ func TestTheDriverKeepsTheContract(t *testing.T) {
 		"no password":               bad(func(p *forestall.PostgresSpec) { p.PasswordFile = "" }),
 		"an unknown hook variable":  bad(func(p *forestall.PostgresSpec) { p.BackupHook = []string{"/bin/true", "${where}"} }),
 		"an unclosed hook variable": bad(func(p *forestall.PostgresSpec) { p.BackupHook = []string{"/bin/true", "${data"} }),
-	}))
+	})
+	subject.Owns, subject.Stop = Owns, Stop
+	conformance.Run(t, subject)
 }

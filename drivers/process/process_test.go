@@ -219,6 +219,8 @@ func get(t *testing.T, d *Driver, ref drivers.Ref, path string) (string, error) 
 func TestTheDriverKeepsTheContract(t *testing.T) {
 	dir := t.TempDir()
 	conformance.Run(t, conformance.Subject{
+		Owns:      Owns,
+		Stop:      func(ctx context.Context, dir string) error { return Stop(ctx, dir, "", "") },
 		New:       func(*testing.T) drivers.Driver { return driver() },
 		Ref:       func(_ *testing.T, name string) drivers.Ref { return refIn(dir, name) },
 		Instances: func(t *testing.T, ref drivers.Ref) int { return len(instances(t, ref.Dir)) },

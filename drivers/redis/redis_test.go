@@ -105,7 +105,7 @@ func TestTheDriverKeepsTheContract(t *testing.T) {
 		s.Redis = &r
 		return s
 	}
-	conformance.Run(t, b.Subject(func() *Driver { return New(b.Driver.cfg) }, crash, instances, map[string]forestall.GroupSpec{
+	subject := b.Subject(func() *Driver { return New(b.Driver.cfg) }, crash, instances, map[string]forestall.GroupSpec{
 		"no redis section":         {},
 		"a missing program":        bad(func(r *forestall.RedisSpec) { r.Server = "/no/such/program" }),
 		"a user that is not there": bad(func(r *forestall.RedisSpec) { r.OSUser = "no-such-user" }),
@@ -113,7 +113,9 @@ func TestTheDriverKeepsTheContract(t *testing.T) {
 		"no password file":         bad(func(r *forestall.RedisSpec) { r.PasswordFile = "/no/such/file" }),
 		"no clients' password":     bad(func(r *forestall.RedisSpec) { r.ClientPasswordFile = "/no/such/file" }),
 		"require_sync":             bad(func(r *forestall.RedisSpec) { r.RequireSync = true }),
-	}))
+	})
+	subject.Owns, subject.Stop = Owns, Stop
+	conformance.Run(t, subject)
 }
 
 func TestRequireSyncIsRefusedWithTheReason(t *testing.T) {

@@ -243,6 +243,18 @@ var table = []row{
 		why:   "drives the built programs from outside",
 	},
 	{
+		from:  "internal/dbstats",
+		may:   []string{".", "internal/..."},
+		third: []string{anyone},
+		why:   "database-specific telemetry, kept out of the agent",
+	},
+	{
+		from:  "server/internal/*",
+		may:   []string{".", "internal/..."},
+		third: []string{anyone},
+		why:   "parts of the server that do not depend on Raft or the planner",
+	},
+	{
 		from:  "internal/conf",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},

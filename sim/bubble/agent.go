@@ -59,7 +59,7 @@ func (a *Agent) Start() {
 	host := a.host
 	log := a.c.log.logger(string(a.Node), a.noticed)
 	parts := agent.Parts{
-		Drivers: map[string]drivers.Driver{"fake": a.Driver, "postgres": a.Driver}, // whose groups say for whom a writer waits
+		Drivers: map[string]drivers.Driver{"process": a.Driver, "postgres": a.Driver}, // whose groups say for whom a writer waits
 		Probes:  map[string]probes.Probe{"tcp": a.c.probe},
 		Router: func(_ string, stands func(forestall.GroupID, uint64) bool, _ func(forestall.Route) routing.Advice) (agent.Router, error) {
 			a.Sink.mu.Lock()

@@ -1,4 +1,4 @@
-package collect
+package dbstats
 
 import (
 	"context"
@@ -111,14 +111,25 @@ func newDatabase(spec forestall.GroupSpec, address string) *database {
 	}
 }
 
-// fits reports whether d still watches what t says.
-func (d *database) fits(t *Target) bool {
-	n := newDatabase(t.Spec, t.Address)
+// Samples implements Source.
+func (d *database) Samples(spec forestall.GroupSpec, dir string) []Sample {
+	var s sink
+	d.report(spec.Postgres, dir, &s)
+	logDisk(dir, &s)
+	return s.samples
+}
+
+// Matches implements Source.
+func (d *database) Matches(spec forestall.GroupSpec, address string) bool {
+	if spec.Postgres == nil {
+		return false
+	}
+	n := newDatabase(spec, address)
 	return d.address == n.address && d.slow == n.slow && d.login.User == n.login.User && d.login.SSLMode == n.login.SSLMode &&
 		d.login.PasswordFile == n.login.PasswordFile && fmt.Sprint(d.login.PasswordCommand) == fmt.Sprint(n.login.PasswordCommand)
 }
 
-func (d *database) close() {
+func (d *database) Close() {
 	if d.conn != nil {
 		pglogin.Close(d.conn)
 		d.conn = nil
@@ -128,8 +139,8 @@ func (d *database) close() {
 // errLater says that nothing was asked: the last tries failed.
 var errLater = errors.New("it is asked again later")
 
-// ask takes one answer; now is nil when that failed.
-func (d *database) ask(ctx context.Context, now time.Time) error {
+// Query implements Source.
+func (d *database) Query(ctx context.Context, now time.Time) error {
 	d.now = nil
 	if d.conn == nil && now.Before(d.retryAt) {
 		return errLater
@@ -138,7 +149,7 @@ func (d *database) ask(ctx context.Context, now time.Time) error {
 	defer cancel()
 	s, err := d.look(ctx)
 	if err != nil {
-		d.close()
+		d.Close()
 		d.wait = min(max(2*d.wait, firstWait), longest)
 		d.retryAt = now.Add(d.wait)
 		return fmt.Errorf("ask the server at %s how it is: %w", d.address, err)
@@ -172,14 +183,14 @@ func (d *database) report(spec *forestall.PostgresSpec, data string, s *sink) {
 		return
 	}
 	if rate, ok := d.transact.rate(n.Transactions, d.at); ok {
-		s.add("transactions.rate", rate, 0, "per_second", RoleRequests)
+		s.add("transactions.rate", rate, 0, "per_second", roleRequests)
 	}
 	if n.Sees { // else the sessions of others are counted and not seen
 		d.sessions(n, s)
 	}
 	if n.Standby {
 		if n.Behind != nil {
-			s.add("lag.bytes", *n.Behind, float64(spec.MaxLag), "bytes", RoleUsage)
+			s.add("lag.bytes", *n.Behind, float64(spec.MaxLag), "bytes", roleUsage)
 		}
 		if n.BehindFor != nil { // it has replayed a transaction since it started
 			s.add("lag.time", *n.BehindFor, 0, "seconds", "")
@@ -188,8 +199,8 @@ func (d *database) report(spec *forestall.PostgresSpec, data string, s *sink) {
 	}
 	// It is in the data, which every standby has too: to move changes nothing.
 	if n.Age != nil && n.Multis != nil {
-		s.blame(forestall.CauseWorkload).add("xid.age", *n.Age, stopsAt, "count", RoleUsage)
-		s.blame(forestall.CauseWorkload).add("xid.multis", *n.Multis, stopsAt, "count", RoleUsage)
+		s.blame(forestall.CauseWorkload).add("xid.age", *n.Age, stopsAt, "count", roleUsage)
+		s.blame(forestall.CauseWorkload).add("xid.multis", *n.Multis, stopsAt, "count", roleUsage)
 	}
 	d.log(n, data, s)
 }
@@ -203,13 +214,13 @@ func (d *database) sessions(n *state, s *sink) {
 		cause = forestall.CauseWorkload
 	}
 	// One more than the others: ourselves.
-	s.blame(cause).add("connections.used", n.Clients+1, n.Room, "count", RoleUsage)
-	s.blame(forestall.CauseWorkload).add("connections.blocked", n.Blocked, n.Room, "count", RoleUsage)
+	s.blame(cause).add("connections.used", n.Clients+1, n.Room, "count", roleUsage)
+	s.blame(forestall.CauseWorkload).add("connections.blocked", n.Blocked, n.Room, "count", roleUsage)
 	s.blame(forestall.CauseWorkload).add("connections.blocked_for", n.BlockedFor, 0, "seconds", "")
 	s.blame(forestall.CauseWorkload).add("transactions.oldest", n.Oldest, 0, "seconds", "")
 	s.add("transactions.slow", n.Slow, 0, "count", "")
 	s.add("transactions.await_standby", n.Awaiting, 0, "count", "")
-	s.add("stall.checkpoint", min(n.Flushing, 1), 0, "ratio", RoleStall)
+	s.add("stall.checkpoint", min(n.Flushing, 1), 0, "ratio", roleStall)
 }
 
 // log reports what becomes of the write-ahead log.
@@ -218,12 +229,12 @@ func (d *database) log(n *state, data string, s *sink) {
 	writes, _ := d.writes.rate(n.Writes, d.at)
 	if syncs, ok := d.syncs.rate(n.Syncs, d.at); ok && known && took > 0 && syncs > 0 {
 		// What every commit waits for.
-		s.add("commit.sync", took/syncs, d.bears(n, writes, took/syncs), "seconds", RoleLatency)
+		s.add("commit.sync", took/syncs, d.bears(n, writes, took/syncs), "seconds", roleLatency)
 	}
 	if n.Failed != nil {
 		before := d.archive.last
 		if _, ok := d.archive.rate(*n.Failed, d.at); ok {
-			s.add("archive.failures", *n.Failed-before, 0, "count", RoleEvent)
+			s.add("archive.failures", *n.Failed-before, 0, "count", roleEvent)
 		}
 	}
 	if n.Held == nil || n.Keep == nil {
@@ -232,10 +243,10 @@ func (d *database) log(n *state, data string, s *sink) {
 	// Where what slots may keep fits on the disk the server drops a slot at that
 	// bound, and lives. Else the disk is what ends it.
 	limit := 0.0
-	if _, free, _, _, err := space(filepath.Join(data, "pg_wal")); data != "" && err == nil && (*n.Keep < 0 || *n.Keep > *n.Held+free) {
+	if _, free, err := space(filepath.Join(data, "pg_wal")); data != "" && err == nil && (*n.Keep < 0 || *n.Keep > *n.Held+free) {
 		limit = *n.Held + free
 	}
-	s.add("disk.held_by_slots", *n.Held, limit, "bytes", RoleUsage)
+	s.add("disk.held_by_slots", *n.Held, limit, "bytes", roleUsage)
 	if n.Idle != nil {
 		s.add("slots.idle", *n.Idle, 0, "count", "")
 	}
@@ -270,7 +281,7 @@ func logDisk(data string, s *sink) {
 	if unix.Stat(wal, &at) != nil || unix.Stat(data, &of) != nil || at.Dev == of.Dev {
 		return
 	}
-	if used, free, _, _, err := space(wal); err == nil {
-		s.add("disk.log_used", used, used+free, "bytes", RoleUsage)
+	if used, free, err := space(wal); err == nil {
+		s.add("disk.log_used", used, used+free, "bytes", roleUsage)
 	}
 }

@@ -1,4 +1,4 @@
-package collect
+package dbstats
 
 import (
 	"context"
@@ -25,18 +25,18 @@ func databaseOf(s *pgtest.Server) *database {
 // told asks once and gives the series.
 func told(t *testing.T, d *database, data string, now time.Time) map[string]float64 {
 	t.Helper()
-	if err := d.ask(t.Context(), now); err != nil {
+	if err := d.Query(t.Context(), now); err != nil {
 		t.Fatal(err)
 	}
 	var s sink
 	d.report(&forestall.PostgresSpec{MaxLag: 1 << 20}, data, &s)
-	return values(Batch{Samples: s.samples})
+	return values(s.samples)
 }
 
 func TestAServerTellsHowItIsAndHidesWhatTheRoleMayNotSee(t *testing.T) {
 	s := pgtest.New(t, 0, "track_wal_io_timing = on", "fsync = on")
 	d := databaseOf(s)
-	defer d.close()
+	defer d.Close()
 	told(t, d, s.Dir, noon)
 	s.SQL(t, "CREATE TABLE t AS SELECT 1")
 	var got map[string]float64
@@ -62,25 +62,25 @@ func TestAServerTellsHowItIsAndHidesWhatTheRoleMayNotSee(t *testing.T) {
 	}
 
 	s.SQL(t, "REVOKE pg_monitor FROM forestall")
-	d.close() // rights of a session last
+	d.Close() // rights of a session last
 	less := told(t, d, s.Dir, noon.Add(2*time.Second))
 	if _, ok := less["connections.used"]; ok || less["xid.age"] <= 0 {
 		t.Errorf("without pg_monitor: %v", less)
 	}
 	s.SQL(t, "GRANT pg_monitor TO forestall")
-	d.close()
+	d.Close()
 
 	s.SQL(t, "SELECT pg_create_physical_replication_slot('bounded', true)")
 	s.SQL(t, "ALTER SYSTEM SET max_slot_wal_keep_size = '64MB'")
 	s.SQL(t, "SELECT pg_reload_conf()")
 	for s.SQL(t, "SHOW max_slot_wal_keep_size") != "64MB" {
 	}
-	if err := d.ask(t.Context(), noon.Add(3*time.Second)); err != nil {
+	if err := d.Query(t.Context(), noon.Add(3*time.Second)); err != nil {
 		t.Fatal(err)
 	}
 	var bounded sink
 	d.report(&forestall.PostgresSpec{}, s.Dir, &bounded)
-	if held := find(t, Batch{Samples: bounded.samples}, "disk.held_by_slots"); held.Limit != 0 {
+	if held := find(t, bounded.samples, "disk.held_by_slots"); held.Limit != 0 {
 		t.Errorf("a slot is dropped at its bound, and the server lives: %+v", held)
 	}
 }
@@ -116,7 +116,7 @@ func TestASyncMayTakeAsLongAsTheSessionsCarryTheWrites(t *testing.T) {
 func TestAServerThatDoesNotAnswerIsAskedEverMoreSeldom(t *testing.T) {
 	s := pgtest.New(t, 0)
 	d := databaseOf(s)
-	defer d.close()
+	defer d.Close()
 	told(t, d, s.Dir, noon)
 	if err := s.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
@@ -125,7 +125,7 @@ func TestAServerThatDoesNotAnswerIsAskedEverMoreSeldom(t *testing.T) {
 	pglogin.Close(d.conn)   // and is lost
 	asked := 0
 	for second := range 100 {
-		err := d.ask(t.Context(), noon.Add(time.Duration(second)*time.Second))
+		err := d.Query(t.Context(), noon.Add(time.Duration(second)*time.Second))
 		if err == nil || d.now != nil {
 			t.Fatal("an answer of a server whose postmaster is stopped")
 		}
@@ -167,10 +167,12 @@ func TestTheLogsOwnDiskIsASeriesOfItsOwn(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	write(t, strings.Repeat("x", 2<<20), wal, "000000010000000000000001")
+	if err := os.WriteFile(filepath.Join(wal, "000000010000000000000001"), []byte(strings.Repeat("x", 2<<20)), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	var own sink
 	logDisk(data, &own)
-	if got := find(t, Batch{Samples: own.samples}, "disk.log_used"); got.Value != 2<<20 || got.Limit != 8<<20 || got.Role != RoleUsage {
+	if got := find(t, own.samples, "disk.log_used"); got.Value != 2<<20 || got.Limit != 8<<20 || got.Role != roleUsage {
 		t.Errorf("%+v", got)
 	}
 }
@@ -187,9 +189,9 @@ func BenchmarkDatabase(b *testing.B) {
 		b.Cleanup(func() { pglogin.Close(c) })
 	}
 	d := databaseOf(s)
-	defer d.close()
+	defer d.Close()
 	look := func() {
-		if err := d.ask(b.Context(), noon); err != nil {
+		if err := d.Query(b.Context(), noon); err != nil {
 			b.Fatal(err)
 		}
 		var out sink
@@ -225,4 +227,25 @@ func ran(b *testing.B, file string) float64 {
 		b.Fatal(err)
 	}
 	return ns / 1000
+}
+
+var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+
+func values(samples []Sample) map[string]float64 {
+	out := map[string]float64{}
+	for _, s := range samples {
+		out[s.Series] = s.Value
+	}
+	return out
+}
+
+func find(t *testing.T, samples []Sample, series string) Sample {
+	t.Helper()
+	for _, s := range samples {
+		if s.Series == series {
+			return s
+		}
+	}
+	t.Fatalf("no series %s in %v", series, samples)
+	return Sample{}
 }

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/postgres"
+	"github.com/forestall/forestall/drivers/process"
+	"github.com/forestall/forestall/drivers/redis"
+	"github.com/forestall/forestall/probes/http"
+)
+
+// driverEntry is the agent's side of one driver. The agent and the guardian share it.
+type driverEntry struct {
+	new func(agent.Config, *slog.Logger) drivers.Driver
+	// owns reports whether a resource directory has this driver's state file.
+	owns func(dir string) bool
+	// stop kills the resource without the agent's help. It returns nil only after
+	// it has seen that no process is left.
+	stop func(ctx context.Context, dir string, id forestall.ResourceID, cgroup string) error
+}
+
+// driverTable has one entry for each of forestall.Drivers.
+var driverTable = []driverEntry{
+	{
+		new:  func(_ agent.Config, log *slog.Logger) drivers.Driver { return postgres.New(postgres.Config{Log: log}) },
+		owns: postgres.Owns,
+		stop: func(ctx context.Context, dir string, _ forestall.ResourceID, _ string) error {
+			return postgres.Stop(ctx, dir)
+		},
+	},
+	{
+		new:  func(_ agent.Config, log *slog.Logger) drivers.Driver { return redis.New(redis.Config{Log: log}) },
+		owns: redis.Owns,
+		stop: func(ctx context.Context, dir string, _ forestall.ResourceID, _ string) error {
+			return redis.Stop(ctx, dir)
+		},
+	},
+	{
+		new: func(cfg agent.Config, log *slog.Logger) drivers.Driver {
+			return process.New(process.Config{
+				Helper: []string{"/proc/self/exe", "exec-with-limits"}, // the running binary, even after an upgrade
+				Cgroup: cfg.Cgroup, Check: http.Check, Log: log,
+			})
+		},
+		owns: process.Owns,
+		stop: process.Stop,
+	},
+}
+
+func newDrivers(cfg agent.Config, log *slog.Logger) map[string]drivers.Driver {
+	all := map[string]drivers.Driver{}
+	for _, e := range driverTable {
+		d := e.new(cfg, log)
+		all[d.Describe().Name] = d
+	}
+	return all
+}
+
+// stopResource is the guardian's way to fence a resource. If no driver owns dir,
+// every driver kills the processes that it recognizes, but that is no proof: the
+// resource may belong to a driver that this binary lacks. Only a resource that was
+// removed or never created, and so has no directory, counts as stopped.
+func stopResource(ctx context.Context, dir string, id forestall.ResourceID, cgroup string) error {
+	for _, e := range driverTable {
+		if e.owns(dir) {
+			return e.stop(ctx, dir, id, cgroup)
+		}
+	}
+	var errs []error
+	for _, e := range driverTable {
+		errs = append(errs, e.stop(ctx, dir, id, cgroup))
+	}
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+		errs = append(errs, fmt.Errorf("cannot confirm that %s has stopped: no driver owns %s; stop the resource manually, then move the directory away", id, dir))
+	}
+	return errors.Join(errs...)
+}

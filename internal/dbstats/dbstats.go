@@ -1,0 +1,90 @@
+// Package dbstats reads telemetry from inside a database, such as sessions,
+// replication lag and WAL usage. The agent's collector adds it to the process and
+// host telemetry without knowing which database it is.
+package dbstats
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forestall/forestall"
+)
+
+// Source reads the telemetry of one database server. It is not safe for concurrent use.
+type Source interface {
+	// Matches reports whether the source is still valid for spec and address.
+	Matches(spec forestall.GroupSpec, address string) bool
+	// Query fetches the current statistics.
+	Query(ctx context.Context, now time.Time) error
+	// Samples returns the series of the last Query. dir is the data directory, or
+	// empty if it is unknown.
+	Samples(spec forestall.GroupSpec, dir string) []Sample
+	// Close closes the connection to the server.
+	Close()
+}
+
+// New returns the source for the server at address, or nil if the group's driver
+// has no database telemetry.
+func New(spec forestall.GroupSpec, address string) Source {
+	if spec.Postgres != nil {
+		return newDatabase(spec, address)
+	}
+	return nil
+}
+
+// Sample is one value of one series. Its fields are those of collect.Sample.
+type Sample struct {
+	Series       string
+	Value, Limit float64
+	Unit, Role   string
+	Cause        forestall.CauseClass
+}
+
+// The values of collect.Role that databases report.
+const (
+	roleRequests = "requests"
+	roleLatency  = "latency"
+	roleUsage    = "usage"
+	roleStall    = "stall"
+	roleEvent    = "event"
+)
+
+type sink struct {
+	samples []Sample
+	cause   forestall.CauseClass
+}
+
+// blame sets the cause class of the next sample.
+func (s *sink) blame(c forestall.CauseClass) *sink {
+	s.cause = c
+	return s
+}
+
+func (s *sink) add(series string, value, limit float64, unit, role string) {
+	s.samples, s.cause = append(s.samples, Sample{series, value, limit, unit, role, s.cause}), ""
+}
+
+// space returns the used and available bytes of the filesystem that holds dir.
+func space(dir string) (used, free float64, err error) {
+	var fs unix.Statfs_t
+	err = unix.Statfs(dir, &fs)
+	return float64(fs.Blocks-fs.Bfree) * float64(fs.Bsize), float64(fs.Bavail) * float64(fs.Bsize), err
+}
+
+// floatCounter turns a cumulative statistic into a rate.
+type floatCounter struct {
+	last float64
+	at   time.Time
+}
+
+// rate returns the increase per second. ok is false for the first value and after
+// a statistics reset.
+func (c *floatCounter) rate(v float64, at time.Time) (rate float64, ok bool) {
+	if ok = !c.at.IsZero() && v >= c.last && at.After(c.at); ok {
+		rate = (v - c.last) / at.Sub(c.at).Seconds()
+	}
+	c.last, c.at = v, at
+	return rate, ok
+}
