@@ -52,11 +52,14 @@ func ParseExpectation(s string) (Expectation, error) {
 
 func (e Expectation) String() string { return e.Subject + " " + e.Operator + " " + e.Value }
 
-// Number reads "3", "2.5e3" or a duration, which counts in seconds.
+// Number parses a number, a duration (as seconds) or a size (as bytes).
 func Number(s string) (float64, bool) {
 	s = strings.TrimSpace(s)
 	if v, err := strconv.ParseFloat(s, 64); err == nil {
 		return v, !math.IsNaN(v) && !math.IsInf(v, 0)
+	}
+	if size, err := ParseBytes(s); err == nil {
+		return float64(size), true
 	}
 	d, err := ParseDuration(s)
 	return time.Duration(d).Seconds(), err == nil

@@ -78,6 +78,12 @@ type ProcessSpec struct {
 	Ready *HTTPCheck `json:"ready,omitempty"` // 200 only when it can take over (data caught up)
 	Drain *HTTPCheck `json:"drain,omitempty"` // asks it to finish and take no new work
 	Serve *HTTPCheck `json:"serve,omitempty"` // asks a standby to serve; default: it already does
+	// OSUser is the operating system user that runs the command, with that user's
+	// groups. The agent must run as root to switch users. Default: the agent's user.
+	OSUser string `json:"os_user,omitempty"`
+	// LogMaxSize is the size at which the instance's stdout and stderr files are
+	// rotated. Two rotated files of each are kept. Default 16MiB.
+	LogMaxSize Bytes `json:"log_max_size,omitempty"`
 }
 
 // Limits bound one instance; 0 is no limit. The driver passes them on in
@@ -170,6 +176,11 @@ type ListenSpec struct {
 	// Prefer is near: of many writers a router gives its callers to those in its own
 	// environment, as far as their weights allow; empty: to all, wherever they are.
 	Prefer string `json:"prefer,omitempty"`
+	// TrustedProxies lists the IP addresses or CIDR ranges of proxies in front of the
+	// router. Their Forwarded, X-Forwarded-For, X-Forwarded-Host and X-Forwarded-Proto
+	// headers are kept; those of other clients are discarded. Protocol http only.
+	// Default: none.
+	TrustedProxies []string `json:"trusted_proxies,omitempty"`
 }
 
 // The protocols that a router knows, what it does with encryption, and how it shares

@@ -47,7 +47,9 @@ func ProbeTypes() map[string]ProbeType {
 		return all
 	}
 	return map[string]ProbeType{
-		"http": {Options: encrypted(nil), Subjects: []string{"status", "body", "header:", "json:"}},
+		"http": {Options: encrypted(map[string]ProbeOption{
+			"host": {Form: `[][A-Za-z0-9_.:-]+`, Remedy: "use the value of the Host header, such as shop.example.org; the default is server_name, or else the resource's address"},
+		}), Subjects: []string{"status", "body", "header:", "json:"}},
 		"tcp":  {Options: map[string]ProbeOption{"port": port}},
 		"exec": {Subjects: []string{"perf:"}},
 		"grpc": {Options: encrypted(map[string]ProbeOption{"service": text})},
@@ -73,7 +75,7 @@ func ProbeTypes() map[string]ProbeType {
 			"auth_file":        file,
 			"privacy_file":     file,
 			"auth_protocol":    {Form: `MD5|SHA|SHA224|SHA256|SHA384|SHA512`, Remedy: "use SHA256 (default), SHA, SHA224, SHA384, SHA512 or MD5"},
-			"privacy_protocol": {Form: `DES|AES|AES192|AES256`, Remedy: "use AES (default), AES192, AES256 or DES"},
+			"privacy_protocol": {Form: `DES|AES|AES192|AES256|AES192C|AES256C`, Remedy: "use AES (default), AES192, AES256, AES192C, AES256C or DES"},
 		}, Subjects: []string{"value"}},
 		"postgres": {},
 		"redis":    {},

@@ -26,6 +26,9 @@ type RedisSpec struct {
 	StopGrace Duration          `json:"stop_grace,omitempty"` // of a graceful stop before SIGKILL; default 10s
 	// RequireSync is refused: Redis cannot keep it (drivers/redis/DESIGN.md).
 	RequireSync bool `json:"require_sync,omitempty"`
+	// Users are ACL users for applications. They are created on every server of the
+	// group, so they survive a move. Default: none.
+	Users []RedisUser `json:"users,omitempty"`
 }
 
 // RedisNoSync is why.
@@ -46,7 +49,7 @@ func (r *RedisSpec) withDefaults() *RedisSpec {
 // may reach it: the driver's, not the user's.
 var redisOwn = []string{
 	"aclfile", "appenddirname", "appendfilename", "bind", "cluster-enabled", "daemonize", "dbfilename", "dir", "include", "logfile", "masterauth", "masteruser",
-	"pidfile", "port", "protected-mode", "rename-command", "replica-announce-ip", "replica-announce-port", "replica-read-only", "replica-serve-stale-data", "replicaof",
+	"pidfile", "port", "primaryauth", "primaryuser", "protected-mode", "rename-command", "replica-announce-ip", "replica-announce-port", "replica-read-only", "replica-serve-stale-data", "replicaof",
 	"requirepass", "set-proc-title", "slave-read-only", "slave-serve-stale-data", "slaveof", "supervised", "tls-port", "unixsocket", "unixsocketperm", "user",
 }
 
@@ -71,6 +74,7 @@ func (s GroupSpec) validateRedis(f *faults) {
 	if r.ClientPasswordFile != "" && (!strings.HasPrefix(r.ClientPasswordFile, "/") || r.ClientPasswordFile == r.PasswordFile) {
 		f.add("redis.client_password_file", r.ClientPasswordFile, "use an absolute path, of another file than redis.password_file")
 	}
+	r.validateUsers(f)
 	f.settings("redis.settings.", r.Settings, redisOwn, func(name string) string {
 		if PlainRole(strings.ReplaceAll(strings.ToLower(name), "-", "_")) {
 			return ""

@@ -132,6 +132,7 @@ func (s GroupSpec) Validate() error {
 				f.add("listen.prefer", s.Listen.Prefer, "leave it out: the route of a single writer leads to that one; or use writer_policy: multi")
 			}
 		}
+		s.Listen.validateTrustedProxies(f)
 		f.within("listen.start_rate", s.Listen.StartRate, 0, 1_000_000)
 		if s.Listen.HedgeAfter != 0 {
 			f.span("listen.hedge_after", s.Listen.HedgeAfter, time.Millisecond, time.Hour)
@@ -223,6 +224,12 @@ func (s GroupSpec) validateProcess(f *faults) {
 	}
 	for _, k := range slices.Sorted(maps.Keys(p.Env)) {
 		ProcessVariables().check(f, "process.env."+k, p.Env[k])
+	}
+	if strings.ContainsAny(p.OSUser, ":/ \t\r\n\x00") {
+		f.add("process.os_user", p.OSUser, "use a user name, such as www-data")
+	}
+	if p.LogMaxSize != 0 {
+		f.amount("process.log_max_size", p.LogMaxSize, 64<<10, 1<<30)
 	}
 	f.within("process.port", p.Port, 0, 65535)
 	f.span("process.stop_grace", p.StopGrace, time.Millisecond, 10*time.Minute)

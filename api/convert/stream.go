@@ -276,7 +276,7 @@ func FromRoute(r *forestallpb.Route) forestall.Route {
 			Address: l.GetAddress(), HoldFor: FromDuration(l.GetHoldFor()), HoldMax: int(l.GetHoldMax()),
 			Nodes:    all(l.GetNodes(), func(n string) forestall.NodeID { return forestall.NodeID(n) }),
 			Protocol: l.GetProtocol(), TLS: l.GetTls(), PassFile: l.GetPassFile(), Balance: l.GetBalance(), AnswerWithin: FromDuration(l.GetAnswerWithin()), Prefer: l.GetPrefer(),
-			HedgeAfter: FromDuration(l.GetHedgeAfter()), StartRate: int(l.GetStartRate()),
+			HedgeAfter: FromDuration(l.GetHedgeAfter()), StartRate: int(l.GetStartRate()), TrustedProxies: l.GetTrustedProxies(),
 		},
 		Endpoints: all(r.GetEndpoints(), func(e *forestallpb.Endpoint) forestall.Endpoint {
 			return forestall.Endpoint{
@@ -295,7 +295,7 @@ func listen(l forestall.ListenSpec) *forestallpb.ListenSpec {
 		Address: l.Address, HoldFor: Duration(l.HoldFor), HoldMax: int32(l.HoldMax),
 		Nodes:    all(l.Nodes, func(n forestall.NodeID) string { return string(n) }),
 		Protocol: l.Protocol, Tls: l.TLS, PassFile: l.PassFile, Balance: l.Balance, AnswerWithin: Duration(l.AnswerWithin), Prefer: l.Prefer,
-		HedgeAfter: Duration(l.HedgeAfter), StartRate: int32(l.StartRate),
+		HedgeAfter: Duration(l.HedgeAfter), StartRate: int32(l.StartRate), TrustedProxies: l.TrustedProxies,
 	}
 }
 

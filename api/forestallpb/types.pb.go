@@ -541,18 +541,22 @@ func (x *UnitMove) GetFailover() bool {
 }
 
 type ProcessSpec struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Command       []string               `protobuf:"bytes,1,rep,name=command,proto3" json:"command,omitempty"`
-	Env           map[string]string      `protobuf:"bytes,2,rep,name=env,proto3" json:"env,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Port          int32                  `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
-	Limits        *Limits                `protobuf:"bytes,4,opt,name=limits,proto3" json:"limits,omitempty"`
-	Log           string                 `protobuf:"bytes,5,opt,name=log,proto3" json:"log,omitempty"`
-	StopGrace     *durationpb.Duration   `protobuf:"bytes,6,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
-	DataSubdir    string                 `protobuf:"bytes,7,opt,name=data_subdir,json=dataSubdir,proto3" json:"data_subdir,omitempty"`
-	Ready         *HTTPCheck             `protobuf:"bytes,8,opt,name=ready,proto3" json:"ready,omitempty"`
-	Drain         *HTTPCheck             `protobuf:"bytes,9,opt,name=drain,proto3" json:"drain,omitempty"`
-	Serve         *HTTPCheck             `protobuf:"bytes,10,opt,name=serve,proto3" json:"serve,omitempty"`
-	Artifact      string                 `protobuf:"bytes,70,opt,name=artifact,proto3" json:"artifact,omitempty"` // what ${artifact} stands for
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Command    []string               `protobuf:"bytes,1,rep,name=command,proto3" json:"command,omitempty"`
+	Env        map[string]string      `protobuf:"bytes,2,rep,name=env,proto3" json:"env,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Port       int32                  `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
+	Limits     *Limits                `protobuf:"bytes,4,opt,name=limits,proto3" json:"limits,omitempty"`
+	Log        string                 `protobuf:"bytes,5,opt,name=log,proto3" json:"log,omitempty"`
+	StopGrace  *durationpb.Duration   `protobuf:"bytes,6,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
+	DataSubdir string                 `protobuf:"bytes,7,opt,name=data_subdir,json=dataSubdir,proto3" json:"data_subdir,omitempty"`
+	Ready      *HTTPCheck             `protobuf:"bytes,8,opt,name=ready,proto3" json:"ready,omitempty"`
+	Drain      *HTTPCheck             `protobuf:"bytes,9,opt,name=drain,proto3" json:"drain,omitempty"`
+	Serve      *HTTPCheck             `protobuf:"bytes,10,opt,name=serve,proto3" json:"serve,omitempty"`
+	Artifact   string                 `protobuf:"bytes,70,opt,name=artifact,proto3" json:"artifact,omitempty"` // what ${artifact} stands for
+	// The operating system user that runs the command. Default: the agent's user.
+	OsUser string `protobuf:"bytes,80,opt,name=os_user,json=osUser,proto3" json:"os_user,omitempty"`
+	// The size in bytes at which stdout and stderr are rotated. Default 16 MiB.
+	LogMaxSize    int64 `protobuf:"varint,81,opt,name=log_max_size,json=logMaxSize,proto3" json:"log_max_size,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -662,6 +666,20 @@ func (x *ProcessSpec) GetArtifact() string {
 		return x.Artifact
 	}
 	return ""
+}
+
+func (x *ProcessSpec) GetOsUser() string {
+	if x != nil {
+		return x.OsUser
+	}
+	return ""
+}
+
+func (x *ProcessSpec) GetLogMaxSize() int64 {
+	if x != nil {
+		return x.LogMaxSize
+	}
+	return 0
 }
 
 type PostgresSpec struct {
@@ -958,8 +976,10 @@ type RedisSpec struct {
 	MaxLag             int64                  `protobuf:"varint,7,opt,name=max_lag,json=maxLag,proto3" json:"max_lag,omitempty"`
 	StopGrace          *durationpb.Duration   `protobuf:"bytes,8,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
 	RequireSync        bool                   `protobuf:"varint,9,opt,name=require_sync,json=requireSync,proto3" json:"require_sync,omitempty"` // refused: it cannot be kept
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// ACL users for applications, created on every server of the group.
+	Users         []*RedisUser `protobuf:"bytes,10,rep,name=users,proto3" json:"users,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RedisSpec) Reset() {
@@ -1055,6 +1075,77 @@ func (x *RedisSpec) GetRequireSync() bool {
 	return false
 }
 
+func (x *RedisSpec) GetUsers() []*RedisUser {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+// RedisUser is a Redis ACL user.
+type RedisUser struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The absolute path, on each node, of a file that contains the password.
+	PasswordFile string `protobuf:"bytes,2,opt,name=password_file,json=passwordFile,proto3" json:"password_file,omitempty"`
+	// Key, channel and command rules in ACL SETUSER syntax.
+	Rules         string `protobuf:"bytes,3,opt,name=rules,proto3" json:"rules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RedisUser) Reset() {
+	*x = RedisUser{}
+	mi := &file_forestall_v1_types_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RedisUser) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RedisUser) ProtoMessage() {}
+
+func (x *RedisUser) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RedisUser.ProtoReflect.Descriptor instead.
+func (*RedisUser) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RedisUser) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RedisUser) GetPasswordFile() string {
+	if x != nil {
+		return x.PasswordFile
+	}
+	return ""
+}
+
+func (x *RedisUser) GetRules() string {
+	if x != nil {
+		return x.Rules
+	}
+	return ""
+}
+
 type Limits struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Memory        int64                  `protobuf:"varint,1,opt,name=memory,proto3" json:"memory,omitempty"`
@@ -1066,7 +1157,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_forestall_v1_types_proto_msgTypes[8]
+	mi := &file_forestall_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1078,7 +1169,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[8]
+	mi := &file_forestall_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1091,7 +1182,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Limits) GetMemory() int64 {
@@ -1128,7 +1219,7 @@ type HTTPCheck struct {
 
 func (x *HTTPCheck) Reset() {
 	*x = HTTPCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[9]
+	mi := &file_forestall_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1140,7 +1231,7 @@ func (x *HTTPCheck) String() string {
 func (*HTTPCheck) ProtoMessage() {}
 
 func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[9]
+	mi := &file_forestall_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1153,7 +1244,7 @@ func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPCheck.ProtoReflect.Descriptor instead.
 func (*HTTPCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HTTPCheck) GetMethod() string {
@@ -1204,7 +1295,7 @@ type MetricsSpec struct {
 
 func (x *MetricsSpec) Reset() {
 	*x = MetricsSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[10]
+	mi := &file_forestall_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1216,7 +1307,7 @@ func (x *MetricsSpec) String() string {
 func (*MetricsSpec) ProtoMessage() {}
 
 func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[10]
+	mi := &file_forestall_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1229,7 +1320,7 @@ func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsSpec.ProtoReflect.Descriptor instead.
 func (*MetricsSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *MetricsSpec) GetPath() string {
@@ -1277,7 +1368,7 @@ type MetricLimit struct {
 
 func (x *MetricLimit) Reset() {
 	*x = MetricLimit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[11]
+	mi := &file_forestall_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1289,7 +1380,7 @@ func (x *MetricLimit) String() string {
 func (*MetricLimit) ProtoMessage() {}
 
 func (x *MetricLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[11]
+	mi := &file_forestall_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1302,7 +1393,7 @@ func (x *MetricLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricLimit.ProtoReflect.Descriptor instead.
 func (*MetricLimit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MetricLimit) GetMetric() string {
@@ -1336,7 +1427,7 @@ type ProbeSpec struct {
 
 func (x *ProbeSpec) Reset() {
 	*x = ProbeSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[12]
+	mi := &file_forestall_v1_types_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1348,7 +1439,7 @@ func (x *ProbeSpec) String() string {
 func (*ProbeSpec) ProtoMessage() {}
 
 func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[12]
+	mi := &file_forestall_v1_types_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1361,7 +1452,7 @@ func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeSpec.ProtoReflect.Descriptor instead.
 func (*ProbeSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ProbeSpec) GetName() string {
@@ -1428,26 +1519,28 @@ func (x *ProbeSpec) GetExpect() []string {
 }
 
 type ListenSpec struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	Nodes         []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	HoldFor       *durationpb.Duration   `protobuf:"bytes,3,opt,name=hold_for,json=holdFor,proto3" json:"hold_for,omitempty"`
-	HoldMax       int32                  `protobuf:"varint,4,opt,name=hold_max,json=holdMax,proto3" json:"hold_max,omitempty"`
-	Protocol      string                 `protobuf:"bytes,5,opt,name=protocol,proto3" json:"protocol,omitempty"`                              // tcp, http, postgres
-	Tls           string                 `protobuf:"bytes,6,opt,name=tls,proto3" json:"tls,omitempty"`                                        // for postgres: refuse, pass
-	PassFile      string                 `protobuf:"bytes,7,opt,name=pass_file,json=passFile,proto3" json:"pass_file,omitempty"`              // for postgres: of the users whose sessions are carried over
-	Balance       string                 `protobuf:"bytes,40,opt,name=balance,proto3" json:"balance,omitempty"`                               // adaptive, fixed
-	AnswerWithin  *durationpb.Duration   `protobuf:"bytes,41,opt,name=answer_within,json=answerWithin,proto3" json:"answer_within,omitempty"` // for http: until the answer begins; 0: no limit
-	Prefer        string                 `protobuf:"bytes,42,opt,name=prefer,proto3" json:"prefer,omitempty"`                                 // near, or none
-	HedgeAfter    *durationpb.Duration   `protobuf:"bytes,43,opt,name=hedge_after,json=hedgeAfter,proto3" json:"hedge_after,omitempty"`       // for http: then a read goes to another endpoint as well; 0: never
-	StartRate     int32                  `protobuf:"varint,44,opt,name=start_rate,json=startRate,proto3" json:"start_rate,omitempty"`         // new connections a second to an endpoint in its first minute; 0: no limit
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Address      string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Nodes        []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	HoldFor      *durationpb.Duration   `protobuf:"bytes,3,opt,name=hold_for,json=holdFor,proto3" json:"hold_for,omitempty"`
+	HoldMax      int32                  `protobuf:"varint,4,opt,name=hold_max,json=holdMax,proto3" json:"hold_max,omitempty"`
+	Protocol     string                 `protobuf:"bytes,5,opt,name=protocol,proto3" json:"protocol,omitempty"`                              // tcp, http, postgres
+	Tls          string                 `protobuf:"bytes,6,opt,name=tls,proto3" json:"tls,omitempty"`                                        // for postgres: refuse, pass
+	PassFile     string                 `protobuf:"bytes,7,opt,name=pass_file,json=passFile,proto3" json:"pass_file,omitempty"`              // for postgres: of the users whose sessions are carried over
+	Balance      string                 `protobuf:"bytes,40,opt,name=balance,proto3" json:"balance,omitempty"`                               // adaptive, fixed
+	AnswerWithin *durationpb.Duration   `protobuf:"bytes,41,opt,name=answer_within,json=answerWithin,proto3" json:"answer_within,omitempty"` // for http: until the answer begins; 0: no limit
+	Prefer       string                 `protobuf:"bytes,42,opt,name=prefer,proto3" json:"prefer,omitempty"`                                 // near, or none
+	HedgeAfter   *durationpb.Duration   `protobuf:"bytes,43,opt,name=hedge_after,json=hedgeAfter,proto3" json:"hedge_after,omitempty"`       // for http: then a read goes to another endpoint as well; 0: never
+	StartRate    int32                  `protobuf:"varint,44,opt,name=start_rate,json=startRate,proto3" json:"start_rate,omitempty"`         // new connections a second to an endpoint in its first minute; 0: no limit
+	// IP addresses or CIDR ranges of proxies whose forwarding headers are kept. Protocol http only.
+	TrustedProxies []string `protobuf:"bytes,45,rep,name=trusted_proxies,json=trustedProxies,proto3" json:"trusted_proxies,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListenSpec) Reset() {
 	*x = ListenSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	mi := &file_forestall_v1_types_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1459,7 +1552,7 @@ func (x *ListenSpec) String() string {
 func (*ListenSpec) ProtoMessage() {}
 
 func (x *ListenSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	mi := &file_forestall_v1_types_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1472,7 +1565,7 @@ func (x *ListenSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListenSpec.ProtoReflect.Descriptor instead.
 func (*ListenSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListenSpec) GetAddress() string {
@@ -1559,6 +1652,13 @@ func (x *ListenSpec) GetStartRate() int32 {
 	return 0
 }
 
+func (x *ListenSpec) GetTrustedProxies() []string {
+	if x != nil {
+		return x.TrustedProxies
+	}
+	return nil
+}
+
 type StandbyRule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	When          *StandbyWhen           `protobuf:"bytes,1,opt,name=when,proto3" json:"when,omitempty"`
@@ -1574,7 +1674,7 @@ type StandbyRule struct {
 
 func (x *StandbyRule) Reset() {
 	*x = StandbyRule{}
-	mi := &file_forestall_v1_types_proto_msgTypes[14]
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1586,7 +1686,7 @@ func (x *StandbyRule) String() string {
 func (*StandbyRule) ProtoMessage() {}
 
 func (x *StandbyRule) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[14]
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1599,7 +1699,7 @@ func (x *StandbyRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyRule.ProtoReflect.Descriptor instead.
 func (*StandbyRule) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StandbyRule) GetWhen() *StandbyWhen {
@@ -1662,7 +1762,7 @@ type StandbyWhen struct {
 
 func (x *StandbyWhen) Reset() {
 	*x = StandbyWhen{}
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1674,7 +1774,7 @@ func (x *StandbyWhen) String() string {
 func (*StandbyWhen) ProtoMessage() {}
 
 func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1687,7 +1787,7 @@ func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWhen.ProtoReflect.Descriptor instead.
 func (*StandbyWhen) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StandbyWhen) GetScore() int32 {
@@ -1721,7 +1821,7 @@ type StandbyMinimum struct {
 
 func (x *StandbyMinimum) Reset() {
 	*x = StandbyMinimum{}
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1733,7 +1833,7 @@ func (x *StandbyMinimum) String() string {
 func (*StandbyMinimum) ProtoMessage() {}
 
 func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1746,7 +1846,7 @@ func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyMinimum.ProtoReflect.Descriptor instead.
 func (*StandbyMinimum) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StandbyMinimum) GetRequestsPerSecond() int32 {
@@ -1794,7 +1894,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1806,7 +1906,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1819,7 +1919,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Policy) GetPrediction() string {
@@ -1993,7 +2093,7 @@ type Suspicion struct {
 
 func (x *Suspicion) Reset() {
 	*x = Suspicion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2005,7 +2105,7 @@ func (x *Suspicion) String() string {
 func (*Suspicion) ProtoMessage() {}
 
 func (x *Suspicion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2018,7 +2118,7 @@ func (x *Suspicion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicion.ProtoReflect.Descriptor instead.
 func (*Suspicion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Suspicion) GetK() int32 {
@@ -2047,7 +2147,7 @@ type OnFailure struct {
 
 func (x *OnFailure) Reset() {
 	*x = OnFailure{}
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2059,7 +2159,7 @@ func (x *OnFailure) String() string {
 func (*OnFailure) ProtoMessage() {}
 
 func (x *OnFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2072,7 +2172,7 @@ func (x *OnFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OnFailure.ProtoReflect.Descriptor instead.
 func (*OnFailure) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *OnFailure) GetAction() string {
@@ -2114,7 +2214,7 @@ type Canary struct {
 
 func (x *Canary) Reset() {
 	*x = Canary{}
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2126,7 +2226,7 @@ func (x *Canary) String() string {
 func (*Canary) ProtoMessage() {}
 
 func (x *Canary) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2139,7 +2239,7 @@ func (x *Canary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Canary.ProtoReflect.Descriptor instead.
 func (*Canary) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Canary) GetWeight() int32 {
@@ -2175,7 +2275,7 @@ type Ramp struct {
 
 func (x *Ramp) Reset() {
 	*x = Ramp{}
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2187,7 +2287,7 @@ func (x *Ramp) String() string {
 func (*Ramp) ProtoMessage() {}
 
 func (x *Ramp) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2200,7 +2300,7 @@ func (x *Ramp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ramp.ProtoReflect.Descriptor instead.
 func (*Ramp) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Ramp) GetSteps() []int32 {
@@ -2241,7 +2341,7 @@ type FailbackPolicy struct {
 
 func (x *FailbackPolicy) Reset() {
 	*x = FailbackPolicy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2253,7 +2353,7 @@ func (x *FailbackPolicy) String() string {
 func (*FailbackPolicy) ProtoMessage() {}
 
 func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2266,7 +2366,7 @@ func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailbackPolicy.ProtoReflect.Descriptor instead.
 func (*FailbackPolicy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FailbackPolicy) GetMode() string {
@@ -2294,7 +2394,7 @@ type Benefit struct {
 
 func (x *Benefit) Reset() {
 	*x = Benefit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2306,7 +2406,7 @@ func (x *Benefit) String() string {
 func (*Benefit) ProtoMessage() {}
 
 func (x *Benefit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2319,7 +2419,7 @@ func (x *Benefit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Benefit.ProtoReflect.Descriptor instead.
 func (*Benefit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Benefit) GetOutageCost() float64 {
@@ -2354,7 +2454,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2366,7 +2466,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2379,7 +2479,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Window) GetDays() []string {
@@ -2443,7 +2543,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2455,7 +2555,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2468,7 +2568,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Group) GetSpec() *GroupSpec {
@@ -2672,7 +2772,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2684,7 +2784,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2697,7 +2797,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Recovery) GetCause() string {
@@ -2733,7 +2833,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2745,7 +2845,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2758,7 +2858,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Found) GetResource() *Resource {
@@ -2797,7 +2897,7 @@ type SyncState struct {
 
 func (x *SyncState) Reset() {
 	*x = SyncState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2809,7 +2909,7 @@ func (x *SyncState) String() string {
 func (*SyncState) ProtoMessage() {}
 
 func (x *SyncState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2822,7 +2922,7 @@ func (x *SyncState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncState.ProtoReflect.Descriptor instead.
 func (*SyncState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SyncState) GetWriter() string {
@@ -2880,7 +2980,7 @@ type ControlLoss struct {
 
 func (x *ControlLoss) Reset() {
 	*x = ControlLoss{}
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2892,7 +2992,7 @@ func (x *ControlLoss) String() string {
 func (*ControlLoss) ProtoMessage() {}
 
 func (x *ControlLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2905,7 +3005,7 @@ func (x *ControlLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlLoss.ProtoReflect.Descriptor instead.
 func (*ControlLoss) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ControlLoss) GetEpoch() uint64 {
@@ -2969,7 +3069,7 @@ type Resource struct {
 
 func (x *Resource) Reset() {
 	*x = Resource{}
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2981,7 +3081,7 @@ func (x *Resource) String() string {
 func (*Resource) ProtoMessage() {}
 
 func (x *Resource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2994,7 +3094,7 @@ func (x *Resource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resource.ProtoReflect.Descriptor instead.
 func (*Resource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Resource) GetId() string {
@@ -3208,7 +3308,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3220,7 +3320,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3233,7 +3333,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Evidence) GetResource() string {
@@ -3347,7 +3447,7 @@ type Forecast struct {
 
 func (x *Forecast) Reset() {
 	*x = Forecast{}
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3359,7 +3459,7 @@ func (x *Forecast) String() string {
 func (*Forecast) ProtoMessage() {}
 
 func (x *Forecast) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3372,7 +3472,7 @@ func (x *Forecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
 func (*Forecast) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Forecast) GetMedian() *durationpb.Duration {
@@ -3431,7 +3531,7 @@ type FailureScore struct {
 
 func (x *FailureScore) Reset() {
 	*x = FailureScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3443,7 +3543,7 @@ func (x *FailureScore) String() string {
 func (*FailureScore) ProtoMessage() {}
 
 func (x *FailureScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3456,7 +3556,7 @@ func (x *FailureScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureScore.ProtoReflect.Descriptor instead.
 func (*FailureScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FailureScore) GetResource() string {
@@ -3556,7 +3656,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3568,7 +3668,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3581,7 +3681,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -3631,7 +3731,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3643,7 +3743,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3656,7 +3756,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -3710,7 +3810,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3722,7 +3822,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3735,7 +3835,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Observed) GetResource() string {
@@ -3858,7 +3958,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3870,7 +3970,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3883,7 +3983,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -3947,7 +4047,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3959,7 +4059,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3972,7 +4072,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DataState) GetRole() string {
@@ -4056,7 +4156,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4068,7 +4168,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4081,7 +4181,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -4109,7 +4209,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4221,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4234,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -4196,7 +4296,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4208,7 +4308,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4221,7 +4321,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Operation) GetId() string {
@@ -4493,7 +4593,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4505,7 +4605,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4518,7 +4618,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -4590,7 +4690,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4602,7 +4702,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4615,7 +4715,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *StepRecord) GetName() string {
@@ -4665,7 +4765,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4677,7 +4777,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4690,7 +4790,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -4751,7 +4851,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4763,7 +4863,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4776,7 +4876,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Decision) GetId() string {
@@ -4946,7 +5046,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4958,7 +5058,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4971,7 +5071,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Guard) GetName() string {
@@ -5025,7 +5125,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5037,7 +5137,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5050,7 +5150,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Hold) GetMode() string {
@@ -5121,7 +5221,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5133,7 +5233,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5146,7 +5246,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -5200,7 +5300,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5212,7 +5312,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5225,7 +5325,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Model) GetVersion() string {
@@ -5338,7 +5438,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5350,7 +5450,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5363,7 +5463,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -5405,7 +5505,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5417,7 +5517,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5430,7 +5530,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -5514,7 +5614,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5526,7 +5626,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5539,7 +5639,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Alarm) GetId() string {
@@ -5616,7 +5716,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5628,7 +5728,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5641,7 +5741,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Alert) GetName() string {
@@ -5720,7 +5820,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5732,7 +5832,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5745,7 +5845,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Route) GetGroup() string {
@@ -5797,7 +5897,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5809,7 +5909,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5822,7 +5922,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -5882,7 +5982,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5894,7 +5994,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5907,7 +6007,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -5971,7 +6071,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5983,7 +6083,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5996,7 +6096,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -6038,7 +6138,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6050,7 +6150,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6063,7 +6163,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -6150,7 +6250,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6162,7 +6262,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6175,7 +6275,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -6226,7 +6326,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6238,7 +6338,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6251,7 +6351,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -6285,7 +6385,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6297,7 +6397,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6310,7 +6410,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -6339,7 +6439,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6351,7 +6451,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6364,7 +6464,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -6395,7 +6495,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6407,7 +6507,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6420,7 +6520,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -6471,7 +6571,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6483,7 +6583,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6496,7 +6596,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -6601,7 +6701,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6613,7 +6713,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6626,7 +6726,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Server) GetId() string {
@@ -6709,7 +6809,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6721,7 +6821,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6734,7 +6834,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *JoinToken) GetId() string {
@@ -6813,7 +6913,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6825,7 +6925,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6838,7 +6938,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Protection) GetState() string {
@@ -6884,7 +6984,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6896,7 +6996,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6909,7 +7009,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Replication) GetRole() string {
@@ -6966,7 +7066,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6978,7 +7078,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6991,7 +7091,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -7027,7 +7127,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7039,7 +7139,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7052,7 +7152,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *PendingChange) GetField() string {
@@ -7091,7 +7191,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7103,7 +7203,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7116,7 +7216,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SpecChange) GetField() string {
@@ -7209,7 +7309,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x12\n" +
 	"\x04back\x18\x06 \x01(\bR\x04back\x12\x1a\n" +
-	"\bfailover\x18\a \x01(\bR\bfailover\"\xed\x03\n" +
+	"\bfailover\x18\a \x01(\bR\bfailover\"\xa8\x04\n" +
 	"\vProcessSpec\x12\x18\n" +
 	"\acommand\x18\x01 \x03(\tR\acommand\x124\n" +
 	"\x03env\x18\x02 \x03(\v2\".forestall.v1.ProcessSpec.EnvEntryR\x03env\x12\x12\n" +
@@ -7224,7 +7324,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05drain\x18\t \x01(\v2\x17.forestall.v1.HTTPCheckR\x05drain\x12-\n" +
 	"\x05serve\x18\n" +
 	" \x01(\v2\x17.forestall.v1.HTTPCheckR\x05serve\x12\x1a\n" +
-	"\bartifact\x18F \x01(\tR\bartifact\x1a6\n" +
+	"\bartifact\x18F \x01(\tR\bartifact\x12\x17\n" +
+	"\aos_user\x18P \x01(\tR\x06osUser\x12 \n" +
+	"\flog_max_size\x18Q \x01(\x03R\n" +
+	"logMaxSize\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf9\x06\n" +
@@ -7265,7 +7368,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tAdoptSpec\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x19\n" +
 	"\bdata_dir\x18\x02 \x01(\tR\adataDir\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\x05R\x04port\"\x9d\x03\n" +
+	"\x04port\x18\x03 \x01(\x05R\x04port\"\xcc\x03\n" +
 	"\tRedisSpec\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\tR\x06server\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -7276,10 +7379,16 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\amax_lag\x18\a \x01(\x03R\x06maxLag\x128\n" +
 	"\n" +
 	"stop_grace\x18\b \x01(\v2\x19.google.protobuf.DurationR\tstopGrace\x12!\n" +
-	"\frequire_sync\x18\t \x01(\bR\vrequireSync\x1a;\n" +
+	"\frequire_sync\x18\t \x01(\bR\vrequireSync\x12-\n" +
+	"\x05users\x18\n" +
+	" \x03(\v2\x17.forestall.v1.RedisUserR\x05users\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Z\n" +
+	"\tRedisUser\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
+	"\rpassword_file\x18\x02 \x01(\tR\fpasswordFile\x12\x14\n" +
+	"\x05rules\x18\x03 \x01(\tR\x05rules\"S\n" +
 	"\x06Limits\x12\x16\n" +
 	"\x06memory\x18\x01 \x01(\x03R\x06memory\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\x03R\x04disk\x12\x1d\n" +
@@ -7312,7 +7421,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06expect\x18Q \x03(\tR\x06expect\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa5\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xce\x03\n" +
 	"\n" +
 	"ListenSpec\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
@@ -7328,7 +7437,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vhedge_after\x18+ \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"hedgeAfter\x12\x1d\n" +
 	"\n" +
-	"start_rate\x18, \x01(\x05R\tstartRate\"\xf5\x01\n" +
+	"start_rate\x18, \x01(\x05R\tstartRate\x12'\n" +
+	"\x0ftrusted_proxies\x18- \x03(\tR\x0etrustedProxies\"\xf5\x01\n" +
 	"\vStandbyRule\x12-\n" +
 	"\x04when\x18\x01 \x01(\v2\x19.forestall.v1.StandbyWhenR\x04when\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x12\n" +
@@ -7889,7 +7999,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*Node)(nil),                  // 1: forestall.v1.Node
@@ -7899,239 +8009,241 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*PostgresSpec)(nil),          // 5: forestall.v1.PostgresSpec
 	(*AdoptSpec)(nil),             // 6: forestall.v1.AdoptSpec
 	(*RedisSpec)(nil),             // 7: forestall.v1.RedisSpec
-	(*Limits)(nil),                // 8: forestall.v1.Limits
-	(*HTTPCheck)(nil),             // 9: forestall.v1.HTTPCheck
-	(*MetricsSpec)(nil),           // 10: forestall.v1.MetricsSpec
-	(*MetricLimit)(nil),           // 11: forestall.v1.MetricLimit
-	(*ProbeSpec)(nil),             // 12: forestall.v1.ProbeSpec
-	(*ListenSpec)(nil),            // 13: forestall.v1.ListenSpec
-	(*StandbyRule)(nil),           // 14: forestall.v1.StandbyRule
-	(*StandbyWhen)(nil),           // 15: forestall.v1.StandbyWhen
-	(*StandbyMinimum)(nil),        // 16: forestall.v1.StandbyMinimum
-	(*Policy)(nil),                // 17: forestall.v1.Policy
-	(*Suspicion)(nil),             // 18: forestall.v1.Suspicion
-	(*OnFailure)(nil),             // 19: forestall.v1.OnFailure
-	(*Canary)(nil),                // 20: forestall.v1.Canary
-	(*Ramp)(nil),                  // 21: forestall.v1.Ramp
-	(*FailbackPolicy)(nil),        // 22: forestall.v1.FailbackPolicy
-	(*Benefit)(nil),               // 23: forestall.v1.Benefit
-	(*Window)(nil),                // 24: forestall.v1.Window
-	(*Group)(nil),                 // 25: forestall.v1.Group
-	(*Recovery)(nil),              // 26: forestall.v1.Recovery
-	(*Found)(nil),                 // 27: forestall.v1.Found
-	(*SyncState)(nil),             // 28: forestall.v1.SyncState
-	(*ControlLoss)(nil),           // 29: forestall.v1.ControlLoss
-	(*Resource)(nil),              // 30: forestall.v1.Resource
-	(*Evidence)(nil),              // 31: forestall.v1.Evidence
-	(*Forecast)(nil),              // 32: forestall.v1.Forecast
-	(*FailureScore)(nil),          // 33: forestall.v1.FailureScore
-	(*ShadowScore)(nil),           // 34: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 35: forestall.v1.Contribution
-	(*Observed)(nil),              // 36: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 37: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 38: forestall.v1.DataState
-	(*Synchrony)(nil),             // 39: forestall.v1.Synchrony
-	(*Position)(nil),              // 40: forestall.v1.Position
-	(*Operation)(nil),             // 41: forestall.v1.Operation
-	(*RolloutSpec)(nil),           // 42: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 43: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 44: forestall.v1.Outcome
-	(*Decision)(nil),              // 45: forestall.v1.Decision
-	(*Guard)(nil),                 // 46: forestall.v1.Guard
-	(*Hold)(nil),                  // 47: forestall.v1.Hold
-	(*Storm)(nil),                 // 48: forestall.v1.Storm
-	(*Model)(nil),                 // 49: forestall.v1.Model
-	(*Promotion)(nil),             // 50: forestall.v1.Promotion
-	(*Tally)(nil),                 // 51: forestall.v1.Tally
-	(*Alarm)(nil),                 // 52: forestall.v1.Alarm
-	(*Alert)(nil),                 // 53: forestall.v1.Alert
-	(*Route)(nil),                 // 54: forestall.v1.Route
-	(*Endpoint)(nil),              // 55: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 56: forestall.v1.RouterStatus
-	(*RouteFault)(nil),            // 57: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 58: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 59: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 60: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 61: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 62: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 63: forestall.v1.LostWeight
-	(*Event)(nil),                 // 64: forestall.v1.Event
-	(*Server)(nil),                // 65: forestall.v1.Server
-	(*JoinToken)(nil),             // 66: forestall.v1.JoinToken
-	(*Protection)(nil),            // 67: forestall.v1.Protection
-	(*Replication)(nil),           // 68: forestall.v1.Replication
-	(*ConfigState)(nil),           // 69: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 70: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 71: forestall.v1.SpecChange
-	nil,                           // 72: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 73: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 74: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 75: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 76: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 77: forestall.v1.Operation.WeightsEntry
-	(*timestamppb.Timestamp)(nil), // 78: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 79: google.protobuf.Duration
-	(*structpb.Struct)(nil),       // 80: google.protobuf.Struct
+	(*RedisUser)(nil),             // 8: forestall.v1.RedisUser
+	(*Limits)(nil),                // 9: forestall.v1.Limits
+	(*HTTPCheck)(nil),             // 10: forestall.v1.HTTPCheck
+	(*MetricsSpec)(nil),           // 11: forestall.v1.MetricsSpec
+	(*MetricLimit)(nil),           // 12: forestall.v1.MetricLimit
+	(*ProbeSpec)(nil),             // 13: forestall.v1.ProbeSpec
+	(*ListenSpec)(nil),            // 14: forestall.v1.ListenSpec
+	(*StandbyRule)(nil),           // 15: forestall.v1.StandbyRule
+	(*StandbyWhen)(nil),           // 16: forestall.v1.StandbyWhen
+	(*StandbyMinimum)(nil),        // 17: forestall.v1.StandbyMinimum
+	(*Policy)(nil),                // 18: forestall.v1.Policy
+	(*Suspicion)(nil),             // 19: forestall.v1.Suspicion
+	(*OnFailure)(nil),             // 20: forestall.v1.OnFailure
+	(*Canary)(nil),                // 21: forestall.v1.Canary
+	(*Ramp)(nil),                  // 22: forestall.v1.Ramp
+	(*FailbackPolicy)(nil),        // 23: forestall.v1.FailbackPolicy
+	(*Benefit)(nil),               // 24: forestall.v1.Benefit
+	(*Window)(nil),                // 25: forestall.v1.Window
+	(*Group)(nil),                 // 26: forestall.v1.Group
+	(*Recovery)(nil),              // 27: forestall.v1.Recovery
+	(*Found)(nil),                 // 28: forestall.v1.Found
+	(*SyncState)(nil),             // 29: forestall.v1.SyncState
+	(*ControlLoss)(nil),           // 30: forestall.v1.ControlLoss
+	(*Resource)(nil),              // 31: forestall.v1.Resource
+	(*Evidence)(nil),              // 32: forestall.v1.Evidence
+	(*Forecast)(nil),              // 33: forestall.v1.Forecast
+	(*FailureScore)(nil),          // 34: forestall.v1.FailureScore
+	(*ShadowScore)(nil),           // 35: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 36: forestall.v1.Contribution
+	(*Observed)(nil),              // 37: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 38: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 39: forestall.v1.DataState
+	(*Synchrony)(nil),             // 40: forestall.v1.Synchrony
+	(*Position)(nil),              // 41: forestall.v1.Position
+	(*Operation)(nil),             // 42: forestall.v1.Operation
+	(*RolloutSpec)(nil),           // 43: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 44: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 45: forestall.v1.Outcome
+	(*Decision)(nil),              // 46: forestall.v1.Decision
+	(*Guard)(nil),                 // 47: forestall.v1.Guard
+	(*Hold)(nil),                  // 48: forestall.v1.Hold
+	(*Storm)(nil),                 // 49: forestall.v1.Storm
+	(*Model)(nil),                 // 50: forestall.v1.Model
+	(*Promotion)(nil),             // 51: forestall.v1.Promotion
+	(*Tally)(nil),                 // 52: forestall.v1.Tally
+	(*Alarm)(nil),                 // 53: forestall.v1.Alarm
+	(*Alert)(nil),                 // 54: forestall.v1.Alert
+	(*Route)(nil),                 // 55: forestall.v1.Route
+	(*Endpoint)(nil),              // 56: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 57: forestall.v1.RouterStatus
+	(*RouteFault)(nil),            // 58: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 59: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 60: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 61: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 62: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 63: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 64: forestall.v1.LostWeight
+	(*Event)(nil),                 // 65: forestall.v1.Event
+	(*Server)(nil),                // 66: forestall.v1.Server
+	(*JoinToken)(nil),             // 67: forestall.v1.JoinToken
+	(*Protection)(nil),            // 68: forestall.v1.Protection
+	(*Replication)(nil),           // 69: forestall.v1.Replication
+	(*ConfigState)(nil),           // 70: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 71: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 72: forestall.v1.SpecChange
+	nil,                           // 73: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 74: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 75: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 76: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 77: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 78: forestall.v1.Operation.WeightsEntry
+	(*timestamppb.Timestamp)(nil), // 79: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 80: google.protobuf.Duration
+	(*structpb.Struct)(nil),       // 81: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
-	78,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	78,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	57,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	79,  // 3: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	79,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	79,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	58,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	80,  // 3: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	4,   // 4: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
-	10,  // 5: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
-	12,  // 6: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
-	13,  // 7: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	14,  // 8: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	17,  // 9: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	11,  // 5: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
+	13,  // 6: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
+	14,  // 7: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
+	15,  // 8: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	18,  // 9: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
 	5,   // 10: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
 	7,   // 11: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	72,  // 12: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	8,   // 13: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	79,  // 14: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	9,   // 15: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	9,   // 16: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	9,   // 17: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	73,  // 18: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	79,  // 19: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	79,  // 20: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	73,  // 12: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	9,   // 13: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	80,  // 14: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	10,  // 15: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	10,  // 16: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	10,  // 17: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	74,  // 18: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	80,  // 19: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	80,  // 20: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	6,   // 21: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	6,   // 22: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	74,  // 23: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	79,  // 24: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	79,  // 25: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	11,  // 26: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	9,   // 27: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	79,  // 28: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	79,  // 29: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	75,  // 30: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	79,  // 31: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	79,  // 32: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	79,  // 33: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	15,  // 34: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	16,  // 35: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	76,  // 36: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	79,  // 37: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	18,  // 38: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	79,  // 39: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	79,  // 40: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	19,  // 41: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	20,  // 42: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	21,  // 43: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	79,  // 44: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	79,  // 45: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	22,  // 46: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	79,  // 47: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	23,  // 48: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	24,  // 49: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	24,  // 50: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	79,  // 51: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	79,  // 52: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	79,  // 53: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	79,  // 54: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	79,  // 55: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	2,   // 56: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	78,  // 57: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	78,  // 58: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	78,  // 59: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	54,  // 60: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	78,  // 61: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	30,  // 62: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	33,  // 63: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	57,  // 64: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	28,  // 65: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	29,  // 66: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	3,   // 67: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	63,  // 68: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	62,  // 69: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	26,  // 70: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	67,  // 71: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	78,  // 72: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	27,  // 73: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	30,  // 74: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	39,  // 75: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	39,  // 76: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	78,  // 77: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	78,  // 78: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	78,  // 79: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	78,  // 80: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	78,  // 81: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	78,  // 82: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	68,  // 83: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	69,  // 84: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	32,  // 85: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	78,  // 86: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	79,  // 87: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	79,  // 88: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	79,  // 89: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	79,  // 90: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	79,  // 91: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	79,  // 92: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	78,  // 93: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	35,  // 94: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	32,  // 95: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	79,  // 96: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	34,  // 97: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	78,  // 98: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	38,  // 99: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	37,  // 100: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	69,  // 101: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	78,  // 102: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	40,  // 103: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	40,  // 104: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	79,  // 105: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	39,  // 106: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	78,  // 107: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	43,  // 108: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	54,  // 109: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	78,  // 110: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	78,  // 111: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	44,  // 112: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	77,  // 113: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	40,  // 114: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	42,  // 115: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	79,  // 116: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	79,  // 117: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	24,  // 118: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	78,  // 119: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	78,  // 120: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	79,  // 121: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	78,  // 122: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	78,  // 123: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	46,  // 124: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	80,  // 125: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	44,  // 126: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	78,  // 127: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	78,  // 128: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	78,  // 129: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	78,  // 130: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	78,  // 131: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	50,  // 132: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	51,  // 133: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	51,  // 134: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	78,  // 135: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	44,  // 136: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	78,  // 137: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	78,  // 138: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	13,  // 139: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	55,  // 140: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	78,  // 141: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	58,  // 142: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	59,  // 143: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	79,  // 144: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	61,  // 145: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	78,  // 146: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	80,  // 147: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	79,  // 148: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	78,  // 149: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	78,  // 150: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	79,  // 151: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	70,  // 152: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	153, // [153:153] is the sub-list for method output_type
-	153, // [153:153] is the sub-list for method input_type
-	153, // [153:153] is the sub-list for extension type_name
-	153, // [153:153] is the sub-list for extension extendee
-	0,   // [0:153] is the sub-list for field type_name
+	75,  // 23: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	80,  // 24: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	8,   // 25: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	80,  // 26: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	12,  // 27: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	10,  // 28: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	80,  // 29: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	80,  // 30: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	76,  // 31: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	80,  // 32: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	80,  // 33: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	80,  // 34: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	16,  // 35: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	17,  // 36: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	77,  // 37: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	80,  // 38: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	19,  // 39: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	80,  // 40: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	80,  // 41: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	20,  // 42: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	21,  // 43: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	22,  // 44: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	80,  // 45: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	80,  // 46: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	23,  // 47: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	80,  // 48: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	24,  // 49: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	25,  // 50: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	25,  // 51: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	80,  // 52: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	80,  // 53: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	80,  // 54: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	80,  // 55: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	80,  // 56: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	2,   // 57: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	79,  // 58: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	79,  // 59: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	79,  // 60: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	55,  // 61: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	79,  // 62: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	31,  // 63: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	34,  // 64: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	58,  // 65: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	29,  // 66: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	30,  // 67: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	3,   // 68: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	64,  // 69: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	63,  // 70: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	27,  // 71: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	68,  // 72: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	79,  // 73: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	28,  // 74: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	31,  // 75: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	40,  // 76: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	40,  // 77: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	79,  // 78: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	79,  // 79: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	79,  // 80: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	79,  // 81: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	79,  // 82: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	79,  // 83: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	69,  // 84: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	70,  // 85: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	33,  // 86: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	79,  // 87: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	80,  // 88: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	80,  // 89: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	80,  // 90: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	80,  // 91: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	80,  // 92: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	80,  // 93: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	79,  // 94: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	36,  // 95: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	33,  // 96: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	80,  // 97: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	35,  // 98: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	79,  // 99: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	39,  // 100: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	38,  // 101: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	70,  // 102: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	79,  // 103: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	41,  // 104: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	41,  // 105: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	80,  // 106: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	40,  // 107: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	79,  // 108: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	44,  // 109: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	55,  // 110: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	79,  // 111: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	79,  // 112: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	45,  // 113: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	78,  // 114: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	41,  // 115: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	43,  // 116: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	80,  // 117: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	80,  // 118: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	25,  // 119: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	79,  // 120: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	79,  // 121: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	80,  // 122: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	79,  // 123: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	79,  // 124: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	47,  // 125: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	81,  // 126: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	45,  // 127: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	79,  // 128: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	79,  // 129: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	79,  // 130: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	79,  // 131: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	79,  // 132: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	51,  // 133: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	52,  // 134: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	52,  // 135: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	79,  // 136: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	45,  // 137: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	79,  // 138: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	79,  // 139: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	14,  // 140: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	56,  // 141: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	79,  // 142: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	59,  // 143: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	60,  // 144: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	80,  // 145: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	62,  // 146: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	79,  // 147: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	81,  // 148: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	80,  // 149: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	79,  // 150: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	79,  // 151: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	80,  // 152: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	71,  // 153: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	154, // [154:154] is the sub-list for method output_type
+	154, // [154:154] is the sub-list for method input_type
+	154, // [154:154] is the sub-list for extension type_name
+	154, // [154:154] is the sub-list for extension extendee
+	0,   // [0:154] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -8140,14 +8252,14 @@ func file_forestall_v1_types_proto_init() {
 		return
 	}
 	file_forestall_v1_types_proto_msgTypes[1].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[65].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[66].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   78,
+			NumMessages:   79,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

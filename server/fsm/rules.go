@@ -87,6 +87,9 @@ func since(c Command) Rules {
 			return People
 		}
 	case PutGroup:
+		if usesServiceOptions(c.Spec) {
+			return Availability
+		}
 		if c.Spec.UsesExtendedAdoption() {
 			return Availability
 		}
@@ -119,3 +122,10 @@ func (s State) MayWrite(commands ...Command) error {
 
 // Has reports whether Apply goes by r already.
 func (s State) Has(r Rules) bool { return s.cluster.Rules >= r }
+
+// usesServiceOptions reports whether spec sets a process, router or Redis field
+// that was added with Availability.
+func usesServiceOptions(spec forestall.GroupSpec) bool {
+	p, l, r := spec.Process, spec.Listen, spec.Redis
+	return p != nil && (p.OSUser != "" || p.LogMaxSize != 0) || l != nil && len(l.TrustedProxies) > 0 || r != nil && len(r.Users) > 0
+}
