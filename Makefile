@@ -26,7 +26,7 @@ GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/open
 # What they were made of, and what came of it: one line of sha256sum each.
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
-STEPS := deps generate-check build lint check-tests smoke sim $(if $(filter 0,$(shell id -u)),jepsen-short)
+STEPS := deps generate-check build lint check-tests compat smoke sim $(if $(filter 0,$(shell id -u)),jepsen-short)
 LONG  := deps build race fuzz bitrot mutants sim storm replay upgrade-test clients smoke jepsen
 
 .PHONY: check-long fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help deps bench-deps build test race check-tests fuzz lint generate generate-check smoke clients demo demo-db bench-failover check
@@ -95,13 +95,14 @@ fuzz-short: ## The same for 2 s each
 wire-corpus: ## Keep what this build writes for others to read, so that every later one reads it
 	go test -count=1 -run 'OfEvery(Version|Release)' ./server/fsm ./agent/guardian ./api/convert -write-corpus
 
-# FROM is the release before: the last tag, or the last build before rules 2.
-FROM ?= $(shell git describe --tags --abbrev=0 --match 'v*' 2>/dev/null || echo b6060ae)
-upgrade-test: build ## Replace servers and agents of FROM by these and back, one by one, under load
-	@dir=$$(mktemp -d); trap 'git worktree remove --force "$$dir/from"; rm -rf "$$dir"' EXIT; \
-	git worktree add --quiet --detach "$$dir/from" $(FROM); \
-	$(MAKE) -C "$$dir/from" build; \
-	UPGRADE_FROM="$$dir/from/bin" go test -tags smoke -count=1 -v -run UpgradeThereAndBack ./test/smoke
+# FROM is the release that this tree must stay compatible with.
+FROM ?= 9d2153f
+.PHONY: compat
+compat: build tools/node_modules/.stamp ## Check that the APIs, names and stored data of release FROM still work
+	tools/with-release.sh $(FROM) go test -tags smoke -count=1 -p 1 -run '^TestReleased' ./test/compat ./test/smoke
+
+upgrade-test: build ## Test a rolling upgrade from release FROM, and a rollback, under load
+	tools/with-release.sh $(FROM) go test -tags smoke -count=1 -v -run UpgradeThereAndBack ./test/smoke
 
 # Prints what was covered. A story that goes wrong is made short and printed as a file
 # for sim/testdata; SEED=N begins elsewhere, and `make sim-tell SEED=N` tells one.

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -26,10 +25,7 @@ import (
 // programs of two releases: servers and agents are replaced one by one, there and back,
 // while callers work through a router, a Redis takes writes, and people have both moved.
 func TestAnUpgradeThereAndBackFailsNoRequest(t *testing.T) {
-	before := os.Getenv("UPGRADE_FROM")
-	if before == "" {
-		t.Skip("make upgrade-test builds the release before")
-	}
+	before := releasedPrograms(t)
 	dir, listen, database := temporary(t), port(t), port(t)
 	document, word := redis(t, dir, database, "e2")
 	c, err := cluster.Up(t.Context(), cluster.Config{Bin: before, Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west", "e2": "east"}})

@@ -1,0 +1,191 @@
+package compat
+
+import (
+	"encoding/json"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+func TestReleasedNamesStillExist(t *testing.T) {
+	released, current := trees(t)
+	for _, c := range []struct {
+		name string
+		list func(t *testing.T, root string) []string
+		// samples must be found in the release, which shows that list works.
+		samples []string
+	}{
+		{"REST routes", routes, []string{"get /v1/groups"}},
+		{"CLI", func(t *testing.T, root string) []string { return commands(t, root) }, []string{"group switchover", "group switchover --reason", "status -o"}},
+		{"daemon flags", daemonFlags, []string{"cmd/server -lost", "cmd/agent -config"}},
+		{"YAML and JSON keys", keys, []string{"server Config.DataDir data_dir", ". GroupSpec.Home home"}},
+		{"metrics", metrics, []string{"forestall_alert", "forestall_raft_leader"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			before, now := c.list(t, released), c.list(t, current)
+			for _, name := range c.samples {
+				if !slices.Contains(before, name) {
+					t.Errorf("%q not found among the release's names: %q", name, before)
+				}
+			}
+			for _, name := range before {
+				if !slices.Contains(now, name) {
+					t.Errorf("%q was removed or renamed", name)
+				}
+			}
+			t.Logf("%d names checked", len(before))
+		})
+	}
+}
+
+// routes lists the methods and paths in the OpenAPI document.
+func routes(t *testing.T, root string) (names []string) {
+	data, err := os.ReadFile(filepath.Join(root, "api/openapi/openapi.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var document struct{ Paths map[string]map[string]any }
+	if err := json.Unmarshal(data, &document); err != nil {
+		t.Fatal(err)
+	}
+	for path, methods := range document.Paths {
+		for method := range methods {
+			names = append(names, method+" "+path)
+		}
+	}
+	return names
+}
+
+var (
+	commandSection = regexp.MustCompile(`(?ms)^Available Commands:\n.*?\n\n`)
+	commandLine    = regexp.MustCompile(`(?m)^  ([a-z-]+) `)
+	flagLine       = regexp.MustCompile(`(?m)^  (?:(-\w),|   ) (--[a-z0-9-]+)`)
+)
+
+// commands lists a CLI command's flags and subcommands, recursively, from its help.
+func commands(t *testing.T, root string, path ...string) []string {
+	help := output(t, root, "bin/forestall", append(slices.Clone(path), "--help")...)
+	command := strings.Join(path, " ")
+	names := []string{command}
+	for _, m := range flagLine.FindAllStringSubmatch(help, -1) {
+		names = append(names, command+" "+m[2])
+		if m[1] != "" {
+			names = append(names, command+" "+m[1])
+		}
+	}
+	for _, m := range commandLine.FindAllStringSubmatch(commandSection.FindString(help), -1) {
+		names = append(names, commands(t, root, append(slices.Clone(path), m[1])...)...)
+	}
+	return names
+}
+
+var flagMethod = regexp.MustCompile(`^(String|Bool|Int|Int64|Uint|Uint64|Float64|Duration|Func|Text)?(Var)?$`)
+
+// daemonFlags lists the flags that the server and the agent define. It reads the source
+// because their usage texts are not generated from the flags.
+func daemonFlags(t *testing.T, root string) (names []string) {
+	inspect(t, root, func(file string, n ast.Node) {
+		dir := filepath.Dir(file)
+		call, ok := n.(*ast.CallExpr)
+		if !ok || len(call.Args) < 3 || dir != "cmd/server" && dir != "cmd/agent" {
+			return
+		}
+		if method, ok := call.Fun.(*ast.SelectorExpr); ok && flagMethod.MatchString(method.Sel.Name) {
+			name := call.Args[0]
+			if strings.HasSuffix(method.Sel.Name, "Var") {
+				name = call.Args[1]
+			}
+			names = append(names, dir+" -"+literal(name))
+		}
+	})
+	return names
+}
+
+// keys lists the JSON keys of exported structs, which apidiff ignores. Configuration
+// files and group specs use the same keys in YAML.
+func keys(t *testing.T, root string) (names []string) {
+	inspect(t, root, func(file string, n ast.Node) {
+		spec, ok := n.(*ast.TypeSpec)
+		if !ok || !spec.Name.IsExported() {
+			return
+		}
+		for n := range ast.Preorder(spec.Type) {
+			if f, ok := n.(*ast.Field); ok && f.Tag != nil && len(f.Names) > 0 {
+				key, _, _ := strings.Cut(reflect.StructTag(literal(f.Tag)).Get("json"), ",")
+				names = append(names, filepath.Dir(file)+" "+spec.Name.Name+"."+f.Names[0].Name+" "+key)
+			}
+		}
+	})
+	return names
+}
+
+// metrics lists the metric names in the source. A scrape would miss labelled metrics
+// that have no series yet. Where a helper adds a prefix, as in `Name: "forestall_raft_" +
+// name`, the names are the first arguments of the calls that follow in that file.
+func metrics(t *testing.T, root string) (names []string) {
+	prefixes := map[string]string{}
+	inspect(t, root, func(file string, n ast.Node) {
+		switch n := n.(type) {
+		case *ast.KeyValueExpr:
+			if name := literal(n.Value); strings.HasPrefix(name, "forestall_") {
+				names = append(names, name)
+			} else if sum, ok := n.Value.(*ast.BinaryExpr); ok && strings.HasPrefix(literal(sum.X), "forestall_") {
+				prefixes[file] = literal(sum.X)
+			}
+		case *ast.CallExpr:
+			if len(n.Args) < 2 || literal(n.Args[0]) == "" {
+				return
+			}
+			if name := prefixes[file] + literal(n.Args[0]); strings.HasPrefix(name, "forestall_") {
+				names = append(names, name)
+			}
+		}
+	})
+	return names
+}
+
+// inspect calls visit for every syntax node of the Go files below root, except tests
+// and generated code.
+func inspect(t *testing.T, root string, visit func(file string, n ast.Node)) {
+	t.Helper()
+	err := fs.WalkDir(os.DirFS(root), ".", func(path string, e fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case e.IsDir() && slices.Contains([]string{".git", "bin", "node_modules", "testdata", "tools"}, e.Name()):
+			return fs.SkipDir
+		case !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || strings.Contains(path, ".pb."):
+			return nil
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, path), nil, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+		for n := range ast.Preorder(file) {
+			visit(path, n)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// literal returns the value of a string literal, or "" for any other expression.
+func literal(e ast.Expr) string {
+	if l, ok := e.(*ast.BasicLit); ok {
+		if s, err := strconv.Unquote(l.Value); err == nil {
+			return s
+		}
+	}
+	return ""
+}

@@ -1,0 +1,247 @@
+//go:build smoke
+
+package smoke
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/test/smoke/cluster"
+)
+
+// TestReleasedDataOpensIntact runs a PostgreSQL pair and a service on the last release,
+// stops all servers and agents, and starts this build on their data directories. It then
+// restores the release's snapshot on empty servers.
+func TestReleasedDataOpensIntact(t *testing.T) {
+	released, dir := releasedPrograms(t), temporary(t)
+	secret, passes, snapshot := filepath.Join(dir, "secret"), filepath.Join(dir, "pgpass"), filepath.Join(dir, "released.snapshot")
+	if err := errors.Join(
+		os.Chmod(dir, 0o711), // for PostgreSQL's user
+		os.WriteFile(secret, []byte(rand.Text()+"\n"), 0o600),
+		os.WriteFile(passes, []byte("*:*:*:postgres:unused\n"), 0o600),
+	); err != nil {
+		t.Fatal(err)
+	}
+	c, err := cluster.Up(t.Context(), cluster.Config{Bin: released, Dir: dir, Agents: map[string]string{"c1": "east", "w1": "west"}})
+	t.Cleanup(c.Down)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cli := func(args ...string) string { t.Helper(); return must(t, c.Command("forestall", args...)) }
+
+	web, db := port(t), port(t)
+	serve(t, c, web, shop(t, "shop", web, "c1", ""))
+	if _, err := c.Apply(t.Context(), database(secret, db, passes)); err != nil {
+		t.Fatal(err)
+	}
+	standing(t, c)
+	cli("group", "switchover", "db", "--reason", "before the upgrade", "--yes")
+	standing(t, c)
+	untilRows(t, db, "CREATE TABLE kept AS SELECT generate_series(1, 100) AS n", 100)
+	if _, err := c.SetHold(t.Context(), &forestallpb.SetHoldRequest{Mode: "pause", Scope: "group", Name: "shop", Reason: "upgrade"}); err != nil {
+		t.Fatal(err)
+	}
+	cli("snapshot", "save", snapshot)
+	var summary, summaryNow any
+	inspect := func(into *any) {
+		if err := json.Unmarshal([]byte(cli("snapshot", "inspect", snapshot, "-o", "json")), into); err != nil {
+			t.Fatal(err)
+		}
+	}
+	inspect(&summary)
+	declared, history := storedRecords(t, c)
+	epoch := epochOf(t, c)
+
+	// Servers stop first, so that they do not react to the missing agents.
+	agents := slices.Collect(maps.Values(c.Agents))
+	stopTogether(c.Servers)
+	stopTogether(agents)
+	c.Bin = programs(t)
+	startCurrent(t, c, agents)
+	if err := local.Until(t.Context(), 30*time.Second, "response through the stored route, without servers", func(ctx context.Context) (bool, error) { return answers(ctx, web) }); err != nil {
+		t.Fatal(err)
+	}
+	startCurrent(t, c, c.Servers)
+	if err := c.UntilConnected(t.Context(), time.Minute, len(agents)); err != nil {
+		t.Fatal(err)
+	}
+	declaredNow, historyNow := storedRecords(t, c)
+	checkPreserved(t, "upgraded", declared, declaredNow)
+	checkPreserved(t, "upgraded", history, historyNow)
+	untilRows(t, db, "UPDATE kept SET n = n + 1", 100)
+	if now := epochOf(t, c); now < epoch {
+		t.Errorf("epoch fell from %d to %d", epoch, now)
+	}
+	if damaged, err := filepath.Glob(filepath.Join(dir, "*", "*.damaged")); err != nil || len(damaged) > 0 {
+		t.Errorf("files set aside as damaged: %v, %v", damaged, err)
+	}
+
+	inspect(&summaryNow)
+	checkPreserved(t, "snapshot inspect", summary, summaryNow)
+	// Agents stay down: they would report their groups and hide a gap in the snapshot.
+	stopTogether(c.Servers)
+	stopTogether(agents)
+	for _, s := range c.Servers {
+		if err := os.RemoveAll(filepath.Join(dir, s.Name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	startCurrent(t, c, c.Servers)
+	if err := c.UntilLeader(t.Context(), time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	cli("snapshot", "restore", snapshot, "--reason", "compatibility test", "--yes")
+	declaredNow, _ = storedRecords(t, c)
+	checkPreserved(t, "restored", declared, declaredNow)
+}
+
+// releasedPrograms returns the directory of the last release's binaries.
+func releasedPrograms(t *testing.T) string {
+	t.Helper()
+	root := os.Getenv("FORESTALL_RELEASE")
+	if root == "" {
+		t.Skip("needs a build of the last release: run make compat or make upgrade-test")
+	}
+	return filepath.Join(root, "bin")
+}
+
+func stopTogether(processes []*local.Process) {
+	var wg sync.WaitGroup
+	for _, p := range processes {
+		wg.Go(func() { p.Stop(20 * time.Second) })
+	}
+	wg.Wait()
+}
+
+// startCurrent starts stopped processes with the binaries in c.Bin.
+func startCurrent(t *testing.T, c *cluster.Cluster, processes []*local.Process) {
+	t.Helper()
+	for _, p := range processes {
+		p.Args[0] = filepath.Join(c.Bin, filepath.Base(p.Args[0]))
+		if err := p.Start(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// untilRows retries a statement until it succeeds, and checks how many rows it wrote.
+func untilRows(t *testing.T, listen, statement string, want int64) {
+	t.Helper()
+	var got int64
+	err := local.Until(t.Context(), time.Minute, statement, func(ctx context.Context) (bool, error) {
+		conn, err := pgx.Connect(ctx, superuser(listen))
+		if err != nil {
+			return false, err
+		}
+		defer conn.Close(ctx)
+		tag, err := conn.Exec(ctx, statement)
+		got = tag.RowsAffected()
+		return err == nil, err
+	})
+	if err != nil || got != want {
+		t.Fatalf("%s: %d rows, want %d: %v", statement, got, want, err)
+	}
+}
+
+// storedRecords returns, as JSON by name, the records that do not change on their own.
+// A snapshot holds the declared ones. Only the Raft log holds the history.
+func storedRecords(t *testing.T, c *cluster.Cluster) (declared, history map[string]any) {
+	t.Helper()
+	ctx := t.Context()
+	environments, err1 := c.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{})
+	nodes, err2 := c.ListNodes(ctx, &forestallpb.ListNodesRequest{})
+	groups, err3 := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{})
+	resources, err4 := c.ListResources(ctx, &forestallpb.ListResourcesRequest{})
+	holds, err5 := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{})
+	operations, err6 := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{})
+	decisions, err7 := c.ListDecisions(ctx, &forestallpb.ListDecisionsRequest{})
+	tokens, err8 := c.ListTokens(ctx, &forestallpb.ListTokensRequest{})
+	servers, err9 := c.ListServers(ctx, &forestallpb.ListServersRequest{})
+	if err := errors.Join(err1, err2, err3, err4, err5, err6, err7, err8, err9); err != nil {
+		t.Fatal(err)
+	}
+	fields := func(m proto.Message, except ...string) (out map[string]any) {
+		data, err := protojson.Marshal(m)
+		if err := errors.Join(err, json.Unmarshal(data, &out)); err != nil {
+			t.Fatal(err)
+		}
+		maps.DeleteFunc(out, func(key string, _ any) bool { return slices.Contains(except, key) })
+		return out
+	}
+	declared, history = map[string]any{}, map[string]any{}
+	for _, e := range environments.GetEnvironments() {
+		declared["environment "+e.GetId()] = fields(e, "index", "etag")
+	}
+	for _, n := range nodes.GetNodes() {
+		declared["node "+n.GetId()] = n.GetEnvironment() + " " + n.GetAddress()
+	}
+	for _, g := range groups.GetGroups() {
+		declared["group "+g.GetSpec().GetId()] = fields(g.GetSpec())
+	}
+	for _, r := range resources.GetResources() {
+		declared["resource "+r.GetId()] = r.GetGroup() + " " + r.GetNode()
+	}
+	for _, h := range holds.GetHolds() {
+		declared["hold "+h.GetName()] = fields(h, "index")
+	}
+	for _, o := range operations.GetOperations() {
+		if forestall.OperationState(o.GetState()).Final() {
+			history["operation "+o.GetId()] = fields(o, "index", "etag", "outcome")
+		}
+	}
+	for _, d := range decisions.GetDecisions() {
+		if d.GetOperation() != "" { // a decision to wait is updated in place
+			history["decision "+d.GetId()] = fields(d, "waited", "outcome")
+		}
+	}
+	for _, token := range tokens.GetTokens() {
+		history["token "+token.GetId()] = fields(token)
+	}
+	for _, s := range servers.GetServers() { // one that rejects its log rejoins under a new ID
+		history["server "+s.GetId()] = s.GetAddress()
+	}
+	t.Logf("%d declared and %d historical records", len(declared), len(history))
+	return declared, history
+}
+
+// checkPreserved compares two JSON values. Objects may have gained keys.
+func checkPreserved(t *testing.T, path string, before, now any) {
+	t.Helper()
+	switch before := before.(type) {
+	case map[string]any:
+		object, _ := now.(map[string]any)
+		for key, value := range before {
+			checkPreserved(t, path+"/"+key, value, object[key])
+		}
+	case []any:
+		list, _ := now.([]any)
+		if len(list) != len(before) {
+			t.Errorf("%s: got %v, want %v", path, now, before)
+			return
+		}
+		for i := range before {
+			checkPreserved(t, fmt.Sprintf("%s[%d]", path, i), before[i], list[i])
+		}
+	default:
+		if now != before {
+			t.Errorf("%s: got %v, want %v", path, now, before)
+		}
+	}
+}
