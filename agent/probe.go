@@ -36,7 +36,7 @@ func probings(a *Assignment) map[string]probing {
 		if r.Address == "" || !probed(r) {
 			continue
 		}
-		for _, p := range as.Spec.Probes {
+		for _, p := range as.Spec.EffectiveProbes() {
 			if p.Vantage == "own" && !as.Own || p.Vantage == "peers" && as.Own || len(out) >= maxProbes {
 				continue
 			}

@@ -52,7 +52,7 @@ func probe(ctx context.Context, args []string, out io.Writer) error {
 	vars := forestall.ProbeVariables()
 	vars["address"], vars["host"], vars["port"], vars["group"], vars["resource"] = *address, host, port, string(group.ID), "probed"
 	all, failed := []tried{}, 0
-	for _, p := range group.Probes {
+	for _, p := range group.EffectiveProbes() {
 		if *only != "" && p.Name != *only {
 			continue
 		}
