@@ -86,6 +86,8 @@ type Operation struct {
 	GaveWayTo OperationID `json:"gave_way_to,omitempty"`
 	// Sequence rises with each operation that begins; clocks may be turned back.
 	Sequence uint64 `json:"sequence,omitempty"`
+	// Manual is set for a failover that an operator requested.
+	Manual *ManualFailover `json:"manual,omitempty"`
 	// Rollout is what one brings; nil for the other kinds.
 	Rollout *RolloutSpec `json:"rollout,omitempty"`
 	// Baseline is the copy of the old release that a rollout's is compared with, and

@@ -1244,8 +1244,13 @@ type StartOperationRequest struct {
 	RequestId    string                 `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Weights      map[string]int32       `protobuf:"bytes,9,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // redirect: percent by resource
 	Alone        bool                   `protobuf:"varint,10,opt,name=alone,proto3" json:"alone,omitempty"`                                                                              // of a move: the rest of the group's unit stays where it is
-	Rollout      *RolloutSpec           `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"`                                                                           // what a rollout brings
-	Undo         bool                   `protobuf:"varint,71,opt,name=undo,proto3" json:"undo,omitempty"`                                                                                // of a rollout, in place of what it brings: back to the release before, or to the destination, while its copy is kept
+	// Failover only: promote a resource even if it may lack acknowledged writes.
+	AcceptDataLoss bool `protobuf:"varint,20,opt,name=accept_data_loss,json=acceptDataLoss,proto3" json:"accept_data_loss,omitempty"`
+	// Failover only: a node that the caller confirms to be powered off. It is needed when
+	// the node is unreachable and lease expiry does not prove that its primary has stopped.
+	PoweredOff string       `protobuf:"bytes,21,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
+	Rollout    *RolloutSpec `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"` // what a rollout brings
+	Undo       bool         `protobuf:"varint,71,opt,name=undo,proto3" json:"undo,omitempty"`      // of a rollout, in place of what it brings: back to the release before, or to the destination, while its copy is kept
 	// For a rolling restart: restart the active instance in place instead of switching over.
 	InPlace       bool `protobuf:"varint,90,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1350,6 +1355,20 @@ func (x *StartOperationRequest) GetAlone() bool {
 		return x.Alone
 	}
 	return false
+}
+
+func (x *StartOperationRequest) GetAcceptDataLoss() bool {
+	if x != nil {
+		return x.AcceptDataLoss
+	}
+	return false
+}
+
+func (x *StartOperationRequest) GetPoweredOff() string {
+	if x != nil {
+		return x.PoweredOff
+	}
+	return ""
 }
 
 func (x *StartOperationRequest) GetRollout() *RolloutSpec {
@@ -7935,7 +7954,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\vdisposition\x18\x05 \x01(\x0e2\x19.forestall.v1.DispositionR\vdisposition\"\x82\x01\n" +
 	"\x13DeleteGroupResponse\x124\n" +
 	"\tresources\x18\x01 \x03(\v2\x16.forestall.v1.ResourceR\tresources\x125\n" +
-	"\toperation\x18\x02 \x01(\v2\x17.forestall.v1.OperationR\toperation\"\xfb\x03\n" +
+	"\toperation\x18\x02 \x01(\v2\x17.forestall.v1.OperationR\toperation\"\xc6\x04\n" +
 	"\x15StartOperationRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -7948,7 +7967,10 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"request_id\x18\b \x01(\tR\trequestId\x12J\n" +
 	"\aweights\x18\t \x03(\v20.forestall.v1.StartOperationRequest.WeightsEntryR\aweights\x12\x14\n" +
 	"\x05alone\x18\n" +
-	" \x01(\bR\x05alone\x123\n" +
+	" \x01(\bR\x05alone\x12(\n" +
+	"\x10accept_data_loss\x18\x14 \x01(\bR\x0eacceptDataLoss\x12\x1f\n" +
+	"\vpowered_off\x18\x15 \x01(\tR\n" +
+	"poweredOff\x123\n" +
 	"\arollout\x18F \x01(\v2\x19.forestall.v1.RolloutSpecR\arollout\x12\x12\n" +
 	"\x04undo\x18G \x01(\bR\x04undo\x12\x19\n" +
 	"\bin_place\x18Z \x01(\bR\ainPlace\x1a:\n" +

@@ -4278,18 +4278,20 @@ type Operation struct {
 	Outcome     *Outcome               `protobuf:"bytes,23,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	Index       uint64                 `protobuf:"varint,24,opt,name=index,proto3" json:"index,omitempty"`
 	// Place of a new standby (pre-provision), and weights of a redirect by hand.
-	Environment   string           `protobuf:"bytes,25,opt,name=environment,proto3" json:"environment,omitempty"`
-	Node          string           `protobuf:"bytes,26,opt,name=node,proto3" json:"node,omitempty"`
-	Tier          string           `protobuf:"bytes,27,opt,name=tier,proto3" json:"tier,omitempty"`
-	Weights       map[string]int32 `protobuf:"bytes,28,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	Final         *Position        `protobuf:"bytes,29,opt,name=final,proto3" json:"final,omitempty"`                            // where the data of the writer ends that it stopped
-	GaveWayTo     string           `protobuf:"bytes,30,opt,name=gave_way_to,json=gaveWayTo,proto3" json:"gave_way_to,omitempty"` // the operation that ended this one by beginning
-	Sequence      uint64           `protobuf:"varint,31,opt,name=sequence,proto3" json:"sequence,omitempty"`                     // rises with each operation that begins, whatever the clocks say
-	ForGroup      string           `protobuf:"bytes,35,opt,name=for_group,json=forGroup,proto3" json:"for_group,omitempty"`      // of its unit, for whose sake it moves
-	Alone         bool             `protobuf:"varint,36,opt,name=alone,proto3" json:"alone,omitempty"`                           // the rest of its unit stays where it is
-	Rollout       *RolloutSpec     `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"`
-	Baseline      string           `protobuf:"bytes,71,opt,name=baseline,proto3" json:"baseline,omitempty"`                             // copy of the old release that a rollout's is compared with; empty: the one that has the work
-	BaselineNode  string           `protobuf:"bytes,72,opt,name=baseline_node,json=baselineNode,proto3" json:"baseline_node,omitempty"` // where it goes
+	Environment string           `protobuf:"bytes,25,opt,name=environment,proto3" json:"environment,omitempty"`
+	Node        string           `protobuf:"bytes,26,opt,name=node,proto3" json:"node,omitempty"`
+	Tier        string           `protobuf:"bytes,27,opt,name=tier,proto3" json:"tier,omitempty"`
+	Weights     map[string]int32 `protobuf:"bytes,28,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Final       *Position        `protobuf:"bytes,29,opt,name=final,proto3" json:"final,omitempty"`                            // where the data of the writer ends that it stopped
+	GaveWayTo   string           `protobuf:"bytes,30,opt,name=gave_way_to,json=gaveWayTo,proto3" json:"gave_way_to,omitempty"` // the operation that ended this one by beginning
+	Sequence    uint64           `protobuf:"varint,31,opt,name=sequence,proto3" json:"sequence,omitempty"`                     // rises with each operation that begins, whatever the clocks say
+	ForGroup    string           `protobuf:"bytes,35,opt,name=for_group,json=forGroup,proto3" json:"for_group,omitempty"`      // of its unit, for whose sake it moves
+	Alone       bool             `protobuf:"varint,36,opt,name=alone,proto3" json:"alone,omitempty"`                           // the rest of its unit stays where it is
+	// Set for a failover that an operator requested.
+	Manual        *ManualFailover `protobuf:"bytes,45,opt,name=manual,proto3" json:"manual,omitempty"`
+	Rollout       *RolloutSpec    `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"`
+	Baseline      string          `protobuf:"bytes,71,opt,name=baseline,proto3" json:"baseline,omitempty"`                             // copy of the old release that a rollout's is compared with; empty: the one that has the work
+	BaselineNode  string          `protobuf:"bytes,72,opt,name=baseline_node,json=baselineNode,proto3" json:"baseline_node,omitempty"` // where it goes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4555,6 +4557,13 @@ func (x *Operation) GetAlone() bool {
 	return false
 }
 
+func (x *Operation) GetManual() *ManualFailover {
+	if x != nil {
+		return x.Manual
+	}
+	return nil
+}
+
 func (x *Operation) GetRollout() *RolloutSpec {
 	if x != nil {
 		return x.Rollout
@@ -4576,6 +4585,70 @@ func (x *Operation) GetBaselineNode() string {
 	return ""
 }
 
+// ManualFailover holds the options of a failover that an operator requested.
+type ManualFailover struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Allows the promotion of a resource that may lack acknowledged writes.
+	AcceptDataLoss bool `protobuf:"varint,1,opt,name=accept_data_loss,json=acceptDataLoss,proto3" json:"accept_data_loss,omitempty"`
+	// The resource that the operator named. If empty, the standby with the most data is promoted.
+	Target string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	// A node that the operator confirmed to be powered off.
+	PoweredOff    string `protobuf:"bytes,3,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ManualFailover) Reset() {
+	*x = ManualFailover{}
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ManualFailover) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ManualFailover) ProtoMessage() {}
+
+func (x *ManualFailover) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
+func (*ManualFailover) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *ManualFailover) GetAcceptDataLoss() bool {
+	if x != nil {
+		return x.AcceptDataLoss
+	}
+	return false
+}
+
+func (x *ManualFailover) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *ManualFailover) GetPoweredOff() string {
+	if x != nil {
+		return x.PoweredOff
+	}
+	return ""
+}
+
 // RolloutSpec is a new release of a workload, and how it gets the work of an old one.
 type RolloutSpec struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4593,7 +4666,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4605,7 +4678,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4618,7 +4691,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -4690,7 +4763,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4702,7 +4775,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4715,7 +4788,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *StepRecord) GetName() string {
@@ -4765,7 +4838,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4777,7 +4850,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4790,7 +4863,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -4851,7 +4924,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4863,7 +4936,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4876,7 +4949,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Decision) GetId() string {
@@ -5046,7 +5119,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5058,7 +5131,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5071,7 +5144,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Guard) GetName() string {
@@ -5125,7 +5198,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5137,7 +5210,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5150,7 +5223,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Hold) GetMode() string {
@@ -5221,7 +5294,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5233,7 +5306,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5246,7 +5319,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -5300,7 +5373,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5312,7 +5385,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5325,7 +5398,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Model) GetVersion() string {
@@ -5438,7 +5511,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5450,7 +5523,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5463,7 +5536,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -5505,7 +5578,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5517,7 +5590,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5530,7 +5603,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -5614,7 +5687,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5626,7 +5699,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5639,7 +5712,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Alarm) GetId() string {
@@ -5716,7 +5789,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5728,7 +5801,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5741,7 +5814,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Alert) GetName() string {
@@ -5820,7 +5893,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5832,7 +5905,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5845,7 +5918,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Route) GetGroup() string {
@@ -5897,7 +5970,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5909,7 +5982,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5922,7 +5995,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -5982,7 +6055,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5994,7 +6067,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6007,7 +6080,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -6071,7 +6144,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6083,7 +6156,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6096,7 +6169,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -6138,7 +6211,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6150,7 +6223,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6163,7 +6236,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -6250,7 +6323,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6262,7 +6335,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6275,7 +6348,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -6326,7 +6399,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6338,7 +6411,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6351,7 +6424,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -6385,7 +6458,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6397,7 +6470,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6410,7 +6483,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -6439,7 +6512,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6451,7 +6524,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6464,7 +6537,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -6495,7 +6568,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6507,7 +6580,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6520,7 +6593,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -6571,7 +6644,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6583,7 +6656,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6596,7 +6669,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -6701,7 +6774,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6713,7 +6786,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6726,7 +6799,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Server) GetId() string {
@@ -6809,7 +6882,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6821,7 +6894,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6834,7 +6907,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *JoinToken) GetId() string {
@@ -6913,7 +6986,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6925,7 +6998,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6938,7 +7011,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Protection) GetState() string {
@@ -6984,7 +7057,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6996,7 +7069,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7009,7 +7082,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Replication) GetRole() string {
@@ -7066,7 +7139,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7078,7 +7151,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7091,7 +7164,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -7127,7 +7200,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7139,7 +7212,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7152,7 +7225,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *PendingChange) GetField() string {
@@ -7191,7 +7264,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7203,7 +7276,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7216,7 +7289,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SpecChange) GetField() string {
@@ -7693,7 +7766,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\amembers\x18\x02 \x03(\tR\amembers\">\n" +
 	"\bPosition\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\rR\btimeline\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xec\t\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xa2\n" +
+	"\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -7733,13 +7807,19 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vgave_way_to\x18\x1e \x01(\tR\tgaveWayTo\x12\x1a\n" +
 	"\bsequence\x18\x1f \x01(\x04R\bsequence\x12\x1b\n" +
 	"\tfor_group\x18# \x01(\tR\bforGroup\x12\x14\n" +
-	"\x05alone\x18$ \x01(\bR\x05alone\x123\n" +
+	"\x05alone\x18$ \x01(\bR\x05alone\x124\n" +
+	"\x06manual\x18- \x01(\v2\x1c.forestall.v1.ManualFailoverR\x06manual\x123\n" +
 	"\arollout\x18F \x01(\v2\x19.forestall.v1.RolloutSpecR\arollout\x12\x1a\n" +
 	"\bbaseline\x18G \x01(\tR\bbaseline\x12#\n" +
 	"\rbaseline_node\x18H \x01(\tR\fbaselineNode\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"\x9b\x02\n" +
+	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"s\n" +
+	"\x0eManualFailover\x12(\n" +
+	"\x10accept_data_loss\x18\x01 \x01(\bR\x0eacceptDataLoss\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1f\n" +
+	"\vpowered_off\x18\x03 \x01(\tR\n" +
+	"poweredOff\"\x9b\x02\n" +
 	"\vRolloutSpec\x12\x1a\n" +
 	"\bartifact\x18\x01 \x01(\tR\bartifact\x12\x14\n" +
 	"\x05steps\x18\x02 \x03(\x05R\x05steps\x12-\n" +
@@ -7999,7 +8079,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*Node)(nil),                  // 1: forestall.v1.Node
@@ -8044,51 +8124,52 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*Synchrony)(nil),             // 40: forestall.v1.Synchrony
 	(*Position)(nil),              // 41: forestall.v1.Position
 	(*Operation)(nil),             // 42: forestall.v1.Operation
-	(*RolloutSpec)(nil),           // 43: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 44: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 45: forestall.v1.Outcome
-	(*Decision)(nil),              // 46: forestall.v1.Decision
-	(*Guard)(nil),                 // 47: forestall.v1.Guard
-	(*Hold)(nil),                  // 48: forestall.v1.Hold
-	(*Storm)(nil),                 // 49: forestall.v1.Storm
-	(*Model)(nil),                 // 50: forestall.v1.Model
-	(*Promotion)(nil),             // 51: forestall.v1.Promotion
-	(*Tally)(nil),                 // 52: forestall.v1.Tally
-	(*Alarm)(nil),                 // 53: forestall.v1.Alarm
-	(*Alert)(nil),                 // 54: forestall.v1.Alert
-	(*Route)(nil),                 // 55: forestall.v1.Route
-	(*Endpoint)(nil),              // 56: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 57: forestall.v1.RouterStatus
-	(*RouteFault)(nil),            // 58: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 59: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 60: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 61: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 62: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 63: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 64: forestall.v1.LostWeight
-	(*Event)(nil),                 // 65: forestall.v1.Event
-	(*Server)(nil),                // 66: forestall.v1.Server
-	(*JoinToken)(nil),             // 67: forestall.v1.JoinToken
-	(*Protection)(nil),            // 68: forestall.v1.Protection
-	(*Replication)(nil),           // 69: forestall.v1.Replication
-	(*ConfigState)(nil),           // 70: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 71: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 72: forestall.v1.SpecChange
-	nil,                           // 73: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 74: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 75: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 76: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 77: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 78: forestall.v1.Operation.WeightsEntry
-	(*timestamppb.Timestamp)(nil), // 79: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 80: google.protobuf.Duration
-	(*structpb.Struct)(nil),       // 81: google.protobuf.Struct
+	(*ManualFailover)(nil),        // 43: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 44: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 45: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 46: forestall.v1.Outcome
+	(*Decision)(nil),              // 47: forestall.v1.Decision
+	(*Guard)(nil),                 // 48: forestall.v1.Guard
+	(*Hold)(nil),                  // 49: forestall.v1.Hold
+	(*Storm)(nil),                 // 50: forestall.v1.Storm
+	(*Model)(nil),                 // 51: forestall.v1.Model
+	(*Promotion)(nil),             // 52: forestall.v1.Promotion
+	(*Tally)(nil),                 // 53: forestall.v1.Tally
+	(*Alarm)(nil),                 // 54: forestall.v1.Alarm
+	(*Alert)(nil),                 // 55: forestall.v1.Alert
+	(*Route)(nil),                 // 56: forestall.v1.Route
+	(*Endpoint)(nil),              // 57: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 58: forestall.v1.RouterStatus
+	(*RouteFault)(nil),            // 59: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 60: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 61: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 62: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 63: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 64: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 65: forestall.v1.LostWeight
+	(*Event)(nil),                 // 66: forestall.v1.Event
+	(*Server)(nil),                // 67: forestall.v1.Server
+	(*JoinToken)(nil),             // 68: forestall.v1.JoinToken
+	(*Protection)(nil),            // 69: forestall.v1.Protection
+	(*Replication)(nil),           // 70: forestall.v1.Replication
+	(*ConfigState)(nil),           // 71: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 72: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 73: forestall.v1.SpecChange
+	nil,                           // 74: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 75: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 76: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 77: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 78: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 79: forestall.v1.Operation.WeightsEntry
+	(*timestamppb.Timestamp)(nil), // 80: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 81: google.protobuf.Duration
+	(*structpb.Struct)(nil),       // 82: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
-	79,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	79,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	58,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	80,  // 3: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	80,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	80,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	59,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	81,  // 3: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	4,   // 4: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	11,  // 5: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	13,  // 6: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
@@ -8097,153 +8178,154 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	18,  // 9: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
 	5,   // 10: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
 	7,   // 11: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	73,  // 12: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	74,  // 12: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	9,   // 13: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	80,  // 14: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	81,  // 14: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	10,  // 15: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	10,  // 16: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	10,  // 17: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	74,  // 18: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	80,  // 19: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	80,  // 20: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	75,  // 18: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	81,  // 19: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	81,  // 20: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	6,   // 21: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	6,   // 22: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	75,  // 23: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	80,  // 24: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	76,  // 23: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	81,  // 24: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
 	8,   // 25: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	80,  // 26: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	81,  // 26: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
 	12,  // 27: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
 	10,  // 28: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	80,  // 29: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	80,  // 30: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	76,  // 31: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	80,  // 32: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	80,  // 33: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	80,  // 34: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	81,  // 29: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	81,  // 30: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	77,  // 31: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	81,  // 32: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	81,  // 33: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	81,  // 34: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
 	16,  // 35: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
 	17,  // 36: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	77,  // 37: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	80,  // 38: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	78,  // 37: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	81,  // 38: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
 	19,  // 39: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	80,  // 40: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	80,  // 41: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	81,  // 40: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	81,  // 41: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
 	20,  // 42: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
 	21,  // 43: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
 	22,  // 44: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	80,  // 45: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	80,  // 46: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	81,  // 45: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	81,  // 46: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
 	23,  // 47: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	80,  // 48: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	81,  // 48: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
 	24,  // 49: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
 	25,  // 50: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
 	25,  // 51: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	80,  // 52: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	80,  // 53: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	80,  // 54: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	80,  // 55: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	80,  // 56: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	81,  // 52: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	81,  // 53: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	81,  // 54: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	81,  // 55: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	81,  // 56: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
 	2,   // 57: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	79,  // 58: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	79,  // 59: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	79,  // 60: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	55,  // 61: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	79,  // 62: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	80,  // 58: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	80,  // 59: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	80,  // 60: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	56,  // 61: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	80,  // 62: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
 	31,  // 63: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
 	34,  // 64: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	58,  // 65: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	59,  // 65: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
 	29,  // 66: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
 	30,  // 67: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
 	3,   // 68: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	64,  // 69: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	63,  // 70: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	65,  // 69: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	64,  // 70: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
 	27,  // 71: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	68,  // 72: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	79,  // 73: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	69,  // 72: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	80,  // 73: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
 	28,  // 74: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
 	31,  // 75: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
 	40,  // 76: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
 	40,  // 77: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	79,  // 78: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	79,  // 79: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	79,  // 80: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	79,  // 81: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	79,  // 82: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	79,  // 83: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	69,  // 84: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	70,  // 85: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	80,  // 78: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	80,  // 79: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	80,  // 80: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	80,  // 81: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	80,  // 82: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	80,  // 83: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	70,  // 84: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	71,  // 85: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
 	33,  // 86: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	79,  // 87: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	80,  // 88: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	80,  // 89: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	80,  // 90: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	80,  // 91: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	80,  // 92: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	80,  // 93: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	79,  // 94: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	80,  // 87: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	81,  // 88: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	81,  // 89: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	81,  // 90: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	81,  // 91: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	81,  // 92: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	81,  // 93: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	80,  // 94: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
 	36,  // 95: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
 	33,  // 96: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	80,  // 97: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	81,  // 97: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
 	35,  // 98: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	79,  // 99: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	80,  // 99: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
 	39,  // 100: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
 	38,  // 101: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	70,  // 102: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	79,  // 103: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	71,  // 102: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	80,  // 103: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
 	41,  // 104: forestall.v1.DataState.received:type_name -> forestall.v1.Position
 	41,  // 105: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	80,  // 106: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	81,  // 106: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
 	40,  // 107: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	79,  // 108: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	44,  // 109: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	55,  // 110: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	79,  // 111: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	79,  // 112: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	45,  // 113: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	78,  // 114: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	80,  // 108: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	45,  // 109: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	56,  // 110: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	80,  // 111: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	80,  // 112: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	46,  // 113: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	79,  // 114: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
 	41,  // 115: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	43,  // 116: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	80,  // 117: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	80,  // 118: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	25,  // 119: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	79,  // 120: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	79,  // 121: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	80,  // 122: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	79,  // 123: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	79,  // 124: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	47,  // 125: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	81,  // 126: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	45,  // 127: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	79,  // 128: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	79,  // 129: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	79,  // 130: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	79,  // 131: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	79,  // 132: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	51,  // 133: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	52,  // 134: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	52,  // 135: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	79,  // 136: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	45,  // 137: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	79,  // 138: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	79,  // 139: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	14,  // 140: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	56,  // 141: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	79,  // 142: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	59,  // 143: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	60,  // 144: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	80,  // 145: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	62,  // 146: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	79,  // 147: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	81,  // 148: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	80,  // 149: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	79,  // 150: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	79,  // 151: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	80,  // 152: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	71,  // 153: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	154, // [154:154] is the sub-list for method output_type
-	154, // [154:154] is the sub-list for method input_type
-	154, // [154:154] is the sub-list for extension type_name
-	154, // [154:154] is the sub-list for extension extendee
-	0,   // [0:154] is the sub-list for field type_name
+	43,  // 116: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	44,  // 117: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	81,  // 118: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	81,  // 119: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	25,  // 120: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	80,  // 121: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	80,  // 122: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	81,  // 123: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	80,  // 124: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	80,  // 125: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	48,  // 126: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	82,  // 127: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	46,  // 128: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	80,  // 129: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	80,  // 130: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	80,  // 131: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	80,  // 132: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	80,  // 133: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	52,  // 134: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	53,  // 135: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	53,  // 136: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	80,  // 137: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	46,  // 138: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	80,  // 139: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	80,  // 140: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	14,  // 141: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	57,  // 142: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	80,  // 143: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	60,  // 144: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	61,  // 145: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	81,  // 146: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	63,  // 147: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	80,  // 148: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	82,  // 149: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	81,  // 150: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	80,  // 151: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	80,  // 152: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	81,  // 153: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	72,  // 154: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	155, // [155:155] is the sub-list for method output_type
+	155, // [155:155] is the sub-list for method input_type
+	155, // [155:155] is the sub-list for extension type_name
+	155, // [155:155] is the sub-list for extension extendee
+	0,   // [0:155] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -8252,14 +8334,14 @@ func file_forestall_v1_types_proto_init() {
 		return
 	}
 	file_forestall_v1_types_proto_msgTypes[1].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[66].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[67].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   79,
+			NumMessages:   80,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

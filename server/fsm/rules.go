@@ -79,6 +79,9 @@ func since(c Command) Rules {
 			return Rollouts
 		}
 	case StartOperation:
+		if c.Operation.Manual != nil {
+			return Availability
+		}
 		if c.Operation.Rollout != nil {
 			return Rollouts
 		}
