@@ -27,7 +27,7 @@ func TestGuardianDoesNotConfirmStopOfUnownedResource(t *testing.T) {
 }
 
 func TestEveryDeclaredDriverIsInstalled(t *testing.T) {
-	installed := newDrivers(agent.Config{}, slog.New(slog.DiscardHandler))
+	installed := newDrivers(agent.Config{Cgroup: t.TempDir()}, slog.New(slog.DiscardHandler))
 	if len(installed) != len(forestall.Drivers()) {
 		t.Errorf("%d drivers are installed, %d declared", len(installed), len(forestall.Drivers()))
 	}

@@ -186,7 +186,7 @@ func TestAWriterWaitsForFewerOnlyAsItsPolicySays(t *testing.T) {
 		"nobody is asked for":                 {0, "", []forestall.Resource{b}, "nobody", true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, change := members(&forestall.PostgresSpec{Sync: x.sync, SyncPolicy: x.policy}, writer, append(x.others, writer), forestall.SyncState{}, noon)
+			got, change := members(forestall.GroupSpec{Driver: "postgres", Postgres: &forestall.PostgresSpec{Sync: x.sync, SyncPolicy: x.policy}}.Capabilities().Sync, writer, append(x.others, writer), forestall.SyncState{}, noon)
 			if got.String() != x.want || change != x.change {
 				t.Errorf("got %s %t, want %s %t", got, change, x.want, x.change)
 			}
