@@ -35,6 +35,7 @@ type watcher struct {
 	a      *Agent
 	id     forestall.ResourceID
 	driver drivers.Driver
+	config reloader
 	kick   chan struct{} // holds one: look now
 
 	mu     sync.Mutex // guards all below
@@ -45,7 +46,7 @@ type watcher struct {
 }
 
 func newWatcher(a *Agent, id forestall.ResourceID, driver drivers.Driver) *watcher {
-	return &watcher{a: a, id: id, driver: driver, kick: make(chan struct{}, 1)}
+	return &watcher{a: a, id: id, driver: driver, kick: make(chan struct{}, 1), config: reloader{checks: make(chan statusCheck, 1)}}
 }
 
 // assigned is what the newest assignment says of the resource.
@@ -71,8 +72,11 @@ func (as Assigned) ref(a *Agent) drivers.Ref {
 
 // run looks until ctx ends.
 func (w *watcher) run(ctx context.Context) {
+	var reloading sync.WaitGroup
+	defer reloading.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	reloading.Go(func() { w.keepConfigured(ctx) })
 	gone := w.driver.Gone(ctx, w.assigned().ref(w.a))
 	ticks := time.NewTicker(lookEvery)
 	defer ticks.Stop()
@@ -126,6 +130,7 @@ func (w *watcher) look(ctx context.Context) {
 	if seen.Address == "" {
 		seen.Address = as.Resource.Address
 	}
+	seen.Config = w.config.report(seen, before.Ended)
 	w.search(ref, seen)
 	w.a.outbox.observed(seen)
 	after := w.a.runner.Standing(w.id)

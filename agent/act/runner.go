@@ -186,7 +186,7 @@ func Gives(running, next forestall.TaskVerb) bool {
 	if next == forestall.VerbFence {
 		return running != forestall.VerbFence
 	}
-	return slices.Contains([]forestall.TaskVerb{forestall.VerbDrill, forestall.VerbPrepare, forestall.VerbSynchronize, forestall.VerbWithhold, forestall.VerbAsk}, running) &&
+	return slices.Contains([]forestall.TaskVerb{verbReload, forestall.VerbDrill, forestall.VerbPrepare, forestall.VerbSynchronize, forestall.VerbWithhold, forestall.VerbAsk}, running) &&
 		next != running && next != forestall.VerbSynchronize
 }
 
@@ -212,10 +212,11 @@ func (r *Runner) Standing(resource forestall.ResourceID) Standing {
 }
 
 // acts reports that t may do something to its resource.
-func acts(t forestall.Task) bool { return t.Verb != forestall.VerbAsk }
+func acts(t forestall.Task) bool { return t.Verb != forestall.VerbAsk && t.Verb != verbReload }
 
 // Forget drops what is kept of a resource that is here no more.
 func (r *Runner) Forget(resource forestall.ResourceID) {
+	r.removeFallback(resource)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.standing, resource)
@@ -331,7 +332,7 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 		Task: t.ID, Group: t.Group, Resource: t.Resource, Epoch: t.Epoch, Spec: spec.WithDefaults(),
 		Dir: r.cfg.Dirs(t.Resource), Host: r.cfg.Host, Tier: t.Tier, Source: t.Source, From: t.From, How: t.How, MinPosition: t.MinPosition, Progress: r.progress(t.ID),
 	}
-	verb, err := verbOf(d, t)
+	verb, err := r.verbOf(d, t)
 	if err == nil && !slices.Contains([]forestall.TaskVerb{forestall.VerbFence, forestall.VerbDeprovision, forestall.VerbRelease}, t.Verb) {
 		err = d.Check(ref.Spec)
 	}
@@ -377,7 +378,7 @@ func (r *Runner) ask(ctx context.Context, t forestall.Task) forestall.TaskResult
 // verb is one of a driver's.
 type verb func(context.Context, drivers.Ref) (drivers.Result, error)
 
-func verbOf(d drivers.Driver, t forestall.Task) (verb, error) {
+func (r *Runner) verbOf(d drivers.Driver, t forestall.Task) (verb, error) {
 	waits, can := d.(drivers.Synchronizer)
 	synchronize := func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 		return waits.Synchronize(ctx, ref, *t.Sync)
@@ -414,6 +415,8 @@ func verbOf(d drivers.Driver, t forestall.Task) (verb, error) {
 		return d.Fence, nil
 	case forestall.VerbRestart:
 		return d.Restart, nil
+	case forestall.VerbReconfigure:
+		return r.reconfigure(d, t), nil
 	case forestall.VerbDeprovision:
 		return d.Deprovision, nil
 	case forestall.VerbDrill:

@@ -20,7 +20,7 @@ func (r *Runner) single(d drivers.Driver, t forestall.Task, do verb) verb {
 		return r.withhold
 	case t.Verb == forestall.VerbFence:
 		return func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) { return r.fence(ctx, ref, do) }
-	case t.Verb == forestall.VerbActivate, t.Verb == forestall.VerbRestart && t.Role == forestall.RoleWriter:
+	case t.Verb == forestall.VerbActivate, (t.Verb == forestall.VerbRestart || t.Verb == forestall.VerbReconfigure) && t.Role == forestall.RoleWriter:
 		return func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) { return r.write(ctx, d, ref, do) }
 	case t.Verb == forestall.VerbBreakGlass: // what the guardian lets write already
 		return func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {

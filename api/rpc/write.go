@@ -243,7 +243,7 @@ func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartO
 		given("group", r.GetGroup(), "name the group"),
 		given("reason", r.GetReason(), "say why, for the audit log"),
 		oneOf("kind", ask.Kind, forestall.PreProvision, forestall.Switchover, forestall.Failover, forestall.Failback,
-			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Restart, forestall.Rollout),
+			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Restart, forestall.RollingRestart, forestall.Rollout),
 		weights(&ask, r.GetWeights()),
 		alone(ask),
 	); err != nil {

@@ -26,6 +26,9 @@ func Until(s fsm.State, op forestall.Operation) time.Time {
 	if op.State != forestall.Running && op.State != forestall.Undoing {
 		return time.Time{}
 	}
+	if action, _ := fsm.RestartStep(op); action == "restart" {
+		return Since(op).Add(reconfigureWithin + taskSlack)
+	}
 	g, _ := s.Group(op.Group)
 	dst, _ := s.Resource(op.Destination)
 	p := g.Spec.WithDefaults().Policy

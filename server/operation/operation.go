@@ -40,6 +40,9 @@ type View struct {
 
 // Sight is what a resource's own agent said last.
 type Sight struct {
+	// Config reports whether the group spec is in effect. It is nil if that is unknown.
+	Config *forestall.ConfigState
+
 	Running string // yes, no, unknown
 	Ready   bool
 	At      time.Time
@@ -186,6 +189,8 @@ func (r run) byKind() Step {
 		return r.failover()
 	case forestall.Restart:
 		return r.restart()
+	case forestall.RollingRestart:
+		return r.rollingRestart()
 	case forestall.Deprovision:
 		return r.deprovision()
 	case forestall.Redirect:
@@ -230,7 +235,7 @@ func FirstStep(k forestall.OperationKind) string {
 	switch k {
 	case forestall.PreProvision, forestall.Rollout:
 		return "place"
-	case forestall.Switchover, forestall.Failback:
+	case forestall.Switchover, forestall.Failback, forestall.RollingRestart:
 		return "check"
 	case forestall.Failover:
 		return "fence"

@@ -18,6 +18,8 @@ func (r run) undo() Step {
 		}
 	}
 	switch {
+	case r.op.Kind == forestall.RollingRestart:
+		return r.stopRollingRestart(undone)
 	case r.op.Kind == forestall.Rollout:
 		return r.takeBack(undone)
 	case slices.Contains([]forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Failover}, r.op.Kind):

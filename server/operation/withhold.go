@@ -26,6 +26,9 @@ func withholdOf(op forestall.Operation, epoch uint64, m forestall.ResourceID, no
 // TasksOf are the orders of which Next wants to know the results at now.
 func TasksOf(s fsm.State, op forestall.Operation, now time.Time) []forestall.TaskID {
 	ids := []forestall.TaskID{TaskOf(op)}
+	if op.Kind == forestall.RollingRestart {
+		return append(ids, restartTaskOf(op))
+	}
 	if op.Rollout != nil && op.Rollout.Gate != "" {
 		ids = append(ids, asksOf(op, now)...)
 	}

@@ -42,6 +42,9 @@ func (l *Loop) advance(ctx context.Context, id forestall.OperationID, now time.T
 		if !ok || after.State.Final() { // a deleted group takes its operation along
 			l.cfg.Seen.Waits(id, "")
 		}
+		if action, id := fsm.RestartStep(op); action == "restart" && after.Step != op.Step {
+			l.cfg.Seen.Reborn(id, now) // discard the probe failures of the planned downtime
+		}
 		if ok && after.State.Final() {
 			l.finished(after)
 		}
@@ -114,7 +117,7 @@ func (l *Loop) sights(s fsm.State, group forestall.GroupID, tasks ...forestall.T
 // sight is what an agent said of a resource. A driver that says nothing of data
 // has not said either that the end of a lease stops its resource.
 func sight(o forestall.Observed) operation.Sight {
-	s := operation.Sight{Running: o.Running, Ready: o.Ready, At: o.At, Why: o.ReadyWhy, Address: o.Address, CPU: o.CPU, CPUs: o.CPUs}
+	s := operation.Sight{Running: o.Running, Ready: o.Ready, At: o.At, Why: o.ReadyWhy, Address: o.Address, CPU: o.CPU, CPUs: o.CPUs, Config: o.Config}
 	if o.Glass != nil {
 		s.Glass = o.Glass.At
 	}

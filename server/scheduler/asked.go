@@ -98,6 +98,8 @@ func (k *situation) askedGuards(p proposal) []check {
 		return []check{operation, writers, kept, carrierThere, standbyThere, stillFailing, hold, storm, ready, room, rested}
 	case forestall.Restart:
 		return []check{operation, carrierThere, stillFailing, hold}
+	case forestall.RollingRestart:
+		return []check{operation, allRunning, hold}
 	case forestall.Drill:
 		return []check{operation, standbyThere, hold, storm, allWell, ready, room, rested}
 	case forestall.Deprovision:
@@ -150,6 +152,8 @@ func (k *situation) asked() proposal {
 		p.dest = find(a.Destination, k.best(forestall.Failover, p.source))
 	case forestall.Restart:
 		p.source = find(a.Source, k.worst(true))
+	case forestall.RollingRestart:
+		p.source, p.dest = find(a.Source, nil), find(a.Destination, nil)
 	case forestall.Drill:
 		p.dest = find(a.Destination, k.best(forestall.Drill, nil))
 	case forestall.Deprovision:

@@ -37,6 +37,7 @@ func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
 	// What is handed back is not seen any more from then on, and has not failed. Where an
 	// older state was taken up, what there is may be something else.
 	released := map[forestall.GroupID]bool{}
+	restarting := map[forestall.ResourceID]bool{} // planned downtime is not a failure
 	for r := range s.Resources() {
 		if at, ok := v.Seen[r.ID]; ok && r.Carries() && r.Phase == forestall.Steady && r.Health != forestall.Broken && recent(at.At, now) && now.Sub(at.At) <= evidenceTTL/2 && at.Running == "yes" {
 			writing[r.Group] = true
@@ -48,12 +49,12 @@ func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
 			g, _ := s.Group(r.Group)
 			op, _ := s.Operation(g.Operation)
 			p, released[r.Group] = g.Spec.WithDefaults().Policy, fsm.HandsBack(op) != "" || g.Recovery != nil
-			policies[r.Group] = p
+			policies[r.Group], restarting[fsm.Restarting(op)] = p, true
 			if g.Spec.WriterPolicy == forestall.Multi {
 				writing[r.Group] = true
 			}
 		}
-		if released[r.Group] {
+		if released[r.Group] || restarting[r.ID] {
 			continue
 		}
 		one := patientOf(r, p, v, holds, now)

@@ -169,6 +169,8 @@ func (k *situation) describe(p proposal, d forestall.Decision) string {
 		return fmt.Sprintf("provision %s (%s) %s", d.Destination, d.Tier, where)
 	case forestall.Restart:
 		return fmt.Sprintf("restart %s in place", cmp.Or(string(d.Source), "a carrier"))
+	case forestall.RollingRestart:
+		return "restart " + cmp.Or(string(d.Source), "every resource, one at a time")
 	case forestall.Deprovision:
 		return "retire " + dest
 	case forestall.Drill:

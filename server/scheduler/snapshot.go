@@ -307,6 +307,9 @@ func (c *census) history(g forestall.Group, in *Snapshot) {
 			in.Status.Operation = &RunningOperation{ID: op.ID, Kind: op.Kind, State: op.State, RequestedBy: op.RequestedBy}
 			continue
 		}
+		if op.Index < g.Index && (op.State == forestall.FailedOperation || op.State == forestall.Undone) {
+			continue // the spec was applied since, which resets the retry delay
+		}
 		if op.RequestedBy == fsm.ActorPlanner && op.GaveWayTo == "" && c.now.Sub(op.EndedAt) < max(patience(op.Kind, in.Spec.Policy), retryWithin) {
 			in.Attempts = attempted(in.Attempts, op)
 		}

@@ -1,0 +1,165 @@
+package act
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/durable"
+)
+
+// verbReload marks a resource's queue while Reload runs. Servers never send it.
+const verbReload forestall.TaskVerb = "reload"
+
+// reloadTimeout limits one call of a driver's Reload.
+const reloadTimeout = 20 * time.Second
+
+// Reload applies ref.Spec to a running resource and reports what is not in effect.
+// Tasks have priority: Reload returns nil if one is queued or interrupts it, or if the
+// last one stopped or released the resource.
+//
+// If the resource is ready and the whole spec is in effect, the spec is saved as the
+// fallback for a failed rolling restart.
+func (r *Runner) Reload(ctx context.Context, d drivers.Driver, ref drivers.Ref, ready bool) *forestall.ConfigState {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	release, ok := r.reserve(ref.Resource, cancel)
+	if !ok {
+		return nil
+	}
+	defer release()
+	state := &forestall.ConfigState{Spec: ref.Spec.Digest()}
+	err := d.Check(ref.Spec)
+	if err == nil {
+		state.Pending, err = reload(ctx, d, ref)
+	}
+	switch {
+	case ctx.Err() != nil:
+		return nil
+	case err != nil:
+		state.Error = err.Error()
+	case ready && len(state.Pending) == 0:
+		if err := r.saveFallback(ref); err != nil {
+			r.cfg.Log.Warn("cannot save the spec in effect; a failed restart cannot be rolled back", "resource", ref.Resource, "err", err)
+		}
+	}
+	return state
+}
+
+func reload(ctx context.Context, d drivers.Driver, ref drivers.Ref) ([]forestall.PendingChange, error) {
+	reloader, ok := d.(drivers.Reloader)
+	if !ok {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
+	defer cancel()
+	return reloader.Reload(ctx, ref)
+}
+
+// reserve occupies the queue of an idle resource until release is called.
+func (r *Runner) reserve(id forestall.ResourceID, cancel context.CancelCauseFunc) (release func(), ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if q := r.queues[id]; r.standing[id].Down || q != nil && (q.running != nil || len(q.waiting) > 0) {
+		return nil, false
+	}
+	q := &queue{running: &forestall.Task{Verb: verbReload}, cancel: cancel}
+	r.queues[id] = q
+	return func() {
+		r.mu.Lock()
+		q.running = nil
+		r.mu.Unlock()
+		select {
+		case r.kick <- struct{}{}:
+		default:
+		}
+	}, true
+}
+
+// reconfigure returns the implementation of forestall.VerbReconfigure.
+func (r *Runner) reconfigure(d drivers.Driver, t forestall.Task) verb {
+	return func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+		if _, err := reload(ctx, d, ref); err != nil {
+			return drivers.Result{}, fmt.Errorf("not restarted, because the configuration is invalid: %w", err)
+		}
+		// Keep a third of the time for the rollback.
+		first, cancel := context.WithTimeout(ctx, t.Timeout.D()*2/3)
+		defer cancel()
+		got, err := stopAndStart(first, d, ref, t.Role)
+		if err == nil || ctx.Err() != nil {
+			return got, err
+		}
+		previous, missing := r.loadFallback(ref.Resource)
+		if missing != nil {
+			return got, fmt.Errorf("%w; no previous configuration to roll back to: %w", err, missing)
+		}
+		ref.Spec = previous
+		ref.Report(50, "start failed; rolling back to the previous configuration")
+		got, again := stopAndStart(ctx, d, ref, t.Role)
+		if again != nil {
+			return got, fmt.Errorf("%w; the previous configuration failed too: %w", err, again)
+		}
+		return got, fmt.Errorf("%w; it is running again with its previous configuration", err)
+	}
+}
+
+// stopAndStart restarts a resource in its role. It calls the driver's Fence directly,
+// so that a writer keeps its lease and epoch.
+func stopAndStart(ctx context.Context, d drivers.Driver, ref drivers.Ref, role forestall.Role) (drivers.Result, error) {
+	ref.How = forestall.Gracefully
+	if _, err := d.Fence(ctx, ref); err != nil {
+		return drivers.Result{}, err
+	}
+	switch {
+	case role != forestall.RoleStandby:
+		return d.Activate(ctx, ref)
+	case ref.Tier == forestall.Warm:
+		return d.Provision(ctx, ref)
+	}
+	return d.Restart(ctx, ref)
+}
+
+// fallbackPath names the file that holds the last spec that was fully in effect.
+func (r *Runner) fallbackPath(id forestall.ResourceID) string {
+	return filepath.Join(r.cfg.Dir, "specs", string(id)+".json")
+}
+
+func (r *Runner) saveFallback(ref drivers.Ref) error {
+	data, err := json.Marshal(ref.Spec)
+	if err != nil {
+		return err
+	}
+	path, data := r.fallbackPath(ref.Resource), durable.Seal(data)
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	return durable.WriteFile(path, data, 0o600)
+}
+
+func (r *Runner) loadFallback(id forestall.ResourceID) (spec forestall.GroupSpec, err error) {
+	data, err := os.ReadFile(r.fallbackPath(id))
+	if err == nil {
+		data, err = durable.Unseal(data)
+	}
+	if err == nil {
+		err = json.Unmarshal(data, &spec)
+	}
+	return spec, err
+}
+
+func (r *Runner) removeFallback(id forestall.ResourceID) {
+	if err := os.Remove(r.fallbackPath(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		r.cfg.Log.Warn("cannot delete the saved spec of a removed resource", "resource", id, "err", err)
+	}
+}

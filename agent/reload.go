@@ -1,0 +1,82 @@
+package agent
+
+import (
+	"context"
+	"reflect"
+	"sync/atomic"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// reloadEvery is how often an unchanged spec is applied again, which picks up changes
+// to the files that it refers to.
+const reloadEvery = 5 * time.Second
+
+// reloader keeps one resource's configuration in line with its group spec. It has its
+// own goroutine, so that a slow reload never delays failure detection.
+type reloader struct {
+	checks chan statusCheck // holds at most one
+	result atomic.Pointer[reloadResult]
+}
+
+// statusCheck is what the reloader needs from one status check of a running resource.
+type statusCheck struct {
+	ready bool
+	tasks int // tasks that had ended before the check
+}
+
+type reloadResult struct {
+	state *forestall.ConfigState
+	spec  forestall.GroupSpec
+	check statusCheck
+	at    time.Time
+}
+
+// report passes a status check to the reloader and returns the latest result. It
+// returns nil if the resource is stopped, or if a task has ended since that result.
+func (l *reloader) report(seen forestall.Observed, tasks int) *forestall.ConfigState {
+	switch seen.Running {
+	case "no":
+		return nil
+	case "yes":
+		select {
+		case l.checks <- statusCheck{seen.Ready, tasks}:
+		default:
+		}
+	}
+	if last := l.result.Load(); last != nil && last.check.tasks == tasks {
+		return last.state
+	}
+	return nil
+}
+
+// keepConfigured runs the watcher's reloader until ctx ends.
+func (w *watcher) keepConfigured(ctx context.Context) {
+	last := &reloadResult{state: &forestall.ConfigState{}}
+	for {
+		var check statusCheck
+		select {
+		case <-ctx.Done():
+			return
+		case check = <-w.config.checks:
+		}
+		as := w.assigned()
+		r := as.Resource
+		if r.Role == forestall.RoleNone || r.Phase != forestall.Steady && r.Phase != forestall.Provisioning {
+			continue // an operation is starting or stopping it
+		}
+		if check == last.check && time.Since(last.at) < reloadEvery && reflect.DeepEqual(as.Spec, last.spec) {
+			continue
+		}
+		state := w.a.runner.Reload(ctx, w.driver, as.ref(w.a), check.ready && check.tasks == w.a.runner.Standing(w.id).Ended)
+		if state == nil {
+			continue
+		}
+		if state.Error != "" && state.Error != last.state.Error {
+			w.a.log.Error("cannot apply the group spec; the previous configuration stays in effect", "group", r.Group, "resource", w.id, "err", state.Error)
+		}
+		last = &reloadResult{state: state, spec: as.Spec, check: check, at: time.Now()}
+		w.config.result.Store(last)
+	}
+}

@@ -1,0 +1,52 @@
+package fsm
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+)
+
+// rollers lists the operation kinds that may use the transitions of a rolling restart.
+var rollers = []forestall.OperationKind{forestall.RollingRestart}
+
+// claimForRestart claims every steady member of the group for a rolling restart.
+func (t *tx) claimForRestart(o forestall.Operation) error {
+	if o.Destination != "" {
+		return badField("destination", string(o.Destination), "omit it; to restart one resource, name it as the source")
+	}
+	for _, r := range t.ResourcesOf(o.Group) {
+		if r.Claim == "" && (carrying(false)(r) || standby(r)) {
+			t.claim(r, o.ID)
+		}
+	}
+	if r, _ := t.Resource(o.Source); o.Source != "" && r.Claim != o.ID {
+		return no("guard source: %s is not a running active instance or standby of %s", o.Source, o.Group)
+	}
+	return nil
+}
+
+// RestartStep returns the last forward step of a rolling restart, and the resource that
+// the step works on. Such steps are named ACTION-RESOURCE. Both results are empty for
+// other kinds of operation.
+func RestartStep(o forestall.Operation) (action string, resource forestall.ResourceID) {
+	if o.Kind != forestall.RollingRestart {
+		return "", ""
+	}
+	for _, st := range slices.Backward(o.Steps) {
+		if st.Name != "undo" {
+			action, id, _ := strings.Cut(st.Name, "-")
+			return action, forestall.ResourceID(id)
+		}
+	}
+	return "", ""
+}
+
+// Restarting returns the resource that o has taken out of service for a rolling
+// restart, if any. Its downtime is planned and does not count as a failure.
+func Restarting(o forestall.Operation) forestall.ResourceID {
+	if action, id := RestartStep(o); action == "drain" || action == "restart" || action == "verify" {
+		return id
+	}
+	return ""
+}

@@ -1,0 +1,376 @@
+package operation
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/routing"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// A rolling restart restarts the members of a group in place, one at a time. After the
+// step check, each member goes through these steps, named ACTION-RESOURCE:
+//
+//	standby:               restart, verify
+//	writer:                prepare, drain, restart, verify
+//	multi-writer instance: [cover,] drain, restart, verify [, uncover]
+//
+// The writer keeps its lease and epoch, and routers queue its clients. If no other
+// instance is serving, a standby covers for a multi-writer instance. The first failure
+// stops the operation.
+
+const (
+	reconfigureWithin = 5 * time.Minute  // to stop, start and, if necessary, roll back one member
+	confirmWithin     = 30 * time.Second // for the agents to confirm the current spec
+	stableFor         = 3 * time.Second  // a restarted member must still be ready after this time
+)
+
+func (r run) rollingRestart() Step {
+	action, id := fsm.RestartStep(r.op)
+	for _, m := range r.s.ResourcesOf(r.op.Group) {
+		if m.Claim == r.op.ID && m.Health == forestall.Broken {
+			return r.abort("%s failed: %s", m.ID, m.Reason)
+		}
+	}
+	if action == "check" {
+		return r.checkMembers()
+	}
+	m, ok := r.s.Resource(id)
+	if !ok || r.agentLost(m) {
+		return r.abort("the agent of %s is not reporting", id)
+	}
+	switch action {
+	case "prepare":
+		return r.prepareMember(m)
+	case "cover":
+		return r.coverMember(m)
+	case "drain":
+		return r.drainMember(m)
+	case "restart":
+		return r.restartMember(m)
+	case "verify":
+		return r.verifyMember(m)
+	case "uncover":
+		return r.uncoverMember(m)
+	}
+	return r.abort("unknown step %q", r.op.Step)
+}
+
+func (r run) agentLost(m forestall.Resource) bool {
+	return r.waited() > freshFor && r.now.Sub(r.v.Seen[m.ID].At) > freshFor
+}
+
+func memberStep(action string, m forestall.Resource) string { return action + "-" + string(m.ID) }
+
+// remaining returns the members that have not been restarted yet, in order. Standbys go
+// first, so that a bad configuration never reaches an active instance, unless a pending
+// change requires the opposite.
+func (r run) remaining() []forestall.Resource {
+	var active, standbys []forestall.Resource
+	for _, m := range r.s.ResourcesOf(r.op.Group) {
+		restarted := slices.ContainsFunc(r.op.Steps, func(st forestall.StepRecord) bool { return st.Name == memberStep("restart", m) })
+		switch {
+		case restarted, m.Claim != r.op.ID, r.op.Source != "" && r.op.Source != m.ID:
+		case m.Carries():
+			active = append(active, m)
+		case m.Tier == forestall.Hot || r.v.Seen[m.ID].Running != "no": // a stopped standby starts with the current spec anyway
+			standbys = append(standbys, m)
+		}
+	}
+	if r.primaryFirst() != "" {
+		return append(active, standbys...)
+	}
+	return append(standbys, active...)
+}
+
+// primaryFirst returns a pending field that the writer must apply before its standbys.
+func (r run) primaryFirst() string {
+	for _, m := range r.s.ResourcesOf(r.op.Group) {
+		if c := r.v.Seen[m.ID].Config; c != nil && m.Role == forestall.RoleWriter {
+			if i := slices.IndexFunc(c.Pending, func(p forestall.PendingChange) bool { return p.PrimaryFirst }); i >= 0 {
+				return c.Pending[i].Field
+			}
+		}
+	}
+	return ""
+}
+
+// checkMembers waits until the agent of every member has accepted the current spec.
+func (r run) checkMembers() Step {
+	members := r.remaining()
+	for _, m := range members {
+		s := r.v.Seen[m.ID]
+		switch confirmed := r.now.Sub(s.At) <= freshFor && s.Config != nil && s.Config.Spec == r.g.Spec.For(m).Digest(); {
+		case !confirmed && r.waited() > confirmWithin:
+			return r.abort("nothing was restarted: the agent on %s has not confirmed the spec of %s; check that it is connected and upgraded", m.Node, m.ID)
+		case !confirmed:
+			return wait("the agent on %s has not confirmed the spec of %s yet", m.Node, m.ID)
+		case s.Config.Error != "":
+			return r.abort("nothing was restarted: the configuration of %s is invalid: %s", m.ID, s.Config.Error)
+		}
+	}
+	field := r.primaryFirst()
+	switch {
+	case field == "" || len(members) == 0:
+		return r.nextMember("the agents have accepted the spec")
+	case !members[0].Carries():
+		return r.abort("nothing was restarted: the change of %s requires the primary to restart first", field)
+	}
+	return r.nextMember("the primary restarts first because of " + field)
+}
+
+// nextMember commits before, and starts on the next member or ends the operation.
+func (r run) nextMember(message string, before ...fsm.Command) Step {
+	members := r.remaining()
+	if len(members) == 0 {
+		return do(append(before, r.end())...)
+	}
+	action := "drain"
+	switch m := members[0]; {
+	case !m.Carries():
+		action = "restart"
+	case r.single():
+		action = "prepare"
+	case r.activeCount() == 1:
+		action = "cover"
+	}
+	return do(append(before, r.advance(memberStep(action, members[0]), "%s", message))...)
+}
+
+func (r run) activeCount() int {
+	return len(slices.DeleteFunc(r.s.ResourcesOf(r.op.Group), func(m forestall.Resource) bool { return !m.Carries() }))
+}
+
+// servingBeside returns a working active instance other than m, preferably one that
+// receives traffic.
+func (r run) servingBeside(m forestall.Resource) (other forestall.Resource, ok bool) {
+	for _, o := range r.s.ResourcesOf(r.op.Group) {
+		if o.ID != m.ID && o.Carries() && o.Health != forestall.Broken && (!ok || weightIn(r.g.Route, o.ID) > 0) {
+			other, ok = o, true
+		}
+	}
+	return other, ok
+}
+
+func weightIn(route forestall.Route, id forestall.ResourceID) int {
+	if i := slices.IndexFunc(route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == id }); i >= 0 {
+		return route.Endpoints[i].Weight
+	}
+	return 0
+}
+
+func withoutEndpoint(route forestall.Route, id forestall.ResourceID) forestall.Route {
+	route.Endpoints = slices.DeleteFunc(slices.Clone(route.Endpoints), func(e forestall.Endpoint) bool { return e.Resource == id })
+	return route
+}
+
+// prepareMember lets the writer's driver veto the restart, or shorten it.
+func (r run) prepareMember(m forestall.Resource) Step {
+	t := r.task(forestall.VerbPrepare, m, prepareWithin)
+	res, done, bad := r.outcome(t)
+	switch {
+	case !done:
+		return r.inFlight(t, res)
+	case res.Refused:
+		return r.abort("%s cannot be restarted now: %s", m.ID, bad)
+	}
+	return do(r.advance(memberStep("drain", m), "%s", cmp.Or(bad, res.Message)))
+}
+
+// coverMember activates a standby to serve while m, the only instance, restarts. The
+// standby becomes the operation's destination.
+func (r run) coverMember(m forestall.Resource) Step {
+	if r.dst.ID != "" {
+		r.src = m
+		return r.activate(func(string) []fsm.Command {
+			return []fsm.Command{r.advance(memberStep("drain", m), "%s serves while %s restarts", r.dst.ID, m.ID)}
+		})
+	}
+	for _, o := range r.s.ResourcesOf(r.op.Group) {
+		if o.Claim == r.op.ID && o.Role == forestall.RoleStandby && o.Tier == forestall.Hot {
+			chosen := r.again("activating %s", o.ID)
+			chosen.Destination = o.ID
+			return do(chosen)
+		}
+	}
+	return do(r.advance(memberStep("drain", m), "there is no hot standby; routers queue clients while %s restarts", m.ID))
+}
+
+// drainMember stops new traffic to m and waits for its open work.
+func (r run) drainMember(m forestall.Resource) Step {
+	other, covered := r.servingBeside(m)
+	limit := r.spec.Policy.DrainTimeout.D()
+	if m.Phase == forestall.Steady {
+		route := r.nobody()
+		if covered {
+			next := r.g.Route
+			if weightIn(next, other.ID) == 0 {
+				next = routing.Join(next, other.ID, other.Address)
+			}
+			route = r.route(routing.Drain(next, m.ID, r.now.Add(limit)), r.g.Epoch)
+		}
+		return do(r.order(m.ID, fsm.T8, "rolling restart"), route)
+	}
+	if _, behind := r.applied(); behind != "" && r.waited() < appliedWithin {
+		return wait("%s", behind)
+	}
+	t := r.task(forestall.VerbDrain, m, limit)
+	if !covered { // clients are queued, so do not wait long for idle connections
+		limit = settleWithin / 2
+	}
+	switch res, done, bad := r.outcome(t); {
+	case bad != "":
+		return r.abort("cannot drain %s: %s", m.ID, bad)
+	case !done:
+		return r.inFlight(t, res)
+	case r.open(m.ID) > 0 && r.since() < limit:
+		return wait("%d connections to %s are still open", r.open(m.ID), m.ID)
+	}
+	return do(r.advance(memberStep("restart", m), "%s is drained", m.ID))
+}
+
+// restartTaskOf identifies the task that restarts op's current member. It stays the
+// same when the operation is cancelled.
+func restartTaskOf(op forestall.Operation) forestall.TaskID {
+	_, id := fsm.RestartStep(op)
+	return forestall.TaskID(fmt.Sprintf("%s.restart-%s", op.ID, id))
+}
+
+func (r run) restartTask(m forestall.Resource) forestall.Task {
+	t := r.task(forestall.VerbReconfigure, m, reconfigureWithin)
+	other, _ := r.servingBeside(m)
+	t.ID, t.Source = restartTaskOf(r.op), other.Address
+	return t
+}
+
+func (r run) restartMember(m forestall.Resource) Step {
+	t := r.restartTask(m)
+	res, done, bad := r.outcome(t)
+	switch {
+	case bad != "":
+		return r.abort("restart of %s failed: %s", m.ID, bad)
+	case !done:
+		return r.inFlight(t, res)
+	}
+	m.Address = cmp.Or(res.Address, m.Address)
+	c := []fsm.Command{r.returnAs(m, m.Role)}
+	if _, covered := r.servingBeside(m); m.Carries() && !covered { // clients are waiting
+		c = append(c, r.route(r.originalRoute(m), r.g.Epoch))
+	}
+	return do(append(c, r.advance(memberStep("verify", m), "%s", res.Message))...)
+}
+
+// returnAs makes m steady in the given role, at m.Address.
+func (r run) returnAs(m forestall.Resource, role forestall.Role) fsm.Transition {
+	t := r.order(m.ID, fsm.T19, "rolling restart")
+	t.Role, t.Phase, t.Address = role, forestall.Steady, m.Address
+	return t
+}
+
+// originalRoute returns the weights from before the operation, for the instances that
+// are still active, at their current addresses. m's address may not be committed yet.
+func (r run) originalRoute(m forestall.Resource) forestall.Route {
+	route := routing.Restore(r.g.Route, *r.op.Restore)
+	for _, o := range r.s.ResourcesOf(r.op.Group) {
+		if route = routing.Readdress(route, o.ID, o.Address); !o.Carries() {
+			route = withoutEndpoint(route, o.ID)
+		}
+	}
+	if !slices.ContainsFunc(route.Endpoints, func(e forestall.Endpoint) bool { return e.Weight > 0 }) {
+		return routing.Join(route, m.ID, m.Address)
+	}
+	return routing.Readdress(route, m.ID, m.Address)
+}
+
+// verifyMember waits until m has stayed ready, then returns its traffic.
+func (r run) verifyMember(m forestall.Resource) Step {
+	ready, why := r.ready(m)
+	seen := r.v.Seen[m.ID]
+	stable := seen.At.Sub(r.op.StepSince) >= stableFor
+	switch {
+	case !ready && (r.waited() > proveWithin || stable && seen.Running == "no"):
+		return r.abort("%s is not ready after its restart: %s", m.ID, why)
+	case !stable:
+		return wait("checking that %s stays ready", m.ID)
+	case !ready:
+		return wait("%s is not ready yet: %s", m.ID, why)
+	}
+	message := string(m.ID) + " is ready"
+	switch _, covered := r.servingBeside(m); {
+	case !m.Carries() || !covered:
+		return r.nextMember(message)
+	case r.dst.Carries():
+		route := routing.Drain(routing.Ahead(r.originalRoute(m), r.dst.ID, r.dst.Address), r.dst.ID, r.now.Add(r.spec.Policy.DrainTimeout.D()))
+		return do(r.route(route, r.g.Epoch), r.advance(memberStep("uncover", m), "%s", message))
+	case r.activeCount() > r.spec.Instances: // instances was lowered; the planner removes surplus standbys
+		return do(r.route(withoutEndpoint(r.g.Route, m.ID), r.g.Epoch), r.returnAs(m, forestall.RoleStandby))
+	}
+	return r.nextMember(message, r.route(r.originalRoute(m), r.g.Epoch))
+}
+
+// uncoverMember makes the covering instance a standby again once it is drained.
+func (r run) uncoverMember(m forestall.Resource) Step {
+	if _, behind := r.applied(); behind != "" && r.waited() < appliedWithin {
+		return wait("%s", behind)
+	}
+	if open := r.open(r.dst.ID); open > 0 && r.since() < r.spec.Policy.DrainTimeout.D() {
+		return wait("%d connections to %s are still open", open, r.dst.ID)
+	}
+	return r.nextMember(string(r.dst.ID)+" is a standby again", r.route(r.originalRoute(m), r.g.Epoch), r.returnAs(r.dst, forestall.RoleStandby))
+}
+
+// stopRollingRestart returns the current member to service and ends the operation.
+// Members that were restarted keep their new configuration. A member that does not come
+// back is left to the planner, which treats it like any other failure.
+func (r run) stopRollingRestart(end fsm.EndOperation) Step {
+	action, id := fsm.RestartStep(r.op)
+	m, exists := r.s.Resource(id)
+	works := exists && !r.agentLost(m) && m.Health != forestall.Broken
+	if works && action == "restart" {
+		t := r.restartTask(m)
+		res, done, _ := r.outcome(t)
+		if !done {
+			return r.inFlight(t, res)
+		}
+		m.Address = cmp.Or(res.Address, m.Address)
+	}
+	if works && m.Phase == forestall.Draining {
+		t := r.task(forestall.VerbActivate, m, activateWithin)
+		res, done, bad := r.outcome(t)
+		if !done {
+			return r.inFlight(t, res)
+		}
+		if works = bad == ""; works && r.v.Seen[m.ID].At.IsZero() {
+			return wait("waiting for the first report of %s", m.ID)
+		}
+	} else if works && (action == "restart" || action == "verify") {
+		if works, _ = r.ready(m); !works && r.waited() < stableFor {
+			return wait("checking whether %s is ready", m.ID)
+		}
+	}
+	if id != "" && !works {
+		end.State = forestall.FailedOperation
+	}
+	var c []fsm.Command
+	if exists {
+		c = append(c, r.returnAs(m, m.Role))
+	}
+	other, covered := r.servingBeside(m)
+	switch {
+	case m.Carries() && !works && covered:
+		route := routing.Join(withoutEndpoint(r.g.Route, m.ID), other.ID, other.Address)
+		return do(append(c, r.route(route, r.g.Epoch), r.returnAs(m, forestall.RoleStandby), end)...)
+	case m.Carries():
+		c = append(c, r.route(r.originalRoute(m), r.g.Epoch))
+	}
+	if r.dst.Phase == forestall.Activating || r.dst.Carries() && exists {
+		c = append(c, r.returnAs(r.dst, forestall.RoleStandby))
+	}
+	if r.try(append(c, end)) != nil { // the original weights no longer apply
+		end.State = forestall.FailedOperation
+	}
+	return do(append(c, end)...)
+}
