@@ -1,7 +1,6 @@
 package server
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -13,8 +12,6 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
@@ -30,6 +27,8 @@ type agents struct {
 	seen    *evidence.Store
 	wake    func()
 	servers func() []string // addresses of all there are
+
+	assigner reconcile.Assigner // used only by Assign
 
 	mu       sync.Mutex // guards all below
 	term     uint64     // that we lead; 0: we do not
@@ -57,14 +56,15 @@ type order struct {
 // session is one connected agent. out is bounded: an agent that does not read
 // is cut off and comes back for the whole assignment.
 type session struct {
-	node forestall.NodeID
-	key  string // that it proved to have
-	term uint64 // of the leadership that it reports to
-	out  chan *forestallpb.ConnectResponse
-	gone chan struct{}
-	last []byte                      // the assignment sent last, without its revision
-	sent map[forestall.TaskID]*order // that the leader waits for
-	peer string                      // where other agents ask it, as it says
+	node    forestall.NodeID
+	key     string // that it proved to have
+	term    uint64 // of the leadership that it reports to
+	out     chan *forestallpb.ConnectResponse
+	gone    chan struct{}
+	last    reconcile.Assignment        // the assignment that was sent last
+	servers []string                    // the server addresses that were sent with it
+	sent    map[forestall.TaskID]*order // that the leader waits for
+	peer    string                      // where other agents ask it, as it says
 	// keeps: it can be told to leave a group as it is, which earlier releases cannot.
 	keeps bool
 }
@@ -371,56 +371,12 @@ func specJSON(spec forestall.GroupSpec) json.RawMessage {
 	return b
 }
 
-// Assign sends each connected node what it has to do, when that changed.
-func (a *agents) Assign(s fsm.State) {
-	servers := a.servers()
-	a.mu.Lock()
-	if s.Index() == a.assigned && slices.Equal(servers, a.named) || len(s.Awaited()) > 0 { // there may be groups that the state does not know yet: all keep what they have
-		a.mu.Unlock()
-		return
-	}
-	recovering := len(s.Recovering()) > 0
-	a.assigned, a.named = s.Index(), servers
-	sessions := make([]*session, 0, len(a.sessions))
-	for _, me := range a.sessions {
-		sessions = append(sessions, me)
-	}
-	a.mu.Unlock()
-	for _, me := range sessions {
-		if _, err := speaksFor(s, me.node, me.key); err != nil { // removed, perhaps with another host in its place
-			a.log.Info("agent is sent away", "node", me.node, "reason", err.Error())
-			a.mu.Lock()
-			a.drop(me)
-			a.mu.Unlock()
-			continue
-		}
-		if recovering && !me.keeps {
-			continue // it would forget what it is to leave as it is
-		}
-		m := assignment(s, me.node)
-		m.Servers = servers
-		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
-		if err != nil || bytes.Equal(b, me.last) {
-			continue
-		}
-		me.last = b
-		m.Revision = s.Index()
-		a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Assignment{Assignment: m}})
-	}
-}
-
-// adaptive reports whether routers may give endpoints of g less than their weight:
-// never before everybody can say that they may not.
-func adaptive(s fsm.State, g forestall.Group) bool {
-	return s.Has(fsm.Balance) && g.Spec.WriterPolicy == forestall.Multi && g.Spec.Listen != nil && g.Spec.Listen.Balance != forestall.BalanceFixed
-}
-
 // scores are the Failure Scores that call for something, of the endpoints that a
 // node's routers may avoid.
 func (a *agents) scores(s fsm.State, routers []forestall.RouterStatus, now time.Time) (out []*forestallpb.EndpointScore) {
 	for _, st := range routers {
 		g, ok := s.Group(st.Group)
-		if !ok || len(g.Route.Endpoints) < 2 || !adaptive(s, g) {
+		if !ok || len(g.Route.Endpoints) < 2 || !reconcile.Adaptive(s, g) {
 			continue
 		}
 		clear := float64(g.Spec.WithDefaults().Policy.Clear)
@@ -431,47 +387,4 @@ func (a *agents) scores(s fsm.State, routers []forestall.RouterStatus, now time.
 		}
 	}
 	return out
-}
-
-// assignment is all that node has to do by s: its own resources, those of
-// others that it probes, and the routes it serves. A pure function.
-func assignment(s fsm.State, node forestall.NodeID) *forestallpb.Assignment {
-	m := &forestallpb.Assignment{EvidenceTtl: durationpb.New(evidence.TTL)}
-	nodes := slices.Collect(s.Nodes())
-	for r := range s.Resources() {
-		g, ok := s.Group(r.Group)
-		if !ok || g.Recovery != nil {
-			continue
-		}
-		own := r.Node == node
-		if !own && (r.Address == "" || !slices.Contains(reconcile.Vantage(r, nodes), node)) {
-			continue
-		}
-		r.Index = 0 // a new index alone is no new work
-		m.Resources = append(m.Resources, &forestallpb.AssignedResource{Resource: convert.Resource(r), Spec: specJSON(g.Spec.For(r)), Own: own})
-	}
-	for g := range s.Groups() {
-		if g.Recovery != nil {
-			m.Keep = append(m.Keep, string(g.Spec.ID))
-			continue
-		}
-		l := g.Spec.Listen
-		routed := l != nil && len(g.Route.Endpoints) > 0 && (len(l.Nodes) == 0 || slices.Contains(l.Nodes, node))
-		if routed {
-			m.Routes = append(m.Routes, convert.Route(g.Route))
-			if adaptive(s, g) {
-				m.Adaptive = append(m.Adaptive, string(g.Spec.ID))
-			}
-		}
-		if g.Spec.WriterPolicy == forestall.Multi {
-			continue
-		}
-		if routed {
-			m.Leased = append(m.Leased, string(g.Spec.ID))
-		}
-		if all := s.ResourcesOf(g.Spec.ID); routed || slices.ContainsFunc(all, func(r forestall.Resource) bool { return r.Node == node }) {
-			m.Members = append(m.Members, members(s, all)...)
-		}
-	}
-	return m
 }

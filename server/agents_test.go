@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/reconcile"
 )
 
 func TestAnAgentThatIsTurnedAwayIsInTheLogOnceForEachReason(t *testing.T) {
@@ -180,7 +181,7 @@ func TestRoutersMayAvoidWhoDoesWorseOnlyWhereThatIsAllowed(t *testing.T) {
 		{"no listener", all, forestall.Multi, nil, false},
 		{"a server of the release before cannot turn it off", old, forestall.Multi, &forestall.ListenSpec{}, false},
 	} {
-		if got := adaptive(c.s, forestall.Group{Spec: forestall.GroupSpec{WriterPolicy: c.writers, Listen: c.listen}}); got != c.want {
+		if got := reconcile.Adaptive(c.s, forestall.Group{Spec: forestall.GroupSpec{WriterPolicy: c.writers, Listen: c.listen}}); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
 		}
 	}
@@ -201,7 +202,7 @@ func TestARouterIsToldTheScoresThatCallForSomething(t *testing.T) {
 			{Resource: "shop-1", Address: "10.0.0.1:80", Weight: 100}, {Resource: "shop-2", Address: "10.0.0.1:81"},
 		}}},
 	)...)
-	if m := assignment(s, "n1"); !slices.Equal(m.GetAdaptive(), []string{"shop"}) {
+	if m := new(assignmentEncoder).encode(new(reconcile.Assigner).Assign(s)["n1"], "n1"); !slices.Equal(m.GetAdaptive(), []string{"shop"}) {
 		t.Errorf("adaptive: %v", m.GetAdaptive())
 	}
 	tell := func(p float64, now time.Time) []*forestallpb.EndpointScore {

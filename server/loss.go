@@ -4,23 +4,15 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/reconcile"
 )
 
 // What agents need for when no server answers (docs/adr/0090): where to ask each
 // other, and for a single writer what it may do then and who must promise.
 
-// members are the nodes of resources, each once, as agents ask them.
+// members lists the nodes that host the given resources, without duplicates.
 func members(s fsm.State, of []forestall.Resource) []*forestallpb.Member {
-	var all []*forestallpb.Member
-	seen := map[forestall.NodeID]bool{}
-	for _, r := range of {
-		if !seen[r.Node] {
-			seen[r.Node] = true
-			n, _ := s.Node(r.Node)
-			all = append(all, &forestallpb.Member{Group: string(r.Group), Node: string(r.Node), Peer: n.Peer, Key: n.Key})
-		}
-	}
-	return all
+	return memberMessages(reconcile.Members(s, of))
 }
 
 // Peers is where other agents ask each connected one, as it said itself.

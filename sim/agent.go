@@ -13,22 +13,21 @@ import (
 	"github.com/forestall/forestall/agent/act"
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/server/evidence"
-	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/reconcile"
 )
 
 // agent is what the agent of a node knows. It does what agent, agent/act and
 // agent/lease do, step by step on the world's heap.
 type agent struct {
-	session *session
-	known   fsm.State // that it was told last
-	duty    duty      // by that
-	eager   bool      // to report again soon
-	jobs    map[forestall.ResourceID]*job
-	down    map[forestall.ResourceID]bool // the last order was to stop it
-	gone    map[forestall.ResourceID]bool // said so
-	journal map[forestall.TaskID]forestall.TaskResult
-	routes  map[forestall.GroupID]forestall.Route // in force
+	session  *session
+	revision uint64 // of the last assignment
+	duty     duty   // by that
+	eager    bool   // to report again soon
+	jobs     map[forestall.ResourceID]*job
+	down     map[forestall.ResourceID]bool // the last order was to stop it
+	gone     map[forestall.ResourceID]bool // said so
+	journal  map[forestall.TaskID]forestall.TaskResult
+	routes   map[forestall.GroupID]forestall.Route // in force
 }
 
 // Pace of agents, as in package agent.
@@ -43,7 +42,7 @@ func (n *node) start() {
 	was := n.agent
 	a := &agent{jobs: map[forestall.ResourceID]*job{}, down: map[forestall.ResourceID]bool{}, gone: map[forestall.ResourceID]bool{}, journal: map[forestall.TaskID]forestall.TaskResult{}, routes: map[forestall.GroupID]forestall.Route{}}
 	if was != nil {
-		a.known, a.duty, a.journal = was.known, was.duty, was.journal
+		a.revision, a.duty, a.journal = was.revision, was.duty, was.journal
 	}
 	n.agent = a
 	n.process = process{life: n.process.life + 1}
@@ -160,15 +159,12 @@ func (n *node) lie(at time.Time, obs []forestall.Observed, evs []forestall.Evide
 // routed is what the router of n says: it goes by the newest route that it took up.
 func (n *node) routed() []forestall.RouterStatus {
 	var all []forestall.RouterStatus
-	for g := range n.known.Groups() {
-		if g.Spec.Listen == nil || len(g.Route.Endpoints) == 0 {
-			continue
+	for _, route := range n.duty.routes {
+		if n.stuck <= n.w.now || n.routes[route.Group].Version == 0 {
+			n.routes[route.Group] = route
 		}
-		if n.stuck <= n.w.now || n.routes[g.Spec.ID].Version == 0 {
-			n.routes[g.Spec.ID] = g.Route
-		}
-		at := n.routes[g.Spec.ID]
-		st := forestall.RouterStatus{Group: g.Spec.ID, Version: at.Version}
+		at := n.routes[route.Group]
+		st := forestall.RouterStatus{Group: route.Group, Version: at.Version}
 		for _, e := range at.Endpoints {
 			open := 0
 			if e.Weight > 0 {
@@ -193,7 +189,7 @@ func (n *node) look(r forestall.Resource, at time.Time, evs []forestall.Evidence
 	default:
 		o.Running, o.Address = "yes", d.address()
 		end := d.position()
-		if op, ok := n.known.Operation(r.Claim); ok && w.cfg.Broken == NotReplayed && op.Final.Known() {
+		if op, ok := w.state.Operation(r.Claim); ok && w.cfg.Broken == NotReplayed && op.Final.Known() {
 			end = op.Final
 		}
 		o.Data = &forestall.DataState{Role: forestall.RoleStandby, Received: end, Replayed: end}

@@ -31,6 +31,7 @@ type leader struct {
 	seen     *evidence.Store
 	leases   *lease.Clock
 	sessions map[forestall.NodeID]*session
+	assigner reconcile.Assigner
 	assigned uint64
 	soon     bool // a round is to come before the next tick
 }
@@ -47,10 +48,9 @@ type session struct {
 	said    map[forestall.ResourceID]told
 	routes  map[forestall.GroupID]uint64
 
-	assigned    duty // as it was sent last
-	sends, came int  // how often it was, and arrived
-	sent        map[forestall.TaskID]time.Duration
-	spoken      map[forestall.TaskID]bool
+	assigned reconcile.Assignment // as it was sent last
+	sent     map[forestall.TaskID]time.Duration
+	spoken   map[forestall.TaskID]bool
 }
 
 // told is what of an observation lets an operation go on, as package server has it.
@@ -60,47 +60,29 @@ type told struct {
 	replayed forestall.Position
 }
 
-// duty is what a node has to do: its own resources, and those of others that it probes.
-type duty struct{ own, others []forestall.Resource }
-
-// same reports whether nothing of d is new to who has e.
-func (d duty) same(e duty) bool {
-	unchanged := func(a, b forestall.Resource) bool { return a.ID == b.ID && a.Index == b.Index }
-	return slices.EqualFunc(d.own, e.own, unchanged) && slices.EqualFunc(d.others, e.others, unchanged)
+// duty is an assignment as the agent reads it.
+type duty struct {
+	own, others []forestall.Resource // that it runs, and that it only probes
+	routes      []forestall.Route
+	specs       map[forestall.GroupID]*forestall.GroupSpec // of own and others
 }
 
-// vantage are those who probe a resource from elsewhere.
-type vantage struct {
-	node forestall.NodeID
-	from []forestall.NodeID
-}
-
-// duties are those of all nodes by s.
-func (w *World) duties(s fsm.State) map[forestall.NodeID]*duty {
-	all := make(map[forestall.NodeID]*duty, len(w.nodes))
-	of := func(n forestall.NodeID) *duty {
-		if all[n] == nil {
-			all[n] = &duty{}
-		}
-		return all[n]
-	}
-	for r := range s.Resources() {
-		d := of(r.Node)
-		d.own = append(d.own, r)
-		if r.Address == "" {
-			continue
-		}
-		v := w.vantage[r.ID]
-		if v.node != r.Node {
-			v = vantage{r.Node, reconcile.Vantage(r, slices.Collect(s.Nodes()))}
-			w.vantage[r.ID] = v
-		}
-		for _, n := range v.from {
-			d := of(n)
-			d.others = append(d.others, r)
+func dutyOf(as reconcile.Assignment, node forestall.NodeID) duty {
+	d := duty{specs: map[forestall.GroupID]*forestall.GroupSpec{}}
+	for _, r := range as.Resources {
+		d.specs[r.Resource.Group] = r.Spec
+		if r.Resource.Node == node {
+			d.own = append(d.own, r.Resource)
+		} else {
+			d.others = append(d.others, r.Resource)
 		}
 	}
-	return all
+	for _, g := range slices.Concat(as.Common.Groups, as.Groups) {
+		if g.Route != nil {
+			d.routes = append(d.routes, *g.Route)
+		}
+	}
+	return d
 }
 
 // elect has a server lead after d, where there are two of three.
@@ -305,31 +287,22 @@ func (l *leader) answered(s *session, res forestall.TaskResult) {
 // Connected implements reconcile.Agents.
 func (l *leader) Connected(id forestall.NodeID) bool { return l.sessions[id] != nil }
 
-// Assign implements reconcile.Agents: an agent is told all that is agreed.
+// Assign implements reconcile.Agents.
 func (l *leader) Assign(s fsm.State) {
 	if s.Index() == l.assigned {
 		return
 	}
 	l.assigned = s.Index()
-	duties, routed := l.w.duties(s), slices.ContainsFunc(l.w.books, func(b *book) bool { return b.spec.Listen != nil })
+	all := l.assigner.Assign(s)
 	for _, n := range l.w.nodes {
-		to, next := l.sessions[n.id], duty{}
-		if to == nil {
+		to, next := l.sessions[n.id], all[n.id]
+		if to == nil || next.Equal(to.assigned) {
 			continue
 		}
-		if d := duties[n.id]; d != nil {
-			next = *d
-		}
-		if !routed && to.sends > 0 && next.same(to.assigned) { // nothing is sent that is no news
-			if to.sends == to.came {
-				n.known = s
-			}
-			continue
-		}
-		to.assigned, to.sends = next, to.sends+1
+		to.assigned = next
 		to.down(func() {
-			if to.came++; s.Index() >= n.known.Index() {
-				n.known, n.duty = s, next
+			if s.Index() >= n.revision {
+				n.revision, n.duty = s.Index(), dutyOf(next, n.id)
 			}
 		})
 	}

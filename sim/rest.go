@@ -63,7 +63,7 @@ func (n *node) steady(l *leader) bool {
 			return false
 		}
 	}
-	return !speaks || n.session.l == l && n.session.sends > 0 && n.session.sends == n.session.came && len(n.jobs) == 0 && !n.eager && !n.guard.dead
+	return !speaks || n.session.l == l && n.session.assigned.Common != nil && len(n.jobs) == 0 && !n.eager && !n.guard.dead
 }
 
 // steady: whoever writes is acknowledged, or never while all is as it is, and whoever

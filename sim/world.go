@@ -53,7 +53,6 @@ type World struct {
 	trouble  time.Duration // the newest that may call for something
 	skipped  time.Duration // in which nobody's clock ran
 	restless time.Duration // there is nothing to skip before
-	vantage  map[forestall.ResourceID]vantage
 
 	asked int     // operations, by people
 	books []*book // by group id
@@ -108,7 +107,7 @@ func New(cfg Config) *World {
 	src := rand.NewPCG(cfg.Seed, 1)
 	w := &World{
 		cfg: cfg, src: src, rng: rand.New(src), state: fsm.New(), servers: 3,
-		byID: map[forestall.NodeID]*node{}, vantage: map[forestall.ResourceID]vantage{}, Stats: newStats(), log: slog.New(slog.DiscardHandler),
+		byID: map[forestall.NodeID]*node{}, Stats: newStats(), log: slog.New(slog.DiscardHandler),
 	}
 	if cfg.Log != nil {
 		w.log = slog.New(&handler{w})

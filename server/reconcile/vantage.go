@@ -2,46 +2,96 @@ package reconcile
 
 import (
 	"cmp"
-	"hash/fnv"
-	"io"
 	"slices"
 
 	"github.com/forestall/forestall"
 )
 
-// peersPerResource is from how many other nodes a resource is probed besides
-// its own: enough vantage points to tell a sick host from a sick path, few
-// enough that probing stays linear in the number of resources.
+// peersPerResource is the number of other nodes that probe a resource. Two are
+// enough to tell a host failure from a network failure, and a constant keeps
+// probe traffic linear in the number of resources.
 const peersPerResource = 2
 
-// Vantage chooses who else probes r: rendezvous hashing (Thaler and
-// Ravishankar, 1998), so that a node that comes or goes moves few probes. Nodes of
-// other environments come first: who is lost together with r tells nobody of it.
+// Vantage selects the nodes that probe r if its group has too few other members.
+// It uses rendezvous hashing, so
+// adding or removing a node reassigns few probes. It prefers nodes in other
+// environments, because a node that fails together with r cannot report it.
 func Vantage(r forestall.Resource, nodes []forestall.Node) []forestall.NodeID {
-	type ranked struct {
-		node forestall.NodeID
-		near int // 1: in r's own environment
-		rank uint64
-	}
-	var all []ranked
-	for _, n := range nodes {
+	prefix := fnv1a(fnv1a(fnvOffset, string(r.ID)), "\x00")
+	best := make([]candidate, 0, peersPerResource+1)
+	for i := range nodes {
+		n := &nodes[i]
 		if n.ID == r.Node {
 			continue
 		}
-		near := 0
+		c := candidate{node: n.ID, rank: fnv1a(prefix, string(n.ID))}
 		if n.Environment == r.Environment {
-			near = 1
+			c.near = 1
 		}
-		h := fnv.New64a()
-		_, _ = io.WriteString(h, string(r.ID)+"\x00"+string(n.ID))
-		all = append(all, ranked{n.ID, near, h.Sum64()})
+		at := len(best)
+		for at > 0 && c.before(best[at-1]) {
+			at--
+		}
+		if at < peersPerResource {
+			best = slices.Insert(best, at, c)
+			best = best[:min(len(best), peersPerResource)]
+		}
 	}
-	slices.SortFunc(all, func(x, y ranked) int {
-		return cmp.Or(cmp.Compare(x.near, y.near), cmp.Compare(y.rank, x.rank), cmp.Compare(x.node, y.node))
-	})
-	out := []forestall.NodeID{}
-	for _, x := range all[:min(len(all), peersPerResource)] {
-		out = append(out, x.node)
+	out := make([]forestall.NodeID, len(best))
+	for i, c := range best {
+		out[i] = c.node
 	}
 	return out
+}
+
+// probers selects the other nodes that probe r. Nodes with an active or standby
+// member of r's group come first, because they have the group's credentials and a
+// network path to it. At most one of them is in r's environment. The remaining
+// places are filled from vantage.
+func probers(r forestall.Resource, group []forestall.Resource, vantage []forestall.NodeID) []forestall.NodeID {
+	out := make([]forestall.NodeID, 0, peersPerResource)
+	add := func(n forestall.NodeID) {
+		if n != r.Node && len(out) < peersPerResource && !slices.Contains(out, n) {
+			out = append(out, n)
+		}
+	}
+	near := r.Node
+	self := slices.IndexFunc(group, func(m forestall.Resource) bool { return m.ID == r.ID })
+	for i := 1; i < len(group) && len(out) < peersPerResource; i++ { // start after r, to spread the load
+		switch m := &group[(self+i)%len(group)]; {
+		case m.Role == forestall.RoleNone:
+		case m.Environment != r.Environment:
+			add(m.Node)
+		case near == r.Node:
+			near = m.Node
+		}
+	}
+	add(near)
+	for _, n := range vantage {
+		add(n)
+	}
+	return out
+}
+
+// candidate is a node that could probe a resource.
+type candidate struct {
+	node forestall.NodeID
+	near int // 1 if the node is in the resource's environment
+	rank uint64
+}
+
+func (c candidate) before(o candidate) bool {
+	order := cmp.Or(cmp.Compare(c.near, o.near), cmp.Compare(o.rank, c.rank))
+	return order < 0 || order == 0 && c.node < o.node
+}
+
+const fnvOffset, fnvPrime = 0xcbf29ce484222325, 0x100000001b3
+
+// fnv1a continues the 64-bit FNV-1a hash h over s. Unlike hash/fnv, it can
+// resume from a common prefix without allocating.
+func fnv1a(h uint64, s string) uint64 {
+	for i := range len(s) {
+		h = (h ^ uint64(s[i])) * fnvPrime
+	}
+	return h
 }
