@@ -109,7 +109,7 @@ func TestAPersonPromotesAModelOnceItWasRightMoreOften(t *testing.T) {
 		if err != nil || len(all.All) != 2 || len(all.Alarms) != alarms || all.All[1].Tally.Foretold != 21 || all.All[1].Acting.Foretold != 3 || all.All[1].Lacks != "" {
 			t.Errorf("all are %+v: %v", all.All, err)
 		}
-		if _, err := b.PromoteModel(t.Context(), ann, acting); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "makes the score") {
+		if _, err := b.PromoteModel(t.Context(), ann, acting); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "base scoring model") {
 			t.Errorf("the one that acts: %v", err)
 		}
 		if m, err := b.DemoteModel(t.Context(), ann, learned); err != nil || m.Standing != forestall.InShadow || m.Merit != nil {

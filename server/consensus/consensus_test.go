@@ -345,7 +345,7 @@ func TestACommandOfANewerReleaseStopsTheServerAndTheRemedyIsNamed(t *testing.T) 
 		s.raft.Apply(message(2, message(3, message(9999, nil))), time.Second) // Entry.requests, Request.commands, a body that no release has
 		for range 2 {                                                         // a restart does not get past it either
 			<-s.failed
-			if err := s.stop(); !errors.Is(err, fsm.ErrTooNew) || !strings.Contains(err.Error(), "install on this server") {
+			if err := s.stop(); !errors.Is(err, fsm.ErrTooNew) || !strings.Contains(err.Error(), "upgrade this server") {
 				t.Errorf("Run ended with %v", err)
 			}
 			if got := environments(s.State()); got != "e1" {

@@ -7,13 +7,13 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Bounds of the alerts kept.
+// Limits on stored alerts.
 const (
-	// MaxAlerts is how many are kept; one more is refused.
+	// MaxAlerts is the maximum number of stored alerts. Further alerts are rejected.
 	MaxAlerts = 4096
-	// KeptAlert is how long an alert that ended is remembered: a leader that comes
-	// after tells receivers of its end, for the one before may have died between
-	// the commit and the telling.
+	// KeptAlert is how long a resolved alert is retained. A new leader sends the
+	// resolution to receivers again, because the previous leader may have failed between
+	// committing and sending it.
 	KeptAlert = 10 * time.Minute
 )
 
@@ -25,9 +25,9 @@ func (t *tx) raiseAlert(c RaiseAlert) error {
 	t.sweepAlerts()
 	switch {
 	case a.Name == "":
-		return badField("name", "", "name the alert")
+		return badField("name", "", "specify the alert name")
 	case t.alerts.n >= MaxAlerts:
-		return fmt.Errorf("alert %s: %d are kept: %w", a.Name, MaxAlerts, forestall.ErrRefused)
+		return fmt.Errorf("alert %s: limit of %d stored alerts reached: %w", a.Name, MaxAlerts, forestall.ErrRefused)
 	}
 	a.Since, a.Ended, a.Index = t.now, time.Time{}, t.index
 	t.alerts.put(a.Key(), a)
@@ -47,7 +47,7 @@ func (t *tx) endAlert(c EndAlert) {
 	}
 	a.Ended, a.Index = t.now, t.index
 	t.alerts.put(a.Key(), a)
-	t.emit(EventAlertEnded, info, aboutAlert(a), a, "over after %s: %s", a.Ended.Sub(a.Since).Round(time.Second), a)
+	t.emit(EventAlertEnded, info, aboutAlert(a), a, "resolved after %s: %s", a.Ended.Sub(a.Since).Round(time.Second), a)
 }
 
 // sweepAlerts forgets what ended long ago; once in a request, which has one time.
@@ -68,5 +68,5 @@ func aboutAlert(a forestall.Alert) forestall.Event {
 }
 
 func (t *tx) takeLead(c TakeLead) {
-	t.emit(EventLeaderChanged, info, forestall.Event{}, nil, "server %s leads, term %d", c.Server, c.Term)
+	t.emit(EventLeaderChanged, info, forestall.Event{}, nil, "server %s became leader in term %d", c.Server, c.Term)
 }

@@ -45,8 +45,8 @@ func TestAnAlertIsRememberedUntilItIsOverAndForAWhileAfter(t *testing.T) {
 		t.Errorf("what ended long ago is kept: %+v", a)
 	}
 	want := []string{
-		"alert.began warning e1 AgentSilent: the agent of e1 does not report", "alert.ended info e1 over after 1m0s: AgentSilent: the agent of e1 does not report",
-		"alert.began warning e1 AgentSilent: the agent of e1 does not report", "alert.ended info e1 over after 1m0s: AgentSilent: the agent of e1 does not report",
+		"alert.began warning e1 AgentSilent: the agent of e1 does not report", "alert.ended info e1 resolved after 1m0s: AgentSilent: the agent of e1 does not report",
+		"alert.began warning e1 AgentSilent: the agent of e1 does not report", "alert.ended info e1 resolved after 1m0s: AgentSilent: the agent of e1 does not report",
 		"alert.began critical  QuorumAtRisk: one more",
 	}
 	if !slices.Equal(happened, want) {
@@ -59,7 +59,7 @@ func TestWhoLeadsIsToldAndChangesNothing(t *testing.T) {
 	r.world()
 	before := r.s.Alerts()
 	_, events := r.apply(Request{ID: "lead-7", Actor: ActorLeader, Commands: []Command{TakeLead{Server: "s2", Term: 7}}})
-	if len(events) != 1 || events[0].Type != EventLeaderChanged || events[0].Message != "server s2 leads, term 7" {
+	if len(events) != 1 || events[0].Type != EventLeaderChanged || events[0].Message != "server s2 became leader in term 7" {
 		t.Errorf("events %+v", events)
 	}
 	if len(r.s.Alerts()) != len(before) {

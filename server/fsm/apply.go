@@ -17,10 +17,10 @@ const (
 	maxRequestBatch = 4096  // commands in a request
 )
 
-// Result is the answer to one request: the same on every replica.
+// Result is the outcome of one request. Every server computes the same outcome.
 type Result struct {
-	Index uint64 // at which it was first applied
-	Err   error  // why it was refused; nothing changed then
+	Index uint64 // index at which the request was first applied
+	Err   error  // non-nil if the request was rejected, in which case nothing changed
 }
 
 // answer is a Result that is remembered for its request id.
@@ -45,13 +45,13 @@ type tx struct {
 	swept  bool   // it has forgotten the old alerts
 }
 
-// Apply returns the state that follows s when e commits at index, the answer to
-// each request of e, and what happened, in order. It is a function of its
-// arguments alone: an error refuses its request and is itself part of the
-// answer. The index must be above s.Index(); Raft sees to that.
+// Apply applies e at index and returns the new state, one result per request, and the
+// resulting events in order. It is a pure function of its arguments. A failed command
+// rejects its request and is reported in that request's Result. Apply panics unless
+// index is greater than s.Index(), which Raft guarantees.
 //
-// A change of what Apply does with commands that exist (rather than a new
-// command) must be switched by a command in the log, never by the release.
+// Any change to the behaviour of an existing command must be gated on the cluster
+// feature version (see [Rules]), so that all releases replay a log the same way.
 func (s State) Apply(index uint64, e Entry) (State, []Result, []forestall.Event) {
 	if index <= s.index {
 		panic(fmt.Sprintf("fsm: entry %d applied after entry %d", index, s.index))
@@ -96,7 +96,7 @@ func (t *tx) request(r Request) Result {
 		t.index, t.cluster, t.seq = before.index, before.cluster, before.seq
 		t.events = t.events[:events]
 		if r.Actor != ActorPlanner && r.Actor != ActorLeader { // rule 11: what a person was refused is in the log
-			t.emit(EventRequestRefused, warning, forestall.Event{}, nil, "%s was refused: %s", r.Actor, a.err.message)
+			t.emit(EventRequestRefused, warning, forestall.Event{}, nil, "request from %s was rejected: %s", r.Actor, a.err.message)
 		}
 	}
 	if r.ID != "" && len(r.ID) <= maxRequestID {
@@ -131,7 +131,7 @@ func (t *tx) remember(id string, a answer) {
 	for t.seen.n > keptAnswers {
 		key, oldest, ok := t.seenOrder.root().Minimum()
 		if !ok {
-			panic("fsm: answers without an order")
+			panic("fsm: request results are missing from their index")
 		}
 		t.seen.del(oldest)
 		t.seenOrder.del(string(key))
@@ -148,7 +148,7 @@ func (t *tx) sweepHolds() {
 	for _, h := range t.holds.list("") {
 		if !h.Until.IsZero() && !h.Until.After(t.now) {
 			t.holds.del(holdKey(h.Mode, h.Scope, h.Name))
-			t.emit(EventHoldLifted, info, aboutHold(h), h, "%s of %s ran out at %s", h.Mode, scopeWords(h.Scope, h.Name), h.Until.UTC().Format(time.RFC3339))
+			t.emit(EventHoldLifted, info, aboutHold(h), h, "%s of %s expired at %s", h.Mode, scopeWords(h.Scope, h.Name), h.Until.UTC().Format(time.RFC3339))
 		}
 	}
 }

@@ -87,8 +87,8 @@ func TestARefusalIsTheSameErrorAfterARestore(t *testing.T) {
 			t.Fatalf("%v", err)
 		}
 		want := forestall.FieldErrors{
-			{Field: "home", Value: "est", Remedy: "name an environment that exists, such as east, west"},
-			{Field: "standbys[0].environment", Value: "wst", Remedy: "name an environment that exists, such as east, west"},
+			{Field: "home", Value: "est", Remedy: "use an existing environment, such as east, west"},
+			{Field: "standbys[0].environment", Value: "wst", Remedy: "use an existing environment, such as east, west"},
 		}
 		if d := cmp.Diff(want, fields); d != "" {
 			t.Error(d)
@@ -251,7 +251,7 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 		"a node in no environment":             {with(func(n *forestall.Node) { n.Environment = "north" }), forestall.ErrInvalid, "environment"},
 		"a node without slots":                 {with(func(n *forestall.Node) { n.Slots = 0 }), forestall.ErrInvalid, "slots"},
 		"a node without instance":              {with(func(n *forestall.Node) { n.InstanceID = "" }), forestall.ErrInvalid, "instance_id"},
-		"a stranger with a node's name":        {with(func(n *forestall.Node) { n.InstanceID = "i-x" }), forestall.ErrRefused, "another host's data directory"},
+		"a stranger with a node's name":        {with(func(n *forestall.Node) { n.InstanceID = "i-x" }), forestall.ErrRefused, "different data directory"},
 		"a node that moves with its resources": {with(func(n *forestall.Node) { n.Environment = "west" }), forestall.ErrRefused, "cannot move"},
 		"fewer slots than are used":            {PutNode{forestall.Node{ID: "w1", Environment: "west", Slots: 1, InstanceID: "i-w1"}}, forestall.ErrRefused, "slots"},
 		"a node that carries work":             {DeleteNode{ID: "e1"}, forestall.ErrRefused, "forestall group switchover shop"},
@@ -262,7 +262,7 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 		"a deletion by no operation":           {DeleteGroup{ID: "shop", Disposition: forestall.Stop}, forestall.ErrInvalid, "operation"},
 		"a deletion by another's operation":    {DeleteGroup{ID: "shop", Disposition: forestall.Stop, Operation: "retire"}, forestall.ErrExists, "retire"},
 		"a group that an operation works on":   {DeleteGroup{ID: "lb", Disposition: forestall.Release}, forestall.ErrBusy, "operation retire (deprovision)"},
-		"a resource by the wrong operation":    {AddResource{forestall.Resource{ID: "r", Group: "lb", Node: "w1"}, "retire"}, forestall.ErrRefused, "places no resource"},
+		"a resource by the wrong operation":    {AddResource{forestall.Resource{ID: "r", Group: "lb", Node: "w1"}, "retire"}, forestall.ErrRefused, "cannot add resources"},
 		"another driver":                       {PutGroup{Spec: otherDriver}, forestall.ErrRefused, "driver"},
 		"a node that is not there":             {DeleteNode{ID: "x9"}, forestall.ErrUnknown, "x9"},
 		"a group's name":                       {PutGroup{Spec: spec("Shop", forestall.Multi)}, forestall.ErrInvalid, "a-z"},
@@ -296,14 +296,14 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 		"an operation that nobody asked for":   {start(func(o *forestall.Operation) { o.RequestedBy = "" }), forestall.ErrInvalid, "requested_by"},
 		"an operation without kind":            {start(func(o *forestall.Operation) { o.Kind = "" }), forestall.ErrInvalid, "kind"},
 		"a switchover to nowhere":              {start(func(o *forestall.Operation) { o.Destination = "" }), forestall.ErrInvalid, "destination"},
-		"a switchover to itself":               {start(func(o *forestall.Operation) { o.Destination = "shop-1" }), forestall.ErrInvalid, "another"},
+		"a switchover to itself":               {start(func(o *forestall.Operation) { o.Destination = "shop-1" }), forestall.ErrInvalid, "other than the source"},
 		"a switchover to another group":        {start(func(o *forestall.Operation) { o.Destination = "lb-1" }), forestall.ErrUnknown, "lb-1"},
 		"a switchover to the unready":          {start(func(o *forestall.Operation) { o.Destination = "shop-3" }), forestall.ErrRefused, "guard destination"},
 		"a failover from the healthy":          {start(func(o *forestall.Operation) { o.Kind = forestall.Failover }), forestall.ErrRefused, "guard source"},
 		"an epoch by no operation":             {CommitEpoch{"x", 3, ProofGone, forestall.Position{}}, forestall.ErrUnknown, "x"},
 		"a step of no operation":               {AdvanceOperation{ID: "x"}, forestall.ErrUnknown, "x"},
 		"a label of no operation":              {LabelOperation{ID: "x"}, forestall.ErrUnknown, "x"},
-		"the approval of an ended operation":   {ApproveOperation{ID: "make-shop-2", Actor: "alice"}, forestall.ErrRefused, "awaits no approval"},
+		"the approval of an ended operation":   {ApproveOperation{ID: "make-shop-2", Actor: "alice"}, forestall.ErrRefused, "not awaiting approval"},
 		"another end of an ended operation":    {EndOperation{ID: "make-shop-2", State: forestall.FailedOperation}, forestall.ErrRefused, "succeeded"},
 		"a decision about no group":            {RecordDecision{forestall.Decision{ID: "d", Group: "x"}}, forestall.ErrUnknown, "x"},
 		"a decision without id":                {RecordDecision{forestall.Decision{Group: "shop"}}, forestall.ErrInvalid, "id"},
@@ -322,12 +322,12 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 		"a token's role":                       {PutToken{forestall.JoinToken{ID: "t-2", Hash: token.Hash, Role: "root"}}, forestall.ErrInvalid, "role"},
 		"a token that ran out":                 {PutToken{forestall.JoinToken{ID: "t-2", Hash: token.Hash, Role: "agent", ExpiresAt: noon}}, forestall.ErrInvalid, "expires_at"},
 		"a token twice":                        {PutToken{forestall.JoinToken{ID: "t-1"}}, forestall.ErrExists, "t-1"},
-		"a guessed token":                      {UseToken{ID: "t-1", Hash: make([]byte, 32), Role: "agent", By: "e3"}, forestall.ErrPermissionDenied, "no token"},
-		"a token for another role":             {UseToken{ID: "t-1", Hash: bytes.Repeat([]byte{1}, 32), Role: "server", By: "e3"}, forestall.ErrPermissionDenied, "not a server"},
+		"a guessed token":                      {UseToken{ID: "t-1", Hash: make([]byte, 32), Role: "agent", By: "e3"}, forestall.ErrPermissionDenied, "unknown token ID or wrong secret"},
+		"a token for another role":             {UseToken{ID: "t-1", Hash: bytes.Repeat([]byte{1}, 32), Role: "server", By: "e3"}, forestall.ErrPermissionDenied, "not server"},
 		"a token that is not there":            {DeleteToken{"x"}, forestall.ErrUnknown, "x"},
 		"the removal of no resource":           {RemoveResource{Resource: "x"}, forestall.ErrUnknown, "x"},
 		"a transition of no resource":          {Transition{Resource: "x", Trigger: T4}, forestall.ErrUnknown, "x"},
-		"a transition without trigger":         {Transition{Resource: "shop-1"}, forestall.ErrRefused, "no such trigger"},
+		"a transition without trigger":         {Transition{Resource: "shop-1"}, forestall.ErrRefused, "unknown trigger"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t)

@@ -18,17 +18,17 @@ import (
 // follows; then, compressed, a line of JSON and the state's snapshot.
 const backupMagic = "forestall-snapshot/1\n"
 
-// Backup is a state in a file, and where it is from.
+// Backup is the content of a snapshot file: a state and its origin.
 type Backup struct {
 	Term    uint64             `json:"term"`
-	At      time.Time          `json:"at"` // it was saved
+	At      time.Time          `json:"at"` // when the backup was saved
 	Server  forestall.ServerID `json:"server"`
-	Version string             `json:"version"` // of that server
+	Version string             `json:"version"` // software version of that server
 	State   State              `json:"-"`
 }
 
-// Saved is what of s is worth to be brought back: what people said, and what ran
-// where. No token is in it that admits anybody, nor is what passed.
+// Saved returns the part of s that belongs in a backup: environments, nodes, groups,
+// resources, holds and users' access records. It omits history and usable join tokens.
 func (s State) Saved() State {
 	t := &tx{State: State{index: s.index, now: s.now, cluster: s.cluster, seq: s.seq}}
 	for e := range s.Environments() {
@@ -55,7 +55,7 @@ func (s State) Saved() State {
 	return t.State
 }
 
-// Write writes the file.
+// Write writes b to w in the snapshot file format.
 func (b Backup) Write(w io.Writer) error {
 	var body bytes.Buffer
 	z := gzip.NewWriter(&body)
@@ -72,8 +72,8 @@ func (b Backup) Write(w io.Writer) error {
 	return nil
 }
 
-// ReadBackup reads what Write wrote, to the last byte. ErrTooNew and ErrCorrupt say
-// what is wrong with it.
+// ReadBackup reads a file written by [Backup.Write], consuming all of r. It returns
+// ErrTooNew or ErrCorrupt if the content cannot be used.
 func ReadBackup(r io.Reader) (Backup, error) {
 	var b Backup
 	data, err := io.ReadAll(r)
@@ -82,11 +82,11 @@ func ReadBackup(r io.Reader) (Backup, error) {
 	}
 	body, ok := bytes.CutPrefix(data, []byte(backupMagic))
 	if !ok || len(body) < sha256.Size {
-		return b, fmt.Errorf("read backup: %w: it does not begin as a snapshot does", ErrCorrupt)
+		return b, fmt.Errorf("read backup: %w: not a Forestall snapshot file", ErrCorrupt)
 	}
 	sum, body := body[:sha256.Size], body[sha256.Size:]
 	if have := sha256.Sum256(body); !bytes.Equal(have[:], sum) {
-		return b, fmt.Errorf("read backup: %w: its checksum does not fit", ErrCorrupt)
+		return b, fmt.Errorf("read backup: %w: checksum mismatch", ErrCorrupt)
 	}
 	z, err := gzip.NewReader(bytes.NewReader(body))
 	if err != nil {
@@ -106,7 +106,7 @@ func ReadBackup(r io.Reader) (Backup, error) {
 	return b, nil
 }
 
-// Describe says what is in it.
+// Describe returns a summary of the backup's content.
 func (b Backup) Describe() forestall.Snapshot {
 	s := b.State
 	out := forestall.Snapshot{
@@ -126,23 +126,23 @@ func (b Backup) Describe() forestall.Snapshot {
 	return out
 }
 
-// Changes says what is otherwise in s once the state of b was taken up, in words.
+// Changes returns human-readable descriptions of how restoring b would change s.
 func (s State) Changes(b Backup) []string {
 	var out []string
 	nodes := s.nodes.n
 	for n := range b.State.Nodes() {
 		if _, ok := s.Node(n.ID); !ok {
 			nodes++
-			out = append(out, fmt.Sprintf("node %s is known again, and its agent may report", n.ID))
+			out = append(out, fmt.Sprintf("node %s is restored, and its agent may connect", n.ID))
 		}
 	}
 	for g := range b.State.Groups() {
 		switch now, ok := s.Group(g.Spec.ID); {
 		case !ok:
-			out = append(out, fmt.Sprintf("group %s is there again, as it was at epoch %d", g.Spec.ID, g.Epoch))
+			out = append(out, fmt.Sprintf("group %s is restored at epoch %d", g.Spec.ID, g.Epoch))
 		case now.Index != g.Index:
-			out = append(out, fmt.Sprintf("group %s has the file that it had then", g.Spec.ID))
+			out = append(out, fmt.Sprintf("group %s reverts to the spec in the snapshot", g.Spec.ID))
 		}
 	}
-	return append(out, fmt.Sprintf("nothing is begun for any group until it is accepted: forestall group accept (%d nodes are asked what they have)", nodes))
+	return append(out, fmt.Sprintf("operations are blocked for each group until you run: forestall group accept (%d nodes are asked for their inventory)", nodes))
 }

@@ -6,10 +6,10 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// ClockTolerance is how far behind the newest entry a leader's clock may be
-// without a word: Now stands still until it has caught up, which must not make
-// evidence that is fresh (5 s) look older than ReadinessTTL. Past it the time of
-// the state is turned back (docs/adr/0014-the-clock-is-turned-back.md).
+// ClockTolerance is how far a leader's clock may lag behind the newest entry. Within
+// the tolerance, [State.Now] stays constant until the clock catches up. Beyond it, the
+// state's time is set back. The value is small enough that fresh evidence (up to 5 s
+// old) never appears older than ReadinessTTL.
 const ClockTolerance = 20 * time.Second
 
 // longestHoldDown bounds what a policy can ask for (its validation does, too), so
@@ -88,7 +88,7 @@ func (t *tx) turnBack(to time.Time) {
 		}
 	}
 	t.emit(EventClockTurnedBack, warning, forestall.Event{}, nil,
-		"the time of the cluster goes back by %s: a leader's clock was ahead by that; what it noted counts from now, holds that it took for over are gone. Compare the clocks: forestall server list", ahead.Round(time.Second))
+		"cluster time was set back by %s because a leader's clock was ahead; future timestamps were reset to now, and holds that expired early must be set again. Compare the clocks: forestall server list", ahead.Round(time.Second))
 }
 
 // madeAhead pulls what was made after now back to it, with its end if it has one,

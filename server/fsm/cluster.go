@@ -9,17 +9,17 @@ import (
 func (t *tx) initCluster(c InitCluster) error {
 	switch {
 	case c.ID == "":
-		return badField("cluster", "", "give the cluster an id")
+		return badField("cluster", "", "specify a cluster ID")
 	case c.LeaseTTL <= 0:
 		return badField("lease_ttl", c.LeaseTTL.String(), "use a duration above 0")
 	case t.cluster.ID != "" && t.cluster.ID != c.ID:
-		return fmt.Errorf("cluster %q: this state is that of cluster %q, which %w", c.ID, t.cluster.ID, forestall.ErrExists)
+		return fmt.Errorf("cluster %q: this state belongs to cluster %q: %w", c.ID, t.cluster.ID, forestall.ErrExists)
 	}
 	t.cluster.ID, t.cluster.LeaseTTL = c.ID, c.LeaseTTL
 	t.emit(EventClusterChanged, info, forestall.Event{}, nil, "cluster %s has lease TTL %s", c.ID, c.LeaseTTL)
 	if c.Rules > t.cluster.Rules {
 		t.cluster.Rules = c.Rules
-		t.emit(EventClusterChanged, info, forestall.Event{}, nil, "cluster %s goes by rules %d: a server of a release that does not know them stops", c.ID, c.Rules)
+		t.emit(EventClusterChanged, info, forestall.Event{}, nil, "cluster %s is now at feature version %d; servers that do not support it will stop", c.ID, c.Rules)
 	}
 	return nil
 }
@@ -28,7 +28,7 @@ func (t *tx) initCluster(c InitCluster) error {
 // compare.
 func same(what string, id any, read, present uint64) error {
 	if read != 0 && read != present {
-		return fmt.Errorf("%s %q: you read index %d, it is at %d: %w", what, id, read, present, forestall.ErrConflict)
+		return fmt.Errorf("%s %q: the request is based on index %d, but the current index is %d: %w", what, id, read, present, forestall.ErrConflict)
 	}
 	return nil
 }

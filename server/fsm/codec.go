@@ -22,12 +22,12 @@ import (
 // a time (a Duration is at most 292 years).
 const lastYear = 9000
 
-// MaxEntryBytes bounds an encoded entry: a log is made of small ones.
+// MaxEntryBytes is the maximum size of an encoded log entry.
 const MaxEntryBytes = 512 << 10
 
-// EncodeEntry writes e as the data of a Raft log entry. It refuses, with
-// ErrInvalid, what is too large and what DecodeEntry would not read again: once
-// in the log it would stop every server.
+// EncodeEntry encodes e as the data of a Raft log entry. It returns ErrInvalid if the
+// result is too large or cannot be decoded, since committing such an entry would stop
+// every server.
 func EncodeEntry(e Entry) ([]byte, error) {
 	w := &wire.Entry{At: stamp(e.At), Requests: make([]*wire.Request, len(e.Requests))}
 	for i, r := range e.Requests {
@@ -46,16 +46,16 @@ func EncodeEntry(e Entry) ([]byte, error) {
 		return nil, fmt.Errorf("encode entry: %w: %w", forestall.ErrInvalid, err)
 	}
 	if len(b) > MaxEntryBytes {
-		return nil, fmt.Errorf("encode entry: %w: %d bytes of at most %d; send fewer or smaller commands", forestall.ErrInvalid, len(b), MaxEntryBytes)
+		return nil, fmt.Errorf("encode entry: %w: %d bytes exceeds the limit of %d; send fewer or smaller commands", forestall.ErrInvalid, len(b), MaxEntryBytes)
 	}
 	if _, err := DecodeEntry(b); err != nil {
-		return nil, fmt.Errorf("encode entry: %w: it could not be read again: %v", forestall.ErrInvalid, err) //nolint:errorlint // the codec's sentinel means "stop", and here nothing is wrong with us
+		return nil, fmt.Errorf("encode entry: %w: the result cannot be decoded: %v", forestall.ErrInvalid, err) //nolint:errorlint // the codec's sentinel means "stop", and here nothing is wrong with us
 	}
 	return b, nil
 }
 
-// DecodeEntry reads the data of a Raft log entry. ErrTooNew and ErrCorrupt both
-// mean that this server must stop: it cannot follow the others.
+// DecodeEntry decodes the data of a Raft log entry. After ErrTooNew or ErrCorrupt the
+// server must stop, because it can no longer apply the log.
 func DecodeEntry(b []byte) (Entry, error) {
 	var w wire.Entry
 	if err := unmarshal(b, &w); err != nil {
@@ -123,7 +123,7 @@ func known(m protoreflect.Message) error {
 // whole refuses fields of m itself that this release does not know.
 func whole(m protoreflect.Message) error {
 	if len(m.GetUnknown()) > 0 {
-		return fmt.Errorf("%w: %s has fields it does not know", ErrTooNew, m.Descriptor().Name())
+		return fmt.Errorf("%w: %s has unknown fields", ErrTooNew, m.Descriptor().Name())
 	}
 	return nil
 }
@@ -143,7 +143,7 @@ func moment(t *timestamppb.Timestamp) (time.Time, error) {
 		return time.Time{}, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	if t.AsTime().Year() > lastYear {
-		return time.Time{}, fmt.Errorf("%w: a time in the year %d", ErrCorrupt, t.AsTime().Year())
+		return time.Time{}, fmt.Errorf("%w: timestamp year %d is out of range", ErrCorrupt, t.AsTime().Year())
 	}
 	return t.AsTime(), nil
 }
@@ -157,7 +157,7 @@ func record[T any](b []byte) (T, error) {
 	strict := d.Decode(&v)
 	if strict == nil {
 		if _, err := d.Token(); !errors.Is(err, io.EOF) {
-			return v, fmt.Errorf("%w: something follows the JSON of a %T", ErrCorrupt, v)
+			return v, fmt.Errorf("%w: trailing data after the JSON of a %T", ErrCorrupt, v)
 		}
 		return v, nil
 	}
@@ -253,7 +253,7 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		how := string(c.Disposition)
 		switch c.Disposition {
 		case "":
-			return nil, errors.New("disposition: say what becomes of the group's resources")
+			return nil, errors.New("disposition: specify what to do with the group's resources")
 		case forestall.Release:
 			how = "" // all that there was in the first version
 		}
@@ -575,6 +575,6 @@ func decodeCommand(w *wire.Command) (Command, error) {
 	case *wire.Command_TakeLead:
 		return TakeLead{forestall.ServerID(b.TakeLead.Server), b.TakeLead.Term}, nil
 	default:
-		return nil, fmt.Errorf("%w: a command that it does not know", ErrTooNew)
+		return nil, fmt.Errorf("%w: unknown command", ErrTooNew)
 	}
 }

@@ -6,39 +6,40 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// LeaseOver is rule 1's proof (b), as the leader that proposes it knows it.
+// LeaseOver is the leader's evidence that a writer's lease has expired (safety rule
+// 1).
 type LeaseOver struct {
-	Epoch uint64 // whose lease it was
-	// Idle is for how long it cannot have been renewed, by the leader's monotonic clock.
+	Epoch uint64 // epoch of the expired lease
+	// Idle is the minimum time since the last renewal, on the leader's monotonic clock.
 	Idle time.Duration
-	// Withheld is a member whose agent promises that writer no more to let it go on
-	// without servers, and whose last promise is over.
+	// Withheld is a group member whose agent has stopped giving the writer peer lease
+	// grants, and whose last grant has expired.
 	Withheld forestall.ResourceID `json:",omitempty"`
 }
 
-// Command is one change of the state. Times, ids, random choices and scores
-// are in it, chosen by the proposer, so that Apply needs nothing else.
+// Command is a single state change. The proposer includes all timestamps, IDs, random
+// choices and scores, so that Apply is deterministic.
 type Command interface{ command() }
 
-// Entry is what one Raft log entry holds: requests that are applied in order,
-// each of them whole or not at all. The API coalesces writes into entries.
+// Entry is the content of one Raft log entry. Its requests are applied in order, each
+// atomically. Concurrent API writes are coalesced into one entry.
 type Entry struct {
-	At       time.Time // the proposer's clock, UTC; zero: none. State.Now goes back only past ClockTolerance
+	At       time.Time // proposer's clock in UTC, or zero; see ClockTolerance
 	Requests []Request
 }
 
-// Request is a batch of commands under one id. The same id again gets the first
-// answer; a command that is refused refuses the batch and changes nothing.
+// Request is an atomic batch of commands. If one command is rejected, the whole batch
+// has no effect. Repeating a request ID returns the original result.
 type Request struct {
-	ID       string // at most 64 bytes; empty: not deduplicated
-	Actor    string // identity for the log: planner, leader, or a certificate's name
+	ID       string // at most 64 bytes; empty disables deduplication
+	Actor    string // identity for the audit log: planner, leader, or a certificate name
 	Commands []Command
 }
 
-// Trigger names a transition of docs/architecture.md, section 5.
+// Trigger identifies a resource state transition.
 type Trigger string
 
-// The triggers; what each may change is in transitions.go.
+// Transition triggers. The table in transitions.go defines what each may change.
 const (
 	T1  Trigger = "T1"
 	T2  Trigger = "T2"
@@ -61,74 +62,79 @@ const (
 	T19 Trigger = "T19"
 )
 
-// Proof is rule 1's evidence that the old holder of an epoch cannot write.
+// Proof is the kind of evidence that a former writer can no longer write (safety rule
+// 1).
 type Proof string
 
-// The proofs of rule 1, and the one case that needs none.
+// Kinds of fencing proof.
 const (
-	ProofSelfFence Proof = "self-fence" // (a) acknowledged, naming the epoch, process set empty
-	ProofLease     Proof = "lease"      // (b) lease and drift over by the server's clock
-	ProofPower     Proof = "power"      // (c) power, hypervisor or fabric off
-	ProofGone      Proof = "gone"       // (d) whole process set seen gone by its own living agent
-	ProofMulti     Proof = "multi"      // writer policy multi: nothing to fence
+	ProofSelfFence Proof = "self-fence" // the agent acknowledged the fence for this epoch, and no process remains
+	ProofLease     Proof = "lease"      // the lease and the drift allowance expired on the server's clock
+	ProofPower     Proof = "power"      // the host was cut off by its power supply, hypervisor or fabric
+	ProofGone      Proof = "gone"       // the resource's own agent observed that all its processes exited
+	ProofMulti     Proof = "multi"      // the writer policy is multi, so no fencing is needed
 )
 
-// The commands.
+// Commands accepted by [State.Apply].
 type (
-	// InitCluster is the first command of a cluster, and comes again when its rules rise.
+	// InitCluster is a cluster's first command. It is proposed again to raise the cluster
+	// feature version.
 	InitCluster struct {
 		ID       string
 		LeaseTTL time.Duration
-		Rules    Rules // 0, and any below those that hold: as they are
+		Rules    Rules // ignored unless higher than the current version
 	}
-	// PutEnvironment creates or replaces an environment; IfIndex 0 does not compare.
+	// PutEnvironment creates or replaces an environment. A non-zero IfIndex must match the
+	// stored index.
 	PutEnvironment struct {
 		Environment forestall.Environment
 		IfIndex     uint64
 	}
-	// DeleteEnvironment is refused while a node or group names it.
+	// DeleteEnvironment deletes an environment, unless a node or group refers to it.
 	DeleteEnvironment struct{ ID forestall.EnvironmentID }
-	// PutNode admits or updates a node. A different InstanceID under a known ID
-	// is refused: it is another host's data directory.
+	// PutNode registers or updates a node. A known ID with a different InstanceID is
+	// rejected, because it comes from a different data directory.
 	PutNode struct{ Node forestall.Node }
-	// DeleteNode is refused while the node holds a resource. With Gone its
-	// proposer says that the node is seen by nobody: its resources are forgotten
-	// then, but not a single writer's, which nobody has proven to be stopped.
+	// DeleteNode removes a node that has no resources. Gone asserts that the node is
+	// unreachable, and removes its resources too. Even then, the command is rejected if
+	// the node has a single writer that has not been fenced.
 	DeleteNode struct {
 		ID   forestall.NodeID
 		Gone bool `json:",omitempty"`
 	}
-	// PutGroup creates or replaces a group's spec (validated by the API before;
-	// checked again here for what only the state knows: environments exist, no
-	// other group listens on the same address). IfIndex 0 does not compare.
+	// PutGroup creates or replaces a group spec, which the API has already validated.
+	// Apply adds the checks that need cluster state: the environments must exist and the
+	// listen address must be free. A non-zero IfIndex must match the stored index.
 	PutGroup struct {
 		Spec    forestall.GroupSpec
 		IfIndex uint64
 	}
-	// DeleteGroup is refused while an operation runs, unless that cannot turn
-	// back and the resources are to be released: a person's last way out. With
-	// Stop, HandBack and HandBackAlone it starts one, named Operation, where there
-	// is anything to stop or to hand back.
+	// DeleteGroup deletes a group. If the group has resources, the dispositions Stop,
+	// HandBack and HandBackAlone start an operation with the ID in Operation.
+	//
+	// The command is rejected while another operation runs. As a last resort, Release is
+	// allowed if that operation is past its point of no return.
 	DeleteGroup struct {
 		ID          forestall.GroupID
 		IfIndex     uint64
 		Disposition forestall.Disposition
 		Operation   forestall.OperationID `json:",omitempty"`
 	}
-	// AddResource places a resource: role none, health unknown, phase
-	// provisioning (T1), claimed by Claim. Guards: the group and node exist, the
-	// node has a free slot, the environment has capacity, the operation runs;
-	// for the planner also holds, storm and the group's spend limit.
+	// AddResource places a new resource (T1) with role none, health unknown and phase
+	// provisioning, claimed by the running operation Claim. The group and node must exist,
+	// and the node and environment must have capacity. Automatic operations are also
+	// subject to holds, storm mode and the group's spend limit.
 	AddResource struct {
 		Resource forestall.Resource
 		Claim    forestall.OperationID
 	}
-	// Transition changes role, health or phase of a resource, by a trigger of
-	// section 5 of docs/architecture.md. What is not in transitions.go is
-	// refused. An empty field keeps its value where the trigger leaves it open,
-	// else becomes what the trigger says. Operation must be the group's running
-	// one, with its claim on the resource and the group's Epoch, for all but the
-	// observations T3 to T7, T17 and T2 after T3.
+	// Transition changes a resource's role, health or phase. Changes not listed in
+	// transitions.go are rejected. An empty field keeps its value if the trigger allows
+	// that, and otherwise takes the trigger's default.
+	//
+	// Operation must be the group's running operation and must have claimed the resource,
+	// and Epoch must be current. Observations (T3 to T7, T17, and T2 after T3) need
+	// neither.
 	Transition struct {
 		Resource  forestall.ResourceID
 		Trigger   Trigger
@@ -138,32 +144,31 @@ type (
 		Tier      forestall.Tier
 		Address   string // set when provisioned or restarted
 		Operation forestall.OperationID
-		Epoch     uint64 // must be the group's, where the trigger orders something
-		Proof     Proof  // T10, T11
+		Epoch     uint64 // must equal the group's epoch, except for observations
+		Proof     Proof  // fencing proof, for T10 and T11
 		ReadyAt   time.Time
-		HoldDown  time.Time // T5, T17: until when it is not eligible; never shortens one
+		HoldDown  time.Time // for T5 and T17: end of the hold-down; never shortens an existing one
 		Observers []forestall.NodeID
 		Hard      bool
 		Reason    string
-		// Position is what it had replayed when it was seen last (T11, T14); with
-		// the operation's Final known, it must have reached that.
+		// Position is the resource's last observed replay position (T11, T14). It must have
+		// reached the operation's Final position, if that is known.
 		Position forestall.Position `json:",omitzero"`
-		Lease    LeaseOver          `json:",omitzero"` // T10 with ProofLease
-		// Compared is what the standbys had on disk after the writer was proven
-		// stopped (T11 of a failover), the one that takes over among them.
+		Lease    LeaseOver          `json:",omitzero"` // required for T10 with ProofLease
+		// Compared lists the standbys' flushed positions after the writer was fenced,
+		// including that of the standby being promoted (T11 of a failover).
 		Compared []Reached `json:",omitempty"`
 	}
-	// RemoveResource ends T15. Without an operation it is about what one left in phase
-	// retiring when it ended: the baseline of a rollout.
+	// RemoveResource deletes a retiring resource, completing T15. Operation is empty for a
+	// baseline instance whose rollout has already ended.
 	RemoveResource struct {
 		Resource  forestall.ResourceID
 		Operation forestall.OperationID
 	}
-	// StartOperation starts (or, awaiting approval, proposes) an operation and
-	// claims its source and destination. Guards on the state after it: one
-	// operation per group, budgets by scope and path, storm, holds, cool-down,
-	// destination is a standby that nobody else claimed. The state sets Epoch,
-	// CreatedAt, Steps and, where the kind moves traffic, Restore.
+	// StartOperation starts an operation, or proposes it for approval, and claims its
+	// source and destination. Apply checks the resulting state: one operation per group,
+	// budgets, storm mode, holds, cool-down, and an unclaimed standby as destination.
+	// Apply sets Epoch, CreatedAt, Steps and, for kinds that move traffic, Restore.
 	StartOperation struct{ Operation forestall.Operation }
 	// ApproveOperation lets a proposed operation run.
 	ApproveOperation struct {
@@ -171,58 +176,56 @@ type (
 		Actor  string
 		Reason string
 	}
-	// AdvanceOperation ends the step From and begins To. It is refused with
-	// ErrConflict, without harm, when From is not the running step: somebody
-	// else advanced it. Before the point of no return a hold makes the planner's
-	// operations wait: it is refused, unless it is an Undo.
+	// AdvanceOperation ends step From and begins step To. It fails harmlessly with
+	// ErrConflict if From is no longer the current step. Before the point of no return, a
+	// hold blocks automatic operations from advancing unless Undo is set.
 	AdvanceOperation struct {
 		ID          forestall.OperationID
 		From, To    string
 		Message     string
-		Weight      int                  // percent that the destination has by now
-		Destination forestall.ResourceID // when chosen on the way
-		Undo        bool                 // from here on towards undone; refused past the point of no return
-		Escalate    bool                 // switchover whose source failed: becomes failover, reactive budget
+		Weight      int                  // destination's current share of traffic, in percent
+		Destination forestall.ResourceID // set if the destination is chosen during the operation
+		Undo        bool                 // start rolling back; rejected past the point of no return
+		Escalate    bool                 // turn a switchover whose source failed into a failover (reactive budget)
 	}
-	// CommitEpoch is the point of no return: group epoch + 1, which the
-	// operation's orders bear from now on. It needs Proof for writer policy
-	// single. Position is where the data of the holder before ends, which its
-	// operation keeps (rule 3); zero: not known, or no data.
+	// CommitEpoch advances the group's epoch, which is the operation's point of no return.
+	// Later tasks carry the new epoch. Single-writer groups require Proof. Position is the
+	// former writer's final replication position, which is stored in the operation (safety
+	// rule 3). It is zero if unknown or if the group holds no data.
 	CommitEpoch struct {
 		Operation forestall.OperationID
-		Epoch     uint64 // must be the group's + 1
+		Epoch     uint64 // must be the group's next epoch
 		Proof     Proof
 		Position  forestall.Position `json:",omitzero"`
 	}
-	// EndOperation ends an operation and releases its claims. A hop begins its
-	// group's cool-down at Entry.At. Nothing it claimed may be left draining or
-	// activating, and undone must leave the weights as they were. Its baseline gets no
-	// more work and is in phase retiring.
+	// EndOperation ends an operation and releases its claims. No claimed resource may
+	// still be draining or activating, and a rollback must have restored the route
+	// weights. A rollout's baseline instance stops receiving traffic and starts retiring.
 	EndOperation struct {
 		ID      forestall.OperationID
 		State   forestall.OperationState
 		Error   string
 		Outcome *forestall.Outcome
-		Moved   bool // it was a hop: the cool-down begins
-		Drilled bool // it was a passed drill
+		Moved   bool // the group moved, so its cool-down starts at Entry.At
+		Drilled bool // the operation was a successful drill
 	}
-	// LabelOperation records what became known after the end.
+	// LabelOperation records the outcome of a finished operation.
 	LabelOperation struct {
 		ID      forestall.OperationID
 		Outcome forestall.Outcome
 	}
-	// PutRoute replaces a group's route; Version must be the current + 1, Epoch
-	// the group's. A weight above 0 needs a resource that carries the work or is
-	// activating, or a rollout's baseline. A route that sends everything to these, or to
-	// failed, fenced or quarantined resources, while a healthy one carries the work is refused (I17).
+	// PutRoute replaces a group's route. Version must be the current version plus one, and
+	// Epoch must be the group's. Only active, activating and baseline resources may have a
+	// positive weight. While a healthy resource is active, a route that sends all traffic
+	// to baseline, failed, fenced or quarantined resources is rejected.
 	PutRoute struct {
 		Route     forestall.Route
-		Operation forestall.OperationID // the running one, or empty for redirects by hand
+		Operation forestall.OperationID // the running operation, or empty for a manual redirect
 	}
-	// RecordDecision keeps a decision whose operation, first failing guard or
-	// class changed.
+	// RecordDecision stores a decision. The leader proposes it when the chosen operation,
+	// first failing guard or reason class changes.
 	RecordDecision struct{ Decision forestall.Decision }
-	// SetHold puts a hold in force; LiftHold takes it away.
+	// SetHold sets a pause, maintenance or kill switch. LiftHold removes one.
 	SetHold  struct{ Hold forestall.Hold }
 	LiftHold struct {
 		Mode  forestall.Mode
@@ -230,17 +233,17 @@ type (
 		Name  string
 		Actor string
 	}
-	// LatchStorm and ClearStorm switch storm mode of one environment.
+	// LatchStorm enables storm mode for an environment. ClearStorm disables it.
 	LatchStorm struct{ Storm forestall.Storm }
 	ClearStorm struct {
 		Environment forestall.EnvironmentID
 		Actor       string
 		Reason      string
 	}
-	// PutToken, UseToken and DeleteToken: join tokens.
+	// PutToken stores a new join token.
 	PutToken struct{ Token forestall.JoinToken }
-	// UseToken consumes the token for By; the same By again is the same use, any
-	// other is refused, as is an expired one.
+	// UseToken consumes a token on behalf of By. It is idempotent for the same By. It is
+	// rejected if the token has expired or was used by another party.
 	UseToken struct {
 		ID   string
 		Hash []byte
@@ -248,33 +251,33 @@ type (
 		By   string
 	}
 	DeleteToken struct{ ID string }
-	// RaiseAlert keeps what a human should know, and EndAlert that it is over, so
-	// that the next leader knows what receivers were told. What fires already,
-	// and what does not fire, is left as it is: both may be asked again.
+	// RaiseAlert records that an alert is firing, and EndAlert that it is resolved, so
+	// that a new leader knows which notifications were sent. Both are idempotent.
 	RaiseAlert struct{ Alert forestall.Alert }
 	EndAlert   struct {
 		Name    string
 		Group   forestall.GroupID
 		Subject string
 	}
-	// SetFenceable notes what its agent says would stop a writer at the end of its
-	// lease, so that who leads after its agent fell silent knows it too.
+	// SetFenceable records the mechanism that stops a writer when its lease expires, as
+	// reported by its agent. A later leader needs it if the agent stops reporting.
 	SetFenceable struct {
 		Resource  forestall.ResourceID
-		Fenceable string // empty: nothing is known to
+		Fenceable string // empty if no mechanism is known
 	}
-	// NoteFollower notes that a standby has been ready since its writer began.
+	// NoteFollower records that a standby has replicated from the current writer.
 	NoteFollower struct {
 		Resource forestall.ResourceID
 	}
-	// OrderSync says for whom a group's writer is to wait with each commit, before it
-	// is told; SettleSync, that it does, and that as many as it waits for have what it
-	// had written by then, which was up to From. Order is the index of the order.
+	// OrderSync records a new synchronous standby set before the writer is configured with
+	// it. SettleSync confirms that the writer uses the set and that enough members have
+	// reached From, the writer's position at that time. Order is the log index of the
+	// OrderSync being confirmed.
 	OrderSync struct {
 		Group  forestall.GroupID
-		Epoch  uint64 // the group's
+		Epoch  uint64 // must equal the group's epoch
 		Next   forestall.Synchrony
-		Broken bool // it was found to wait for others than it was told: nothing is held
+		Broken bool // the writer was using an unexpected set, so earlier guarantees are void
 	}
 	SettleSync struct {
 		Group forestall.GroupID
@@ -282,42 +285,43 @@ type (
 		From  forestall.Position
 		Have  []Reached
 	}
-	// NoteEpoch says that a node has seen Epoch, which no server issued: a person
-	// broke glass there, or the servers lost what they had agreed on.
+	// NoteEpoch records an epoch that a node has seen but the servers have no record of.
+	// This follows a break-glass promotion or a loss of server state.
 	NoteEpoch struct {
 		Group forestall.GroupID
 		Epoch uint64
 	}
-	// SetPeer notes where other agents ask the agent of a node; empty: nowhere.
+	// SetPeer records the address at which other agents reach a node's agent. An empty
+	// Peer clears the address.
 	SetPeer struct {
 		Node forestall.NodeID
 		Peer string
 	}
-	// ConfirmMembers says that the writer of Epoch goes by what it was told of the
-	// state at Index or a later one: who must promise, and what it may do, when no
-	// server answers. The first for an epoch lets it be told anything at all.
+	// ConfirmMembers records that the writer of Epoch has received the member list and
+	// control-loss policy as of Index or later. Until the first such command of an epoch,
+	// the writer is instructed to stop if it loses contact with the servers.
 	ConfirmMembers struct {
 		Group forestall.GroupID
 		Epoch uint64
 		Index uint64
 	}
-	// NoteSnapshot says that somebody got a copy of the state. It changes no state.
+	// NoteSnapshot emits an audit event for a saved snapshot. It changes no state.
 	NoteSnapshot struct{}
-	// StageSnapshot keeps a part of the file of a Backup, until RestoreSnapshot takes up
-	// the state in all of them, or parts of another one come.
+	// StageSnapshot stores one part of a snapshot file. Parts are kept until
+	// RestoreSnapshot restores the file or an upload of another file begins.
 	StageSnapshot struct {
 		ID   string
-		Part int // from 0 on
+		Part int // zero-based part number
 		Data []byte
 	}
 	RestoreSnapshot struct {
 		ID     string
 		Parts  int
-		SHA256 []byte // of the whole file
+		SHA256 []byte // checksum of the whole file
 		Reason string
 	}
-	// NoteHoldings is what a node says that it has, WaiveNode that nobody waits for it to
-	// say so, and AcceptGroup that a group is what its nodes have.
+	// NoteHoldings records a node's inventory during recovery. WaiveNode excludes a lost
+	// node from recovery. AcceptGroup adopts the reported inventories as a group's state.
 	NoteHoldings struct {
 		Node     forestall.NodeID
 		Holdings Holdings
@@ -330,17 +334,16 @@ type (
 		Group  forestall.GroupID
 		Reason string
 	}
-	// PutModel notes a model that runs here, and is how one is promoted and demoted. Of
-	// one that is known only the standing changes, with actor, reason and merit.
+	// PutModel registers, promotes or demotes a model. For a registered model, only
+	// Standing, Actor, Reason and Merit change.
 	PutModel struct{ Model forestall.Model }
-	// RecordAlarm keeps an alarm, or what is known of it by now. A person's word on what
-	// became of it stands.
+	// RecordAlarm stores or updates a positive prediction. Automatic updates never
+	// overwrite an outcome set by an operator.
 	RecordAlarm struct{ Alarm forestall.Alarm }
-	// NoteRefusal is refused, with its message: what a server refuses somebody
-	// before anything is proposed is in the log as well (rule 11). It changes no
-	// state.
+	// NoteRefusal is always rejected with Message. Servers propose it to audit requests
+	// that they rejected before reaching Raft (safety rule 11). It changes no state.
 	NoteRefusal struct{ Message string }
-	// TakeLead tells everybody who leads. It changes no state.
+	// TakeLead emits an event that announces the new leader. It changes no state.
 	TakeLead struct {
 		Server forestall.ServerID
 		Term   uint64

@@ -13,7 +13,7 @@ func (t *tx) putEnvironment(c PutEnvironment) error {
 		return fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
 	}
 	if e.Capacity < 0 {
-		return badField("capacity", fmt.Sprint(e.Capacity), "use 0 (as many as its nodes say) or more")
+		return badField("capacity", fmt.Sprint(e.Capacity), "use a positive number, or 0 to be limited only by node slots")
 	}
 	if e.HourlyCost < 0 {
 		return badField("hourly_cost", e.HourlyCost.String(), "use 0 or more")
@@ -23,11 +23,11 @@ func (t *tx) putEnvironment(c PutEnvironment) error {
 		return err
 	}
 	if used := t.countResources(func(r forestall.Resource) bool { return r.Environment == e.ID }); e.Capacity > 0 && used > e.Capacity {
-		return no("environment %s: it holds %d resources, more than capacity %d", e.ID, used, e.Capacity)
+		return no("environment %s has %d resources, which exceeds capacity %d", e.ID, used, e.Capacity)
 	}
 	e.Index = t.index
 	t.environments.put(string(e.ID), e)
-	t.emit(EventEnvironmentChanged, info, forestall.Event{}, e, "environment %s: capacity %d, %s an hour", e.ID, e.Capacity, e.HourlyCost)
+	t.emit(EventEnvironmentChanged, info, forestall.Event{}, e, "environment %s: capacity %d, cost %s per hour", e.ID, e.Capacity, e.HourlyCost)
 	return nil
 }
 
@@ -38,12 +38,12 @@ func (t *tx) deleteEnvironment(c DeleteEnvironment) error {
 	}
 	for n := range t.Nodes() {
 		if n.Environment == c.ID {
-			return no("environment %s: node %s is in it", c.ID, n.ID)
+			return no("environment %s still contains node %s; remove the node first", c.ID, n.ID)
 		}
 	}
 	for g := range t.Groups() {
 		if g.Spec.Home == c.ID || slices.ContainsFunc(g.Spec.Standbys, func(r forestall.StandbyRule) bool { return r.Environment == c.ID }) {
-			return no("environment %s: group %s names it", c.ID, g.Spec.ID)
+			return no("environment %s is used by group %s; change or delete the group first", c.ID, g.Spec.ID)
 		}
 	}
 	t.environments.del(string(c.ID))

@@ -7,13 +7,13 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// The errors of the codec: the server must stop, since to go on would be to
-// differ from the others.
+// Decoding errors. A server that encounters one in its log must stop, because its
+// state would otherwise diverge from the other servers.
 var (
-	// ErrTooNew: written by a newer release. To skip it would be to diverge.
-	ErrTooNew = errors.New("written by a newer release than this one understands; install on this server the release that the others run")
-	// ErrCorrupt: damaged, or never written by us. Remedy: restore this server
-	// from the others.
+	// ErrTooNew indicates data written by a newer release.
+	ErrTooNew = errors.New("written by a newer release; upgrade this server to the release that the other servers run")
+	// ErrCorrupt indicates data that is damaged or was not written by Forestall. Restore
+	// the server from its peers.
 	ErrCorrupt = errors.New("damaged")
 )
 

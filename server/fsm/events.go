@@ -7,10 +7,10 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// The types of event that Apply yields.
+// Event types emitted by [State.Apply].
 const (
 	EventClusterChanged     = "cluster.changed"
-	EventClusterRecovered   = "cluster.recovered" // an older state was taken up
+	EventClusterRecovered   = "cluster.recovered" // a snapshot was restored, or the cluster recovered from quorum loss
 	EventSnapshotSaved      = "snapshot.saved"
 	EventClockTurnedBack    = "clock.turned_back"
 	EventEnvironmentChanged = "environment.changed"
@@ -20,16 +20,16 @@ const (
 	EventNodeLeft           = "node.left"
 	EventGroupChanged       = "group.changed"
 	EventGroupDeleted       = "group.deleted"
-	EventGroupAccepted      = "group.accepted" // as its nodes have it
+	EventGroupAccepted      = "group.accepted" // an operator accepted the group's running state after a recovery
 	EventGroupEpoch         = "group.epoch"
-	EventGroupSync          = "group.sync" // for whom its writer waits
+	EventGroupSync          = "group.sync" // the synchronous standby set changed
 	EventResourceAdded      = "resource.added"
 	EventResourceRemoved    = "resource.removed"
 	EventResourceRole       = "resource.role"
 	EventResourceHealth     = "resource.health"
 	EventResourcePhase      = "resource.phase"
 	EventOperationStarted   = "operation.started"
-	EventOperationProposed  = "operation.proposed" // awaits approval
+	EventOperationProposed  = "operation.proposed" // the operation is awaiting approval
 	EventOperationApproved  = "operation.approved"
 	EventOperationStep      = "operation.step"
 	EventOperationUndoing   = "operation.undoing"

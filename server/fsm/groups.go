@@ -21,7 +21,7 @@ func (t *tx) putGroup(c PutGroup) error {
 		return fmt.Errorf("group %s: %w: %w", spec.ID, forestall.ErrInvalid, faults)
 	}
 	if g.Deleting { // also when nothing of it is left: its deletion would take the new one along
-		return no("group %s: it is being deleted by operation %s; apply it again when it is gone", spec.ID, g.Operation)
+		return no("group %s is being deleted by operation %s; apply it again after the deletion finishes", spec.ID, g.Operation)
 	}
 	if known && len(t.ResourcesOf(spec.ID)) > 0 {
 		switch {
@@ -64,15 +64,15 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 		faults = append(faults, &forestall.FieldError{Field: field, Value: value, Remedy: remedy})
 	}
 	if _, ok := t.Environment(spec.Home); !ok {
-		bad("home", string(spec.Home), "name an environment that exists"+t.suggest())
+		bad("home", string(spec.Home), "use an existing environment"+t.suggest())
 	}
 	for i, rule := range spec.Standbys {
 		if _, ok := t.Environment(rule.Environment); !ok {
-			bad(fmt.Sprintf("standbys[%d].environment", i), string(rule.Environment), "name an environment that exists"+t.suggest())
+			bad(fmt.Sprintf("standbys[%d].environment", i), string(rule.Environment), "use an existing environment"+t.suggest())
 		}
 	}
 	if r, unfit := t.unfitRelease(spec); unfit {
-		bad("process.artifact", spec.Process.Artifact, fmt.Sprintf("write %s, which %s runs, and bring another release by forestall rollout start %s --artifact", r.Artifact, r.ID, spec.ID))
+		bad("process.artifact", spec.Process.Artifact, fmt.Sprintf("use %s, which %s is running; to change the release, run: forestall rollout start %s --artifact", r.Artifact, r.ID, spec.ID))
 	}
 	if spec.Listen == nil {
 		return faults
@@ -83,7 +83,7 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 			continue
 		}
 		if node, both := overlap(spec.Listen.Nodes, l.Nodes); both {
-			bad("listen.address", spec.Listen.Address, fmt.Sprintf("choose another: group %s listens on %s on %s", other.Spec.ID, l.Address, node))
+			bad("listen.address", spec.Listen.Address, fmt.Sprintf("use another address: group %s listens on %s on %s", other.Spec.ID, l.Address, node))
 		}
 	}
 	return faults
@@ -115,7 +115,7 @@ func (t *tx) suggest() string {
 		}
 	}
 	if len(names) == 0 {
-		return " (there is none yet)"
+		return " (none exists yet)"
 	}
 	return ", such as " + strings.Join(names, ", ")
 }
@@ -187,7 +187,7 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	case g.Recovery != nil && c.Disposition != forestall.Release:
 		return t.recovering(g, "delete group %s", c.ID)
 	case c.Disposition == forestall.Refuse && len(left) > 0:
-		return no("delete group %s: guard resources: it has %s; stop them: forestall group delete %s --stop; or hand them back as they run: forestall group release %s", c.ID, whereabouts(left), c.ID, c.ID)
+		return no("delete group %s: guard resources: the group has %s; to stop them: forestall group delete %s --stop; to leave them running unmanaged: forestall group release %s", c.ID, whereabouts(left), c.ID, c.ID)
 	case c.Disposition != forestall.Refuse && c.Disposition != forestall.Release && len(left) > 0:
 		return t.endGroup(g, left, c)
 	}
@@ -196,10 +196,10 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	case t.automatic() && HandsBack(running) != "": // it has handed back the last
 		t.end(&g, running, EndOperation{ID: running.ID, State: forestall.Succeeded})
 	default:
-		t.end(&g, running, EndOperation{ID: running.ID, State: forestall.Cancelled, Error: "what is left is released instead"})
+		t.end(&g, running, EndOperation{ID: running.ID, State: forestall.Cancelled, Error: "the remaining resources were released instead"})
 	}
 	for _, r := range left {
-		t.dropResource(r, "its group was deleted, and it runs on")
+		t.dropResource(r, "its group was deleted; the resource keeps running")
 	}
 	for _, o := range t.OperationsOf(c.ID) {
 		t.delOperation(o)
@@ -212,7 +212,7 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	t.regroup(unit)
 	t.dropHolds(forestall.ScopeGroup, string(c.ID))
 	if len(left) > 0 {
-		t.emit(EventGroupDeleted, warning, forestall.Event{Group: c.ID}, g, "group %s deleted; what it had runs on in nobody's care: %s", c.ID, whereabouts(left))
+		t.emit(EventGroupDeleted, warning, forestall.Event{Group: c.ID}, g, "group %s deleted; these resources keep running unmanaged: %s", c.ID, whereabouts(left))
 		return nil
 	}
 	t.emit(EventGroupDeleted, info, forestall.Event{Group: c.ID}, g, "group %s deleted", c.ID)
@@ -230,8 +230,9 @@ func whereabouts(rs []forestall.Resource) string {
 
 var dispositions = []forestall.Disposition{forestall.Refuse, forestall.Stop, forestall.Release, forestall.HandBack, forestall.HandBackAlone}
 
-// HandsBack says in which way o hands the resources of its group back to their
-// owners: the step in which it began has the name. Empty: it does not.
+// HandsBack returns HandBack or HandBackAlone if o is an operation that stops managing
+// its group's resources, and "" otherwise. The disposition is stored as the name of
+// the first step.
 func HandsBack(o forestall.Operation) forestall.Disposition {
 	if len(o.Steps) > 0 {
 		switch how := forestall.Disposition(o.Steps[0].Name); how {
@@ -247,12 +248,12 @@ func HandsBack(o forestall.Operation) forestall.Disposition {
 // back, and then deletes it. There is no way back from it: what is stopped stays
 // stopped, and what was handed back is in nobody's care.
 func (t *tx) endGroup(g forestall.Group, left []forestall.Resource, c DeleteGroup) error {
-	id, step, reason, words := c.Operation, string(c.Disposition), "the group is released", "released by %s: what it has is handed back as it runs"
+	id, step, reason, words := c.Operation, string(c.Disposition), "the group is released", "released by %s; its resources will keep running unmanaged"
 	switch c.Disposition {
 	case forestall.Stop:
-		step, reason, words = string(forestall.Deprovision), "the group is deleted", "deleted by %s: what it has is stopped"
+		step, reason, words = string(forestall.Deprovision), "the group is deleted", "deleted by %s; its resources will be stopped"
 	case forestall.HandBackAlone:
-		words += ", but for its standbys, which are stopped"
+		words += ", except for the standbys, which will be stopped"
 	default:
 	}
 	if err := checkID("operation", string(id)); err != nil {

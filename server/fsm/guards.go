@@ -7,52 +7,50 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// The identities of Forestall itself, as Request.Actor and as
-// Operation.RequestedBy; any other is a person or their program.
+// Identities that Forestall itself uses in Request.Actor and Operation.RequestedBy.
+// Any other value identifies an operator or an API client.
 const (
 	ActorPlanner = "planner"
 	ActorLeader  = "leader"
 )
 
-// ReadinessTTL is how long before an activation the readiness of a hot standby
-// must have been proven: evidence's 5 s, and room for clocks that differ.
+// ReadinessTTL is the maximum age of a hot standby's last readiness check at
+// activation. It covers the 5 s evidence TTL plus an allowance for clock skew.
 const ReadinessTTL = 30 * time.Second
 
-// ModeEffect says what goes on under a hold. It is the table of docs/operate,
-// and what the guards read.
+// ModeEffect describes the effects of a pause, maintenance or kill switch.
 type ModeEffect struct {
 	Mode  forestall.Mode
 	Words string
-	// BarsAutomatic: no operation that the planner asks for may start.
+	// BarsAutomatic prevents automatic operations from starting.
 	BarsAutomatic bool
-	// RunningWait: the planner's operations that run take no further step
-	// before the point of no return; past it they go on.
+	// RunningWait suspends running automatic operations that have not reached their point
+	// of no return.
 	RunningWait bool
-	// RunningUndone: the leader undoes them, where they are before it.
+	// RunningUndone makes the leader roll those operations back.
 	RunningUndone bool
-	// NothingLearned: resources become neither degraded nor failed.
+	// NothingLearned prevents resources from being marked degraded or failed.
 	NothingLearned bool
 }
 
-// Modes is the table of holds. What a person starts goes on under each of them.
+// Modes returns the effects of each hold mode. No mode blocks manual operations.
 func Modes() []ModeEffect {
 	return []ModeEffect{
-		{forestall.Pause, "no new automatic operation; running ones wait before the point of no return", true, true, false, false},
-		{forestall.Maintenance, "as pause, and nothing is learned about what is in it", true, true, false, true},
-		{forestall.Kill, "as pause, and running ones before the point of no return are undone", true, true, true, false},
+		{forestall.Pause, "no automatic operations start; running ones wait before the point of no return", true, true, false, false},
+		{forestall.Maintenance, "like pause, and resources are not marked degraded or failed", true, true, false, true},
+		{forestall.Kill, "like pause, and running automatic operations are rolled back if still possible", true, true, true, false},
 	}
 }
 
-// Hold returns the widest hold of a mode that is in force at Now for a
-// resource, or for a group as a whole where r is empty. It looks at the fleet,
-// the group's home and the resource's environment, its node, the group and the
-// resource.
+// Hold returns the broadest active hold of the given mode that covers resource r, or
+// group g if r is empty. It checks the fleet, the group's home environment, the
+// resource's environment and node, the group, and the resource, in that order.
 func (s State) Hold(mode forestall.Mode, g forestall.GroupID, r forestall.ResourceID) (forestall.Hold, bool) {
 	return s.HoldAt(s.now, mode, g, r)
 }
 
-// HoldAt is Hold at a time of the caller's: after a hold's end it is not in
-// force, though nothing was applied since.
+// HoldAt is like Hold, but evaluates expiry at now rather than at the time of the last
+// applied entry.
 func (s State) HoldAt(now time.Time, mode forestall.Mode, g forestall.GroupID, r forestall.ResourceID) (forestall.Hold, bool) {
 	res, placed := s.Resource(r)
 	if g == "" {
@@ -104,7 +102,8 @@ func (s State) holdOf(now time.Time, mode forestall.Mode, at place) (forestall.H
 	return found(forestall.ScopeResource, string(at.resource))
 }
 
-// ActorFile is who holds a group in a maintenance window of its file.
+// ActorFile is the actor of a hold that comes from a maintenance window in the group
+// spec.
 const ActorFile = "the group's file"
 
 // windowed is the maintenance that a group's own file says for now.
@@ -141,27 +140,27 @@ func heldBy(h forestall.Hold) error {
 	if h.Name != "" {
 		name = " " + h.Name
 	}
-	until := "until lifted"
+	until := "with no expiry"
 	if !h.Until.IsZero() {
 		until = "until " + h.Until.UTC().Format(time.RFC3339)
 	}
 	return no("guard hold: %s of %s%s by %s, %s (%s)", h.Mode, h.Scope, name, h.Actor, until, h.Reason)
 }
 
-// Budget is what an operation draws on while it runs.
+// Budget identifies a limit on concurrent automatic operations.
 type Budget string
 
-// The budgets of rule 5.
+// Operation budgets (safety rule 5).
 const (
 	NoBudget         Budget = ""
 	PredictiveBudget Budget = "predictive" // 1 per failure domain, and 2 % of the fleet's resources, at least 1
 	ReactiveBudget   Budget = "reactive"   // 10 % of the fleet's resources, at least 1
 )
 
-// Draws says which budget an operation draws on: only the planner's do, by
-// their Predictive flag, else where they answer a failure by a move. One that
-// awaits approval draws when it is approved. A restart in place moves nothing
-// and takes nobody's room: it draws on none (docs/adr/0009).
+// Draws returns the budget that o counts against. Automatic predictive operations use
+// the predictive budget, and automatic failovers use the reactive budget. Manual
+// operations and in-place restarts use none. An operation awaiting approval counts
+// only once it is approved.
 func Draws(o forestall.Operation) Budget {
 	switch {
 	case o.RequestedBy != ActorPlanner:
@@ -175,14 +174,14 @@ func Draws(o forestall.Operation) Budget {
 	}
 }
 
-// BudgetUse is how far a budget is drawn in one scope.
+// BudgetUse is the usage and limit of a budget in one scope.
 type BudgetUse struct {
 	Used  int
 	Limit int
 }
 
-// BudgetOf counts the running operations that draw on b: in the fleet, and,
-// for the predictive budget, in the failure domain env (else zero).
+// BudgetOf returns the usage of b across the fleet and in the failure domain env. The
+// domain result is zero except for the predictive budget.
 func (s State) BudgetOf(b Budget, env forestall.EnvironmentID) (fleet, domain BudgetUse) {
 	fleet.Limit = max(1, s.resources.n/10)
 	if b == PredictiveBudget {
@@ -201,8 +200,8 @@ func (s State) BudgetOf(b Budget, env forestall.EnvironmentID) (fleet, domain Bu
 	return fleet, domain
 }
 
-// Domain is the failure domain whose budget an operation draws on: its
-// source's environment, or its group's home where it has no source.
+// Domain returns the failure domain that o counts against: the environment of its
+// source, or the group's home if it has no source.
 func (s State) Domain(o forestall.Operation) forestall.EnvironmentID {
 	if r, ok := s.Resource(o.Source); ok {
 		return r.Environment
@@ -221,9 +220,9 @@ func (s State) withinBudget(o forestall.Operation) error {
 	fleet, domain := s.BudgetOf(b, env)
 	switch {
 	case fleet.Used > fleet.Limit:
-		return no("guard budget-fleet: %d %s operations would run of %d allowed for %d resources", fleet.Used, b, fleet.Limit, s.resources.n)
+		return no("guard budget-fleet: %d %s operations would run; the limit is %d for %d resources", fleet.Used, b, fleet.Limit, s.resources.n)
 	case domain.Used > domain.Limit:
-		return no("guard budget-domain: %d %s operations would run in %s of %d allowed", domain.Used, b, env, domain.Limit)
+		return no("guard budget-domain: %d %s operations would run in %s; the limit is %d", domain.Used, b, env, domain.Limit)
 	}
 	return nil
 }
@@ -239,7 +238,7 @@ func (s State) calm(o forestall.Operation) error {
 	}
 	for _, e := range envs {
 		if storm, ok := s.storms.get(string(e)); ok {
-			return no("guard storm: %s is in storm mode since %s (%s)", e, storm.Since.UTC().Format(time.RFC3339), storm.Reason)
+			return no("guard storm: %s has been in storm mode since %s (%s)", e, storm.Since.UTC().Format(time.RFC3339), storm.Reason)
 		}
 	}
 	return nil
@@ -266,9 +265,9 @@ func proven(g forestall.Group, p Proof) error {
 	case p.real(), writers(g) == forestall.Multi && p == ProofMulti:
 		return nil
 	case p == "":
-		return no("guard proof: no proof that the old holder cannot write (writer policy %s)", writers(g))
+		return no("guard proof: no proof that the former writer is fenced (writer policy %s)", writers(g))
 	default:
-		return no("guard proof: %q is no proof for writer policy %s", p, writers(g))
+		return no("guard proof: %q is not a valid fencing proof for writer policy %s", p, writers(g))
 	}
 }
 
@@ -276,9 +275,9 @@ func proven(g forestall.Group, p Proof) error {
 func checkEpoch(g forestall.Group, epoch uint64) error {
 	switch {
 	case epoch < g.Epoch:
-		return fmt.Errorf("guard epoch: %d, but %s is at %d: %w", epoch, g.Spec.ID, g.Epoch, forestall.ErrStaleEpoch)
+		return fmt.Errorf("guard epoch: got epoch %d, but %s is at epoch %d: %w", epoch, g.Spec.ID, g.Epoch, forestall.ErrStaleEpoch)
 	case epoch > g.Epoch:
-		return no("guard epoch: %d was never committed, %s is at %d", epoch, g.Spec.ID, g.Epoch)
+		return no("guard epoch: epoch %d was never committed; %s is at epoch %d", epoch, g.Spec.ID, g.Epoch)
 	}
 	return nil
 }

@@ -6,10 +6,10 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// What a single writer may do when no server answers is state, because whoever
-// leads must know it before it relies on the end of a lease (docs/adr/0090). It
-// says the most that the writer may have been told: it becomes more before the
-// writer is told, and less after the writer confirmed that it knows.
+// A single writer's control-loss policy is replicated, because every leader must know
+// it before relying on lease expiry (docs/adr/0090). The state holds the most
+// permissive policy that the writer may have received. It is relaxed before the writer
+// is informed, and tightened only after the writer confirms the change.
 
 // looser are the policies, from what lets a writer do least.
 var looser = map[string]int{forestall.Fence: 0, forestall.Failsafe: 1, forestall.KeepWriting: 2}
@@ -30,9 +30,9 @@ func (t *tx) confirmMembers(c ConfirmMembers) error {
 	case !ok:
 		return unknown("group", c.Group)
 	case writers(g) != forestall.Single:
-		return no("members of %s: it has many writers, which need no lease", c.Group)
+		return no("confirm members of %s: multi-writer groups do not use leases", c.Group)
 	case c.Index > t.index:
-		return badField("index", fmt.Sprint(c.Index), fmt.Sprintf("use one up to %d", t.index))
+		return badField("index", fmt.Sprint(c.Index), fmt.Sprintf("use an index of at most %d", t.index))
 	}
 	if err := checkEpoch(g, c.Epoch); err != nil {
 		return fmt.Errorf("members of %s: %w", c.Group, err)
@@ -62,8 +62,8 @@ func loosened(g forestall.Group, spec forestall.GroupSpec) forestall.ControlLoss
 	return l
 }
 
-// Members are the resources that must promise before the writer r goes on without
-// servers: all others of its group that are not in the care of the same guardian.
+// Members returns the resources whose agents must give writer r a peer lease grant for
+// it to continue without servers. These are the group's resources on other nodes.
 func (s State) Members(r forestall.Resource) []forestall.Resource {
 	var all []forestall.Resource
 	for _, m := range s.ResourcesOf(r.Group) {
@@ -74,7 +74,7 @@ func (s State) Members(r forestall.Resource) []forestall.Resource {
 	return all
 }
 
-// Told is what the writer r of epoch is told that it may do without servers.
+// Told returns the control-loss policy to send to writer r for the given epoch.
 func (s State) Told(r forestall.Resource, epoch uint64) string {
 	g, _ := s.Group(r.Group)
 	if r.Role != forestall.RoleWriter || epoch != g.Epoch || mayLose(g) == forestall.Fence {
@@ -83,9 +83,9 @@ func (s State) Told(r forestall.Resource, epoch uint64) string {
 	return policy(g).OnControlLoss
 }
 
-// Unconfirmed is the command without which the state would say less, or more,
-// than what the writer r may do by now. It knows the state of index held, or a
-// later one; 0: not known. nil: there is none.
+// Unconfirmed returns the ConfirmMembers command that brings the state up to date with
+// what writer r has received, or nil if none is needed. held is the state index that
+// the writer has acknowledged, or 0 if unknown.
 func (s State) Unconfirmed(r forestall.Resource, held uint64) Command {
 	g, _ := s.Group(r.Group)
 	l, want := g.ControlLoss, policy(g).OnControlLoss
@@ -119,25 +119,25 @@ func (s State) askable(r forestall.Resource) bool {
 	return true
 }
 
-// Withholds says why the writer r may go on after the end of its lease although
-// the agent of member m promises it nothing any more; nil: it cannot, since it
-// needs that promise, or none would do.
+// Withholds returns nil if writer r must stop at lease expiry once the agent of member
+// m stops giving it peer lease grants. Otherwise the error explains why r may keep
+// writing.
 func (s State) Withholds(r forestall.Resource, m forestall.ResourceID) error {
 	g, _ := s.Group(r.Group)
 	switch mayLose(g) {
 	case forestall.Fence:
 		return nil
 	case forestall.KeepWriting:
-		return no("guard proof: %s keeps writing without servers (policy.on_control_loss), so the end of its lease proves nothing", r.ID)
+		return no("guard proof: %s keeps writing without servers (policy.on_control_loss), so lease expiry does not prove that it stopped", r.ID)
 	}
 	res, ok := s.Resource(m)
 	switch {
 	case m == "":
-		return no("guard proof: %s may go on without servers, as long as no other member of %s withholds its promise", r.ID, r.Group)
+		return no("guard proof: %s may keep writing without servers until another member of %s stops giving it peer lease grants", r.ID, r.Group)
 	case !ok || res.Group != r.Group || res.Node == r.Node:
-		return no("guard proof: %s is no member of %s that %s must ask for a promise", m, r.Group, r.ID)
+		return no("guard proof: %s is not among the members of %s from which %s needs a peer lease grant", m, r.Group, r.ID)
 	case res.Joined > g.ControlLoss.Confirmed:
-		return no("guard proof: %s came to %s after its writer last confirmed whom it must ask for a promise", m, r.Group)
+		return no("guard proof: %s joined %s after the writer last confirmed its member list", m, r.Group)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func (t *tx) noteEpoch(c NoteEpoch) error {
 	}
 	g.Taken = c.Epoch
 	t.putGroupRecord(g)
-	t.emit(EventGroupEpoch, warning, forestall.Event{Group: c.Group}, g, "a node has seen epoch %d, which no server issued: the next one is above it", c.Epoch)
+	t.emit(EventGroupEpoch, warning, forestall.Event{Group: c.Group}, g, "a node reported epoch %d, which no server issued; the next epoch will be higher", c.Epoch)
 	return nil
 }
 
@@ -166,6 +166,6 @@ func (t *tx) setPeer(c SetPeer) error {
 	}
 	n.Peer, n.Index = c.Peer, t.index
 	t.nodes.put(string(n.ID), n)
-	t.emit(EventNodeChanged, info, forestall.Event{Node: n.ID}, n, "other agents ask node %s at %q", n.ID, c.Peer)
+	t.emit(EventNodeChanged, info, forestall.Event{Node: n.ID}, n, "peer address of node %s is now %q", n.ID, c.Peer)
 	return nil
 }

@@ -36,9 +36,9 @@ func TestTheEndOfALeaseProvesNothingWhileTheWriterMayGoOnByPromises(t *testing.T
 	}
 	t.Run("nobody withholds", func(t *testing.T) {
 		r := begin(t)
-		r.refused(t, "may go on without servers", r.isOver(""))
-		r.refused(t, "is no member", r.isOver("db-1"))
-		r.refused(t, "is no member", r.isOver("db-9"))
+		r.refused(t, "may keep writing without servers", r.isOver(""))
+		r.refused(t, "is not among the members", r.isOver("db-1"))
+		r.refused(t, "is not among the members", r.isOver("db-9"))
 		r.must(r.isOver("db-2"))
 	})
 	t.Run("who came later is not asked by the writer", func(t *testing.T) {
@@ -62,7 +62,7 @@ func TestTheEndOfALeaseProvesNothingWhileTheWriterMayGoOnByPromises(t *testing.T
 			if s.Index() == before.Index() {
 				r.refused(t, "came to db after", r.isOver("db-3"))
 			}
-			r.refused(t, "is no member", r.isOver("db-4"))
+			r.refused(t, "is not among the members", r.isOver("db-4"))
 		}
 		r.must(r.isOver("db-3"))
 	})

@@ -24,20 +24,20 @@ func (t *tx) putModel(c PutModel) error {
 	about := forestall.Event{}
 	switch {
 	case !known && m.Standing == forestall.Promoted:
-		return no("promote %s: it never ran in shadow here", m.Version)
+		return no("promote %s: the model has not run in shadow mode on this cluster", m.Version)
 	case len(m.Parameters) > maxParameters:
-		return no("keep %s: it takes %d bytes, and %d are kept", m.Version, len(m.Parameters), maxParameters)
+		return no("store model %s: its size is %d bytes; the limit is %d", m.Version, len(m.Parameters), maxParameters)
 	case !known:
 		t.forgetModel()
 		m.Since, m.Index = t.now, t.index
 		m.Actor, m.Reason, m.Merit = "", "", nil
 		t.models.put(m.Version, m)
-		t.emit(EventModelAdded, info, about, shown(m), "model %s is known: %s, %s", m.Version, m.Standing, m.Origin)
+		t.emit(EventModelAdded, info, about, shown(m), "model %s added: %s, %s", m.Version, m.Standing, m.Origin)
 		return nil
 	case m.Standing == old.Standing:
 		return nil
 	case old.Standing == forestall.Acts:
-		return no("%s makes the score: it is neither promoted nor demoted", m.Version)
+		return no("%s is the base scoring model and cannot be promoted or demoted", m.Version)
 	}
 	if m.Standing == forestall.Promoted {
 		if err := t.mayPromote(m); err != nil {
@@ -45,12 +45,12 @@ func (t *tx) putModel(c PutModel) error {
 		}
 		for _, other := range t.models.list("") { // one has a say at a time
 			if other.Standing == forestall.Promoted {
-				t.demote(other, fmt.Sprintf("%s takes its place", m.Version))
+				t.demote(other, fmt.Sprintf("replaced by %s", m.Version))
 			}
 		}
 		old.Standing, old.Merit = forestall.Promoted, m.Merit
 		t.stand(old, m.Reason)
-		t.emit(EventModelPromoted, warning, about, shown(old), "%s has a say in the Failure Score: %s", m.Version, m.Reason)
+		t.emit(EventModelPromoted, warning, about, shown(old), "%s now contributes to the Failure Score: %s", m.Version, m.Reason)
 		return nil
 	}
 	t.demote(old, m.Reason)
@@ -63,11 +63,11 @@ func (t *tx) mayPromote(m forestall.Model) error {
 	p := m.Merit
 	switch {
 	case t.automatic():
-		return no("promote %s: only a person does", m.Version)
+		return no("promote %s: only an operator can promote a model", m.Version)
 	case p == nil || p.Known < forestall.EnoughAlarms:
-		return no("promote %s: of too few of its alarms it is known whether they were true", m.Version)
+		return no("promote %s: too few of its predictions have a known outcome", m.Version)
 	case p.Least <= p.Bar:
-		return no("promote %s: its precision is not surely above that of the score that acts", m.Version)
+		return no("promote %s: its precision is not significantly higher than that of the base model", m.Version)
 	}
 	return nil
 }
@@ -75,7 +75,7 @@ func (t *tx) mayPromote(m forestall.Model) error {
 func (t *tx) demote(m forestall.Model, reason string) {
 	m.Standing, m.Merit = forestall.InShadow, nil
 	t.stand(m, reason)
-	t.emit(EventModelDemoted, warning, forestall.Event{}, shown(m), "%s has no say any more: %s", m.Version, reason)
+	t.emit(EventModelDemoted, warning, forestall.Event{}, shown(m), "%s no longer contributes to the Failure Score: %s", m.Version, reason)
 }
 
 // shown is m in an event: who follows those needs no parameters.

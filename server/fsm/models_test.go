@@ -20,14 +20,14 @@ func TestAModelGetsASayByAPersonAndByWhatItDidHere(t *testing.T) {
 		PutModel
 		refused string
 	}{
-		"the leader":                 {ActorLeader, promote(newer, &earned), "only a person does"},
-		"the planner":                {ActorPlanner, promote(newer, &earned), "only a person does"},
+		"the leader":                 {ActorLeader, promote(newer, &earned), "only an operator"},
+		"the planner":                {ActorPlanner, promote(newer, &earned), "only an operator"},
 		"no figures":                 {"ann", promote(newer, nil), "too few"},
 		"too few alarms":             {"ann", promote(newer, &forestall.Promotion{Known: 19, Least: 900, Bar: 800}), "too few"},
-		"no better than what acts":   {"ann", promote(newer, &forestall.Promotion{Known: 20, Least: 800, Bar: 800}), "not surely above"},
-		"one that nobody knows":      {"ann", promote("learned/c", &earned), "never ran in shadow"},
-		"the one that makes a score": {"ann", promote("baseline/1", &earned), "makes the score"},
-		"what makes the score rests": {"ann", PutModel{forestall.Model{Version: "baseline/1", Standing: forestall.InShadow}}, "makes the score"},
+		"no better than what acts":   {"ann", promote(newer, &forestall.Promotion{Known: 20, Least: 800, Bar: 800}), "not significantly higher"},
+		"one that nobody knows":      {"ann", promote("learned/c", &earned), "not run in shadow"},
+		"the one that makes a score": {"ann", promote("baseline/1", &earned), "base scoring model"},
+		"what makes the score rests": {"ann", PutModel{forestall.Model{Version: "baseline/1", Standing: forestall.InShadow}}, "base scoring model"},
 		"a better one":               {"ann", promote(newer, &earned), ""},
 	} {
 		t.Run(name, func(t *testing.T) {

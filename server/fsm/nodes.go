@@ -13,24 +13,24 @@ func (t *tx) putNode(c PutNode) error {
 		return fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
 	}
 	if _, ok := t.Environment(n.Environment); !ok {
-		return badField("environment", string(n.Environment), "name an environment that exists")
+		return badField("environment", string(n.Environment), "use an existing environment")
 	}
 	if n.Slots <= 0 {
 		return badField("slots", fmt.Sprint(n.Slots), "use 1 or more")
 	}
 	if n.InstanceID == "" {
-		return badField("instance_id", "", "send the id that was made with the data directory")
+		return badField("instance_id", "", "send the ID stored in the node's data directory")
 	}
 	old, known := t.Node(n.ID)
 	if known && old.InstanceID != n.InstanceID {
-		return no("node %s: it comes with another host's data directory; remove the node first, or give this one another name", n.ID)
+		return no("node %s is already registered with a different data directory; remove that node first, or use another name", n.ID)
 	}
 	used := t.countResources(func(r forestall.Resource) bool { return r.Node == n.ID })
 	if used > n.Slots {
-		return no("node %s: it holds %d resources, more than %d slots", n.ID, used, n.Slots)
+		return no("node %s has %d resources, which exceeds %d slots", n.ID, used, n.Slots)
 	}
 	if known && used > 0 && old.Environment != n.Environment {
-		return no("node %s: it holds %d resources of environment %s and cannot move to %s", n.ID, used, old.Environment, n.Environment)
+		return no("node %s has %d resources in environment %s and cannot move to %s", n.ID, used, old.Environment, n.Environment)
 	}
 	n.Index = t.index
 	switch {
@@ -73,7 +73,7 @@ func (t *tx) deleteNode(c DeleteNode) error {
 		if r.Carries() {
 			severity = critical
 		}
-		t.emitResource(EventResourceRemoved, severity, r, "resource %s of group %s (%s) is forgotten with its node %s, which was gone: nobody has seen it stopped", r.ID, r.Group, r.State(), r.Node)
+		t.emitResource(EventResourceRemoved, severity, r, "resource %s of group %s (%s) was removed with its unreachable node %s and may still be running", r.ID, r.Group, r.State(), r.Node)
 	}
 	t.nodes.del(string(c.ID))
 	t.dropHolds(forestall.ScopeNode, string(c.ID))
@@ -88,15 +88,15 @@ func (t *tx) forgettable(r forestall.Resource, gone bool) error {
 	g, _ := t.Group(r.Group)
 	switch {
 	case !gone && r.Carries():
-		return no("guard resources: %s on it carries the work of group %s, and its agent lives; move the work first: forestall group switchover %s", r.ID, r.Group, r.Group)
+		return no("guard resources: %s on this node is active for group %s, and the agent is running; switch over first: forestall group switchover %s", r.ID, r.Group, r.Group)
 	case !gone:
-		return no("guard resources: %s of group %s (%s) is on it, and its agent lives; remove that first: forestall group standby remove %s --from %s", r.ID, r.Group, r.State(), r.Group, r.ID)
+		return no("guard resources: %s of group %s (%s) is on this node, and the agent is running; remove the resource first: forestall group standby remove %s --from %s", r.ID, r.Group, r.State(), r.Group, r.ID)
 	case g.Deleting:
 		return nil
 	case r.Claim != "":
-		return no("guard claim: operation %s uses resource %s on it; wait for its end, or cancel it: forestall operation cancel %s", r.Claim, r.ID, r.Claim)
+		return no("guard claim: operation %s uses resource %s on this node; wait for it to finish, or cancel it: forestall operation cancel %s", r.Claim, r.ID, r.Claim)
 	case writers(g) == forestall.Single && mayWrite(r):
-		return no("guard proof: %s on it may still write as the only writer of group %s; bring the node back, or give the group up: forestall group release %s --as-is", r.ID, r.Group, r.Group)
+		return no("guard proof: %s on this node may still be the writer of group %s; bring the node back, or stop managing the group: forestall group release %s --as-is", r.ID, r.Group, r.Group)
 	}
 	return nil
 }

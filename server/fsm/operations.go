@@ -34,31 +34,31 @@ func (t *tx) startOperation(c StartOperation) error {
 	case o.State != forestall.Running && o.State != forestall.AwaitingApproval:
 		return badField("state", string(o.State), "use running or awaiting_approval")
 	case o.Step == "":
-		return badField("step", "", "name the first step")
+		return badField("step", "", "specify the first step")
 	case o.RequestedBy == "":
-		return badField("requested_by", "", "say who asks for it")
+		return badField("requested_by", "", "specify the requester")
 	case o.Rollout != nil && (o.Kind != forestall.Rollout || !g.Spec.Capabilities().Rollouts || writers(g) != forestall.Multi):
-		return no("%s: guard writer-policy: only a group with writer_policy multi and driver process has rollouts", what)
+		return no("%s: guard writer-policy: rollouts require writer_policy multi and driver process", what)
 	}
 	if o.Rollout != nil {
 		if err := o.Rollout.Validate(); err != nil {
 			return fmt.Errorf("%s: %w", what, err)
 		}
 		if p := g.Spec.Process; p.Artifact == "" || !p.NamesArtifact() {
-			return no("%s: guard release: the group does not say which release it runs: name it by ${artifact} in process.command, give process.artifact, and apply that", what)
+			return no("%s: guard release: the group spec does not identify its release; use ${artifact} in process.command, set process.artifact, and apply the spec", what)
 		}
 	}
 	if r := o.Rollout; r != nil && (len(r.Steps) > 1 || r.Mirror > 0) && !slices.ContainsFunc(g.Spec.Probes, func(p forestall.ProbeSpec) bool { return p.Vantage != "peers" }) {
-		return no("%s: guard probes: nothing would tell a worse release: give the group a probe whose vantage is own or all", what)
+		return no("%s: guard probes: no probe could detect a regression; add a probe whose vantage is own or all", what)
 	}
 	if r := o.Rollout; r != nil && r.Mirror > 0 && (g.Spec.Listen == nil || g.Spec.Listen.Protocol != forestall.ProtocolHTTP) {
-		return no("%s: guard mirror: only the requests of a group with listen.protocol http can be copied", what)
+		return no("%s: guard mirror: request mirroring requires listen.protocol http", what)
 	}
 	if placed := o.Baseline != "" && o.BaselineNode != "" && o.Baseline != o.Destination; placed != (o.Rollout != nil && o.Rollout.Baseline) {
-		return badField("baseline", string(o.Baseline), "say where the copy of the old release goes, if a rollout is to have one; one to a copy that is kept has none")
+		return badField("baseline", string(o.Baseline), "specify a baseline resource and node only if the rollout uses a baseline; a rollback to a retained instance does not")
 	}
 	if kept, ok := t.Resource(o.Destination); ok && o.Rollout != nil && kept.Artifact != o.Rollout.Artifact {
-		return no("%s: guard release: %s is of release %q, not %q", what, kept.ID, kept.Artifact, o.Rollout.Artifact)
+		return no("%s: guard release: %s runs release %q, not %q", what, kept.ID, kept.Artifact, o.Rollout.Artifact)
 	}
 	if err := t.makeRoom(&g, o); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
@@ -117,11 +117,11 @@ func (t *tx) begun(o forestall.Operation, g forestall.Group) forestall.Operation
 // claimAll checks that source and destination fit the kind, and claims them.
 func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 	if o.Source != "" && o.Source == o.Destination {
-		return badField("destination", string(o.Destination), "use another resource than the source")
+		return badField("destination", string(o.Destination), "use a resource other than the source")
 	}
 	want := needs[o.Kind]
 	if want == nil {
-		return badField("kind", string(o.Kind), "use one of the kinds of operation")
+		return badField("kind", string(o.Kind), "use a supported operation kind")
 	}
 	for _, part := range []struct {
 		name string
@@ -130,7 +130,7 @@ func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 	}{{"source", o.Source, want.source}, {"destination", o.Destination, want.destination}} {
 		if part.id == "" {
 			if part.need.must {
-				return badField(part.name, "", fmt.Sprintf("name the %s of a %s", part.name, o.Kind))
+				return badField(part.name, "", fmt.Sprintf("specify the %s of the %s", part.name, o.Kind))
 			}
 			continue
 		}
@@ -145,14 +145,14 @@ func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 		case part.need.be == nil || !part.need.be(r):
 			return no("guard %s: %s is %s/%s/%s, and a %s needs %s", part.name, r.ID, r.Role, r.Health, r.Phase, o.Kind, part.need.words)
 		case part.name == "destination" && o.Kind != forestall.PreProvision && o.RequestedBy == ActorPlanner && r.HoldDownUntil.After(t.now):
-			return no("guard hold-down: %s recovered and is not eligible for another %s", r.ID, r.HoldDownUntil.Sub(t.now))
+			return no("guard hold-down: %s recently recovered and is not eligible for another %s", r.ID, r.HoldDownUntil.Sub(t.now))
 		}
 		t.claim(r, o.ID)
 	}
 	if o.Kind == forestall.Failover && o.Source == "" {
 		for _, r := range t.ResourcesOf(g.Spec.ID) {
 			if r.Carries() {
-				return no("guard source: %s (%s) has the work: name it as the source", r.ID, r.State())
+				return no("guard source: %s (%s) is the active instance; specify it as the source", r.ID, r.State())
 			}
 		}
 	}
@@ -173,14 +173,14 @@ type need struct {
 
 // needs is what each kind of operation works on when it starts.
 var needs = map[forestall.OperationKind]*struct{ source, destination need }{
-	forestall.PreProvision: {need{be: anything}, need{words: "what is to follow the writer again, or none", be: either(inPhase(forestall.Quarantine), follower)}},
-	forestall.Switchover:   {need{true, "a carrier that is not failed", carrying(false)}, need{true, "a standby", standby}},
-	forestall.Failback:     {need{true, "a carrier that is not failed", carrying(false)}, need{words: "a standby, or a quarantined resource to sync again", be: either(standby, inPhase(forestall.Quarantine))}},
-	forestall.Rollout:      {need{true, "a carrier that is not failed", carrying(false)}, need{words: "a copy in quarantine, or none", be: inPhase(forestall.Quarantine)}},
-	forestall.Failover:     {need{words: "a failed carrier", be: carrying(true)}, need{words: "a standby", be: standby}},
-	forestall.Restart:      {need{true, "a failed carrier", carrying(true)}, need{}},
-	forestall.Deprovision:  {need{words: "what carries no work", be: spare}, need{words: "what carries no work", be: spare}},
-	forestall.Drill:        {need{words: "a carrier that is not failed", be: carrying(false)}, need{true, "a standby", standby}},
+	forestall.PreProvision: {need{be: anything}, need{words: "a standby or quarantined resource to resynchronize, or no destination", be: either(inPhase(forestall.Quarantine), follower)}},
+	forestall.Switchover:   {need{true, "an active instance that has not failed", carrying(false)}, need{true, "a standby", standby}},
+	forestall.Failback:     {need{true, "an active instance that has not failed", carrying(false)}, need{words: "a standby, or a quarantined resource to resynchronize", be: either(standby, inPhase(forestall.Quarantine))}},
+	forestall.Rollout:      {need{true, "an active instance that has not failed", carrying(false)}, need{words: "a quarantined instance, or no destination", be: inPhase(forestall.Quarantine)}},
+	forestall.Failover:     {need{words: "a failed active instance", be: carrying(true)}, need{words: "a standby", be: standby}},
+	forestall.Restart:      {need{true, "a failed active instance", carrying(true)}, need{}},
+	forestall.Deprovision:  {need{words: "an inactive resource", be: spare}, need{words: "an inactive resource", be: spare}},
+	forestall.Drill:        {need{words: "an active instance that has not failed", be: carrying(false)}, need{true, "a standby", standby}},
 	forestall.Redirect:     {need{be: anything}, need{be: anything}},
 }
 
@@ -229,7 +229,7 @@ func (t *tx) mayRun(g forestall.Group, o forestall.Operation) error {
 		return err
 	}
 	if o.Predictive && slices.Contains(hops, o.Kind) && g.CoolDownUntil.After(t.now) && !t.rejoins(g, o) {
-		return no("guard cool-down: %s moved at %s and may not be moved by prediction for another %s", o.Group, g.MovedAt.UTC().Format("15:04:05Z"), g.CoolDownUntil.Sub(t.now))
+		return no("guard cool-down: %s moved at %s; predictive moves are blocked for another %s", o.Group, g.MovedAt.UTC().Format("15:04:05Z"), g.CoolDownUntil.Sub(t.now))
 	}
 	if err := t.calm(o); err != nil {
 		return err
@@ -255,9 +255,9 @@ func (t *tx) approveOperation(c ApproveOperation) error {
 	case !ok:
 		return unknown("operation", c.ID)
 	case o.State != forestall.AwaitingApproval:
-		return no("approve %s: it is %s and awaits no approval", c.ID, o.State)
+		return no("approve %s: the operation is not awaiting approval (state: %s)", c.ID, o.State)
 	case c.Actor == "" || c.Actor == ActorPlanner || c.Actor == ActorLeader:
-		return badField("actor", c.Actor, "only a person approves")
+		return badField("actor", c.Actor, "only an operator can approve an operation")
 	}
 	g, _ := t.Group(o.Group)
 	o.State, o.ApprovedBy, o.Index = forestall.Running, c.Actor, t.index
@@ -287,13 +287,13 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 	}
 	switch {
 	case c.From != o.Step:
-		return fmt.Errorf("advance %s from step %q: it is in step %q: %w", o.ID, c.From, o.Step, forestall.ErrConflict)
+		return fmt.Errorf("advance %s from step %q: the current step is %q: %w", o.ID, c.From, o.Step, forestall.ErrConflict)
 	case c.To == "":
-		return badField("to", "", "name the next step")
+		return badField("to", "", "specify the next step")
 	case c.Weight < 0 || c.Weight > 100:
 		return badField("weight", fmt.Sprint(c.Weight), "use 0 to 100 percent")
 	case c.Undo && o.State == forestall.Undoing:
-		return no("guard state: %s is being undone already", o.ID)
+		return no("guard state: %s is already rolling back", o.ID)
 	case c.Undo && c.Escalate:
 		return badField("undo", "true", "undo or escalate, not both")
 	}
@@ -317,7 +317,7 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 	kind, severity, words := EventOperationStep, info, ""
 	if c.Undo {
 		o.State = forestall.Undoing
-		kind, severity, words = EventOperationUndoing, warning, ", undoing"
+		kind, severity, words = EventOperationUndoing, warning, ", rolling back"
 	}
 	if c.Destination != "" && c.Destination != o.Destination {
 		if err := t.chooseDestination(&o, c.Destination); err != nil {
@@ -328,7 +328,7 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 		if err := t.escalate(&o); err != nil {
 			return fmt.Errorf("escalate %s: %w", o.ID, err)
 		}
-		kind, severity, words = EventOperationEscalated, critical, ", now a failover: the source failed on the way"
+		kind, severity, words = EventOperationEscalated, critical, ", escalated to a failover because the source failed"
 	}
 	t.putOperation(o)
 	if c.Escalate {
@@ -336,7 +336,7 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 			return fmt.Errorf("escalate %s: %w", o.ID, err)
 		}
 	}
-	t.emitOperation(kind, severity, o, "%s of %s: %s done (%s), %s begins%s", o.Kind, o.Group, c.From, c.Message, c.To, words)
+	t.emitOperation(kind, severity, o, "%s of %s: %s done (%s), starting %s%s", o.Kind, o.Group, c.From, c.Message, c.To, words)
 	return nil
 }
 
@@ -354,9 +354,9 @@ func (t *tx) wayBack(o forestall.Operation) error {
 	d, _ := t.Resource(o.Destination)
 	switch {
 	case o.NoReturn:
-		return no("guard no-return: operation %s is past the point of no return and goes forward", o.ID)
+		return no("guard no-return: operation %s is past the point of no return and cannot be rolled back", o.ID)
 	case source.Health == forestall.Broken && d.Carries() && d.Health != forestall.Broken:
-		return no("guard source: operation %s cannot be undone, since %s failed and %s serves: it goes forward", o.ID, source.ID, d.ID)
+		return no("guard source: operation %s cannot be rolled back because %s has failed and %s is serving", o.ID, source.ID, d.ID)
 	}
 	return nil
 }
@@ -371,9 +371,9 @@ func (t *tx) chooseDestination(o *forestall.Operation, id forestall.ResourceID) 
 	case r.Claim != "" && r.Claim != o.ID:
 		return no("guard claim: destination %s is claimed by operation %s", id, r.Claim)
 	case r.Carries() && o.Kind != forestall.Deprovision:
-		return no("guard destination: %s carries the work already", id)
+		return no("guard destination: %s is already active", id)
 	case r.Claim == "" && !standby(r):
-		return no("guard destination: %s is %s/%s/%s and no standby", id, r.Role, r.Health, r.Phase)
+		return no("guard destination: %s is %s/%s/%s, not a usable standby", id, r.Role, r.Health, r.Phase)
 	}
 	if old, ok := t.Resource(o.Destination); ok && old.Claim == o.ID && o.Kind != forestall.Deprovision && (old.Phase == forestall.Steady || old.Phase == forestall.Quarantine) && !old.Carries() {
 		t.claim(old, "")
@@ -389,7 +389,7 @@ func (t *tx) escalate(o *forestall.Operation) error {
 	r, ok := t.Resource(o.Source)
 	switch {
 	case !slices.Contains(movers, o.Kind) && !(o.Kind == forestall.Failover && o.State == forestall.Undoing):
-		return no("guard operation: a %s does not become a failover", o.Kind)
+		return no("guard operation: a %s cannot be escalated to a failover", o.Kind)
 	case !ok || r.Health != forestall.Broken:
 		return no("guard source: %s has not failed", o.Source)
 	}
@@ -412,9 +412,9 @@ func (t *tx) commitEpoch(c CommitEpoch) error {
 	}
 	switch {
 	case c.Epoch <= g.Epoch:
-		return fmt.Errorf("%s: it is at %d: %w", what, g.Epoch, forestall.ErrStaleEpoch)
+		return fmt.Errorf("%s: the current epoch is %d: %w", what, g.Epoch, forestall.ErrStaleEpoch)
 	case c.Epoch != g.NextEpoch():
-		return no("%s: guard epoch: it is at %d, the next is %d", what, g.Epoch, g.NextEpoch())
+		return no("%s: guard epoch: the current epoch is %d and the next must be %d", what, g.Epoch, g.NextEpoch())
 	}
 	if err := t.mayStep(o); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
@@ -430,9 +430,9 @@ func (t *tx) commitEpoch(c CommitEpoch) error {
 	t.cluster.EpochFloor = max(t.cluster.EpochFloor, c.Epoch)
 	t.putGroupRecord(g)
 	t.putOperation(o)
-	words := "the point of no return"
+	words := "point of no return reached"
 	if !o.NoReturn {
-		words = "granted again to the same holder"
+		words = "granted to the same writer again"
 	}
 	t.emit(EventGroupEpoch, info, forestall.Event{Group: o.Group, Op: o.ID}, g, "%s is at epoch %d (proof %q): %s", o.Group, c.Epoch, c.Proof, words)
 	return nil
@@ -482,7 +482,7 @@ func (t *tx) endOperation(c EndOperation) error {
 		if o.State == c.State {
 			return nil
 		}
-		return no("end %s as %s: it ended as %s", c.ID, c.State, o.State)
+		return no("end %s as %s: the operation already ended as %s", c.ID, c.State, o.State)
 	}
 	g, _ := t.Group(o.Group)
 	if err := t.mayEnd(g, o, c); err != nil {
@@ -500,11 +500,11 @@ func (t *tx) mayEnd(g forestall.Group, o forestall.Operation, c EndOperation) er
 	}[o.State]
 	switch {
 	case !slices.Contains(allowed, c.State):
-		return no("guard state: one that is %s ends as one of %v", o.State, allowed)
+		return no("guard state: an operation in state %s can only end as one of %v", o.State, allowed)
 	case c.State == forestall.Cancelled && len(o.Steps) > 1:
-		return no("guard state: it has begun, so it is undone, not cancelled")
+		return no("guard state: the operation has started and must be rolled back instead of cancelled")
 	case o.NoReturn && c.State == forestall.FailedOperation && t.automatic() && t.carriers(o.Group) == 0 && !(o.Kind == forestall.PreProvision && t.idle(o.Group)):
-		return no("guard no-return: past the point of no return it goes forward until %s has a carrier; only a person may give up", o.Group)
+		return no("guard no-return: past the point of no return, the operation continues until %s has an active instance; only an operator can abandon it", o.Group)
 	}
 	for _, r := range t.ResourcesOf(o.Group) {
 		if r.Claim != o.ID {
@@ -523,10 +523,10 @@ func (t *tx) mayEnd(g forestall.Group, o forestall.Operation, c EndOperation) er
 	}
 	if slices.Contains(hops, o.Kind) {
 		if d, ok := t.Resource(o.Destination); ok && d.Carries() {
-			return no("guard destination: %s still carries the work", d.ID)
+			return no("guard destination: %s is still active", d.ID)
 		}
 		if s, ok := t.Resource(o.Source); ok && !s.Carries() {
-			return no("guard source: %s has not got the work back", s.ID)
+			return no("guard source: %s has not been reactivated", s.ID)
 		}
 	}
 	if o.Restore != nil {
@@ -554,7 +554,7 @@ func (t *tx) restored(g forestall.Group, before forestall.Route) error {
 		return out
 	}
 	if !maps.Equal(weights(before), weights(g.Route)) {
-		return no("guard weights: the route was %s and is %s", shares(before), shares(g.Route))
+		return no("guard weights: route weights were not restored (before: %s; now: %s)", shares(before), shares(g.Route))
 	}
 	return nil
 }
@@ -647,7 +647,7 @@ func (t *tx) labelOperation(c LabelOperation) error {
 	case !ok:
 		return unknown("operation", c.ID)
 	case !o.State.Final():
-		return no("label %s: it is %s, and only an ended operation has an outcome", c.ID, o.State)
+		return no("label %s: only a finished operation has an outcome (state: %s)", c.ID, o.State)
 	}
 	outcome := c.Outcome
 	o.Outcome, o.Index = &outcome, t.index

@@ -43,21 +43,21 @@ func TestEachGuardOfAnOperation(t *testing.T) {
 		"both ways at once":                  {[]Command{Transition{Resource: "shop-1", Trigger: T7, Hard: true}}, step(func(c *AdvanceOperation) { c.Undo, c.Escalate = true, true }), forestall.ErrInvalid, "not both"},
 		"a destination that is not there":    {nil, step(func(c *AdvanceOperation) { c.Destination = "x" }), forestall.ErrUnknown, "x"},
 		"another group's destination":        {nil, step(func(c *AdvanceOperation) { c.Destination = "other-1" }), forestall.ErrUnknown, "other-1"},
-		"a destination that carries":         {nil, step(func(c *AdvanceOperation) { c.Destination = "shop-1" }), forestall.ErrRefused, "carries the work already"},
-		"a destination that is unready":      {[]Command{Transition{Resource: "shop-3", Trigger: T3}}, step(func(c *AdvanceOperation) { c.Destination = "shop-3" }), forestall.ErrRefused, "no standby"},
-		"a drill that becomes a failover":    {[]Command{end, StartOperation{operation("op-3", forestall.Drill, "shop", "shop-1", "shop-2")}, Transition{Resource: "shop-1", Trigger: T7, Hard: true}}, AdvanceOperation{ID: "op-3", From: "first", To: "b", Escalate: true}, forestall.ErrRefused, "does not become"},
+		"a destination that carries":         {nil, step(func(c *AdvanceOperation) { c.Destination = "shop-1" }), forestall.ErrRefused, "is already active"},
+		"a destination that is unready":      {[]Command{Transition{Resource: "shop-3", Trigger: T3}}, step(func(c *AdvanceOperation) { c.Destination = "shop-3" }), forestall.ErrRefused, "not a usable standby"},
+		"a drill that becomes a failover":    {[]Command{end, StartOperation{operation("op-3", forestall.Drill, "shop", "shop-1", "shop-2")}, Transition{Resource: "shop-1", Trigger: T7, Hard: true}}, AdvanceOperation{ID: "op-3", From: "first", To: "b", Escalate: true}, forestall.ErrRefused, "cannot be escalated"},
 		"a recovered destination":            {[]Command{end, Transition{Resource: "shop-2", Trigger: T4}, Transition{Resource: "shop-2", Trigger: T5, HoldDown: noon.Add(time.Minute)}}, StartOperation{again}, forestall.ErrRefused, "guard hold-down"},
 		"restarting what has not failed":     {[]Command{end}, StartOperation{restart}, forestall.ErrRefused, "guard source"},
-		"failing over beside a carrier":      {[]Command{end}, StartOperation{operation("op-3", forestall.Failover, "shop", "", "shop-2")}, forestall.ErrRefused, "shop-1 (Active) has the work: name it as the source"},
-		"undoing with nothing to go back to": {[]Command{order("shop-2", T11), order("shop-2", T11), Transition{Resource: "shop-1", Trigger: T7, Hard: true}}, undo, forestall.ErrRefused, "shop-1 failed and shop-2 serves"},
-		"a second end":                       {[]Command{end}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "it ended as cancelled"},
-		"cancelling what has begun":          {[]Command{step(func(*AdvanceOperation) {})}, end, forestall.ErrRefused, "undone, not cancelled"},
+		"failing over beside a carrier":      {[]Command{end}, StartOperation{operation("op-3", forestall.Failover, "shop", "", "shop-2")}, forestall.ErrRefused, "shop-1 (Active) is the active instance; specify it as the source"},
+		"undoing with nothing to go back to": {[]Command{order("shop-2", T11), order("shop-2", T11), Transition{Resource: "shop-1", Trigger: T7, Hard: true}}, undo, forestall.ErrRefused, "shop-1 has failed and shop-2 is serving"},
+		"a second end":                       {[]Command{end}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "already ended as cancelled"},
+		"cancelling what has begun":          {[]Command{step(func(*AdvanceOperation) {})}, end, forestall.ErrRefused, "rolled back instead of cancelled"},
 		"undone with other weights":          {[]Command{undo, half}, EndOperation{ID: "op", State: forestall.Undone}, forestall.ErrRefused, "guard weights"},
 		"undone with the copy serving":       {[]Command{order("shop-2", T11), order("shop-2", T11), undo}, EndOperation{ID: "op", State: forestall.Undone}, forestall.ErrRefused, "guard destination"},
 		"failed while half drained":          {[]Command{order("shop-1", T8)}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "guard phase"},
 		"failed while a well one is fenced":  {[]Command{order("shop-1", T8), order("shop-1", T9)}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "guard phase"},
-		"a route by hand in the middle":      {nil, byHand, forestall.ErrBusy, "by hand"},
-		"an outcome before the end":          {nil, LabelOperation{ID: "op", Outcome: forestall.Outcome{Label: forestall.Verified}}, forestall.ErrRefused, "only an ended"},
+		"a route by hand in the middle":      {nil, byHand, forestall.ErrBusy, "manual change"},
+		"an outcome before the end":          {nil, LabelOperation{ID: "op", Outcome: forestall.Outcome{Label: forestall.Verified}}, forestall.ErrRefused, "only a finished"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t)
@@ -287,7 +287,7 @@ func TestWhatARolloutNeeds(t *testing.T) {
 		"no word for the release": {func(g *forestall.GroupSpec, _ *forestall.Operation) { g.Process.Command = []string{"shop"} }, "guard release: "},
 		"a standby": {func(_ *forestall.GroupSpec, o *forestall.Operation) {
 			o.Destination, o.Rollout.Artifact = "shop-2", "1.0"
-		}, "a rollout needs a copy in quarantine"},
+		}, "a rollout needs a quarantined instance"},
 		"a baseline": {func(_ *forestall.GroupSpec, o *forestall.Operation) {
 			o.Rollout.Baseline, o.Baseline, o.BaselineNode = true, "shop-9-base", "e1"
 		}, ""},
@@ -295,7 +295,7 @@ func TestWhatARolloutNeeds(t *testing.T) {
 		"a baseline that nobody asked for": {func(_ *forestall.GroupSpec, o *forestall.Operation) {
 			o.Baseline, o.BaselineNode = "shop-9-base", "e1"
 		}, "baseline: "},
-		"a copy of another release": {func(_ *forestall.GroupSpec, o *forestall.Operation) { o.Destination = "shop-2" }, `shop-2 is of release "1.0", not "1.1"`},
+		"a copy of another release": {func(_ *forestall.GroupSpec, o *forestall.Operation) { o.Destination = "shop-2" }, `shop-2 runs release "1.0", not "1.1"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t)
@@ -378,7 +378,7 @@ func TestAnotherReleaseComesByARollout(t *testing.T) {
 	r.setSpec(unnamed)
 	r.carrier("shop", "shop-1", "e1") // placed before the group named any
 	r.must(PutGroup{Spec: of("1.1")}, PutGroup{Spec: of("1.1")})
-	if err := r.do("ann", PutGroup{Spec: of("1.0")}); err == nil || !strings.Contains(err.Error(), "process.artifact: 1.0: write 1.1, which shop-1 runs, and bring another release by forestall rollout start shop") {
+	if err := r.do("ann", PutGroup{Spec: of("1.0")}); err == nil || !strings.Contains(err.Error(), "process.artifact: 1.0: use 1.1, which shop-1 is running; to change the release, run: forestall rollout start shop") {
 		t.Errorf("an old file: %v", err)
 	}
 	r.must(Transition{Resource: "shop-1", Trigger: T7, Hard: true}, PutGroup{Spec: of("1.2")}) // it may be why that failed

@@ -40,7 +40,7 @@ func (t *tx) recordDecision(c RecordDecision) error {
 		t.putDecision(numbered{d, old.seq})
 		if o := d.Outcome; o != nil && (old.Outcome == nil || o.Label != old.Outcome.Label || o.Reason != old.Outcome.Reason) {
 			d.Snapshot = nil
-			t.emit(EventDecisionLabelled, info, forestall.Event{Group: d.Group, Resource: d.Source}, d, "what was recommended for %s is %s: %s", d.Group, o.Label, o.Reason)
+			t.emit(EventDecisionLabelled, info, forestall.Event{Group: d.Group, Resource: d.Source}, d, "recommendation for %s is %s: %s", d.Group, o.Label, o.Reason)
 		}
 		return nil
 	}
@@ -56,7 +56,7 @@ func (t *tx) recordDecision(c RecordDecision) error {
 	if what == "" {
 		what = "wait"
 	}
-	t.emit(EventDecisionRecorded, info, forestall.Event{Group: d.Group, Resource: d.Source}, d, "decided for %s: %s (%s): %s", d.Group, what, d.Class, d.Reason)
+	t.emit(EventDecisionRecorded, info, forestall.Event{Group: d.Group, Resource: d.Source}, d, "decision for %s: %s (%s): %s", d.Group, what, d.Class, d.Reason)
 	return nil
 }
 
@@ -67,9 +67,9 @@ func (t *tx) setHold(c SetHold) error {
 	}
 	switch {
 	case h.Actor == "":
-		return badField("actor", "", "say who holds")
+		return badField("actor", "", "specify who is setting the hold")
 	case !h.Until.IsZero() && !h.Until.After(t.now):
-		return badField("until", h.Until.UTC().Format(time.RFC3339), "use a time after now, "+t.now.Format(time.RFC3339))
+		return badField("until", h.Until.UTC().Format(time.RFC3339), "use a future time; the cluster time is "+t.now.Format(time.RFC3339))
 	}
 	if err := t.checkScope(h.Scope, h.Name); err != nil {
 		return err
@@ -144,7 +144,7 @@ func (t *tx) liftHold(c LiftHold) error {
 	if !ok {
 		if g, is := t.Group(forestall.GroupID(c.Name)); is && c.Scope == forestall.ScopeGroup && c.Mode == forestall.Maintenance {
 			if h, open := windowed(g.Spec, t.now); open {
-				return no("maintenance of group %s is in its file (%s): apply the file without it", c.Name, h.Reason)
+				return no("maintenance of group %s is scheduled in its spec (%s); remove the window and apply the spec", c.Name, h.Reason)
 			}
 		}
 		return unknown("hold", string(c.Mode)+" of "+scopeWords(c.Scope, c.Name))
@@ -152,7 +152,7 @@ func (t *tx) liftHold(c LiftHold) error {
 	t.holds.del(key)
 	about := aboutHold(h)
 	about.Actor = c.Actor
-	t.emit(EventHoldLifted, info, about, h, "%s of %s lifted by %s", h.Mode, scopeWords(h.Scope, h.Name), c.Actor)
+	t.emit(EventHoldLifted, info, about, h, "%s of %s removed by %s", h.Mode, scopeWords(h.Scope, h.Name), c.Actor)
 	return nil
 }
 
@@ -177,7 +177,7 @@ func (t *tx) latchStorm(c LatchStorm) error {
 	}
 	s.Index = t.index
 	t.storms.put(string(s.Environment), s)
-	t.emit(EventStormLatched, critical, forestall.Event{}, s, "storm mode in %s: no predictive operation there until it is cleared: %s", s.Environment, s.Reason)
+	t.emit(EventStormLatched, critical, forestall.Event{}, s, "storm mode in %s: predictive operations there are blocked until it is cleared: %s", s.Environment, s.Reason)
 	return nil
 }
 
@@ -202,23 +202,23 @@ func (t *tx) putToken(c PutToken) error {
 	case exists && (old.Role != forestall.Revoked || !person):
 		return fmt.Errorf("token %s: %w: revoke it first", tok.ID, forestall.ErrExists)
 	case person && tok.ID == forestall.FirstAdmin:
-		return badField("id", tok.ID, "use another name: this one has who made the cluster")
+		return badField("id", tok.ID, "use another name; this one is reserved for the cluster's initial admin")
 	case len(tok.Hash) != sha256.Size:
 		return badField("hash", fmt.Sprintf("%d bytes", len(tok.Hash)), "send the SHA-256 of the secret")
 	case tok.Role != "agent" && tok.Role != "server" && !person:
-		return badField("role", tok.Role, "use agent or server, or for a person "+strings.Join(forestall.Accesses, ", "))
+		return badField("role", tok.Role, "use agent, server, or one of the user roles "+strings.Join(forestall.Accesses, ", "))
 	case !tok.ExpiresAt.After(t.now):
-		return badField("expires_at", tok.ExpiresAt.UTC().Format(time.RFC3339), "use a time after now, "+t.now.Format(time.RFC3339))
+		return badField("expires_at", tok.ExpiresAt.UTC().Format(time.RFC3339), "use a future time; the cluster time is "+t.now.Format(time.RFC3339))
 	}
 	if _, ok := t.Environment(tok.Environment); !ok && tok.Environment != "" {
-		return badField("environment", string(tok.Environment), "name an environment that exists"+t.suggest())
+		return badField("environment", string(tok.Environment), "use an existing environment"+t.suggest())
 	}
 	tok.UsedBy, tok.Former, tok.Index = "", old.UsedBy, t.index
 	if tok.CreatedAt.IsZero() {
 		tok.CreatedAt = t.now
 	}
 	t.tokens.put(tok.ID, tok)
-	t.emitToken(EventTokenCreated, tok, "join token %s for one %s until %s created by %s", tok.ID, tok.Role, tok.ExpiresAt.UTC().Format(time.RFC3339), tok.CreatedBy)
+	t.emitToken(EventTokenCreated, tok, "join token %s (role %s, valid until %s) created by %s", tok.ID, tok.Role, tok.ExpiresAt.UTC().Format(time.RFC3339), tok.CreatedBy)
 	return nil
 }
 
@@ -229,17 +229,17 @@ func (t *tx) useToken(c UseToken) error {
 	tok, ok := t.Token(c.ID)
 	switch {
 	case !ok, subtle.ConstantTimeCompare(tok.Hash, c.Hash) != 1: // one answer: a guesser learns nothing
-		return denied("there is no token with this id and secret")
+		return denied("unknown token ID or wrong secret")
 	case c.By == "":
-		return badField("by", "", "say who uses the token")
+		return badField("by", "", "specify who is using the token")
 	case tok.UsedBy == c.By && tok.Role == c.Role:
 		return nil
 	case tok.UsedBy != "":
-		return denied("it was used already")
+		return denied("already used")
 	case !tok.ExpiresAt.After(t.now):
-		return denied("it ran out at " + tok.ExpiresAt.UTC().Format(time.RFC3339))
+		return denied("expired at " + tok.ExpiresAt.UTC().Format(time.RFC3339))
 	case tok.Role != c.Role:
-		return denied("it admits one " + tok.Role + ", not a " + c.Role)
+		return denied("issued for role " + tok.Role + ", not " + c.Role)
 	}
 	tok.UsedBy, tok.Index = c.By, t.index
 	t.tokens.put(tok.ID, tok)

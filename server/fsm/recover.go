@@ -14,31 +14,32 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Servers can lose what they agreed on, and take up an older state: from a file, or
-// from the one server that is left (DESIGN rule 12, docs/adr/0150). What runs is newer
-// than that state then, and its nodes know it. So nothing is begun and no epoch is
-// issued until all nodes have said what they have, and a person accepted it for a
-// group. Who writes goes on: leases are renewed by the word of their guardians.
+// After a snapshot restore or a recovery from quorum loss, the state may be older than
+// what is running (safety rule 12, docs/adr/0150). No operation starts and no epoch is
+// issued for a group until all nodes have reported their inventory and an operator has
+// accepted it. Writers keep running: their leases are renewed based on their
+// guardians' reports.
 
-// Holdings is what a node has, by its own word.
+// Holdings is the inventory that a node reports during recovery.
 type Holdings struct {
-	// Node is who it is, for a state that does not know it.
+	// Node describes the node, in case the recovered state does not contain it.
 	Node  forestall.Node    `json:"node,omitzero"`
 	Found []forestall.Found `json:"found,omitempty"`
-	// Specs are those of the groups of Found.
+	// Specs are the specs of the groups in Found.
 	Specs []forestall.GroupSpec `json:"specs,omitempty"`
-	// Epochs are the highest that its guardian has stored.
+	// Epochs are the highest epochs stored by the node's guardian.
 	Epochs map[forestall.GroupID]uint64 `json:"epochs,omitempty"`
 }
 
-// Bounds of a file that is brought back.
+// Limits on an uploaded snapshot file.
 const (
 	MaxPartBytes = 256 << 10
 	maxParts     = 4096
 )
 
-// Recovers reports whether group id goes by what runs, since the state is an older
-// one. So does a group that the state does not know, as long as some may be found.
+// Recovers reports whether group id is in recovery, during which the nodes' reports
+// take precedence over the state. It also returns true for an unknown group while
+// nodes may still report one.
 func (s State) Recovers(id forestall.GroupID) bool {
 	if g, ok := s.Group(id); ok {
 		return g.Recovery != nil
@@ -46,7 +47,7 @@ func (s State) Recovers(id forestall.GroupID) bool {
 	return !s.cluster.Known.IsZero() && len(s.Awaited()) > 0
 }
 
-// Recovering lists the groups that wait to be accepted.
+// Recovering returns the groups that an operator has yet to accept after a recovery.
 func (s State) Recovering() []forestall.GroupID {
 	var out []forestall.GroupID
 	for g := range s.Groups() {
@@ -57,7 +58,7 @@ func (s State) Recovering() []forestall.GroupID {
 	return out
 }
 
-// Awaited lists the nodes that have not said yet what they have.
+// Awaited returns the nodes that have not yet reported their inventory.
 func (s State) Awaited() []forestall.NodeID {
 	var out []forestall.NodeID
 	for n := range s.Nodes() {
@@ -68,8 +69,8 @@ func (s State) Awaited() []forestall.NodeID {
 	return out
 }
 
-// Recover is s as the one server takes it up that is left of a cluster. What was
-// agreed last may be lost with the others.
+// Recover returns the state with which a cluster's only surviving server continues.
+// The most recent commits may have been lost with the other servers.
 func (s State) Recover(at time.Time, cause string) State {
 	t := &tx{State: s, actor: ActorLeader}
 	t.cluster.Known, t.cluster.Rules = t.now, max(t.cluster.Rules, Newest) // nobody else is there who must know them
@@ -94,7 +95,7 @@ func (s State) Recover(at time.Time, cause string) State {
 
 // recovering refuses to begin anything for g.
 func (t *tx) recovering(g forestall.Group, format string, args ...any) error {
-	return no("%s: guard recovery: %s, and nobody accepted yet what runs: forestall group accept %s", fmt.Sprintf(format, args...), g.Recovery.Cause, g.Spec.ID)
+	return no("%s: guard recovery: %s, and the group's running state has not been accepted yet; run: forestall group accept %s", fmt.Sprintf(format, args...), g.Recovery.Cause, g.Spec.ID)
 }
 
 // recover begins it.
@@ -105,7 +106,7 @@ func (t *tx) recover(cause string) {
 	t.cluster.Lift, t.index = t.cluster.Lift+next-t.index, next
 	for _, o := range t.RunningOperations() {
 		g, _ := t.Group(o.Group)
-		end := EndOperation{ID: o.ID, State: forestall.FailedOperation, Error: "cut off: " + cause}
+		end := EndOperation{ID: o.ID, State: forestall.FailedOperation, Error: "interrupted: " + cause}
 		if o.State == forestall.AwaitingApproval {
 			end.State = forestall.Cancelled
 		}
@@ -119,7 +120,7 @@ func (t *tx) recover(cause string) {
 		n.Recovery, n.Index = forestall.Awaited, t.index
 		t.nodes.put(string(n.ID), n)
 	}
-	t.emit(EventClusterRecovered, critical, forestall.Event{}, nil, "%s: what runs goes on, and nothing is begun for a group until somebody accepts what its nodes have: forestall group accept", cause)
+	t.emit(EventClusterRecovered, critical, forestall.Event{}, nil, "%s; workloads keep running, but each group's operations are blocked until you accept its running state: forestall group accept", cause)
 }
 
 func (t *tx) stageSnapshot(c StageSnapshot) error {
@@ -142,18 +143,18 @@ func (t *tx) stageSnapshot(c StageSnapshot) error {
 
 func partKey(p StageSnapshot) string { return under(p.ID) + ordered(uint64(p.Part)) } //nolint:gosec // not negative: checked
 
-// Staged puts the parts of a file together.
+// Staged assembles, verifies and decodes the uploaded parts of a snapshot file.
 func (s State) Staged(c RestoreSnapshot) (Backup, error) {
 	var data []byte
 	for i := range c.Parts {
 		p, ok := s.parts.get(partKey(StageSnapshot{ID: c.ID, Part: i}))
 		if !ok {
-			return Backup{}, fmt.Errorf("snapshot %s: part %d of %d is not there; send all again: %w", c.ID, i, c.Parts, forestall.ErrConflict)
+			return Backup{}, fmt.Errorf("snapshot %s: part %d of %d is missing; upload the file again: %w", c.ID, i, c.Parts, forestall.ErrConflict)
 		}
 		data = append(data, p.Data...)
 	}
 	if sum := sha256.Sum256(data); !bytes.Equal(sum[:], c.SHA256) {
-		return Backup{}, badField("sha256", fmt.Sprintf("%x", c.SHA256), fmt.Sprintf("what came has %x: send all again", sum))
+		return Backup{}, badField("sha256", fmt.Sprintf("%x", c.SHA256), fmt.Sprintf("the uploaded data has checksum %x; upload the file again", sum))
 	}
 	b, err := ReadBackup(bytes.NewReader(data))
 	if errors.Is(err, ErrCorrupt) {
@@ -173,11 +174,11 @@ func (t *tx) restoreSnapshot(c RestoreSnapshot) error {
 	case err != nil:
 		return err
 	case t.cluster.ID != b.State.cluster.ID:
-		return no("guard cluster: the snapshot is of cluster %s, this is %s, which the agents of that one do not trust; make its servers with the certificates of the old ones", b.State.cluster.ID, t.cluster.ID)
+		return no("guard cluster: the snapshot is from cluster %s, whose agents do not trust this cluster (%s); set up the servers with the original cluster's certificates", b.State.cluster.ID, t.cluster.ID)
 	}
 	for _, o := range t.RunningOperations() {
 		if o.State != forestall.AwaitingApproval {
-			return no("guard operation: %s (%s) of %s is under way; wait for its end, or: forestall operation cancel %s", o.ID, o.Kind, o.Group, o.ID)
+			return no("guard operation: %s (%s) of %s is running; wait for it to finish, or run: forestall operation cancel %s", o.ID, o.Kind, o.Group, o.ID)
 		}
 	}
 	if err := t.overlay(b.State); err != nil {
@@ -211,7 +212,7 @@ func (t *tx) overlay(old State) error {
 	for g := range old.Groups() {
 		if now, ok := t.Group(g.Spec.ID); ok {
 			if (writers(now) != writers(g) || now.Spec.Driver != g.Spec.Driver) && len(t.ResourcesOf(g.Spec.ID)) > 0 {
-				return no("guard spec: group %s has another driver or writer policy by now; delete it first, and what runs for it", g.Spec.ID)
+				return no("guard spec: the driver or writer policy of group %s has changed since the snapshot; delete the group and its resources first", g.Spec.ID)
 			}
 			now.ControlLoss = loosened(now, g.Spec)
 			now.Spec = g.Spec
@@ -298,7 +299,7 @@ func (t *tx) noteHoldings(c NoteHoldings) error {
 		}
 		t.putGroupRecord(g)
 	}
-	t.emit(EventNodeChanged, info, forestall.Event{Node: n.ID}, n, "node %s says what it has: %d resources", n.ID, len(h.Found))
+	t.emit(EventNodeChanged, info, forestall.Event{Node: n.ID}, n, "node %s reported its inventory: %d resources", n.ID, len(h.Found))
 	return nil
 }
 
@@ -312,7 +313,7 @@ func (t *tx) mayHave(n forestall.Node, r forestall.Resource) bool {
 func (t *tx) place(id forestall.EnvironmentID) {
 	if _, ok := t.Environment(id); !ok && forestall.CheckName("id", string(id)) == nil {
 		t.environments.put(string(id), forestall.Environment{ID: id, FailureDomain: []string{string(id)}, Index: t.index})
-		t.emit(EventEnvironmentChanged, warning, forestall.Event{}, nil, "environment %s is known by its nodes alone: apply it again", id)
+		t.emit(EventEnvironmentChanged, warning, forestall.Event{}, nil, "environment %s was reported by nodes but is missing from the recovered state; apply it again", id)
 	}
 }
 
@@ -327,13 +328,13 @@ func (t *tx) foreign(spec forestall.GroupSpec) {
 		t.place(rule.Environment)
 	}
 	if faults := t.checkSpec(spec); len(faults) > 0 {
-		t.emit(EventGroupChanged, critical, forestall.Event{}, nil, "group %s is known by its nodes alone, and cannot be taken up: %s", spec.ID, faults)
+		t.emit(EventGroupChanged, critical, forestall.Event{}, nil, "group %s was reported by nodes but cannot be added to the recovered state: %s", spec.ID, faults)
 		return
 	}
 	g := forestall.Group{Spec: spec, Index: t.index, CreatedAt: t.now, Route: forestall.Route{Group: spec.ID}}
-	g.Recovery = &forestall.Recovery{Cause: "the state that was taken up does not know the group", Since: t.now}
+	g.Recovery = &forestall.Recovery{Cause: "the group is missing from the recovered state", Since: t.now}
 	t.putGroupRecord(g)
-	t.emit(EventGroupChanged, warning, forestall.Event{Group: spec.ID}, g, "group %s is known by its nodes alone: look at its file before you accept it", spec.ID)
+	t.emit(EventGroupChanged, warning, forestall.Event{Group: spec.ID}, g, "group %s was reported by nodes but is missing from the recovered state; review its spec before you accept it", spec.ID)
 }
 
 func (t *tx) waiveNode(c WaiveNode) error {
@@ -344,11 +345,11 @@ func (t *tx) waiveNode(c WaiveNode) error {
 	case n.Recovery == forestall.Waived:
 		return nil
 	case n.Recovery == "":
-		return no("waive node %s: nobody waits for it", c.Node)
+		return no("waive node %s: no recovery is waiting for this node", c.Node)
 	}
 	n.Recovery, n.Index = forestall.Waived, t.index
 	t.nodes.put(string(n.ID), n)
-	t.emit(EventNodeChanged, warning, forestall.Event{Node: n.ID}, n, "nobody waits any more for node %s to say what it has, on the word of %s: %s", n.ID, t.actor, c.Reason)
+	t.emit(EventNodeChanged, warning, forestall.Event{Node: n.ID}, n, "node %s was excluded from recovery by %s: %s", n.ID, t.actor, c.Reason)
 	return nil
 }
 
@@ -362,7 +363,7 @@ func (t *tx) acceptGroup(c AcceptGroup) error {
 		return nil
 	}
 	if left := t.Awaited(); len(left) > 0 {
-		return no("accept group %s: guard nodes: %s; bring them back, or, one by one, where none can run any more what it had: forestall node waive %s", c.Group, Silent(left), left[0])
+		return no("accept group %s: guard nodes: %s; bring each node back, or exclude it once its resources can no longer run: forestall node waive %s", c.Group, Silent(left), left[0])
 	}
 	if err := oneWrites(g); err != nil {
 		return fmt.Errorf("accept group %s: %w", c.Group, err)
@@ -382,7 +383,7 @@ func (t *tx) acceptGroup(c AcceptGroup) error {
 	t.putGroupRecord(g)
 	for _, r := range t.ResourcesOf(c.Group) {
 		if !slices.ContainsFunc(all, func(now forestall.Resource) bool { return now.ID == r.ID }) {
-			t.dropResource(r, "its node does not have it any more")
+			t.dropResource(r, "it no longer exists on its node")
 		}
 	}
 	for _, r := range all {
@@ -392,7 +393,7 @@ func (t *tx) acceptGroup(c AcceptGroup) error {
 		}
 	}
 	g, _ = t.Group(c.Group)
-	t.emit(EventGroupAccepted, warning, forestall.Event{Group: c.Group}, g, "%s accepted what runs for group %s, at epoch %d: %s (%s)", t.actor, c.Group, g.Epoch, whereabouts(all), c.Reason)
+	t.emit(EventGroupAccepted, warning, forestall.Event{Group: c.Group}, g, "%s accepted the running state of group %s at epoch %d: %s (%s)", t.actor, c.Group, g.Epoch, whereabouts(all), c.Reason)
 	t.emitRoute(g.Route, "")
 	return nil
 }
@@ -401,19 +402,19 @@ func (t *tx) acceptGroup(c AcceptGroup) error {
 // since it spoke. To go on would be to stop one that may be well.
 func oneWrites(g forestall.Group) error {
 	claims := slices.DeleteFunc(slices.Clone(g.Recovery.Found), func(f forestall.Found) bool { return f.Writes == 0 })
-	const again = "start the agent of %s again, so that it says anew what it has"
+	const again = "restart the agent on %s to refresh the inventory"
 	switch newest := max(g.Epoch, g.Taken); {
 	case writers(g) == forestall.Multi || len(claims) == 0:
 		return nil
 	case len(claims) > 1:
-		return no("guard sole-writer: both %s and %s say that they write; "+again, claims[0].Resource.ID, claims[1].Resource.ID, claims[0].Resource.Node+" and "+claims[1].Resource.Node)
+		return no("guard sole-writer: both %s and %s are reported as the writer; "+again, claims[0].Resource.ID, claims[1].Resource.ID, claims[0].Resource.Node+" and "+claims[1].Resource.Node)
 	case claims[0].Writes < newest:
-		return no("guard epoch: %s writes by epoch %d, and %d was issued since; "+again, claims[0].Resource.ID, claims[0].Writes, newest, claims[0].Resource.Node)
+		return no("guard epoch: %s is the writer for epoch %d, but epoch %d has since been issued; "+again, claims[0].Resource.ID, claims[0].Writes, newest, claims[0].Resource.Node)
 	}
 	return nil
 }
 
-// Silent names nodes that are awaited, the first of them.
+// Silent returns a message that lists the first few nodes whose inventory is missing.
 func Silent(nodes []forestall.NodeID) string {
 	names := make([]string, 0, 5)
 	for _, n := range nodes[:min(len(nodes), 5)] {
@@ -423,7 +424,7 @@ func Silent(nodes []forestall.NodeID) string {
 	if len(nodes) > len(names) {
 		more = fmt.Sprintf(" and %d more", len(nodes)-len(names))
 	}
-	return strings.Join(names, ", ") + more + " did not say yet what they have"
+	return strings.Join(names, ", ") + more + " did not report an inventory yet"
 }
 
 // told is what the writer of g may do without servers, once its group is at epoch:
@@ -445,8 +446,8 @@ func told(g forestall.Group, epoch uint64) forestall.ControlLoss {
 	return l
 }
 
-// Findings is what is known of a group that is to be accepted, by resource, and at
-// which epoch it will be.
+// Findings compares the recovered and reported state of each resource of a recovering
+// group. It also returns the epoch that the group will have once accepted.
 func (s State) Findings(id forestall.GroupID) (out []forestall.Finding, epoch uint64) {
 	g, ok := s.Group(id)
 	if !ok || g.Recovery == nil {
@@ -457,7 +458,7 @@ func (s State) Findings(id forestall.GroupID) (out []forestall.Finding, epoch ui
 	about := map[forestall.ResourceID]*forestall.Finding{}
 	of := func(r forestall.Resource) *forestall.Finding {
 		if about[r.ID] == nil {
-			about[r.ID] = &forestall.Finding{Resource: r.ID, Node: r.Node, Recovered: "not known", Found: "not there", Becomes: "forgotten"}
+			about[r.ID] = &forestall.Finding{Resource: r.ID, Node: r.Node, Recovered: "unknown", Found: "not found", Becomes: "forgotten"}
 		}
 		return about[r.ID]
 	}
@@ -466,16 +467,16 @@ func (s State) Findings(id forestall.GroupID) (out []forestall.Finding, epoch ui
 		f.Recovered = fmt.Sprintf("%s, epoch %d", r.State(), r.Epoch)
 		switch n, _ := s.Node(r.Node); n.Recovery {
 		case forestall.Awaited:
-			f.Found, f.Becomes = "its node did not say yet", "not known yet"
+			f.Found, f.Becomes = "node has not reported yet", "not known yet"
 		case forestall.Waived:
-			f.Found = "its node did not say, and nobody waits"
+			f.Found = "node excluded from recovery"
 		default:
 		}
 	}
 	for _, x := range g.Recovery.Found {
 		f := of(x.Resource)
 		if f.Found = fmt.Sprintf("%s, epoch %d", x.Resource.State(), x.Resource.Epoch); x.Writes > 0 {
-			f.Found = fmt.Sprintf("writes, by a lease of epoch %d", x.Writes)
+			f.Found = fmt.Sprintf("writer with a lease for epoch %d", x.Writes)
 		}
 	}
 	for _, r := range all {
@@ -528,7 +529,7 @@ func (t *tx) reconciled(g forestall.Group) (all []forestall.Resource, writes uin
 		r := &all[i]
 		r.Claim, r.Index = "", t.index
 		r.Health, r.HealthSince, r.PhaseSince = forestall.Unknown, t.now, t.now
-		r.Reason = "taken up as its node has it"
+		r.Reason = "recovered from the node's inventory"
 		r.Role, r.Phase = settled(*r)
 		switch {
 		case writers(g) == forestall.Multi:

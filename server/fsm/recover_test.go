@@ -183,7 +183,7 @@ func TestTheWriterOnAWaivedNodeIsNotReplacedWithoutProof(t *testing.T) {
 	if err := r.do(ActorLeader, CommitEpoch{Operation: "op", Epoch: r.group("db").NextEpoch(), Proof: ProofGone}); !errors.Is(err, forestall.ErrRefused) {
 		t.Errorf("another writer without proof: %v", err)
 	}
-	r.refused(t, "may go on without servers", func() Transition {
+	r.refused(t, "may keep writing without servers", func() Transition {
 		r.must(SetFenceable{Resource: "db-1", Fenceable: "its guardian"}, Transition{Resource: "db-1", Trigger: T13, Operation: "op", Epoch: r.group("db").Epoch})
 		return r.isOver("")
 	}())
@@ -197,7 +197,7 @@ func TestNodesThatContradictEachOtherAreNotBelieved(t *testing.T) {
 	r.says("w1", 9, found("db-2", "w1", forestall.RoleWriter, forestall.Steady, 9, 9))
 	r.refused(t, "both db-1 and db-2", AcceptGroup{Group: "db"})
 	r.says("w1", 9, found("db-2", "w1", forestall.RoleStandby, forestall.Steady, 9, 0))
-	r.refused(t, "db-1 writes by epoch 8, and 9", AcceptGroup{Group: "db"})
+	r.refused(t, "db-1 is the writer for epoch 8, but epoch 9", AcceptGroup{Group: "db"})
 	r.says("e1", 8, found("db-1", "e1", forestall.RoleWriter, forestall.Steady, 8, 0))
 	r.must(AcceptGroup{Group: "db"})
 }

@@ -32,9 +32,9 @@ func (t *tx) addResource(c AddResource) error {
 	case err != nil:
 		return fmt.Errorf("T1 of %s: %w", r.ID, err)
 	case o.State == forestall.Undoing:
-		return no("T1 of %s: operation %s is being undone", r.ID, o.ID)
+		return no("T1 of %s: operation %s is rolling back", r.ID, o.ID)
 	case !slices.Contains(provisioners, o.Kind):
-		return no("T1 of %s: an operation of kind %s places no resource", r.ID, o.Kind)
+		return no("T1 of %s: a %s operation cannot add resources", r.ID, o.Kind)
 	}
 	r.Environment = n.Environment
 	r.Role, r.Health, r.Phase = forestall.RoleNone, forestall.Unknown, forestall.Provisioning
@@ -48,7 +48,7 @@ func (t *tx) addResource(c AddResource) error {
 		return fmt.Errorf("T1 of %s: %w", r.ID, err)
 	}
 	t.putResource(r)
-	t.emitResource(EventResourceAdded, info, r, "resource %s of group %s is provisioned on node %s in %s for operation %s", r.ID, r.Group, r.Node, r.Environment, o.ID)
+	t.emitResource(EventResourceAdded, info, r, "provisioning resource %s of group %s on node %s in %s for operation %s", r.ID, r.Group, r.Node, r.Environment, o.ID)
 	return nil
 }
 
@@ -80,9 +80,9 @@ func (t *tx) mayPlace(g forestall.Group, o forestall.Operation, r forestall.Reso
 	}
 	switch {
 	case onNode > n.Slots:
-		return no("guard slots: node %s would hold %d resources of %d", n.ID, onNode, n.Slots)
+		return no("guard slots: node %s would have %d resources; the limit is %d", n.ID, onNode, n.Slots)
 	case env.Capacity > 0 && inEnv > env.Capacity:
-		return no("guard capacity: environment %s would hold %d resources of %d", env.ID, inEnv, env.Capacity)
+		return no("guard capacity: environment %s would have %d resources; the limit is %d", env.ID, inEnv, env.Capacity)
 	case o.RequestedBy != ActorPlanner:
 		return nil
 	}
@@ -98,9 +98,9 @@ func (t *tx) mayPlace(g forestall.Group, o forestall.Operation, r forestall.Reso
 	return t.affordable(g, r)
 }
 
-// MissingInstances is how many instances a spec (defaults applied) wants at home
-// beyond the carriers that the group has. While any of those is elsewhere it is
-// none: the work left home, and what is added there would wait for its return.
+// MissingInstances returns how many more active instances spec s needs in its home
+// environment. Defaults must have been applied to s. It returns 0 while any active
+// instance is in another environment, because the group has then moved away.
 func MissingInstances(s forestall.GroupSpec, carriers []forestall.Resource) int {
 	if s.WriterPolicy == forestall.Single || slices.ContainsFunc(carriers, func(r forestall.Resource) bool { return r.Environment != s.Home }) {
 		return 0
@@ -121,7 +121,7 @@ func (t *tx) affordable(g forestall.Group, r forestall.Resource) error {
 		}
 	}
 	if total > limit {
-		return no("guard spend-limit: the standbys of %s would cost %s an hour of %s", g.Spec.ID, total, limit)
+		return no("guard spend-limit: the standbys of %s would cost %s per hour; the limit is %s", g.Spec.ID, total, limit)
 	}
 	return nil
 }
@@ -146,7 +146,7 @@ func (t *tx) removeResource(c RemoveResource) error {
 	case r.Claim != "" && r.Claim != o.ID:
 		return no("remove %s: guard claim: operation %s uses it", r.ID, r.Claim)
 	case r.Phase != forestall.Retiring:
-		return no("remove %s: it is %s and must be retiring (T15)", r.ID, r.Phase)
+		return no("remove %s: the phase is %s but must be retiring (T15)", r.ID, r.Phase)
 	}
 	if err := t.unrouted(r); err != nil {
 		return fmt.Errorf("remove %s: %w", r.ID, err)

@@ -13,7 +13,7 @@ func (t *tx) unrouted(r forestall.Resource) error {
 	g, _ := t.Group(r.Group)
 	for _, e := range g.Route.Endpoints {
 		if e.Resource == r.ID && e.Weight > 0 {
-			return no("guard route: %s gets weight %d in route version %d of %s", r.ID, e.Weight, g.Route.Version, r.Group)
+			return no("guard route: %s still has weight %d in route version %d of %s", r.ID, e.Weight, g.Route.Version, r.Group)
 		}
 	}
 	return nil
@@ -65,7 +65,7 @@ func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.O
 			return err
 		}
 	} else if o, ok := t.Operation(g.Operation); ok && o.State != forestall.AwaitingApproval && slices.Contains(movesTraffic, o.Kind) {
-		return t.busy(g, "by hand")
+		return t.busy(g, "manual change")
 	}
 	if route.Version != g.Route.Version+1 {
 		return fmt.Errorf("version %d does not follow %d: %w", route.Version, g.Route.Version, forestall.ErrConflict)
@@ -79,11 +79,11 @@ func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.O
 		r, ok := t.Resource(e.Resource)
 		switch {
 		case !ok || r.Group != route.Group:
-			return badField(field+".resource", string(e.Resource), "name a resource of group "+string(route.Group))
+			return badField(field+".resource", string(e.Resource), "use a resource of group "+string(route.Group))
 		case i > 0 && route.Endpoints[i-1].Resource >= e.Resource:
 			return badField(field+".resource", string(e.Resource), "list each resource once, ordered by id")
 		case e.Address == "":
-			return badField(field+".address", "", "give the address that the resource serves")
+			return badField(field+".address", "", "specify the address that the resource listens on")
 		case e.Weight < 0 || e.Weight > 100:
 			return badField(field+".weight", fmt.Sprint(e.Weight), "use 0 to 100")
 		case e.Weight > 0 && !r.Carries() && r.Phase != forestall.Activating && r.Phase != forestall.Baseline:
@@ -113,7 +113,7 @@ func (t *tx) reachesWork(route forestall.Route) error {
 	}
 	for _, r := range t.ResourcesOf(route.Group) {
 		if r.Carries() && usable(r) && r.Phase == forestall.Steady {
-			return no("guard reach: it would send everything to failed or fenced resources while %s is %s", r.ID, r.State())
+			return no("guard reach: the route would send all traffic to failed or fenced resources while %s is %s", r.ID, r.State())
 		}
 	}
 	return nil

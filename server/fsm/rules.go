@@ -7,42 +7,41 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Rules are what Apply goes by, and what may be in the log. They are agreed state: a
-// release that changes either raises Newest, keeps what was before for older Rules,
-// and the leader raises those of the cluster once all its servers know them
-// (docs/adr/0176). Until then the last release can be put back.
+// Rules is the cluster feature version. It is replicated state that determines how
+// Apply behaves and what the log may contain. A release that changes either must raise
+// Newest and keep the old behaviour for lower versions. The leader raises the version
+// once all servers support it (docs/adr/0176). Until then, the servers can be
+// downgraded.
 type Rules uint32
 
 const (
-	// EpochAgain: a new writer that is to begin once more, and one that is made the
-	// writer as it runs, get the next epoch without another proof (docs/adr/0140).
+	// EpochAgain allows a new epoch without another fencing proof when a writer's
+	// activation is retried or a running writer is reactivated (docs/adr/0040).
 	EpochAgain Rules = 2
 
-	// Recovery: an older state can be taken up, by a file in the log (docs/adr/0150).
+	// Recovery enables restoring a snapshot file through the log (docs/adr/0150).
 	Recovery Rules = 3
 
-	// Followers: it is noted which standbys have followed the present writer
-	// (docs/adr/0260).
+	// Followers enables tracking which standbys have replicated from the current writer
+	// (docs/adr/0040).
 	Followers Rules = 4
 
-	// Outcomes: decisions bear what became of them (docs/adr/0221).
+	// Outcomes enables recording outcomes on decisions.
 	Outcomes Rules = 4
 
-	// ProbeOptions: the probes of a group have options and expectations (docs/adr/0240).
+	// ProbeOptions enables options and expectations on probes.
 	ProbeOptions Rules = 4
 
-	// Balance: a group may say how its routers share out work (docs/adr/0200,
-	// docs/adr/0266), and for how long they wait for answers.
+	// Balance enables a group's load balancing and response timeout settings.
 	Balance Rules = 4
 
-	// Rollouts: a group may name the release that it runs, and another may be rolled
-	// out (docs/adr/0230).
+	// Rollouts enables release artifacts and canary rollouts.
 	Rollouts Rules = 4
 
-	// People: a token may admit a person (docs/adr/0262).
+	// People enables join tokens for users.
 	People Rules = 4
 
-	// Models: how models did is agreed, and one may be promoted (docs/adr/0290).
+	// Models enables replicated model statistics and model promotion.
 	Models Rules = 4
 
 	// Availability enables manual failover in any state, rolling restarts, API tokens
@@ -56,7 +55,7 @@ const (
 // known refuses those of a later release.
 func (r Rules) known() error {
 	if r > Newest {
-		return fmt.Errorf("%w: the cluster goes by rules %d, this server knows them up to %d", ErrTooNew, r, Newest)
+		return fmt.Errorf("%w: the cluster feature version is %d, but this server supports up to %d", ErrTooNew, r, Newest)
 	}
 	return nil
 }
@@ -112,18 +111,18 @@ func since(c Command) Rules {
 	return 0
 }
 
-// MayWrite refuses commands that would stop the servers of the release before, were
-// they in the log. Whoever proposes such a command asks first.
+// MayWrite returns an error if a command needs a higher cluster feature version.
+// Proposers must call it first, because such a command would stop older servers.
 func (s State) MayWrite(commands ...Command) error {
 	for _, c := range commands {
 		if need := since(c); !s.Has(need) {
-			return fmt.Errorf("%w: it takes rules %d, and the cluster goes by %d: they rise a day after the last server was upgraded", forestall.ErrRefused, need, max(s.cluster.Rules, 1))
+			return fmt.Errorf("%w: requires cluster feature version %d (current: %d); upgrade all servers and retry after 24 hours", forestall.ErrRefused, need, max(s.cluster.Rules, 1))
 		}
 	}
 	return nil
 }
 
-// Has reports whether Apply goes by r already.
+// Has reports whether the cluster feature version is at least r.
 func (s State) Has(r Rules) bool { return s.cluster.Rules >= r }
 
 // usesServiceOptions reports whether spec sets a process, router or Redis field

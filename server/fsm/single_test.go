@@ -55,7 +55,7 @@ func TestNobodyBeginsToWriteBeforeTheFinalPositionIsReplayed(t *testing.T) {
 	}
 	for name, replayed := range map[string]forestall.Position{
 		"a byte short":               {Timeline: 3, Offset: 999},
-		"not known":                  {},
+		"final position is unknown":                  {},
 		"further, on one before":     {Timeline: 2, Offset: 2000},
 		"further, on a later branch": {Timeline: 4, Offset: 2000},
 	} {
@@ -80,7 +80,7 @@ func TestTheEndOfALeaseIsProofOnlyWhenItIsOverAndStopsTheWriter(t *testing.T) {
 		{"no evidence", LeaseOver{}, nil, "guard proof"},
 		{"another epoch's", LeaseOver{Epoch: 1, Idle: time.Minute}, nil, "guard proof"},
 		{"over without the drift", LeaseOver{Epoch: 2, Idle: 4200 * time.Millisecond}, nil, "guard proof"},
-		{"it stops nobody", LeaseOver{Epoch: 2, Idle: time.Minute}, SetFenceable{Resource: "db-1"}, "guard proof: nothing is known to stop"},
+		{"it stops nobody", LeaseOver{Epoch: 2, Idle: time.Minute}, SetFenceable{Resource: "db-1"}, "guard proof: nothing other than its agent is known to stop"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := moving(t, forestall.Failover)

@@ -28,7 +28,7 @@ const (
 	maxRecordBytes  = 16 << 20
 )
 
-// Snapshot writes the state. The same state gives the same bytes.
+// Snapshot writes the state to w. The encoding is deterministic.
 func (s State) Snapshot(w io.Writer) error {
 	h := sha256.New()
 	b := bufio.NewWriter(io.MultiWriter(w, h))
@@ -44,8 +44,9 @@ func (s State) Snapshot(w io.Writer) error {
 	return nil
 }
 
-// Digest is the SHA-256 at the end of the state's snapshot: two servers with
-// the same index have the same one, or one of them is wrong.
+// Digest returns the SHA-256 checksum of the state's snapshot. Servers that applied
+// the same log with the same release have equal digests. Digests may differ between
+// releases, because stored messages may be worded differently.
 func (s State) Digest() [sha256.Size]byte {
 	h := sha256.New()
 	if err := s.write(h); err != nil {
@@ -181,8 +182,8 @@ func decodeAnswer(w *wire.Answer) (answer, error) {
 	return a, nil
 }
 
-// Restore reads what Snapshot wrote, to the last byte. ErrTooNew and ErrCorrupt
-// say what is wrong with it; nothing of a bad snapshot is used.
+// Restore reads a snapshot written by [State.Snapshot], consuming all of r. It returns
+// ErrTooNew or ErrCorrupt for an unusable snapshot, and never a partial state.
 func Restore(r io.Reader) (State, error) {
 	in := &reader{src: bufio.NewReader(r), hash: sha256.New()}
 	s, err := in.state()
@@ -206,7 +207,7 @@ func (in *reader) bytes(n int) ([]byte, error) {
 		got, err := io.ReadFull(in.src, b[len(b):min(n, cap(b))])
 		b = b[:len(b)+got]
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil, fmt.Errorf("%w: it ends early", ErrCorrupt)
+			return nil, fmt.Errorf("%w: the data is truncated", ErrCorrupt)
 		} else if err != nil {
 			return nil, err
 		}
@@ -228,7 +229,7 @@ func (in *reader) length() (int, error) {
 			return int(n), nil
 		}
 		if b[0] < 0x80 || shift >= 28 {
-			return 0, fmt.Errorf("%w: a record's length makes no sense", ErrCorrupt)
+			return 0, fmt.Errorf("%w: invalid record length", ErrCorrupt)
 		}
 	}
 }
@@ -239,11 +240,11 @@ func (in *reader) state() (State, error) {
 	case err != nil:
 		return State{}, err
 	case string(head[:len(snapshotMagic)]) != snapshotMagic:
-		return State{}, fmt.Errorf("%w: it does not begin as a snapshot does", ErrCorrupt)
+		return State{}, fmt.Errorf("%w: not a Forestall snapshot", ErrCorrupt)
 	case head[len(snapshotMagic)] > snapshotVersion:
 		return State{}, fmt.Errorf("%w: snapshot version %d, this release reads up to %d", ErrTooNew, head[len(snapshotMagic)], snapshotVersion)
 	case head[len(snapshotMagic)] != snapshotVersion:
-		return State{}, fmt.Errorf("%w: there never was a snapshot version %d", ErrCorrupt, head[len(snapshotMagic)])
+		return State{}, fmt.Errorf("%w: invalid snapshot version %d", ErrCorrupt, head[len(snapshotMagic)])
 	}
 	// The records are read and hashed before any is believed.
 	var records [][]byte
@@ -267,10 +268,10 @@ func (in *reader) state() (State, error) {
 		return State{}, err
 	}
 	if string(sum) != string(want) {
-		return State{}, fmt.Errorf("%w: its checksum does not fit", ErrCorrupt)
+		return State{}, fmt.Errorf("%w: checksum mismatch", ErrCorrupt)
 	}
 	if _, err := in.src.ReadByte(); !errors.Is(err, io.EOF) {
-		return State{}, fmt.Errorf("%w: something follows its end", ErrCorrupt)
+		return State{}, fmt.Errorf("%w: trailing data after the checksum", ErrCorrupt)
 	}
 	return in.build(records)
 }
@@ -286,19 +287,19 @@ func (in *reader) build(records [][]byte) (State, error) {
 			return State{}, fmt.Errorf("record %d: %w", i, err)
 		}
 		if _, header := w.Record.(*wire.SnapshotRecord_Header); header != (i == 0) {
-			return State{}, fmt.Errorf("record %d: %w: the header comes first, and once", i, ErrCorrupt)
+			return State{}, fmt.Errorf("record %d: %w: expected exactly one header, as the first record", i, ErrCorrupt)
 		}
 		place, err := s.restore(&w)
 		if err != nil {
 			return State{}, fmt.Errorf("record %d: %w", i, err)
 		}
 		if place <= in.last {
-			return State{}, fmt.Errorf("record %d: %w: it is out of order", i, ErrCorrupt)
+			return State{}, fmt.Errorf("record %d: %w: out of order", i, ErrCorrupt)
 		}
 		in.last = place
 	}
 	if len(records) == 0 {
-		return State{}, fmt.Errorf("%w: it has no header", ErrCorrupt)
+		return State{}, fmt.Errorf("%w: missing header", ErrCorrupt)
 	}
 	if err := s.consistent(); err != nil {
 		return State{}, err
@@ -377,7 +378,7 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 		s.alarms.put(v.ID, v)
 		return "\x0f" + v.ID, errors.Join(err, checkOutcome(v.Outcome))
 	default:
-		return "", fmt.Errorf("%w: a record that it does not know", ErrTooNew)
+		return "", fmt.Errorf("%w: unknown record type", ErrTooNew)
 	}
 }
 
@@ -388,11 +389,11 @@ func (s *State) consistent() error {
 		return fmt.Errorf("%w: "+format, append([]any{ErrCorrupt}, args...)...)
 	}
 	if s.decisionsOf.n != s.decisions.n || s.seenOrder.n != s.seen.n {
-		return bad("two records have one number")
+		return bad("two records have the same sequence number")
 	}
 	for r := range s.Resources() {
 		if _, ok := s.Group(r.Group); !ok || strings.Contains(string(r.Group), "\x00") {
-			return bad("resource %q is of group %q, which is not there", r.ID, r.Group)
+			return bad("resource %q belongs to missing group %q", r.ID, r.Group)
 		}
 	}
 	for o := range s.Operations() {
@@ -403,28 +404,28 @@ func (s *State) consistent() error {
 			return bad("operation %q has no step", o.ID)
 		}
 		if o.Sequence > s.seq {
-			return bad("operation %q comes from the future", o.ID)
+			return bad("operation %q is newer than the snapshot", o.ID)
 		}
 	}
 	units := s.Units()
 	for g := range s.Groups() {
 		for _, on := range g.Spec.DependsOn {
 			if _, ok := s.Group(on); !ok || !slices.Contains(units[on], g.Spec.ID) {
-				return bad("group %q depends on %q, which is not there or depends on it", g.Spec.ID, on)
+				return bad("group %q has a missing or circular dependency on %q", g.Spec.ID, on)
 			}
 		}
 		if _, ok := s.Operation(g.Operation); !ok && g.Operation != "" {
-			return bad("operation %q of group %q is not there", g.Operation, g.Spec.ID)
+			return bad("operation %q of group %q is missing", g.Operation, g.Spec.ID)
 		}
 	}
 	for d := range s.decisions.values() {
 		if _, ok := s.Group(d.Group); !ok || d.seq > s.seq {
-			return bad("decision %q of group %q", d.ID, d.Group)
+			return bad("decision %q of group %q is inconsistent with the snapshot", d.ID, d.Group)
 		}
 	}
 	for id, a := range s.seen.all("") {
 		if a.seq > s.seq || a.index > s.index {
-			return bad("answer to %q comes from the future", id)
+			return bad("result of request %q is newer than the snapshot", id)
 		}
 	}
 	return nil

@@ -1,7 +1,9 @@
-// Package fsm is the replicated state machine: an immutable State and Apply,
-// which returns the next one. It enforces the transitions and safety rules of
-// docs/architecture.md, whoever proposes, and knows no clock, disk, network or
-// Raft library.
+// Package fsm implements Forestall's replicated state machine.
+//
+// [State] is an immutable view of the cluster, and [State.Apply] returns the next one.
+// Apply enforces the allowed transitions and the safety rules in docs/concepts.md,
+// regardless of who proposed a command. The package is deterministic: it uses no
+// clock, disk, network or Raft library.
 package fsm
 
 import (
@@ -11,11 +13,11 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// State is one version of everything that is agreed. It is immutable: Apply
-// returns another that shares what did not change, so a State may be read by
-// any goroutine for as long as it likes. The zero State is empty, as New is.
+// State is one version of the replicated cluster state. It is immutable and safe for
+// concurrent use: Apply returns a new State that shares the unchanged data. The zero
+// value is an empty state.
 //
-// All listings are ordered by key (id), except where a method says otherwise.
+// Listings are ordered by ID unless a method documents otherwise.
 type State struct {
 	index   uint64
 	now     time.Time // of the newest entry; goes back only by turnBack
@@ -45,18 +47,18 @@ type State struct {
 	seenOrder    table[string]                // number -> request id
 }
 
-// Cluster is what holds for all of it.
+// Cluster holds the cluster-wide state.
 type Cluster struct {
 	ID       string
 	LeaseTTL time.Duration
-	// EpochFloor is at least every epoch ever issued; a new group begins above it.
+	// EpochFloor is an upper bound on all epochs issued so far. New groups start above it.
 	EpochFloor uint64
-	Rules      Rules // that Apply goes by; 0: the first
-	// Lift is what revisions are above the indexes of the log: it rises when an older
-	// state is taken up, so that no revision is ever given twice.
+	Rules      Rules // cluster feature version; 0 means version 1
+	// Lift is the offset added to Raft log indexes to form revisions. It increases on
+	// recovery, so that no revision is reused.
 	Lift uint64
-	// Known is until when the state knows what was agreed, where an older one was taken
-	// up; zero: nothing was ever lost.
+	// Known is the time up to which a recovered state is complete. It is zero if no state
+	// was ever lost.
 	Known time.Time
 }
 
@@ -83,17 +85,17 @@ func (s *State) tables() []anyTable {
 	}
 }
 
-// Index is that of the newest entry applied; 0 before the first.
+// Index returns the index of the last applied entry, or 0 if there is none.
 func (s State) Index() uint64 { return s.index }
 
-// Now is the time of the newest entry by its proposer's clock; it goes back only
-// when that is more than ClockTolerance behind.
+// Now returns the time of the last applied entry, on its proposer's clock. It moves
+// backwards only if that clock is more than ClockTolerance behind.
 func (s State) Now() time.Time { return s.now }
 
-// Cluster is what InitCluster set, and the epoch floor.
+// Cluster returns the cluster-wide state.
 func (s State) Cluster() Cluster { return s.cluster }
 
-// ClusterID is empty before InitCluster.
+// ClusterID returns the cluster's ID, or "" before InitCluster.
 func (s State) ClusterID() string { return s.cluster.ID }
 
 // Environment returns the environment named id.
@@ -129,13 +131,13 @@ func (s State) ResourcesOf(g forestall.GroupID) []forestall.Resource {
 	return lookUp(s.resourcesOf, s.resources, under(g))
 }
 
-// Operation returns the operation named id, while it is kept: all that run and
-// the newest 32 ended ones of each group.
+// Operation returns the operation with the given ID. The state retains all unfinished
+// operations and each group's last 32 finished ones.
 func (s State) Operation(id forestall.OperationID) (forestall.Operation, bool) {
 	return s.operations.get(string(id))
 }
 
-// Operations yields all operations that are kept.
+// Operations yields all retained operations.
 func (s State) Operations() iter.Seq[forestall.Operation] { return s.operations.values() }
 
 // OperationsOf lists the operations of a group in the order in which they began.
@@ -154,14 +156,14 @@ func (s State) RunningOperations() []forestall.Operation {
 	return lookUp(s.unended, s.operations, "")
 }
 
-// Decision returns the decision named id, while it is kept: the newest 64 of
-// each group.
+// Decision returns the decision with the given ID. The state retains each group's last
+// 64 decisions.
 func (s State) Decision(id forestall.DecisionID) (forestall.Decision, bool) {
 	d, ok := s.decisions.get(string(id))
 	return d.Decision, ok
 }
 
-// Decisions yields all decisions that are kept.
+// Decisions yields all retained decisions.
 func (s State) Decisions() iter.Seq[forestall.Decision] {
 	return func(yield func(forestall.Decision) bool) {
 		for d := range s.decisions.values() {
@@ -185,8 +187,8 @@ func (s State) DecisionsOf(g forestall.GroupID) []forestall.Decision {
 // Holds lists the holds in force at Now, by mode, scope and name.
 func (s State) Holds() []forestall.Hold { return s.holds.list("") }
 
-// HoldsAt lists what holds at now: the holds, and each group that is in a
-// maintenance window of its own file.
+// HoldsAt returns the stored holds, plus one for each group whose spec has a
+// maintenance window open at now.
 func (s State) HoldsAt(now time.Time) []forestall.Hold {
 	all := s.Holds()
 	for g := range s.Groups() {
@@ -197,22 +199,23 @@ func (s State) HoldsAt(now time.Time) []forestall.Hold {
 	return all
 }
 
-// Storms lists the latched storms, by environment.
+// Storms returns a record for each environment that is in storm mode.
 func (s State) Storms() []forestall.Storm { return s.storms.list("") }
 
-// Alerts lists what fires and what ended lately, by name, group and subject.
+// Alerts returns firing and recently resolved alerts, ordered by name, group and
+// subject.
 func (s State) Alerts() []forestall.Alert { return s.alerts.list("") }
 
 // Model returns the model of that version.
 func (s State) Model(version string) (forestall.Model, bool) { return s.models.get(version) }
 
-// Models lists the models that are known, by version.
+// Models returns the registered models, ordered by version.
 func (s State) Models() []forestall.Model { return s.models.list("") }
 
-// Alarm returns the alarm named id, while it is kept.
+// Alarm returns the positive prediction with the given ID, if it is still retained.
 func (s State) Alarm(id string) (forestall.Alarm, bool) { return s.alarms.get(id) }
 
-// Alarms lists the newest that models raised, in the order of their ids.
+// Alarms returns the models' recent positive predictions, ordered by ID.
 func (s State) Alarms() []forestall.Alarm { return s.alarms.list("") }
 
 // Token returns the join token named id.
@@ -243,7 +246,7 @@ func follow[K ~string, T any](index table[K], values table[T], prefix string) it
 		for _, id := range index.all(prefix) {
 			v, ok := values.get(string(id))
 			if !ok {
-				panic("fsm: index names " + string(id) + ", which is not there")
+				panic("fsm: index refers to " + string(id) + ", which does not exist")
 			}
 			if !yield(v) {
 				return

@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Reached is how much of its group's log a resource has on disk.
+// Reached is the replication position that a resource has flushed to disk.
 type Reached struct {
 	Resource forestall.ResourceID
 	Position forestall.Position
@@ -21,22 +21,22 @@ func (t *tx) orderSync(c OrderSync) error {
 	if !ok {
 		return unknown("group", c.Group)
 	}
-	what := fmt.Sprintf("order synchrony of %s", c.Group)
+	what := fmt.Sprintf("set synchronous standbys of %s", c.Group)
 	if err := checkEpoch(g, c.Epoch); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	i := slices.IndexFunc(t.ResourcesOf(c.Group), func(r forestall.Resource) bool { return r.Role == forestall.RoleWriter })
 	if i < 0 {
-		return no("%s: guard writer: nothing writes", what)
+		return no("%s: guard writer: the group has no writer", what)
 	}
 	writer := t.ResourcesOf(c.Group)[i].ID
 	for _, m := range c.Next.Members {
 		if r, ok := t.Resource(m); !ok || r.Group != c.Group || m == writer {
-			return no("%s: guard members: %s is no other resource of the group", what, m)
+			return no("%s: guard members: %s must be a resource of the group other than the writer", what, m)
 		}
 	}
 	if n := c.Next; n.K < 0 || n.K > len(n.Members) || n.K == 0 && len(n.Members) > 0 || !slices.IsSorted(n.Members) || len(slices.Compact(slices.Clone(n.Members))) != len(n.Members) {
-		return badField("next", n.String(), "wait for 1 to all of the members, sorted, or for nobody")
+		return badField("next", n.String(), "list distinct members in sorted order and require between 1 and all of them, or leave the set empty")
 	}
 	s := g.Sync
 	switch {
@@ -46,7 +46,7 @@ func (t *tx) orderSync(c OrderSync) error {
 		s.Held = forestall.Synchrony{}
 	}
 	s.Held, s.Ordered, s.Settled, s.Since, s.Index = s.Held.Either(c.Next), c.Next, false, t.now, t.index
-	t.putSync(g, s, "%s is to wait for %s; until it does, each commit has reached %s", writer, s.Ordered, s.Held)
+	t.putSync(g, s, "synchronous standby set of %s is changing to %s; until then, commits are guaranteed on: %s", writer, s.Ordered, s.Held)
 	return nil
 }
 
@@ -59,7 +59,7 @@ func (t *tx) settleSync(c SettleSync) error {
 	}
 	s := g.Sync
 	if s.Index == 0 || c.Order != s.Index {
-		return fmt.Errorf("settle synchrony of %s: order %d is not the last, which is %d: %w", c.Group, c.Order, s.Index, forestall.ErrConflict)
+		return fmt.Errorf("confirm synchronous standbys of %s: change %d was superseded by %d: %w", c.Group, c.Order, s.Index, forestall.ErrConflict)
 	}
 	if s.Settled {
 		return nil
@@ -71,10 +71,10 @@ func (t *tx) settleSync(c SettleSync) error {
 		}
 	}
 	if len(have) < s.Ordered.K {
-		return no("settle synchrony of %s: guard caught-up: %d of %s have what was written before %s", c.Group, len(have), s.Ordered, c.From)
+		return no("confirm synchronous standbys of %s: guard caught-up: only %d members of the set (%s) have reached %s", c.Group, len(have), s.Ordered, c.From)
 	}
 	s.Held, s.Settled = s.Ordered, true
-	t.putSync(g, s, "each commit of %s reaches %s", s.Writer, s.Held)
+	t.putSync(g, s, "synchronous standby set of %s is now %s", s.Writer, s.Held)
 	return nil
 }
 
@@ -115,20 +115,21 @@ func (t *tx) noteFollower(c NoteFollower) error {
 	return nil
 }
 
-// Follows says why r may not take the place of a writer that o lost: it never followed
-// that one. Nil: it did, or nothing is lost by it, or a person asked for just that.
+// Follows returns an error if r may not replace the failed writer in o because r never
+// replicated from it. The check is skipped if no data can be lost that way, or if an
+// operator requested the failover.
 func Follows(g forestall.Group, o forestall.Operation, r forestall.Resource) error {
 	if r.StaleSince.IsZero() || r.Tier == forestall.Cold || o.Kind != forestall.Failover || o.Final.Known() || Keeps(g, o) ||
 		o.RequestedBy != ActorPlanner && !o.Escalated {
 		return nil
 	}
-	return no("guard follower: %s has not followed %s since that began to write", r.ID, o.Source)
+	return no("guard follower: %s has not replicated from %s since it became the writer", r.ID, o.Source)
 }
 
-// Keeps reports whether o must keep each commit that g's writer acknowledged,
-// although nobody can say where its data ends: a failover, where the group has
-// commits wait for standbys. A person who asks for one may accept a loss; nobody
-// was asked about one that a planned move became.
+// Keeps reports whether o must preserve every acknowledged commit although the
+// writer's final position is unknown. This applies to automatic failovers and
+// escalated switchovers under synchronous replication. An operator who requests a
+// failover may accept data loss.
 func Keeps(g forestall.Group, o forestall.Operation) bool {
 	return g.Sync.Writer != "" && g.Spec.Capabilities().Sync.Standbys > 0 &&
 		o.Kind == forestall.Failover && !o.Final.Known() && (o.RequestedBy == ActorPlanner || o.Escalated)
@@ -143,7 +144,7 @@ func checkKept(_ *tx, m *move) error {
 		return Follows(m.group, m.operation, m.before)
 	}
 	if held.K == 0 {
-		return no("guard synchrony: no standby of %s is known to have each acknowledged commit", m.before.Group)
+		return no("guard synchrony: no standby of %s is confirmed to have all acknowledged commits", m.before.Group)
 	}
 	var most forestall.Position
 	compared := map[forestall.ResourceID]forestall.Position{}
@@ -157,11 +158,11 @@ func checkKept(_ *tx, m *move) error {
 	}
 	switch own, ok := compared[m.Resource]; {
 	case !ok:
-		return no("guard synchrony: %s is not known to have each acknowledged commit: %s have", m.Resource, held)
+		return no("guard synchrony: %s is not confirmed to have all acknowledged commits (synchronous standby set: %s)", m.Resource, held)
 	case len(compared) < held.Quorum():
-		return no("guard synchrony: %s have each acknowledged commit, and of these %d were compared, not %d", held, len(compared), held.Quorum())
+		return no("guard synchrony: the synchronous standby set is %s; positions of %d members were compared, but %d are required", held, len(compared), held.Quorum())
 	case own.Less(most):
-		return no("guard synchrony: %s has %s, and another has %s", m.Resource, own, most)
+		return no("guard synchrony: %s is at %s, behind another standby at %s", m.Resource, own, most)
 	}
 	return nil
 }

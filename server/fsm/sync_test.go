@@ -98,10 +98,10 @@ func TestAFailoverTakesOnlyWhoIsKnownToHaveEachAcknowledgedCommit(t *testing.T) 
 		want     string
 	}{
 		"nobody has each":             {waits(0), []Reached{{"db-2", at(70)}}, "no standby of db is known"},
-		"another was waited for":      {waits(1, "db-3"), []Reached{{"db-2", at(70)}, {"db-3", at(60)}}, "db-2 is not known"},
-		"one of two was compared":     {waits(1, "db-2", "db-3"), []Reached{{"db-2", at(70)}}, "1 were compared, not 2"},
-		"the same one was seen twice": {waits(1, "db-2", "db-3"), []Reached{{"db-2", at(70)}, {"db-2", at(70)}}, "1 were compared, not 2"},
-		"the other has more":          {waits(1, "db-2", "db-3"), []Reached{{"db-2", at(70)}, {"db-3", at(71)}}, "another has 1/0/47"},
+		"another was waited for":      {waits(1, "db-3"), []Reached{{"db-2", at(70)}, {"db-3", at(60)}}, "db-2 is not confirmed"},
+		"one of two was compared":     {waits(1, "db-2", "db-3"), []Reached{{"db-2", at(70)}}, "1 members were compared, but 2"},
+		"the same one was seen twice": {waits(1, "db-2", "db-3"), []Reached{{"db-2", at(70)}, {"db-2", at(70)}}, "1 members were compared, but 2"},
+		"the other has more":          {waits(1, "db-2", "db-3"), []Reached{{"db-2", at(70)}, {"db-3", at(71)}}, "another standby at 1/0/47"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, c := begin(x.held, ActorPlanner, x.compared...)

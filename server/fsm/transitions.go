@@ -70,49 +70,49 @@ type move struct {
 // quarantine, where its health is still followed.
 var rules = []rule{
 	{T2, "readiness evidence complete", "none/*/provisioning", "standby/healthy/steady", provisioners, false, []guard{ready, addressed, lasting}},
-	{T2, "serves beside a new release, to compare with", "none/*/provisioning", "none/healthy/baseline", rollouts, false, []guard{ready, addressed, baseline}},
-	{T2, "ready again after T3", "standby/*/provisioning", "standby/healthy/steady", nil, false, []guard{ready}},
-	{T3, "readiness ran out, or drill failed", "standby/*/steady", "=/=/provisioning", nil, false, nil},
-	{T4, "over the enter threshold, or the progress probe fails", "*/healthy/*", "=/degraded/=", nil, false, []guard{learned}},
-	{T5, "below the exit threshold for the hold-down", "*/degraded/*", "=/healthy/=", nil, false, nil},
-	{T6, "evidence ran out", "*/healthy|degraded|failed/*", "=/unknown/=", nil, false, nil},
-	{T7, "down, seen by enough observers or by its own agent", "*/healthy|degraded|unknown/*", "=/failed/=", nil, false, []guard{learned, observed}},
-	{T8, "moved away from", "serving|writer/healthy|degraded|unknown/steady", "=/=/draining", drainers, true, nil},
+	{T2, "serving as the baseline for a new release", "none/*/provisioning", "none/healthy/baseline", rollouts, false, []guard{ready, addressed, baseline}},
+	{T2, "ready again", "standby/*/provisioning", "standby/healthy/steady", nil, false, []guard{ready}},
+	{T3, "readiness expired, or a drill failed", "standby/*/steady", "=/=/provisioning", nil, false, nil},
+	{T4, "score above the degraded threshold, or the progress probe is failing", "*/healthy/*", "=/degraded/=", nil, false, []guard{learned}},
+	{T5, "score below the clear threshold for the hold-down period", "*/degraded/*", "=/healthy/=", nil, false, nil},
+	{T6, "evidence expired", "*/healthy|degraded|failed/*", "=/unknown/=", nil, false, nil},
+	{T7, "reported down by enough observers or by its own agent", "*/healthy|degraded|unknown/*", "=/failed/=", nil, false, []guard{learned, observed}},
+	{T8, "draining before a move", "serving|writer/healthy|degraded|unknown/steady", "=/=/draining", drainers, true, nil},
 	{T9, "drained", "serving|writer/*/draining", "=/=/fencing", stoppers, true, nil},
-	{T10, "fenced, with rule 1's proof", "standby|serving|writer/*/fencing", "none/=/quarantine", endings, false, []guard{fenced}},
+	{T10, "fencing confirmed", "standby|serving|writer/*/fencing", "none/=/quarantine", endings, false, []guard{fenced}},
 	{T11, "activation begins", "standby/healthy|degraded/steady", "=/=/activating", activators, true, []guard{ready, fit, rested, committed, wanted, replayed, kept}},
 	{T11, "activation is verified", "standby/healthy|degraded|unknown/activating", "serving|writer/=|healthy/steady", activators, false, []guard{policyRole, committed, sole, wanted}},
-	{T13, "failed carrier is fenced", "serving|writer/failed/steady|draining", "=/=/fencing", gone, true, nil},
-	{T14, "re-synced from the present carrier", "none/healthy/quarantine", "standby/=/steady", activators, false, []guard{ready, rested, addressed}},
-	{T14, "is made a standby of the present writer", "none/*/quarantine", "=/unknown/provisioning", provisioners, true, []guard{single}},
-	{T14, "its own data ends at the final position: granted again", "none/*/quarantine", "standby/unknown/activating", fencers, true, []guard{source, single, committed, replayed, alone}},
+	{T13, "fencing the failed active instance", "serving|writer/failed/steady|draining", "=/=/fencing", gone, true, nil},
+	{T14, "resynchronized from the active instance", "none/healthy/quarantine", "standby/=/steady", activators, false, []guard{ready, rested, addressed}},
+	{T14, "rejoining as a standby of the current writer", "none/*/quarantine", "=/unknown/provisioning", provisioners, true, []guard{single}},
+	{T14, "reactivated because its data reaches the final position", "none/*/quarantine", "standby/unknown/activating", fencers, true, []guard{source, single, committed, replayed, alone}},
 	{T15, "standby is no longer needed", "standby/*/steady|provisioning", "none/=/retiring", retirers, false, []guard{idle}},
-	{T15, "quarantine is over, or provisioning is undone", "none/*/quarantine|provisioning", "none/=/retiring", retirers, false, []guard{idle}},
+	{T15, "quarantine ended, or provisioning was rolled back", "none/*/quarantine|provisioning", "none/=/retiring", retirers, false, []guard{idle}},
 	{T17, "fresh evidence", "*/unknown|failed/*", "=/healthy|degraded/=", nil, false, nil},
-	{T17, "restarted in place, evidence still to come", "serving|writer/failed/steady", "=/unknown/=", restarts, false, nil},
-	{T18, "provisioning ended badly", "none/*/provisioning", "none/failed/quarantine|retiring", provisioners, false, nil},
-	{T18, "activation ended badly: to be fenced", "standby/*/activating", "=/failed/fencing", activators, false, nil},
-	{T18, "activation ended badly, in a group of many writers", "standby/*/activating", "none/failed/quarantine", activators, false, []guard{many}},
-	{T19, "undo of the drain", "serving|writer/*/draining", "=/=/steady", undoers, false, []guard{undoing, source}},
-	{T19, "undo of the fence", "serving|writer/*/fencing", "=/=/steady", undoers, false, []guard{undoing, source, regranted}},
-	{T19, "undo of the fence, though it is proven", "none/*/quarantine", "serving|writer/=/steady", undoers, false, []guard{undoing, source, regranted, policyRole, sole}},
-	{T19, "undo of an activation that had begun", "standby/*/activating", "=/=/steady", undoers, false, []guard{undoing, destination}},
-	{T19, "undo of an activation, the source still serving", "serving/*/steady|draining", "standby/=/steady", undoers, false, []guard{undoing, destination, many, another, idle}},
+	{T17, "restarted in place, awaiting evidence", "serving|writer/failed/steady", "=/unknown/=", restarts, false, nil},
+	{T18, "provisioning failed", "none/*/provisioning", "none/failed/quarantine|retiring", provisioners, false, nil},
+	{T18, "activation failed; fencing is required", "standby/*/activating", "=/failed/fencing", activators, false, nil},
+	{T18, "activation failed in a multi-writer group", "standby/*/activating", "none/failed/quarantine", activators, false, []guard{many}},
+	{T19, "drain rolled back", "serving|writer/*/draining", "=/=/steady", undoers, false, []guard{undoing, source}},
+	{T19, "fencing rolled back", "serving|writer/*/fencing", "=/=/steady", undoers, false, []guard{undoing, source, regranted}},
+	{T19, "completed fence rolled back", "none/*/quarantine", "serving|writer/=/steady", undoers, false, []guard{undoing, source, regranted, policyRole, sole}},
+	{T19, "unfinished activation rolled back", "standby/*/activating", "=/=/steady", undoers, false, []guard{undoing, destination}},
+	{T19, "activation rolled back while the source is still serving", "serving/*/steady|draining", "standby/=/steady", undoers, false, []guard{undoing, destination, many, another, idle}},
 }
 
 var (
 	ready = guard{"readiness", func(t *tx, m *move) error {
 		switch at := m.after.ReadyAt; {
 		case at.IsZero():
-			return no("guard readiness: %s was never proven ready", m.Resource)
+			return no("guard readiness: %s has never passed a readiness check", m.Resource)
 		case (m.after.Tier == "" || m.after.Tier == forestall.Hot) && t.now.Sub(at) > ReadinessTTL:
-			return no("guard readiness: %s was last ready %s ago, more than %s", m.Resource, t.now.Sub(at), ReadinessTTL)
+			return no("guard readiness: %s was last ready %s ago; the limit is %s", m.Resource, t.now.Sub(at), ReadinessTTL)
 		}
 		return nil
 	}}
 	addressed = guard{"address", func(_ *tx, m *move) error {
 		if m.after.Address == "" && m.after.Tier != forestall.Cold {
-			return no("guard address: it is not known where %s is reached", m.Resource)
+			return no("guard address: %s has no known address", m.Resource)
 		}
 		return nil
 	}}
@@ -136,38 +136,38 @@ var (
 	kept     = guard{"synchrony", checkKept}
 	fit      = guard{"health", func(_ *tx, m *move) error {
 		if m.before.Health != forestall.Healthy && m.operation.Kind != forestall.Failover {
-			return no("guard health: %s is %s, and only a failover may activate what is not healthy", m.Resource, m.before.Health)
+			return no("guard health: %s is %s; only a failover may activate an unhealthy resource", m.Resource, m.before.Health)
 		}
 		return nil
 	}}
 	rested = guard{"hold-down", func(t *tx, m *move) error {
 		if m.before.HoldDownUntil.After(t.now) && m.operation.RequestedBy == ActorPlanner {
-			return no("guard hold-down: %s recovered and is not eligible for another %s", m.Resource, m.before.HoldDownUntil.Sub(t.now))
+			return no("guard hold-down: %s recently recovered and is not eligible for another %s", m.Resource, m.before.HoldDownUntil.Sub(t.now))
 		}
 		return nil
 	}}
 	committed = guard{"commit-epoch", func(_ *tx, m *move) error {
 		if writers(m.group) == forestall.Single && !(m.operation.NoReturn && m.operation.Epoch == m.group.Epoch) {
-			return no("guard commit-epoch: a single writer is activated only after its operation committed an epoch with proof")
+			return no("guard commit-epoch: the operation must commit an epoch with fencing proof before activating a single writer")
 		}
 		return nil
 	}}
 	wanted = guard{"instances", func(t *tx, m *move) error {
 		want := max(1, m.group.Spec.Instances)
 		if n := t.carriers(m.before.Group); m.operation.Kind == forestall.PreProvision && n >= want {
-			return no("guard instances: %d of %d carry the work already", n, want)
+			return no("guard instances: %d of %d instances are already active", n, want)
 		}
 		return nil
 	}}
 	policyRole = guard{"writer-policy", func(_ *tx, m *move) error {
 		if want := carrierRole(m.group); m.after.Role != want {
-			return no("guard writer-policy: %s makes it %s, not %s", writers(m.group), want, m.after.Role)
+			return no("guard writer-policy: policy %s requires role %s, not %s", writers(m.group), want, m.after.Role)
 		}
 		return nil
 	}}
 	sole = guard{"sole-writer", func(t *tx, m *move) error {
 		if writers(m.group) == forestall.Single && t.carriers(m.before.Group) > 0 {
-			return no("guard sole-writer: another resource of %s is writer", m.before.Group)
+			return no("guard sole-writer: %s already has a writer", m.before.Group)
 		}
 		return nil
 	}}
@@ -182,19 +182,19 @@ var (
 	idle = guard{"route", func(t *tx, m *move) error { return t.unrouted(m.before) }}
 	many = guard{"writer-policy", func(_ *tx, m *move) error {
 		if writers(m.group) != forestall.Multi {
-			return no("guard writer-policy: %s, so it must be fenced with proof", writers(m.group))
+			return no("guard writer-policy: policy %s requires fencing proof", writers(m.group))
 		}
 		return nil
 	}}
 	single = guard{"writer-policy", func(_ *tx, m *move) error {
 		if writers(m.group) != forestall.Single {
-			return no("guard writer-policy: %s, so there is no final position", writers(m.group))
+			return no("guard writer-policy: a group with policy %s has no final replication position", writers(m.group))
 		}
 		return nil
 	}}
 	undoing = guard{"undo", func(_ *tx, m *move) error {
 		if m.operation.State != forestall.Undoing {
-			return no("guard undo: operation %s is %s, not being undone", m.operation.ID, m.operation.State)
+			return no("guard undo: operation %s is %s, not rolling back", m.operation.ID, m.operation.State)
 		}
 		return nil
 	}}
@@ -203,19 +203,19 @@ var (
 	baseline    = guard{"baseline", is("baseline", func(o forestall.Operation) forestall.ResourceID { return o.Baseline })}
 	lasting     = guard{"lasting", func(_ *tx, m *move) error {
 		if m.Resource == m.operation.Baseline {
-			return no("guard lasting: %s is the baseline of %s, and is nobody's standby", m.Resource, m.operation.ID)
+			return no("guard lasting: %s is the baseline of rollout %s and cannot become a standby", m.Resource, m.operation.ID)
 		}
 		return nil
 	}}
 	regranted = guard{"epoch", func(_ *tx, m *move) error {
 		if writers(m.group) == forestall.Single && m.Epoch <= m.before.Epoch {
-			return no("guard epoch: its writes were stopped under epoch %d; commit the next one for it first", m.before.Epoch)
+			return no("guard epoch: writes were stopped in epoch %d; commit a new epoch first", m.before.Epoch)
 		}
 		return nil
 	}}
 	another = guard{"last", func(t *tx, m *move) error {
 		if t.carriers(m.before.Group) < 2 {
-			return no("guard last: nothing else carries the work of %s", m.before.Group)
+			return no("guard last: %s has no other active instance", m.before.Group)
 		}
 		return nil
 	}}
@@ -240,9 +240,9 @@ func checkReplayed(_ *tx, m *move) error {
 	case writers(m.group) != forestall.Single:
 		return nil
 	case !final.Known() && at.Known() && slices.Contains(movers, m.operation.Kind):
-		return no("guard final-position: %s has data, and it is not known where that of the writer before ends", m.Resource)
+		return no("guard final-position: %s holds data, but the former writer's final position is unknown", m.Resource)
 	case final.Known() && (at.Timeline != final.Timeline || at.Offset < final.Offset):
-		return no("guard final-position: %s has replayed %s of %s", m.Resource, at, final)
+		return no("guard final-position: %s has replayed to %s but must reach %s", m.Resource, at, final)
 	}
 	return nil
 }
@@ -259,11 +259,11 @@ func (t *tx) leaseOver(m *move) error {
 	ttl := t.cluster.LeaseTTL
 	switch l := m.Lease; {
 	case l.Epoch != m.group.Epoch:
-		return no("guard proof: it is about the lease of epoch %d, and %s is at %d", l.Epoch, m.before.Group, m.group.Epoch)
+		return no("guard proof: the expired lease is for epoch %d, but %s is at epoch %d", l.Epoch, m.before.Group, m.group.Epoch)
 	case l.Idle <= forestall.Outlasting(ttl):
 		return no("guard proof: the lease of %s may have been renewed %s ago, and lasts %s", m.Resource, l.Idle, forestall.Outlasting(ttl))
 	case m.before.Fenceable == "":
-		return no("guard proof: nothing is known to stop %s at the end of its lease but its agent", m.Resource)
+		return no("guard proof: nothing other than its agent is known to stop %s when its lease expires", m.Resource)
 	}
 	return t.Withholds(m.before, m.Lease.Withheld)
 }
@@ -281,10 +281,10 @@ func (t *tx) setFenceable(c SetFenceable) error {
 	return nil
 }
 
-// MayRenew says why resource r does not get the lease of epoch, or nil. What is
-// fenced because it failed gets none: else the end of its lease would never
-// come. A source that stops gracefully keeps it until it has, and one to which
-// its own stop is undone has it again.
+// MayRenew returns an error if resource r may not renew its lease for epoch. A failed
+// resource that is being fenced may not, or its lease would never expire. A source
+// that is stopping gracefully may renew until it has stopped, and again if the stop is
+// rolled back.
 func (s State) MayRenew(r forestall.ResourceID, epoch uint64) error {
 	res, ok := s.Resource(r)
 	if !ok {
@@ -313,17 +313,17 @@ func checkObserved(t *tx, m *move) error {
 		return nil
 	}
 	if m.Hard {
-		return no("guard observers: only the agent of node %s can see that its process set is gone, not %v", m.before.Node, m.Observers)
+		return no("guard observers: only the agent on node %s can confirm that the processes exited, not %v", m.before.Node, m.Observers)
 	}
 	if m.before.Health == forestall.Healthy {
-		return no("guard observers: %s is healthy, and only its own agent can say at once that it is gone", m.Resource)
+		return no("guard observers: %s is healthy; only its own agent can mark it failed immediately", m.Resource)
 	}
 	if storm, ok := t.storms.get(string(m.before.Environment)); ok && m.Proof != ProofPower && m.Proof != ProofGone {
-		return no("guard storm: %s is in storm mode (%s): proof from outside is needed", m.before.Environment, storm.Reason)
+		return no("guard storm: %s is in storm mode (%s); out-of-band confirmation of the failure is required", m.before.Environment, storm.Reason)
 	}
 	seen := slices.Compact(slices.Sorted(slices.Values(m.Observers)))
 	if want := policy(m.group).OnFailure.Observers; len(seen) < want {
-		return no("guard observers: %d vantage points of %d needed", len(seen), want)
+		return no("guard observers: %d observers reported the failure; %d are required", len(seen), want)
 	}
 	return nil
 }
@@ -381,7 +381,7 @@ func notListed(trigger Trigger) string {
 	case T12:
 		return "traffic is moved by PutRoute"
 	case T16:
-		return "a failback is an operation of its own"
+		return "a failback is a separate operation"
 	}
 	var rows []string
 	for _, row := range rules {
@@ -390,9 +390,9 @@ func notListed(trigger Trigger) string {
 		}
 	}
 	if len(rows) == 0 {
-		return "there is no such trigger"
+		return "unknown trigger"
 	}
-	return "it goes only " + strings.Join(rows, ", or ")
+	return "this trigger only allows " + strings.Join(rows, ", or ")
 }
 
 // permit checks what the row asks for, in a fixed order.
@@ -420,11 +420,11 @@ func (t *tx) ordered(row *rule, m *move) error {
 	m.operation = o
 	switch {
 	case !slices.Contains(row.kinds, o.Kind):
-		return no("guard operation: one of kind %s may not order it", o.Kind)
+		return no("guard operation: a %s operation may not request this transition", o.Kind)
 	case m.before.Claim != o.ID && !(m.before.Claim == "" && row.trigger == T15):
-		return no("guard claim: operation %s has not claimed it (claim %q)", o.ID, m.before.Claim)
+		return no("guard claim: operation %s has not claimed the resource (current claim: %q)", o.ID, m.before.Claim)
 	case row.begins && o.State == forestall.Undoing:
-		return no("guard undo: operation %s is being undone", o.ID)
+		return no("guard undo: operation %s is rolling back", o.ID)
 	}
 	if err := checkEpoch(m.group, m.Epoch); err != nil {
 		return err
@@ -449,11 +449,11 @@ func (t *tx) running(g forestall.Group, id forestall.OperationID) (forestall.Ope
 	o, ok := t.Operation(id)
 	switch {
 	case id == "":
-		return o, no("guard operation: it needs the running operation of %s", g.Spec.ID)
+		return o, no("guard operation: the running operation of %s must be specified", g.Spec.ID)
 	case !ok:
 		return o, unknown("operation", id)
 	case g.Operation != id:
-		return o, no("guard operation: %s is not the one of %s (which is %q)", id, g.Spec.ID, g.Operation)
+		return o, no("guard operation: %s is not the running operation of %s (current: %q)", id, g.Spec.ID, g.Operation)
 	case o.State == forestall.AwaitingApproval:
 		return o, no("guard operation: %s awaits approval", id)
 	}

@@ -244,7 +244,7 @@ func TestEachGuardBarsByItself(t *testing.T) {
 		{"an operation that is not there", multi, carrier, order(T8), func(_ *tx, c *Transition) { c.Operation = "op-9" }, "op-9", forestall.ErrUnknown},
 		{"another kind", multi, carrier, order(T8), editOp(func(o *forestall.Operation) { o.Kind = forestall.Drill }), "guard operation", forestall.ErrRefused},
 		{"awaiting approval", multi, carrier, order(T8), editOp(func(o *forestall.Operation) { o.State = forestall.AwaitingApproval }), "guard operation", forestall.ErrRefused},
-		{"being undone", multi, carrier, order(T8), editOp(func(o *forestall.Operation) { o.State, o.NoReturn = forestall.Undoing, false }), "guard undo", forestall.ErrRefused},
+		{"rolling back", multi, carrier, order(T8), editOp(func(o *forestall.Operation) { o.State, o.NoReturn = forestall.Undoing, false }), "guard undo", forestall.ErrRefused},
 		{"claimed by another", multi, carrier, order(T8), edit(func(x *forestall.Resource) { x.Claim = "op-2" }), "guard claim", forestall.ErrRefused},
 		{"an older epoch", multi, carrier, order(T8), func(_ *tx, c *Transition) { c.Epoch = 4 }, "guard epoch", forestall.ErrStaleEpoch},
 		{"an epoch never committed", multi, carrier, order(T8), func(_ *tx, c *Transition) { c.Epoch = 6 }, "guard epoch", forestall.ErrRefused},

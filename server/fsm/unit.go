@@ -9,17 +9,16 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Groups of which one depends on another are a unit (docs/adr/0105): they live
-// in one environment and move there one after the other, what others depend on
-// first. Each move is an operation of its own, with all its rules. What the unit
-// has in common is where it is to meet, and that only the planner is held to the
-// order: a person sees what they do.
+// Groups linked by depends_on form a unit. They run in one environment and move one at
+// a time, dependencies first. Each move is a separate operation with its own guards.
+// The groups share a target environment. The order is enforced only for automatic
+// operations.
 
 // planned are the kinds by which the planner moves what has not failed.
 var planned = []forestall.OperationKind{forestall.Switchover, forestall.Failback}
 
-// Units lists, by group, all groups of its unit in the order in which they move.
-// A group that moves by itself is not in it.
+// Units maps each group to all groups linked to it by depends_on, including itself, in
+// the order in which they move. Independent groups are omitted.
 func (s State) Units() map[forestall.GroupID][]forestall.GroupID {
 	joined := map[forestall.GroupID][]forestall.GroupID{}
 	for g := range s.Groups() {
@@ -66,8 +65,8 @@ func (s State) inOrder(all []forestall.GroupID) []forestall.GroupID {
 	}
 }
 
-// WhereIs is the environment in which a group's work is carried; empty where
-// nothing carries it, or resources in several do.
+// WhereIs returns the environment of a group's active instances, or "" if there are
+// none or they span several environments.
 func (s State) WhereIs(g forestall.GroupID) forestall.EnvironmentID {
 	var at forestall.EnvironmentID
 	for _, r := range s.ResourcesOf(g) {
@@ -82,8 +81,9 @@ func (s State) WhereIs(g forestall.GroupID) forestall.EnvironmentID {
 	return at
 }
 
-// Apart reports that a group's work is carried elsewhere than in env. What nothing
-// carries is a failure, which waits for no unit and keeps none waiting.
+// Apart reports whether the group is active outside env. It returns false for a group
+// with no active instance, so that a failed group neither waits for nor blocks the
+// groups linked to it.
 func (s State) Apart(g forestall.GroupID, env forestall.EnvironmentID) bool {
 	at := s.WhereIs(g)
 	return at != "" && at != env
@@ -93,24 +93,24 @@ func (s State) Apart(g forestall.GroupID, env forestall.EnvironmentID) bool {
 func (t *tx) joins(spec forestall.GroupSpec) error {
 	for i, on := range spec.DependsOn {
 		if g, ok := t.Group(on); !ok || g.Deleting {
-			return badField(fmt.Sprintf("depends_on[%d]", i), string(on), "name a group that exists: apply that one first")
+			return badField(fmt.Sprintf("depends_on[%d]", i), string(on), "use an existing group; apply the dependency first")
 		}
 	}
 	joined := t.Units()
 	for _, on := range spec.DependsOn {
 		if !slices.Contains(joined[on], spec.ID) {
-			return badField("depends_on", groupNames(spec.DependsOn), fmt.Sprintf("leave out what depends on %s in turn", spec.ID))
+			return badField("depends_on", groupNames(spec.DependsOn), fmt.Sprintf("remove the circular dependency on %s", spec.ID))
 		}
 	}
 	for _, id := range joined[spec.ID] {
 		other, _ := t.Group(id)
 		switch {
 		case len(joined[spec.ID]) > forestall.MaxUnit:
-			return badField("depends_on", groupNames(spec.DependsOn), fmt.Sprintf("at most %d groups move as a unit, and these would be %d", forestall.MaxUnit, len(joined[spec.ID])))
+			return badField("depends_on", groupNames(spec.DependsOn), fmt.Sprintf("at most %d groups can be linked by dependencies; this would link %d", forestall.MaxUnit, len(joined[spec.ID])))
 		case other.Spec.Home != spec.Home:
-			return badField("home", string(spec.Home), fmt.Sprintf("use %s, the home of %s: they move as a unit", other.Spec.Home, id))
+			return badField("home", string(spec.Home), fmt.Sprintf("use %s, the home of %s; dependent groups must share a home", other.Spec.Home, id))
 		case other.Spec.Instances > 1:
-			return badField("depends_on", groupNames(spec.DependsOn), fmt.Sprintf("give %s one instance: several are moved one by one, and so are no part of a unit", id))
+			return badField("depends_on", groupNames(spec.DependsOn), fmt.Sprintf("set instances to 1 for %s; groups with several instances cannot be linked by dependencies", id))
 		}
 	}
 	return nil
@@ -148,7 +148,7 @@ func (t *tx) inTurn(g forestall.Group, o forestall.Operation) error {
 	for _, id := range unit {
 		other, _ := t.Group(id)
 		if running, ok := t.Operation(other.Operation); ok && id != g.Spec.ID && running.State != forestall.AwaitingApproval && slices.Contains(hops, running.Kind) {
-			return no("guard unit: %s of %s runs, and the groups of a unit move one at a time", running.ID, id)
+			return no("guard unit: %s of %s is running, and dependent groups move one at a time", running.ID, id)
 		}
 	}
 	if m := g.UnitMove; m != nil && m.Back && m.To == d.Environment {
@@ -157,7 +157,7 @@ func (t *tx) inTurn(g forestall.Group, o forestall.Operation) error {
 	}
 	for _, id := range unit[:slices.Index(unit, g.Spec.ID)] {
 		if t.Apart(id, d.Environment) {
-			return no("guard unit: %s goes to %s before %s", id, d.Environment, g.Spec.ID)
+			return no("guard unit: %s must move to %s before %s", id, d.Environment, g.Spec.ID)
 		}
 	}
 	return nil

@@ -29,14 +29,14 @@ func TestAUnitIsOrderedAndItsGroupsFitEachOther(t *testing.T) {
 			[]forestall.GroupSpec{dependent("db"), dependent("cache"), dependent("web", "db", "cache")}, dependent("api", "db"), "cache db api web",
 		},
 		"one that is not there":  {nil, dependent("web", "db"), `depends_on[0]`},
-		"a circle":               {[]forestall.GroupSpec{dependent("db"), dependent("web", "db")}, dependent("db", "web"), "leave out what depends on db in turn"},
+		"a circle":               {[]forestall.GroupSpec{dependent("db"), dependent("web", "db")}, dependent("db", "web"), "remove the circular dependency on db"},
 		"a home of its own":      {[]forestall.GroupSpec{dependent("db")}, home("west", dependent("web", "db")), "use east, the home of db"},
 		"a home that is changed": {[]forestall.GroupSpec{dependent("db"), dependent("web", "db")}, home("west", dependent("db")), "use east, the home of web"},
 		"several instances": {[]forestall.GroupSpec{dependent("db"), dependent("web", "db")}, func() forestall.GroupSpec {
 			s := dependent("db")
 			s.Instances = 2
 			return s
-		}(), "one instance"},
+		}(), "set instances to 1"},
 	} {
 		r := newReplica(t)
 		r.world()

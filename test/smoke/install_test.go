@@ -241,7 +241,7 @@ func (r *reader) admitsPeople(t *testing.T) {
 		{"another of that name", "forestall token create --role admin --name ann.b", 1, "revoke it first"},
 		{"the first admin's name", "forestall token create --role viewer --name admin", 2, "use another name"},
 		{"login", ann + "forestall login ann.token", 0, "you are ann.b in prod, with access viewer"},
-		{"the same token again", ann + "forestall login ann.token", 1, "used already"},
+		{"the same token again", ann + "forestall login ann.token", 1, "already used"},
 		{"she looks", ann + "forestall status", 0, ""},
 		{"she may not change anything", ann + "forestall pause on fleet --yes --reason x", 1, "access operator or more"},
 		{"her access ends", "forestall token revoke ann.b --yes", 0, ""},

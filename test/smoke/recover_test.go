@@ -78,7 +78,7 @@ func (o *operator) run(text string) {
 		cmd := exec.Command("bash", "-ec", text)
 		cmd.Env = append(o.c.Command("forestall").Env, "PATH="+o.c.Bin+":"+os.Getenv("PATH"))
 		r = run(o.t, cmd)
-		return r.code != 4 || !strings.Contains(r.errout, "did not say yet"), fmt.Errorf("%s", r.errout)
+		return r.code != 4 || !strings.Contains(r.errout, "did not report an inventory yet"), fmt.Errorf("%s", r.errout)
 	}); err != nil || r.code != 0 {
 		o.t.Fatalf("%s: exit %d, %v: %s", text, r.code, err, r.errout)
 	}
