@@ -143,7 +143,7 @@ func (a *agents) serve(node forestall.NodeID, key string, s func() fsm.State, ad
 		a.mu.Lock()
 		a.drop(me)
 		a.mu.Unlock()
-		a.log.Info("agent gone", "node", node)
+		a.log.Info("agent disconnected", "node", node)
 	}()
 	received := make(chan error, 1)
 	go func() { received <- a.receive(me, s, stream) }() // ends with the stream, which ends when serve returns
@@ -185,13 +185,13 @@ func (a *agents) admit(node forestall.NodeID, key string, h *forestallpb.Hello, 
 	n, err := speaksFor(s, node, key)
 	switch {
 	case forestall.NodeID(h.GetNode()) != node:
-		return status.Errorf(codes.PermissionDenied, "hello names node %q, the certificate %q", h.GetNode(), node)
+		return status.Errorf(codes.PermissionDenied, "the hello message is from node %q, but the certificate was issued to %q", h.GetNode(), node)
 	case h.GetCluster() != s.ClusterID():
-		return status.Errorf(codes.PermissionDenied, "the agent belongs to cluster %q, this is %q", h.GetCluster(), s.ClusterID())
+		return status.Errorf(codes.PermissionDenied, "the agent belongs to cluster %q, but this is cluster %q", h.GetCluster(), s.ClusterID())
 	case err != nil:
 		return err
 	case n.InstanceID != h.GetInstanceId():
-		return status.Errorf(codes.PermissionDenied, "node %q is known with another data directory: remove the node first, or restore its directory", node)
+		return status.Errorf(codes.PermissionDenied, "node %q is registered with another data directory; remove the node first, or restore its directory", node)
 	}
 	return nil
 }
@@ -205,7 +205,7 @@ func speaksFor(s fsm.State, node forestall.NodeID, key string) (forestall.Node, 
 	case !ok:
 		return n, fmt.Errorf("node %q was removed from the cluster: %w: join again with a new token (forestall token create)", node, forestall.ErrPermissionDenied)
 	case n.Key != "" && n.Key != key:
-		return n, fmt.Errorf("node %q has joined with another key since: %w: stop this agent, or empty its tls directory and join it with a token under a name of its own", node, forestall.ErrPermissionDenied)
+		return n, fmt.Errorf("node %q has since joined with another key: %w: stop this agent, or empty its tls directory and join with a new token and a different name", node, forestall.ErrPermissionDenied)
 	}
 	return n, nil
 }
@@ -226,7 +226,7 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 			evs, obs, off := clock.read(r, now)
 			if off != 0 && !warned {
 				warned = true
-				a.log.Warn("the agent's clock is off; its reports are taken by ours", "node", me.node, "reason", off.Round(time.Millisecond).String())
+				a.log.Warn("agent clock is skewed; using server time for its reports", "node", me.node, "reason", off.Round(time.Millisecond).String())
 			}
 			var routers []forestall.RouterStatus
 			for _, st := range r.GetRouters() {
@@ -246,7 +246,7 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 				a.wake()
 			}
 		default:
-			return status.Error(codes.InvalidArgument, "hello comes once, and first")
+			return status.Error(codes.InvalidArgument, "hello must be sent only once, as the first message")
 		}
 	}
 }
@@ -313,15 +313,15 @@ func (a *agents) send(s *session, m *forestallpb.ConnectResponse) {
 	select {
 	case s.out <- m:
 	default:
-		a.log.Warn("agent does not read; cut off", "node", s.node)
+		a.log.Warn("disconnecting an agent that is not reading its stream", "node", s.node)
 		a.mu.Lock()
 		a.drop(s)
 		a.mu.Unlock()
 	}
 }
 
-// Order sends t to its node, and again while the agent does not speak of it. An
-// agent that comes back gets it again and answers from its journal.
+// Order sends task t to its node and resends it until the agent reports on it. An
+// agent that reconnects receives the task again and responds from its journal.
 func (a *agents) Order(s fsm.State, t forestall.Task, now time.Time) {
 	a.mu.Lock()
 	me := a.sessions[t.Node]

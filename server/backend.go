@@ -21,12 +21,12 @@ type backend struct{ *Server }
 
 var _ rpc.Backend = backend{}
 
-// Serves is nil unless this server was removed from the cluster.
+// Serves returns an error if this server was removed from the cluster.
 func (b backend) Serves() error { return b.serves() }
 
 func (b backend) Revoked(c rpc.Caller) bool { return b.revoked(c) }
 
-// Read gives a state as fresh as asked.
+// Read returns the state at the requested consistency level.
 func (b backend) Read(ctx context.Context, c rpc.Consistency) (rpc.State, error) {
 	return b.node.Read(ctx, string(c))
 }
@@ -64,7 +64,7 @@ func (b backend) refuse(ctx context.Context, w rpc.Write, err error) error {
 	return err
 }
 
-// LeaderConn is the connection for forwarding.
+// LeaderConn returns the connection for forwarding requests to the leader.
 func (b backend) LeaderConn(context.Context) (grpc.ClientConnInterface, bool, error) {
 	id, addr := b.node.Leader()
 	switch {
@@ -81,7 +81,7 @@ func (b backend) LeaderConn(context.Context) (grpc.ClientConnInterface, bool, er
 func token(n int) string {
 	b := make([]byte, n)
 	if _, err := rand.Read(b); err != nil {
-		panic(errors.Join(errors.New("server: no randomness"), err))
+		panic(errors.Join(errors.New("server: cannot read random bytes"), err))
 	}
 	return hex.EncodeToString(b)
 }

@@ -29,8 +29,8 @@ func (b backend) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink
 	return err
 }
 
-// Renew answers a writer's lease: leadership is confirmed by a quorum after the
-// request arrived (rule 2), then the epoch is compared.
+// Renew handles a writer's lease renewal. It confirms leadership with a quorum after
+// the request arrives (safety rule 2), then checks the epoch.
 func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error) {
 	s, err := b.node.Read(ctx, consensus.Linearizable)
 	if err != nil {
@@ -38,7 +38,7 @@ func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestal
 	}
 	c := rpc.CallerOf(ctx)
 	if _, known := s.Node(node); !known && unheardOf(s, c) { // who writes there does as if nobody had answered
-		return nil, fmt.Errorf("renew for %q: %w: its node is not known yet", req.GetResource(), forestall.ErrUnavailable)
+		return nil, fmt.Errorf("renew for %q: %w: its node is not registered yet", req.GetResource(), forestall.ErrUnavailable)
 	}
 	if _, err := speaksFor(s, node, c.Key); err != nil {
 		return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
@@ -59,7 +59,7 @@ func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestal
 		}
 		return renewal(true, grant.TTL, ""), nil
 	case !ok:
-		return &forestallpb.RenewResponse{Released: true, Reason: "there is no such group any more"}, nil
+		return &forestallpb.RenewResponse{Released: true, Reason: "the group no longer exists"}, nil
 	case req.GetResource() == "":
 		return stands(g, req.GetEpoch(), clock.Left(g.Spec.ID, req.GetEpoch(), time.Now())), nil
 	case !known || r.Group != g.Spec.ID || r.Node != node:

@@ -27,7 +27,7 @@ func (b backend) CreateToken(ctx context.Context, w rpc.Write, role, name string
 		return forestall.JoinToken{}, "", err
 	}
 	if kept, _ := s.Token(t.ID); !t.Matches(kept.Hash) { // of an earlier call by the same request_id
-		return forestall.JoinToken{}, "", fmt.Errorf("token for request %q: %w: its secret was shown once and is not kept; ask with another request_id", w.RequestID, forestall.ErrExists)
+		return forestall.JoinToken{}, "", fmt.Errorf("token for request %q: %w: the secret is shown only once and is not stored; retry with a new request_id", w.RequestID, forestall.ErrExists)
 	}
 	return j, t.String(), nil
 }
@@ -37,8 +37,8 @@ func (b backend) RevokeToken(ctx context.Context, w rpc.Write, id string) error 
 	return err
 }
 
-// Enroll trades a token for a certificate. Every server can sign; the token is
-// consumed through Raft, so it admits one name once, whoever is asked.
+// Enroll exchanges a join token for a certificate. Any server can sign it. The token
+// is consumed through Raft, so it can be used only once across the cluster.
 func (b backend) Enroll(ctx context.Context, from string, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
 	if c := rpc.CallerOf(ctx); req.GetToken() == "" {
 		return b.reissue(ctx, c, req)
@@ -54,7 +54,7 @@ func (b backend) Enroll(ctx context.Context, from string, req *forestallpb.Enrol
 	j, ok := s.Token(t.ID)
 	if !ok || !t.Matches(j.Hash) || j.Role == forestall.Revoked {
 		b.log.Warn("join refused", "reason", "unknown token", "peer", from)
-		return nil, fmt.Errorf("join token: %w: it is of another cluster, revoked or mistyped: forestall token create", forestall.ErrPermissionDenied)
+		return nil, fmt.Errorf("join token: %w: the token is mistyped, revoked or from another cluster; create a new one: forestall token create", forestall.ErrPermissionDenied)
 	}
 	id := tlsx.Identity{Role: j.Role, Name: req.GetName()}
 	if person := slices.Contains(forestall.Accesses, j.Role); person {

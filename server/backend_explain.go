@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// Plan says what the planner would do now, by the same function as the loop.
+// Plan returns the decisions that the leader's planner would make now.
 func (b backend) Plan(ctx context.Context, id forestall.GroupID, spec *forestall.GroupSpec) ([]forestall.Decision, uint64, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
@@ -38,7 +38,7 @@ func (b backend) Plan(ctx context.Context, id forestall.GroupID, spec *forestall
 	return out, s.Index(), nil
 }
 
-// Explain gives a stored decision, re-run on its snapshot.
+// Explain returns a stored decision and reruns the planner on its snapshot.
 func (b backend) Explain(ctx context.Context, subject string) (rpc.Explanation, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
@@ -52,7 +52,7 @@ func (b backend) Explain(ctx context.Context, subject string) (rpc.Explanation, 
 			return out, fmt.Errorf("%q is neither a group nor a decision: %w", subject, forestall.ErrUnknown)
 		}
 		if d, known = rpc.Newest(s, g.Spec.ID); !known {
-			return out, fmt.Errorf("decisions of %q: %w yet: the planner looks once a second", subject, forestall.ErrUnknown)
+			return out, fmt.Errorf("decisions of %q: %w yet; the planner runs every second, so retry shortly", subject, forestall.ErrUnknown)
 		}
 		for _, r := range s.ResourcesOf(g.Spec.ID) {
 			if sc, ok := b.seen.Score(r.ID, time.Now()); ok {

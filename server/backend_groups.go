@@ -39,8 +39,8 @@ func (b backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.Gro
 	return out, nil
 }
 
-// DeleteGroup forgets a group and its route, and does with what runs for it
-// what was asked: nobody's processes are stopped or left alone by default.
+// DeleteGroup deletes a group and its route. If the group has resources, the caller
+// must choose whether to stop them or leave them running.
 func (b backend) DeleteGroup(ctx context.Context, w rpc.Write, id forestall.GroupID, how forestall.Disposition) (rpc.Deleted, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
@@ -74,7 +74,7 @@ func (b backend) reachable(s fsm.State, id forestall.GroupID) error {
 	}
 	for _, r := range s.ResourcesOf(id) {
 		if !b.agents.Connected(r.Node) {
-			return fmt.Errorf("release group %s: %w: guard agents: that on %s, which has %s (%s), is not connected; bring it back; or remove %s first: forestall group standby remove %s %s; or leave all as it is, and what Forestall changed for its owner to undo: forestall group release %s --as-is",
+			return fmt.Errorf("release group %s: %w: guard agents: the agent on %s, which runs %s (%s), is not connected; bring it back, or remove %s first: forestall group standby remove %s %s; or release the group without reverting Forestall's changes: forestall group release %s --as-is",
 				id, forestall.ErrRefused, r.Node, r.ID, r.State(), r.ID, id, r.ID, id)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // healthyContact is how lately a server must have answered the leader.
 const healthyContact = 5 * time.Second
 
-// Live is what this server sees by itself.
+// Live returns this server's in-memory, unreplicated view of the cluster.
 func (b backend) Live() rpc.Live { return live{b} }
 
 type live struct{ backend }

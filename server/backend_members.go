@@ -14,9 +14,9 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// RemoveNode forgets a node. Whether its agent is gone is the leader's word:
-// neither gossip nor its stream knows of it. Whether its host is, others may
-// know better, and then it takes a person's word (docs/adr/0016).
+// RemoveNode removes a node. Its agent counts as gone if it is neither in gossip nor
+// connected. If other nodes still see signs that the host is running, an operator must
+// declare it lost.
 func (b backend) RemoveNode(ctx context.Context, w rpc.Write, r rpc.Removal) error {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
@@ -26,10 +26,10 @@ func (b backend) RemoveNode(ctx context.Context, w rpc.Write, r rpc.Removal) err
 	gone := !b.agents.Connected(r.Node) && !b.gossip.Alive(agentName(r.Node))
 	if signs := lives(s, b.seen.View(s, now), r.Node, now); gone && len(signs) > 0 {
 		if !r.Lost {
-			return b.refuse(ctx, w, fmt.Errorf("remove node %s: %w: guard host: its agent is silent, but %s; stop the host first, or say that it is lost: forestall node remove %s --lost",
+			return b.refuse(ctx, w, fmt.Errorf("remove node %s: %w: guard host: its agent is not reporting, but %s; stop the host first, or declare it lost: forestall node remove %s --lost",
 				r.Node, forestall.ErrRefused, strings.Join(signs, "; "), r.Node))
 		}
-		b.log.Warn("a node is removed as lost on a person's word", "node", r.Node, "reason", strings.Join(signs, "; "), "peer", w.Caller.Name)
+		b.log.Warn("removing a node that an operator declared lost", "node", r.Node, "reason", strings.Join(signs, "; "), "peer", w.Caller.Name)
 	}
 	_, err = b.change(ctx, w, fsm.DeleteNode{ID: r.Node, Gone: gone})
 	return err
@@ -53,15 +53,15 @@ func lives(s fsm.State, v scheduler.View, node forestall.NodeID, now time.Time) 
 		g, _ := s.Group(r.Group)
 		for _, e := range g.Route.Endpoints {
 			if e.Resource == r.ID && e.Weight > 0 {
-				out = append(out, fmt.Sprintf("%s gets %d%% of the work of %s", r.ID, e.Weight, r.Group))
+				out = append(out, fmt.Sprintf("%s receives %d%% of the traffic of %s", r.ID, e.Weight, r.Group))
 			}
 		}
 	}
 	return out
 }
 
-// RemoveServer also forgets that the server joined, so that it is not admitted
-// again while it still runs and gossips: it must be given another token.
+// RemoveServer removes a server and its join record, so that it is not added again
+// while it is still running. It needs a new token to rejoin.
 func (b backend) RemoveServer(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
 	if w.ValidateOnly {
 		return nil
@@ -93,7 +93,7 @@ func (b backend) TransferLeadership(ctx context.Context, w rpc.Write, to foresta
 		}
 		select {
 		case <-ctx.Done():
-			return "", fmt.Errorf("leadership was handed over: %w: %w", forestall.ErrOutcomeUnknown, ctx.Err())
+			return "", fmt.Errorf("leadership was transferred: %w: %w", forestall.ErrOutcomeUnknown, ctx.Err())
 		case <-time.After(50 * time.Millisecond):
 		}
 	}

@@ -17,15 +17,15 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// MarkOutcome labels the operation of that id, or that a decision of that id started,
-// or else the decision, if it recommends something, each with the alarm that was open
-// then; or an alarm.
+// MarkOutcome labels the operation, decision or prediction whose ID is subject. For a
+// decision, it labels the operation that the decision started, or else the
+// recommendation. The prediction that was open at the time gets the same label.
 func (b backend) MarkOutcome(ctx context.Context, w rpc.Write, subject string, label forestall.OutcomeLabel) (string, forestall.Outcome, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return "", forestall.Outcome{}, err
 	}
-	out := forestall.Outcome{Label: label, Reason: fmt.Sprintf("%s says so: %s", w.Caller.Name, cmp.Or(w.Reason, "without a reason")), At: time.Now().UTC()}
+	out := forestall.Outcome{Label: label, Reason: fmt.Sprintf("marked by %s: %s", w.Caller.Name, cmp.Or(w.Reason, "no reason given")), At: time.Now().UTC()}
 	if a, ok := s.Alarm(subject); ok {
 		a.Outcome = &out
 		_, err = b.change(ctx, w, fsm.RecordAlarm{Alarm: a})
@@ -44,7 +44,7 @@ func (b backend) MarkOutcome(ctx context.Context, w rpc.Write, subject string, l
 	case !ok && !decided:
 		return "", out, fmt.Errorf("operation or decision %q: %w", subject, forestall.ErrUnknown)
 	case ok && !op.Foretold(), !ok && (!d.Predictive || !strings.HasPrefix(d.Class, "recommend-")):
-		return "", out, fmt.Errorf("mark %s: %w: it foretold no failure; name an operation that began before one, or a decision that recommends one", subject, forestall.ErrRefused)
+		return "", out, fmt.Errorf("mark %s: %w: it did not predict a failure; specify a predictive operation, or a decision that recommends one", subject, forestall.ErrRefused)
 	case ok:
 		_, err = b.change(ctx, w, append(behind(s, op.Source, op.CreatedAt, out), fsm.LabelOperation{ID: op.ID, Outcome: out})...)
 		return string(op.ID), out, err
@@ -66,7 +66,7 @@ func behind(s fsm.State, source forestall.ResourceID, at time.Time, out forestal
 	return nil
 }
 
-// Models says how each model did here.
+// Models returns each model's accuracy on this cluster.
 func (b backend) Models(ctx context.Context, c rpc.Consistency) (rpc.Models, error) {
 	s, err := b.node.Read(ctx, string(c))
 	if err != nil {
@@ -95,12 +95,12 @@ func (b backend) judged(s fsm.State, m forestall.Model) rpc.JudgedModel {
 // merit is why m may be promoted, or what it lacks.
 func (b backend) merit(s fsm.State, m forestall.Model) (forestall.Promotion, error) {
 	if _, err := consolidate.Parse(m.Parameters); err != nil {
-		return forestall.Promotion{}, fmt.Errorf("this release cannot run it: %w", err)
+		return forestall.Promotion{}, fmt.Errorf("this release cannot run the model: %w", err)
 	}
 	return calibrate.Merit(m.Version, b.seen.Models()[0].Version, calibrate.Since(m.Since, s.Alarms()))
 }
 
-// PromoteModel gives a model a say in the Failure Score, once it has earned that.
+// PromoteModel lets a model contribute to the Failure Score, if it is precise enough.
 func (b backend) PromoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
 	return b.stand(ctx, w, version, func(s fsm.State, m *forestall.Model) error {
 		was := m.Standing
@@ -116,16 +116,16 @@ func (b backend) PromoteModel(ctx context.Context, w rpc.Write, version string) 
 	})
 }
 
-// AddModel brings a learned model, as backtest --train wrote it, to run in shadow.
+// AddModel adds a model file written by backtest --train, in shadow mode.
 func (b backend) AddModel(ctx context.Context, w rpc.Write, file []byte) (rpc.JudgedModel, error) {
 	l, err := consolidate.Offered(file)
 	if err != nil {
 		return rpc.JudgedModel{}, fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
 	}
 	if m, known := b.node.State().Model(l.Version()); known {
-		return rpc.JudgedModel{}, fmt.Errorf("model %s, which came with %s: %w", m.Version, m.Origin, forestall.ErrExists)
+		return rpc.JudgedModel{}, fmt.Errorf("model %s (origin: %s): %w", m.Version, m.Origin, forestall.ErrExists)
 	}
-	m, err := evidence.Model(l, w.Caller.Name+": "+cmp.Or(w.Reason, "without a reason"))
+	m, err := evidence.Model(l, w.Caller.Name+": "+cmp.Or(w.Reason, "no reason given"))
 	if err != nil {
 		return rpc.JudgedModel{}, err
 	}
@@ -137,7 +137,7 @@ func (b backend) AddModel(ctx context.Context, w rpc.Write, file []byte) (rpc.Ju
 	return b.judged(s, m), nil
 }
 
-// DemoteModel takes it away again, at once.
+// DemoteModel returns a model to shadow mode immediately.
 func (b backend) DemoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
 	return b.stand(ctx, w, version, func(_ fsm.State, m *forestall.Model) error {
 		m.Standing = forestall.InShadow

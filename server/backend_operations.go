@@ -18,8 +18,8 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// StartOperation starts what a person asked for. It goes through the same
-// guards as the planner's, but for those that only hold automation back.
+// StartOperation starts a manual operation. It checks the same guards as the planner,
+// except those that only restrict automation.
 func (b backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (forestall.Operation, forestall.Decision, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
@@ -61,7 +61,7 @@ func (b backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 			is = forestall.ErrBusy
 		}
 		b.recordRefused(ctx, w, s, d)
-		return forestall.Operation{}, d, b.refuse(ctx, w, fmt.Errorf("%s of %s: %w: guard %s: %s (limit %s): %s", ask.Kind, ask.Group, is, veto.Name, veto.Value, veto.Limit, veto.Lifts))
+		return forestall.Operation{}, d, b.refuse(ctx, w, fmt.Errorf("%s of %s: %w: guard %s: %s (required: %s); to unblock: %s", ask.Kind, ask.Group, is, veto.Name, veto.Value, veto.Limit, veto.Lifts))
 	}
 	op = scheduler.StartAsked(d, asked, id, s)
 	op.Step, op.StepSince, op.Weights, op.Rollout = operation.FirstStep(ask.Kind), now, ask.Weights, ask.Rollout
@@ -70,7 +70,7 @@ func (b backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 		return forestall.Operation{}, d, err
 	}
 	if op, ok = after.Operation(id); !ok {
-		return op, d, fmt.Errorf("request_id %q: %w: it was answered before, and what it started is no longer kept", w.RequestID, forestall.ErrExists)
+		return op, d, fmt.Errorf("request_id %q: %w: the request was already handled, and its operation is no longer stored", w.RequestID, forestall.ErrExists)
 	}
 	return op, d, nil
 }
@@ -93,7 +93,7 @@ func (b backend) recordRefused(ctx context.Context, w rpc.Write, s fsm.State, d 
 	}
 	w.RequestID = ""
 	if _, err := b.change(ctx, w, fsm.RecordDecision{Decision: d}); err != nil {
-		b.log.Warn("a refused order is not recorded", "group", d.Group, "reason", d.Reason, "err", err)
+		b.log.Warn("failed to record a rejected manual operation", "group", d.Group, "reason", d.Reason, "err", err)
 	}
 }
 
@@ -115,13 +115,13 @@ func redirectable(g forestall.Group, ask rpc.Ask) error {
 	}
 	for id := range ask.Weights {
 		if !slices.ContainsFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == id }) {
-			return forestall.FieldErrors{{Field: "weights", Value: string(id), Remedy: "name resources that are in the route"}}
+			return forestall.FieldErrors{{Field: "weights", Value: string(id), Remedy: "use resources that are in the route"}}
 		}
 	}
 	return routing.Validate(routing.WithWeights(g.Route, ask.Weights))
 }
 
-// ApproveOperation lets a proposal run, and a rollout that is paused go on.
+// ApproveOperation starts a proposed operation or resumes a paused rollout.
 func (b backend) ApproveOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
 	if op, ok := b.node.State().Operation(id); ok && op.Rollout != nil && op.State == forestall.Running {
 		return b.turn(ctx, w, id, operation.Resume, "approved")
@@ -134,7 +134,7 @@ func (b backend) ApproveOperation(ctx context.Context, w rpc.Write, id forestall
 	return op, nil
 }
 
-// PauseOperation keeps a rollout where it is.
+// PauseOperation pauses a rollout at its current stage.
 func (b backend) PauseOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
 	return b.turn(ctx, w, id, operation.Pause, "paused")
 }
@@ -172,7 +172,8 @@ func (b backend) turn(ctx context.Context, w rpc.Write, id forestall.OperationID
 // turns is how often an operation may end a step before a person's word.
 const turns = 5
 
-// CancelOperation ends one that waits for approval, and undoes one that runs.
+// CancelOperation cancels an operation that awaits approval, or rolls back a running
+// one.
 func (b backend) CancelOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
 	return b.turn(ctx, w, id, cancel, "cancelled")
 }
@@ -182,7 +183,7 @@ func cancel(op forestall.Operation, why string) (fsm.Command, error) {
 	case forestall.Undoing, forestall.Undone, forestall.Cancelled:
 		return nil, nil
 	case forestall.Succeeded, forestall.FailedOperation:
-		return nil, fmt.Errorf("cancel %s: %w: it has ended, and %s at %s", op.ID, forestall.ErrRefused, op.State, op.EndedAt.UTC().Format(time.RFC3339))
+		return nil, fmt.Errorf("cancel %s: %w: the operation has already ended (%s at %s)", op.ID, forestall.ErrRefused, op.State, op.EndedAt.UTC().Format(time.RFC3339))
 	case forestall.AwaitingApproval:
 		return fsm.EndOperation{ID: op.ID, State: forestall.Cancelled, Error: why}, nil
 	}

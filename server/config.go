@@ -17,49 +17,52 @@ import (
 // SchemaConfig is the version of the server's configuration file.
 const SchemaConfig = "forestall.server/v1"
 
-// Config is all that one server is told. Unknown keys in its file are refused.
+// Config is a server's configuration. Unknown keys in the file are rejected.
 type Config struct {
 	Schema string             `json:"schema"`
 	ID     forestall.ServerID `json:"id"`
-	// Cluster names the cluster that DataDir must belong to; from the certificate.
+	// DataDir is the directory for the Raft log and snapshots. Each server needs its own.
+	// Required.
 	DataDir string `json:"data_dir"`
-	// TLSDir holds ca.crt, ca.key, node.crt, node.key and gossip.key, as made by
-	// `forestall-server init` or by joining with a token. Default DataDir/tls.
+	// TLSDir holds ca.crt, ca.key, node.crt, node.key and gossip.key, created by
+	// `forestall-server init` or by joining with a token. The default is the tls directory
+	// in data_dir.
 	TLSDir string `json:"tls_dir,omitempty"`
-	// Listen is the one port for Raft, gRPC and REST; Advertise what others dial.
+	// Listen is the host:port for Raft, gRPC and REST. Required.
 	Listen    string `json:"listen"`
 	Advertise string `json:"advertise,omitempty"`
-	// Gossip is the host:port of serf, TCP and UDP; GossipAdvertise what others dial.
+	// Gossip is the host:port for gossip, over TCP and UDP. Required.
 	Gossip          string `json:"gossip"`
 	GossipAdvertise string `json:"gossip_advertise,omitempty"`
 	// Join lists gossip addresses of other servers.
 	Join []string `json:"join,omitempty"`
-	// BootstrapExpect is how many servers found each other before the cluster is
-	// made, once; 0 joins an existing cluster.
+	// BootstrapExpect is the number of servers that must discover each other to form a new
+	// cluster. The default, 0, joins an existing cluster.
 	BootstrapExpect int `json:"bootstrap_expect,omitempty"`
-	// JoinToken admits this server to a running cluster by way of Servers.
+	// JoinToken is a single-use token for joining a running cluster through the addresses
+	// in servers.
 	JoinToken string   `json:"join_token,omitempty"`
 	Servers   []string `json:"servers,omitempty"`
-	// Storage is bolt (default) or wal (experimental).
+	// Storage is the Raft log backend: bolt (default) or wal (experimental).
 	Storage string `json:"storage,omitempty"`
-	// Profile of the Raft timers: lan (default; 1 s) or fast (500 ms).
+	// Profile selects the Raft election timeout: lan (1 s, the default) or fast (500 ms).
 	Profile  string             `json:"profile,omitempty"`
-	LeaseTTL forestall.Duration `json:"lease_ttl,omitempty"` // default 4s
-	LogLevel string             `json:"log_level,omitempty"` // debug, info, warn, error
-	// Webhooks get a POST for each alert that begins or ends.
+	LeaseTTL forestall.Duration `json:"lease_ttl,omitempty"` // duration of a writer's lease, from 1s to 1m; default 4s
+	LogLevel string             `json:"log_level,omitempty"` // debug, info (default), warn or error
+	// Webhooks receive a POST request whenever an alert fires or is resolved.
 	Webhooks []Webhook `json:"webhooks,omitempty"`
-	// Metrics is a loopback address at which /metrics is served without a
-	// certificate, for a Prometheus on the same host; empty: only on Listen.
+	// Metrics is a loopback address that serves /metrics without a client certificate, for
+	// a local Prometheus. By default, metrics are served only on the listen address.
 	Metrics string `json:"metrics,omitempty"`
 }
 
 // Webhook is one receiver of alerts.
 type Webhook struct {
 	URL     string             `json:"url"`
-	Timeout forestall.Duration `json:"timeout,omitempty"` // default 5s
+	Timeout forestall.Duration `json:"timeout,omitempty"` // timeout per request; default 5s
 }
 
-// DefaultConfig is what holds where the file is silent.
+// DefaultConfig returns the default configuration.
 func DefaultConfig() Config {
 	return Config{
 		Schema:   SchemaConfig,
@@ -70,8 +73,8 @@ func DefaultConfig() Config {
 	}
 }
 
-// Check returns every fault of c as forestall.FieldErrors, or nil. It changes
-// nothing and opens nothing.
+// Check validates c and returns all problems as forestall.FieldErrors, or nil. It has
+// no side effects.
 func (c Config) Check() error {
 	var faults forestall.FieldErrors
 	fault := func(field, value, remedy string) {
@@ -81,10 +84,10 @@ func (c Config) Check() error {
 		fault("schema", c.Schema, "this release reads "+SchemaConfig)
 	}
 	if err := forestall.CheckName("id", string(c.ID)); err != nil {
-		fault("id", string(c.ID), "name the server: 1 to 63 of a-z, 0-9, '-' and '.'")
+		fault("id", string(c.ID), "use 1 to 63 characters from a-z, 0-9, '-' and '.'")
 	}
 	if c.DataDir == "" {
-		fault("data_dir", "", "give a directory of its own, such as /var/lib/forestall")
+		fault("data_dir", "", "specify a dedicated directory, such as /var/lib/forestall")
 	}
 	for _, a := range []struct{ field, value string }{{"listen", c.Listen}, {"gossip", c.Gossip}} {
 		if _, _, err := net.SplitHostPort(a.value); err != nil {
@@ -98,7 +101,7 @@ func (c Config) Check() error {
 	}
 	for i, a := range c.Join {
 		if _, _, err := net.SplitHostPort(a); err != nil {
-			fault(fmt.Sprintf("join[%d]", i), a, "use host:port of another server's gossip")
+			fault(fmt.Sprintf("join[%d]", i), a, "use another server's gossip address, as host:port")
 		}
 	}
 	for i, a := range c.Servers {
@@ -167,7 +170,7 @@ func ownDataDir(dir string, id forestall.ServerID, cluster string) (io.Closer, e
 		return nil, fmt.Errorf("data_dir: %w", err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("data_dir %s: another server running on this directory has its lock: %w", dir, err)
+		return nil, fmt.Errorf("data_dir %s is locked by another server running on this directory: %w", dir, err)
 	}
 	if err := claimDataDir(dir, id, cluster); err != nil {
 		return nil, errors.Join(err, lock.Close())

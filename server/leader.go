@@ -118,12 +118,12 @@ func (l *leader) agree(ctx context.Context) error {
 		kept := l.state().Alerts()
 		commands, left := fitting(kept, changes(kept, k.alerts, k.mayEnd), k.at)
 		if l.metrics.untold.Set(float64(left)); left > 0 && untold == 0 {
-			l.log.Warn("more alerts than can be kept: nobody is told of the rest", "reason", fmt.Sprintf("%d are kept, %d are not", fsm.MaxAlerts, left))
+			l.log.Warn("alert limit reached; further alerts are not sent", "reason", fmt.Sprintf("%d stored, %d dropped", fsm.MaxAlerts, left))
 		}
 		untold = left
 		if len(commands) > 0 {
 			if err := l.rounds.Commit(ctx, commands...); err != nil && ctx.Err() == nil {
-				l.log.Warn("alerts not committed", "reason", fmt.Sprintf("%d changes", len(commands)), "err", err)
+				l.log.Warn("failed to commit alerts", "reason", fmt.Sprintf("%d changes", len(commands)), "err", err)
 			}
 		}
 		l.notify.update(k.at, l.state().Alerts())

@@ -15,7 +15,7 @@ func members(s fsm.State, of []forestall.Resource) []*forestallpb.Member {
 	return memberMessages(reconcile.Members(s, of))
 }
 
-// Peers is where other agents ask each connected one, as it said itself.
+// Peers returns the peer address reported by each connected agent.
 func (a *agents) Peers() map[forestall.NodeID]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -47,11 +47,11 @@ func first(claims []claim, expect int, now time.Time) ([]consensus.Server, strin
 	for _, c := range claims {
 		switch {
 		case !c.proved && now.Sub(c.since) < doubt:
-			return nil, fmt.Sprintf("%s has not proved itself yet", c.ID)
+			return nil, fmt.Sprintf("the identity of %s has not been verified yet", c.ID)
 		case !c.proved:
 			continue
 		case c.expect != fmt.Sprint(expect):
-			return nil, fmt.Sprintf("bootstrap_expect of %s is %s, here it is %d", c.ID, c.expect, expect)
+			return nil, fmt.Sprintf("bootstrap_expect of %s is %s, but this server's is %d", c.ID, c.expect, expect)
 		case slices.ContainsFunc(out, func(s consensus.Server) bool { return s.ID == c.ID }):
 			return nil, fmt.Sprintf("two servers have the id %s", c.ID)
 		}
@@ -61,7 +61,7 @@ func first(claims []claim, expect int, now time.Time) ([]consensus.Server, strin
 	case len(out) < expect:
 		return nil, fmt.Sprintf("%d of %d servers were found: %s", len(out), expect, listed(out))
 	case len(out) > expect:
-		return nil, fmt.Sprintf("%d servers were found and bootstrap_expect is %d: stop those that are not meant: %s", len(out), expect, listed(out))
+		return nil, fmt.Sprintf("%d servers were found and bootstrap_expect is %d; stop the extra servers: %s", len(out), expect, listed(out))
 	}
 	return out, ""
 }
@@ -130,10 +130,10 @@ type waiting struct {
 func (w waiting) now(log *slog.Logger, why string, now time.Time) waiting {
 	switch {
 	case why != w.why:
-		log.Info("the cluster is not made yet", "reason", why)
+		log.Info("waiting to bootstrap the cluster", "reason", why)
 		return waiting{why: why, since: now}
 	case !w.warned && now.Sub(w.since) >= doubt:
-		log.Warn("the cluster is still not made", "reason", why)
+		log.Warn("still waiting to bootstrap the cluster", "reason", why)
 		w.warned = true
 	}
 	return w
@@ -156,10 +156,10 @@ func (s *Server) agree(list []consensus.Server) error {
 	}
 	b, err := json.Marshal(out)
 	if err != nil {
-		return fmt.Errorf("agree to the first member list: %w", err)
+		return fmt.Errorf("store the initial member list: %w", err)
 	}
 	if err := durable.WriteFile(s.agreement(), durable.Seal(b), 0o600); err != nil {
-		return fmt.Errorf("agree to the first member list: %w", err)
+		return fmt.Errorf("store the initial member list: %w", err)
 	}
 	s.agreed.Store(&list)
 	return nil
@@ -178,7 +178,7 @@ func (s *Server) agreedBefore() error {
 		err = json.Unmarshal(b, &in)
 	}
 	if err != nil {
-		return fmt.Errorf("read which first member list was agreed to: %s: %w", s.agreement(), err)
+		return fmt.Errorf("read the initial member list: %s: %w", s.agreement(), err)
 	}
 	list := make([]consensus.Server, 0, len(in))
 	for _, m := range in {
@@ -200,7 +200,7 @@ func (s *Server) agreedMembers() string {
 // port where a certificate proves who answers: gossip could be forged.
 func (s *Server) disagrees(ctx context.Context, list []consensus.Server) string {
 	if !slices.Contains(list, consensus.Server{ID: s.cfg.ID, Address: s.cfg.advertise()}) {
-		return s.another("this server agreed to make the cluster of "+listed(list)+" and is at "+s.cfg.advertise(), list)
+		return s.another("this server agreed to bootstrap with "+listed(list)+" but its address is now "+s.cfg.advertise(), list)
 	}
 	answers := make([]string, len(list))
 	var wg sync.WaitGroup
@@ -219,22 +219,22 @@ func (s *Server) agrees(ctx context.Context, m consensus.Server, list []consensu
 	r, err := s.statusOf(ctx, m)
 	switch {
 	case err != nil:
-		return fmt.Sprintf("%s does not answer: %s", m.ID, err)
+		return fmt.Sprintf("%s is not responding: %s", m.ID, err)
 	case r.GetLeader() != "":
-		return fmt.Sprintf("%s is in a cluster already, led by %s", m.ID, r.GetLeader()) // which will call us, or never meant us
+		return fmt.Sprintf("%s is already in a cluster, led by %s", m.ID, r.GetLeader()) // which will call us, or never meant us
 	case r.GetServer() != string(m.ID):
-		return fmt.Sprintf("at %s answers %s, not %s", m.Address, r.GetServer(), m.ID)
+		return fmt.Sprintf("the server at %s is %s, not %s", m.Address, r.GetServer(), m.ID)
 	case r.GetAgreedMembers() == "":
-		return fmt.Sprintf("%s has not agreed to a member list yet: its log says why", m.ID)
+		return fmt.Sprintf("%s has not agreed to a member list yet; see its log", m.ID)
 	case r.GetAgreedMembers() != listed(list):
-		return s.another(fmt.Sprintf("%s agreed to make the cluster of %s", m.ID, r.GetAgreedMembers()), list)
+		return s.another(fmt.Sprintf("%s agreed to bootstrap with %s", m.ID, r.GetAgreedMembers()), list)
 	}
 	return ""
 }
 
 // another is the remedy when servers agreed to different lists.
 func (s *Server) another(what string, list []consensus.Server) string {
-	return fmt.Sprintf("%s, this server to make that of %s: stop all of them, correct bootstrap_expect, join and the addresses, remove %s of each, start again", what, listed(list), filepath.Base(s.agreement()))
+	return fmt.Sprintf("%s, while this server's initial member list is %s; stop all servers, correct bootstrap_expect, join and the addresses, remove %s on each, and restart them", what, listed(list), filepath.Base(s.agreement()))
 }
 
 // claims is what gossip says of servers now, and what was proved of it: what the
@@ -258,7 +258,7 @@ func (s *Server) claims(ctx context.Context, before []claim) []claim {
 			wg.Go(func() {
 				err := s.proves(ctx, c.Server)
 				if c.proved = err == nil; !c.proved && ctx.Err() == nil {
-					s.log.Debug("a server that gossip names does not prove itself yet", "peer", c.ID, "err", err)
+					s.log.Debug("cannot yet verify the identity of a server found by gossip", "peer", c.ID, "err", err)
 				}
 			})
 		}
@@ -267,7 +267,7 @@ func (s *Server) claims(ctx context.Context, before []claim) []claim {
 	for i := range out {
 		if c := &out[i]; !c.proved && !c.warned && time.Since(c.since) >= doubt {
 			c.warned = true
-			s.log.Warn("gossip names a server that does not prove itself; it is left out", "peer", c.ID, "reason", c.Address)
+			s.log.Warn("ignoring a server found by gossip because its identity cannot be verified", "peer", c.ID, "reason", c.Address)
 		}
 	}
 	slices.SortFunc(out, func(a, b claim) int { return strings.Compare(string(a.ID), string(b.ID)) })
@@ -300,7 +300,7 @@ func (s *Server) admitServers(ctx context.Context) error {
 			}
 			if err := s.proves(ctx, found); err != nil {
 				if ctx.Err() == nil {
-					s.log.Warn("gossip names a server that does not prove itself", "peer", found.ID, "err", err)
+					s.log.Warn("cannot verify the identity of a server found by gossip", "peer", found.ID, "err", err)
 				}
 				continue
 			}
@@ -340,7 +340,7 @@ func (s *Server) proves(ctx context.Context, found consensus.Server) error {
 		return err
 	}
 	if id, ok := tlsx.IdentityOf(c.ConnectionState()); !ok || id.Role != tlsx.RoleServer || id.Name != string(found.ID) {
-		return fmt.Errorf("%s shows the certificate of %s %s: %w", found.Address, id.Role, id.Name, forestall.ErrPermissionDenied)
+		return fmt.Errorf("%s presented the certificate of %s %s: %w", found.Address, id.Role, id.Name, forestall.ErrPermissionDenied)
 	}
 	return nil
 }
@@ -354,7 +354,7 @@ const (
 
 // errRemoved is every answer of a server that was removed: what it has is old,
 // and gets older.
-var errRemoved = fmt.Errorf("this server was removed from the cluster; ask another: %w", forestall.ErrNotLeader)
+var errRemoved = fmt.Errorf("this server was removed from the cluster; use another server: %w", forestall.ErrNotLeader)
 
 // serves is nil unless this server was removed.
 func (s *Server) serves() error {
@@ -371,7 +371,7 @@ func (s *Server) watchMembership(ctx context.Context) error {
 	for {
 		removed := s.isRemoved(ctx)
 		if was := s.removed.Swap(removed); removed && !was {
-			s.log.Error("this server was removed from the cluster: it answers nothing any more; stop it", "node", s.cfg.ID)
+			s.log.Error("this server was removed from the cluster and rejects all requests; stop it", "node", s.cfg.ID)
 		} else if was && !removed {
 			s.log.Info("this server is a member again", "node", s.cfg.ID)
 		}

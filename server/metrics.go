@@ -26,16 +26,16 @@ type metrics struct {
 
 func newMetrics(r prometheus.Registerer) *metrics {
 	m := &metrics{
-		resources:  prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "forestall_resources", Help: "How many resources does a group have in each state?"}, []string{"group", "state"}),
-		running:    prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_operations_running", Help: "How many operations have not ended?"}),
-		connected:  prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_agents_connected", Help: "How many agents report to this leader?"}),
-		decisions:  prometheus.NewCounterVec(prometheus.CounterOpts{Name: "forestall_decisions_total", Help: "What was decided, by operation (empty: to wait) and class of the reason?"}, []string{"operation", "class"}),
-		operations: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "forestall_operations_total", Help: "How did operations end?"}, []string{"operation", "outcome"}),
-		leadTime:   prometheus.NewHistogram(prometheus.HistogramOpts{Name: "forestall_activation_lead_time_seconds", Help: "How long before its source failed was a move complete?", Buckets: []float64{1, 3, 10, 30, 100, 300, 1000, 3600, 10800}}),
-		round:      prometheus.NewHistogram(prometheus.HistogramOpts{Name: "forestall_leader_round_seconds", Help: "How long does one round of the leader loop take?", Buckets: prometheus.ExponentialBuckets(0.001, 3, 8)}),
-		alerts:     prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "forestall_alert", Help: "What should a human know now?"}, []string{"name", "group"}),
-		webhooks:   prometheus.NewCounter(prometheus.CounterOpts{Name: "forestall_webhook_failures_total", Help: "How many alerts could not be delivered?"}),
-		untold:     prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_alerts_untold", Help: "How many alerts is nobody told of, because there is no room to keep more?"}),
+		resources:  prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "forestall_resources", Help: "Number of resources, by group and state."}, []string{"group", "state"}),
+		running:    prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_operations_running", Help: "Number of unfinished operations."}),
+		connected:  prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_agents_connected", Help: "Number of agents connected to this leader."}),
+		decisions:  prometheus.NewCounterVec(prometheus.CounterOpts{Name: "forestall_decisions_total", Help: "Number of planner decisions, by operation (empty for no action) and reason class."}, []string{"operation", "class"}),
+		operations: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "forestall_operations_total", Help: "Number of finished operations, by kind and outcome."}, []string{"operation", "outcome"}),
+		leadTime:   prometheus.NewHistogram(prometheus.HistogramOpts{Name: "forestall_activation_lead_time_seconds", Help: "Time between the completion of a predictive move and the failure of its source.", Buckets: []float64{1, 3, 10, 30, 100, 300, 1000, 3600, 10800}}),
+		round:      prometheus.NewHistogram(prometheus.HistogramOpts{Name: "forestall_leader_round_seconds", Help: "Duration of the leader's reconcile passes.", Buckets: prometheus.ExponentialBuckets(0.001, 3, 8)}),
+		alerts:     prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "forestall_alert", Help: "Currently firing alerts, by name and group."}, []string{"name", "group"}),
+		webhooks:   prometheus.NewCounter(prometheus.CounterOpts{Name: "forestall_webhook_failures_total", Help: "Number of alerts that could not be delivered to a webhook."}),
+		untold:     prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_alerts_untold", Help: "Number of alerts not sent because the limit of stored alerts was reached."}),
 	}
 	r.MustRegister(m.resources, m.running, m.connected, m.decisions, m.operations, m.leadTime, m.round, m.alerts, m.webhooks, m.untold)
 	return m

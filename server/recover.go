@@ -22,9 +22,9 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Recover makes the server of cfg, which must not run, the only member of its cluster
-// (docs/adr/0152). lost must name all others: they are gone for good. One that answers
-// is not.
+// Recover makes the stopped server described by cfg the only member of its cluster
+// (docs/adr/0150). lost must list all other members, which must be permanently lost.
+// Recover fails if any of them responds.
 func Recover(ctx context.Context, cfg Config, lost []forestall.ServerID, log *slog.Logger) error {
 	cfg = cfg.present()
 	s := &Server{cfg: cfg, log: log, peers: &peers{}}
@@ -48,14 +48,14 @@ func Recover(ctx context.Context, cfg Config, lost []forestall.ServerID, log *sl
 		}
 		others = append(others, m.ID)
 		if err := s.proves(ctx, m); err == nil {
-			return fmt.Errorf("server %s answers at %s: it is not lost: %w: start this one, or stop and wipe that one first", m.ID, m.Address, forestall.ErrRefused)
+			return fmt.Errorf("server %s responds at %s, so it is not lost: %w: start this server normally, or stop and wipe that one first", m.ID, m.Address, forestall.ErrRefused)
 		}
 	}
 	slices.Sort(lost)
 	if !slices.Equal(others, lost) {
-		return fmt.Errorf("the other members are %s, and you gave up %s: %w: name each of them, and wipe their disks before any of them starts again", joinIDs(others), joinIDs(lost), forestall.ErrRefused)
+		return fmt.Errorf("the other members are %s, but -lost lists %s: %w: list all of them, and wipe their data before they start again", joinIDs(others), joinIDs(lost), forestall.ErrRefused)
 	}
-	cause := fmt.Sprintf("server %s goes on alone, without %s", cfg.ID, joinIDs(lost))
+	cause := fmt.Sprintf("server %s recovered from quorum loss without %s", cfg.ID, joinIDs(lost))
 	return consensus.Recover(rc, cfg.advertise(), func(state fsm.State) fsm.State { return state.Recover(time.Now(), cause) })
 }
 
@@ -69,7 +69,7 @@ func joinIDs(ids []forestall.ServerID) string {
 
 // errRecovered ends what a leader remembers: the state is an older one, and its agents
 // are to say what they have.
-var errRecovered = errors.New("an older state was taken up")
+var errRecovered = errors.New("the cluster state was restored")
 
 // admit lets an agent in, and, where an older state was taken up, has that know what
 // the agent's node has.
@@ -81,7 +81,7 @@ func (s *Server) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller,
 			return err
 		}
 	} else if state.Cluster().Known.IsZero() {
-		return fmt.Errorf("%w: this cluster is new and knows no node, not even %s: restore its snapshot, or join again with a token", forestall.ErrUnavailable, node)
+		return fmt.Errorf("%w: this is a new cluster in which node %s is not registered; restore a snapshot, or join again with a token", forestall.ErrUnavailable, node)
 	}
 	if known && n.Recovery == "" && len(state.Recovering()) == 0 {
 		return nil
@@ -90,7 +90,7 @@ func (s *Server) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller,
 		if h.GetEnvironment() == "" { // an earlier release: a person says what is there
 			return s.agents.admit(node, c.Key, h, state)
 		}
-		return fmt.Errorf("node %s does not say who writes there, since its guardian does not answer: %w", node, forestall.ErrUnavailable)
+		return fmt.Errorf("node %s cannot report its writers because its guardian is not responding: %w", node, forestall.ErrUnavailable)
 	}
 	what, err := holdings(node, c.Key, h)
 	if err != nil {
@@ -98,11 +98,11 @@ func (s *Server) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller,
 	}
 	has := fsm.NoteHoldings{Node: node, Holdings: what}
 	if err := state.MayWrite(has); err != nil {
-		return fmt.Errorf("what node %s has is not noted: %w", node, err)
+		return fmt.Errorf("record the inventory of node %s: %w", node, err)
 	}
 	res, err := s.node.Propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{has}})
 	if err = errors.Join(err, res.Err); err != nil {
-		return fmt.Errorf("what node %s has is not noted: %w", node, err)
+		return fmt.Errorf("record the inventory of node %s: %w", node, err)
 	}
 	return s.agents.admit(node, c.Key, h, s.node.State())
 }
@@ -143,7 +143,7 @@ func holdings(node forestall.NodeID, key string, h *forestallpb.Hello) (fsm.Hold
 	return out, nil
 }
 
-// SaveSnapshot sends what is agreed on now, as a file in parts.
+// SaveSnapshot streams the committed state as a snapshot file.
 func (b backend) SaveSnapshot(ctx context.Context, w rpc.Write, send func([]byte) error) error {
 	s, err := b.change(ctx, w, fsm.NoteSnapshot{})
 	if err != nil {
@@ -166,8 +166,8 @@ func (b backend) StageSnapshot(ctx context.Context, w rpc.Write, id string, part
 	return err
 }
 
-// RestoreSnapshot takes up the state in the parts that were staged. What it says that
-// it changes is what it is about to.
+// RestoreSnapshot restores the staged snapshot file. The returned changes are computed
+// just before the restore.
 func (b backend) RestoreSnapshot(ctx context.Context, w rpc.Write, id string, parts int, sum []byte) (forestall.Snapshot, []string, error) {
 	before, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
@@ -180,7 +180,7 @@ func (b backend) RestoreSnapshot(ctx context.Context, w rpc.Write, id string, pa
 		return forestall.Snapshot{}, nil, fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
 	case errors.Is(err, forestall.ErrConflict): // the parts may be gone because the same request was answered
 		_, err = b.change(ctx, w, c)
-		return forestall.Snapshot{}, []string{"it was restored before"}, err
+		return forestall.Snapshot{}, []string{"this request has already restored the snapshot"}, err
 	case err != nil:
 		return forestall.Snapshot{}, nil, err
 	}
@@ -188,8 +188,8 @@ func (b backend) RestoreSnapshot(ctx context.Context, w rpc.Write, id string, pa
 	return file.Describe(), before.Changes(file), err
 }
 
-// AcceptGroup has a group go by what its nodes have. It says what that comes to, also
-// where it is refused.
+// AcceptGroup adopts the nodes' inventories as a group's state. It returns the
+// findings even if the request is rejected.
 func (b backend) AcceptGroup(ctx context.Context, w rpc.Write, id forestall.GroupID) (rpc.Accepted, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {

@@ -23,16 +23,16 @@ func (b backend) reissue(ctx context.Context, c rpc.Caller, req *forestallpb.Enr
 	var n forestall.Node
 	switch {
 	case req.GetName() != "" && req.GetName() != c.Name:
-		err = fmt.Errorf("%w: not as %s", forestall.ErrPermissionDenied, req.GetName())
+		err = fmt.Errorf("%w: cannot renew under the name %s", forestall.ErrPermissionDenied, req.GetName())
 	case c.Role == rpc.RoleOperator:
 		err = c.MayView()
 	case c.Role == rpc.RoleAgent:
 		n, err = speaksFor(s, forestall.NodeID(c.Name), c.Key)
 		if err == nil && n.InstanceID != req.GetInstanceId() {
-			err = fmt.Errorf("%w: the node is known with another data directory", forestall.ErrPermissionDenied)
+			err = fmt.Errorf("%w: the node is registered with another data directory", forestall.ErrPermissionDenied)
 		}
 	default:
-		err = fmt.Errorf("%w: agents and people renew their own", forestall.ErrPermissionDenied)
+		err = fmt.Errorf("%w: only agents and users can renew their certificates this way", forestall.ErrPermissionDenied)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("renew the certificate of %s: %w", c, err)
@@ -42,7 +42,7 @@ func (b backend) reissue(ctx context.Context, c rpc.Caller, req *forestallpb.Enr
 		return nil, err
 	}
 	if key != c.Key {
-		return nil, fmt.Errorf("renew the certificate of %s: %w: it is renewed for the key that it has", c, forestall.ErrPermissionDenied)
+		return nil, fmt.Errorf("renew the certificate of %s: %w: the request must use the certificate's existing key", c, forestall.ErrPermissionDenied)
 	}
 	b.log.Info("certificate renewed", "peer", c.String())
 	return &forestallpb.EnrollResponse{

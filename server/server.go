@@ -1,6 +1,6 @@
-// Package server wires one server: Raft, gossip, the one port with gRPC and
-// REST, and the leader loop that exists only while this server leads. It
-// decides nothing itself: scheduler and operation do, as pure functions.
+// Package server assembles a Forestall server from Raft, gossip, the gRPC and REST
+// APIs, and the reconcile loop that runs on the leader. Decisions are made by pure
+// functions in packages scheduler and operation.
 package server
 
 import (
@@ -72,20 +72,21 @@ type Server struct {
 	lock      io.Closer                          // of the data directory
 }
 
-// Parts replaces what touches the outside, for tests in one process. The zero
-// value uses the real ones.
+// Parts lets in-process tests replace a server's external dependencies. The zero value
+// uses the real ones.
 type Parts struct {
-	// Dial reaches other servers; nil: TCP.
+	// Dial connects to other servers. The default is TCP.
 	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
 	Port   func(*port.Config)
 	Raft   func(*consensus.Config)
 	Gossip func(*gossip.Config)
-	// Webhooks posts alerts; nil: http.DefaultClient.
+	// Webhooks is the client that posts alerts. The default is http.DefaultClient.
 	Webhooks *http.Client
 }
 
-// Run serves until ctx ends, or a fault that no server survives. A leader hands
-// over before it ends. A server whose log or vote is in doubt goes on as another.
+// Run serves until ctx is done or a fatal error occurs. A leader transfers leadership
+// before it stops. A server whose Raft log or vote may be corrupt rejoins under a new
+// ID.
 func Run(ctx context.Context, cfg Config, log *slog.Logger, parts Parts) error {
 	for {
 		now := cfg.present()
@@ -95,9 +96,9 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger, parts Parts) error {
 		}
 		switch {
 		case errors.Is(err, consensus.ErrReopen):
-			log.Warn("opens its log again", "node", now.ID, "reason", err)
+			log.Warn("reopening the Raft log", "node", now.ID, "reason", err)
 		case errors.Is(err, consensus.ErrDoubtful):
-			log.Error("this server must not vote again; another takes its place here", "node", now.ID, "err", err)
+			log.Error("Raft state may be corrupt; this server will rejoin under a new ID", "node", now.ID, "err", err)
 			if err := succeed(ctx, cfg, now, log, parts, err); err != nil || ctx.Err() != nil {
 				return err
 			}
@@ -177,10 +178,10 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 func (s *Server) trust() (err error) {
 	dir := s.cfg.tlsDir()
 	if s.identity, err = tlsx.Load(dir, s.log); err != nil {
-		return fmt.Errorf("%w: make certificates with forestall-server init, or give join_token and servers", err)
+		return fmt.Errorf("%w; create certificates with forestall-server init, or set join_token and servers", err)
 	}
 	if id := s.identity.Identity(); id.Role != tlsx.RoleServer || id.Name != string(s.cfg.ID) {
-		return fmt.Errorf("the certificate in %s is of %s %s, this is server %s", dir, id.Role, id.Name, s.cfg.ID)
+		return fmt.Errorf("the certificate in %s was issued to %s %s, but this is server %s", dir, id.Role, id.Name, s.cfg.ID)
 	}
 	if s.ca, err = tlsx.LoadCA(dir); err != nil {
 		return err
@@ -212,7 +213,7 @@ func (s *Server) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.log.Info("server starts", "node", s.cfg.ID, "peer", s.port.Addr().String())
+	s.log.Info("starting server", "node", s.cfg.ID, "peer", s.port.Addr().String())
 	serving, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
 	defer context.AfterFunc(ctx, func() { defer end(); s.leave() })()
@@ -239,7 +240,7 @@ func (s *Server) leave() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	if err := s.node.TransferLeadership(ctx, ""); err != nil && !errors.Is(err, forestall.ErrNotLeader) {
-		s.log.Warn("stops as the leader: the others must elect one", "err", err)
+		s.log.Warn("failed to transfer leadership before stopping; the other servers will hold an election", "err", err)
 	}
 }
 
@@ -249,7 +250,7 @@ const leaveTimeout = 2 * time.Second
 func (s *Server) plainMetrics(ctx context.Context) error {
 	host, _, err := net.SplitHostPort(s.cfg.Metrics)
 	if ip := net.ParseIP(host); err != nil || ip == nil || !ip.IsLoopback() {
-		return fmt.Errorf("metrics: %s: use a loopback address: everywhere else a certificate is asked for", s.cfg.Metrics)
+		return fmt.Errorf("metrics: %s: use a loopback address, because this endpoint has no authentication", s.cfg.Metrics)
 	}
 	l, err := net.Listen("tcp", s.cfg.Metrics)
 	if err != nil {
@@ -298,7 +299,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 		s.seen.Reset()
 		s.leases.Store(nil)
 		s.metrics.clear()
-		s.log.Info("leads no more", "term", term)
+		s.log.Info("no longer the leader", "term", term)
 	}()
 	l := &leader{
 		rounds: reconcile.New(reconcile.Config{
@@ -320,7 +321,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 func (s *Server) tellWhoLeads(ctx context.Context, term uint64) {
 	lead := fsm.Request{ID: fmt.Sprintf("lead-%d", term), Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.TakeLead{Server: s.cfg.ID, Term: term}}}
 	if res, err := s.node.Propose(ctx, lead); errors.Join(err, res.Err) != nil && ctx.Err() == nil {
-		s.log.Warn("the change of leader is not in the log", "term", term, "err", errors.Join(err, res.Err))
+		s.log.Warn("failed to record the leader change", "term", term, "err", errors.Join(err, res.Err))
 	}
 }
 
@@ -328,7 +329,7 @@ func (s *Server) tellWhoLeads(ctx context.Context, term uint64) {
 // not be is no reason to answer otherwise.
 func (s *Server) noteRefusal(ctx context.Context, actor, why string) {
 	if _, err := s.node.Propose(ctx, fsm.Request{Actor: actor, Commands: []fsm.Command{fsm.NoteRefusal{Message: why}}}); err != nil {
-		s.log.Warn("a refusal is not in the log", "peer", actor, "reason", why, "err", err)
+		s.log.Warn("failed to record a rejected request", "peer", actor, "reason", why, "err", err)
 	}
 }
 
@@ -336,7 +337,7 @@ func (s *Server) noteRefusal(ctx context.Context, actor, why string) {
 func (s *Server) alertsNow() []forestall.Alert {
 	var out []forestall.Alert
 	if s.quorum().lost() { // nobody can agree on it, so each says it
-		out = append(out, forestall.Alert{Name: "QuorumLost", Severity: "critical", Summary: "the quorum is LOST: nothing is decided; agents go on with what they know"})
+		out = append(out, forestall.Alert{Name: "QuorumLost", Severity: "critical", Summary: "quorum is LOST: no failover or other change is possible; agents continue with their last assignments"})
 	}
 	for _, a := range s.node.State().Alerts() {
 		if a.Ended.IsZero() {
@@ -429,7 +430,7 @@ const (
 func serverName(id forestall.ServerID) string { return "server." + string(id) }
 func agentName(id forestall.NodeID) string    { return "agent." + string(id) }
 
-// Alive is gossip's hint about a server, for autopilot.
+// Alive reports to autopilot whether gossip considers a server alive.
 func (s *Server) Alive(id forestall.ServerID) bool {
 	return id == s.cfg.ID || s.gossip.Alive(serverName(id))
 }
@@ -577,7 +578,7 @@ func stands(g forestall.Group, epoch uint64, left time.Duration) *forestallpb.Re
 	case epoch != g.Epoch:
 		return renewal(false, 0, fmt.Sprintf("%s is at epoch %d", g.Spec.ID, g.Epoch))
 	case left <= 0:
-		return renewal(false, 0, "its holder has not renewed it")
+		return renewal(false, 0, "the writer has not renewed its lease")
 	}
 	return renewal(true, left, "")
 }
@@ -603,7 +604,7 @@ func (p *peers) to(addr string) (*grpc.ClientConn, error) {
 		return c, nil
 	}
 	if p.closed { // a call that had begun before
-		return nil, fmt.Errorf("this server stops: %w", forestall.ErrUnavailable)
+		return nil, fmt.Errorf("this server is shutting down: %w", forestall.ErrUnavailable)
 	}
 	opts := []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(p.tls))}
 	if p.dial != nil {

@@ -70,7 +70,7 @@ func succeed(ctx context.Context, cfg, now Config, log *slog.Logger, parts Parts
 		return errors.Join(damage, err)
 	}
 	if len(cfg.Join)+len(cfg.Servers) == 0 {
-		return fmt.Errorf("%w; its file names no other server that could let a new one take its place: docs/operate/servers.md", damage)
+		return fmt.Errorf("%w; cannot rejoin under a new ID because the configuration lists no other server; see docs/operations.md", damage)
 	}
 	lock, err := ownDataDir(now.DataDir, now.ID, s.identity.Identity().Cluster)
 	if err != nil {
@@ -96,11 +96,11 @@ func succeed(ctx context.Context, cfg, now Config, log *slog.Logger, parts Parts
 		next, err := s.handOn(ctx, cfg, parts, damage)
 		if err == nil {
 			_ = s.gossip.Leave() // or others find that it failed
-			log.Warn("goes on as a new server, which gets its vote when it has caught up", "node", next.ID, "reason", fmt.Sprintf("what %s left in %s is of no use to it", now.ID, now.DataDir))
+			log.Warn("rejoining as a new server, which becomes a voter once it has caught up", "node", next.ID, "reason", fmt.Sprintf("the data of %s in %s is no longer used", now.ID, now.DataDir))
 			return nil
 		}
 		if try%10 == 3 { // after some seconds, then each 5 minutes
-			log.Error("this server waits for the others to let a new one take its place; if they have lost their quorum: docs/operate/servers.md", "node", now.ID, "err", err)
+			log.Error("waiting to rejoin under a new ID; if the other servers have lost quorum, see docs/operations.md", "node", now.ID, "err", err)
 		}
 		if succession.Wait(ctx, try) != nil {
 			return nil
@@ -150,7 +150,7 @@ func (s *Server) handOn(ctx context.Context, cfg Config, parts Parts, damage err
 		if err := os.MkdirAll(next.DataDir, 0o700); err != nil {
 			return next, err
 		}
-		reason := fmt.Sprintf("%s takes its place: %.300s", next.ID, damage)
+		reason := fmt.Sprintf("replaced by %s: %.300s", next.ID, damage)
 		if _, err := api.RemoveServer(ctx, &forestallpb.RemoveServerRequest{Id: string(s.cfg.ID), Reason: reason}); err != nil && !errors.Is(err, forestall.ErrUnknown) {
 			return next, err
 		}

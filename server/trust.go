@@ -23,16 +23,15 @@ import (
 	"github.com/forestall/forestall/internal/version"
 )
 
-// InitTrust makes, once and offline, all that a new cluster trusts: a CA and a
-// gossip key, and in DIR/<server> the certificate of each server, ready to be
-// copied to its tls_dir. DIR/operator gets an admin's certificate. Nothing that
-// exists is overwritten.
+// InitTrust creates a new cluster's CA, gossip key and certificates, offline. It
+// writes each server's files to dir/<server>, to be copied to its tls_dir, and an
+// admin certificate to dir/operator. It never overwrites existing files.
 func InitTrust(dir, cluster string, servers []string) error {
 	if err := forestall.CheckName("cluster", cluster); err != nil {
 		return err
 	}
 	if _, err := os.Stat(dir); err == nil {
-		return fmt.Errorf("%s exists: this makes a new cluster's trust and never overwrites an old one's; name another directory", dir)
+		return fmt.Errorf("%s exists; init never overwrites certificates, so choose another directory", dir)
 	}
 	ca, err := tlsx.NewCA(cluster)
 	if err != nil {
@@ -65,11 +64,11 @@ func firstAdmin(cluster string) tlsx.Identity {
 	return tlsx.Identity{Cluster: cluster, Role: tlsx.RoleOperator, Access: string(rpc.Admin), Name: forestall.FirstAdmin}
 }
 
-// IssueAdmin makes, in a new directory, another certificate of the cluster's first
-// admin by the CA that this host's server has. It needs no server that runs.
+// IssueAdmin writes a new certificate for the cluster's initial admin to a new
+// directory, using the local server's CA. The server does not need to be running.
 func IssueAdmin(cfg Config, dir string) error {
 	if _, err := os.Stat(dir); err == nil {
-		return fmt.Errorf("%s exists: name another directory", dir)
+		return fmt.Errorf("%s exists; choose another directory", dir)
 	}
 	k, err := tlsx.Load(cfg.tlsDir(), slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -98,9 +97,9 @@ func issue(ca *tlsx.CA, dir string, id tlsx.Identity, validity time.Duration) er
 	return tlsx.SaveIdentity(dir, ca.CertificatePEM(), chain, key)
 }
 
-// Join gets this server's certificate, the CA and the gossip key from a running
-// cluster, by its one-use token. With a certificate there already it does nothing.
-// Options are added to those of the connection, such as a dialer in tests.
+// Join uses the join token to obtain this server's certificate, the CA and the gossip
+// key from a running cluster. It does nothing if a certificate exists. options are
+// added to the connection's dial options.
 func Join(ctx context.Context, cfg Config, options ...grpc.DialOption) error {
 	dir := cfg.tlsDir()
 	if cfg.JoinToken == "" || tlsx.HasIdentity(dir) {
@@ -126,7 +125,7 @@ func Join(ctx context.Context, cfg Config, options ...grpc.DialOption) error {
 	}
 	ca, err := tlsx.ParseCA(res.GetCa(), res.GetCaKey())
 	if err != nil {
-		return fmt.Errorf("join: the token is not one for servers (forestall token create --role server): %w", err)
+		return fmt.Errorf("join: not a server token (create one with forestall token create --role server): %w", err)
 	}
 	if err := ca.Save(dir); err != nil {
 		return err

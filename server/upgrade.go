@@ -37,8 +37,8 @@ func (u *upgrade) due(members []consensus.Server, current fsm.Rules, now time.Ti
 		u.next = 0
 	case all != u.next:
 		u.next, u.since = all, now
-		log.Info("all servers know newer rules; until the cluster goes by them the last release can be put back",
-			"reason", fmt.Sprintf("rules %d, from %s on", all, now.Add(wayBack).UTC().Format(time.RFC3339)))
+		log.Info("all servers support a newer cluster feature version; a downgrade is possible until it is enabled",
+			"reason", fmt.Sprintf("version %d will be enabled at %s", all, now.Add(wayBack).UTC().Format(time.RFC3339)))
 	case now.Sub(u.since) >= wayBack:
 		return all
 	}
@@ -50,6 +50,6 @@ func (s *Server) raise(ctx context.Context, rules fsm.Rules) {
 	c := s.node.State().Cluster()
 	res, err := s.node.Propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.InitCluster{ID: c.ID, LeaseTTL: c.LeaseTTL, Rules: rules}}})
 	if err := errors.Join(err, res.Err); err != nil && ctx.Err() == nil {
-		s.log.Warn("the cluster does not go by newer rules yet", "reason", rules, "err", err)
+		s.log.Warn("failed to raise the cluster feature version", "reason", rules, "err", err)
 	}
 }

@@ -109,7 +109,7 @@ func (b *broker) reaches(ctx context.Context, revision uint64) bool {
 func (b *broker) follow(ctx context.Context, after uint64, send func(forestall.Event) error, resync func(uint64) error) error {
 	known := b.reaches(ctx, after)
 	if !known && b.revision() == 0 {
-		return fmt.Errorf("watch after %d: this server has read nothing of the log yet: %w", after, forestall.ErrUnavailable)
+		return fmt.Errorf("watch after %d: this server has not applied any log entries yet: %w", after, forestall.ErrUnavailable)
 	}
 	for {
 		events, complete, more := b.since(after)

@@ -1,4 +1,4 @@
-// Command forestall-server is one member of the control plane.
+// Command forestall-server runs a Forestall control plane server.
 package main
 
 import (
@@ -21,18 +21,18 @@ import (
 )
 
 const usage = `usage:
-  forestall-server -config FILE                 run
-  forestall-server -config FILE -check-config   say what is wrong with FILE, and stop
+  forestall-server -config FILE                 run the server
+  forestall-server -config FILE -check-config   validate FILE and exit
   forestall-server init -cluster NAME -servers s1,s2,s3 -out DIR
-                                                make a new cluster's certificates
+                                                create the certificates for a new cluster
   forestall-server admin -config FILE -out DIR
-                                                make another certificate of the cluster's first admin
+                                                issue a new certificate for the initial admin
   forestall-server recover -config FILE -lost s2,s3
-                                                go on alone: the named servers are gone for good
+                                                recover from the permanent loss of the listed servers
   forestall-server version
 
-SIGHUP reads log_level from FILE again. Exit codes: 0 ended by a signal, 1 failed,
-2 the command line or the file is wrong.
+SIGHUP reloads log_level from FILE. Exit codes: 0 stopped by a signal, 1 failed,
+2 invalid arguments or configuration.
 `
 
 func main() {
@@ -71,10 +71,10 @@ func run(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("forestall-server", flag.ContinueOnError)
 	fs.Usage = func() { fmt.Fprint(os.Stderr, usage) }
 	path := fs.String("config", "", "configuration file")
-	check := fs.Bool("check-config", false, "check it and stop")
+	check := fs.Bool("check-config", false, "validate the configuration and exit")
 	if err := fs.Parse(args); err != nil || fs.NArg() > 0 || *path == "" {
 		fs.Usage()
-		return usageError{errors.New("-config is needed")}
+		return usageError{errors.New("-config is required")}
 	}
 	cfg, err := read(*path)
 	if err != nil {
@@ -93,7 +93,7 @@ func run(ctx context.Context, args []string) error {
 		defer close(done)
 		conf.Reload(ctx, func() (server.Config, error) { return read(*path) }, func(cfg server.Config) {
 			_ = level.UnmarshalText([]byte(cfg.LogLevel)) // checked
-			log.Info("configuration read again: the log level is in force; the rest needs a restart", "reason", cfg.LogLevel)
+			log.Info("log level reloaded; other configuration changes require a restart", "reason", cfg.LogLevel)
 		}, log)
 	}()
 	defer func() { cancel(); <-done }()
@@ -121,14 +121,14 @@ func read(path string) (server.Config, error) {
 // recoverAlone is the step that a person takes when most servers are gone for good.
 func recoverAlone(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("forestall-server recover", flag.ContinueOnError)
-	path := fs.String("config", "", "configuration file of the server that is left, which must be stopped")
-	lost := fs.String("lost", "", "ids of all other members, with commas: they are gone for good")
+	path := fs.String("config", "", "configuration file of the surviving server, which must be stopped")
+	lost := fs.String("lost", "", "comma-separated IDs of all other servers, which must be permanently lost")
 	if err := fs.Parse(args); err != nil {
 		return usageError{err}
 	}
 	if *path == "" || *lost == "" {
 		fs.Usage()
-		return usageError{errors.New("-config and -lost are needed")}
+		return usageError{errors.New("-config and -lost are required")}
 	}
 	cfg, err := read(*path)
 	if err != nil {
@@ -149,33 +149,33 @@ func recoverAlone(ctx context.Context, args []string) error {
 func initTrust(args []string) error {
 	fs := flag.NewFlagSet("forestall-server init", flag.ContinueOnError)
 	cluster := fs.String("cluster", "", "name of the cluster")
-	servers := fs.String("servers", "", "ids of its servers, with commas")
-	out := fs.String("out", "", "directory to make")
+	servers := fs.String("servers", "", "comma-separated server IDs")
+	out := fs.String("out", "", "output directory to create")
 	if err := fs.Parse(args); err != nil {
 		return usageError{err}
 	}
 	if *cluster == "" || *servers == "" || *out == "" {
 		fs.Usage()
-		return usageError{errors.New("-cluster, -servers and -out are needed")}
+		return usageError{errors.New("-cluster, -servers and -out are required")}
 	}
 	if err := server.InitTrust(*out, *cluster, strings.Split(*servers, ",")); err != nil {
 		return err
 	}
-	fmt.Printf("copy %s/<server>/* to the tls_dir of each server; %s/operator is for you: keep both secret\n", *out, *out)
+	fmt.Printf("copy %s/<server>/* to the tls_dir of each server; %s/operator holds your admin certificate; keep both secret\n", *out, *out)
 	return nil
 }
 
 // admin is how who made the cluster comes in again when the certificate is over or lost.
 func admin(args []string) error {
 	fs := flag.NewFlagSet("forestall-server admin", flag.ContinueOnError)
-	path := fs.String("config", "", "configuration file of this host's server; it may run meanwhile")
-	out := fs.String("out", "", "directory to make")
+	path := fs.String("config", "", "configuration file of the local server, which may be running")
+	out := fs.String("out", "", "output directory to create")
 	if err := fs.Parse(args); err != nil {
 		return usageError{err}
 	}
 	if *path == "" || *out == "" {
 		fs.Usage()
-		return usageError{errors.New("-config and -out are needed")}
+		return usageError{errors.New("-config and -out are required")}
 	}
 	cfg, err := read(*path)
 	if err != nil {
@@ -184,7 +184,7 @@ func admin(args []string) error {
 	if err := server.IssueAdmin(cfg, *out); err != nil {
 		return err
 	}
-	fmt.Printf("%s has an admin's certificate for %d days: keep it to yourself. To use it:\n  forestall --addr %s --cacert %s/ca.crt --cert %s/node.crt --key %s/node.key status\n",
+	fmt.Printf("%s holds an admin certificate, valid for %d days. Keep it secret. To use it:\n  forestall --addr %s --cacert %s/ca.crt --cert %s/node.crt --key %s/node.key status\n",
 		*out, int(tlsx.ServerValidity.Hours()/24), cfg.Listen, *out, *out, *out)
 	return nil
 }

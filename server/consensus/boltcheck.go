@@ -79,7 +79,7 @@ func walkBolt(b []byte) error {
 		}
 	}
 	if have := uint64(len(b)) / page; have < end {
-		return fmt.Errorf("has %d pages, but its header says %d: it was cut off", have, end)
+		return fmt.Errorf("is truncated: %d pages, but the header expects %d", have, end)
 	}
 	f := &boltFile{data: b, page: page, end: end, seen: map[uint64]bool{}}
 	if err := f.tree(root, 0); err != nil {
@@ -125,7 +125,7 @@ func (f *boltFile) free(id uint64) error {
 // boltPageSize is what the first header says, which must be whole.
 func boltPageSize(b []byte) (uint64, error) {
 	if len(b) < boltHeader+boltMeta {
-		return 0, fmt.Errorf("has %d bytes: it was cut off", len(b))
+		return 0, fmt.Errorf("is truncated at %d bytes", len(b))
 	}
 	page := uint64(binary.NativeEndian.Uint32(b[boltHeader+8:]))
 	if page < 512 || page > 1<<16 || page&(page-1) != 0 {
@@ -136,14 +136,14 @@ func boltPageSize(b []byte) (uint64, error) {
 
 func boltMetaAt(b []byte, i, page uint64) ([]byte, error) {
 	if uint64(len(b)) < (i+1)*page {
-		return nil, fmt.Errorf("has %d bytes: it was cut off", len(b))
+		return nil, fmt.Errorf("is truncated at %d bytes", len(b))
 	}
 	m := b[i*page+boltHeader:][:boltMeta]
 	sum := fnv.New64a()
 	_, _ = sum.Write(m[:boltMeta-8])
 	flags := binary.NativeEndian.Uint16(b[i*page+8:])
 	if flags != flagMeta || binary.NativeEndian.Uint32(m) != boltMagic || binary.NativeEndian.Uint64(m[boltMeta-8:]) != sum.Sum64() {
-		return nil, fmt.Errorf("header %d is damaged: the newest entries may be known to that one only", i)
+		return nil, fmt.Errorf("header %d is damaged; the other header may lack the newest entries", i)
 	}
 	return m, nil
 }
@@ -151,7 +151,7 @@ func boltMetaAt(b []byte, i, page uint64) ([]byte, error) {
 // tree walks the page id and all below it.
 func (f *boltFile) tree(id uint64, depth int) error {
 	if id < 2 || id >= f.end || f.seen[id] || depth > boltMaxDepth {
-		return fmt.Errorf("page %d cannot be where it is named", id)
+		return fmt.Errorf("invalid reference to page %d", id)
 	}
 	f.seen[id] = true
 	head := f.data[id*f.page:]

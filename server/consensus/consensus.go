@@ -1,9 +1,8 @@
-// Package consensus makes one replicated state of several servers: a Node wraps
-// hashicorp/raft so that package server/fsm is applied to one log everywhere,
-// and guards it against what the library and its stores get wrong (DESIGN.md
-// beside this file lists each wrapper, its reason and the test that fails
-// without it). It knows no group, resource or policy: it orders requests,
-// answers reads and says who leads.
+// Package consensus replicates the state machine in package fsm with hashicorp/raft.
+//
+// A [Node] orders requests, serves reads and tracks leadership. It has no knowledge of
+// groups, resources or policy. It also wraps the library's transport and stores to
+// protect against known defects. DESIGN.md lists each wrapper and its regression test.
 package consensus
 
 import (
@@ -24,14 +23,14 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Profile names a set of time-outs.
+// Profile selects a set of Raft timeouts.
 type Profile string
 
-// The profiles. A lost leader is replaced after about twice the election
-// time-out: LAN p50 2.1 s, p99 2.8 s; Fast half of that.
+// Timeout profiles. Replacing a lost leader takes about two election timeouts: 2.1 s
+// (median) and 2.8 s (p99) with LAN, and half as long with Fast.
 const (
-	LAN  Profile = "lan"  // heartbeat and election 1 s, lease 500 ms: the default
-	Fast Profile = "fast" // 500 ms, 500 ms, 250 ms: for one site
+	LAN  Profile = "lan"  // 1 s heartbeat and election timeouts, 500 ms leader lease; the default
+	Fast Profile = "fast" // half of LAN's timeouts, for servers at a single site
 )
 
 // timing is what a profile stands for. The lease stays at half of the
@@ -58,36 +57,36 @@ func (p Profile) timing() (timing, error) {
 	return timing{}, fmt.Errorf("raft profile %q: use lan or fast", p)
 }
 
-// Config is what Open needs.
+// Config contains the parameters for [Open].
 type Config struct {
 	ID      forestall.ServerID
-	Dir     string  // of log, vote and snapshots; unused by storage memory
-	Storage Storage // bolt if empty
-	Stores  *Stores // of storage memory: what a restarted node finds again; nil: fresh ones
-	Profile Profile // lan if empty
+	Dir     string  // directory for the log, vote and snapshots; unused with Memory
+	Storage Storage // defaults to Bolt
+	Stores  *Stores // with Memory, the stores to reuse after a restart; nil creates new ones
+	Profile Profile // defaults to LAN
 
-	SnapshotInterval  time.Duration // how often to look, 0: 2 min
-	SnapshotThreshold uint64        // entries since the last one, 0: 8192
-	TrailingLogs      uint64        // entries kept behind a snapshot, 0: 10240
+	SnapshotInterval  time.Duration // how often to check whether a snapshot is due; default 2 min
+	SnapshotThreshold uint64        // new entries that trigger a snapshot; default 8192
+	TrailingLogs      uint64        // entries retained after a snapshot; default 10240
 
-	Stream  raft.StreamLayer // how servers reach each other; closed when the node is
+	Stream  raft.StreamLayer // transport between servers; closed with the node
 	Log     *slog.Logger
-	Metrics prometheus.Registerer // nil: none
+	Metrics prometheus.Registerer // optional
 
-	// OnApply is called after each applied entry, in order, with the state it
-	// made and what happened, and after a restore with no events: read the state
-	// afresh then. It must not block: everything waits for it.
+	// OnApply is called in order after each entry, with the new state and its events.
+	// After a snapshot restore it is called without events, and the callee must reread the
+	// state. It must not block, because it runs on the apply path.
 	OnApply func(fsm.State, []forestall.Event)
 
-	// Liveness and MinVoters are for the upkeep of the member list, which the
-	// leader does: see upkeep. Nil means that nobody is ever taken for dead.
+	// Liveness lets the leader detect dead servers when it maintains the member list. If
+	// it is nil, no server is considered dead.
 	Liveness  Liveness
-	MinVoters int // voters below which no dead server is removed, 0: 3
-	// StableAfter is how long a new server must be healthy before it gets a
-	// vote, 0: 10 s.
+	MinVoters int // dead servers are not removed below this number of voters; default 3
+	// StableAfter is how long a new server must be healthy before it becomes a voter. The
+	// default is 10 s.
 	StableAfter time.Duration
-	// DeadAfter is how long a server must be gone before it may be removed,
-	// which also needs a replacement (MinVoters), 0: 10 min.
+	// DeadAfter is how long a server must be unreachable before it is removed, subject to
+	// MinVoters. The default is 10 min.
 	DeadAfter time.Duration
 }
 
@@ -137,18 +136,19 @@ type Node struct {
 	once      sync.Once
 }
 
-// Open reads what is on disk, verifies it and starts to take part: as a
-// follower, or as nobody yet if there is neither a state nor a Bootstrap. Run
-// must follow, or Close. A directory whose log or vote is in doubt is refused
-// (ErrDoubtful): a server that may have forgotten its vote never votes again
-// under its id.
+// Open verifies the stored state and starts the node as a follower. A node without
+// state is idle until it is bootstrapped or added to a cluster. The caller must then
+// call Run or Close.
+//
+// Open returns ErrDoubtful if the log or vote may be corrupt. Such a server must never
+// vote again under the same ID.
 func Open(cfg Config) (*Node, error) {
 	t, err := cfg.Profile.timing()
 	if err != nil {
 		return nil, err
 	}
 	if cfg.ID == "" || cfg.Stream == nil || cfg.Log == nil {
-		return nil, errors.New("open consensus: needs an id, a stream layer and a log")
+		return nil, errors.New("open consensus: an ID, a stream layer and a logger are required")
 	}
 	n := &Node{
 		cfg: cfg, timing: t,
@@ -258,13 +258,14 @@ func or[T comparable](v, otherwise T) T {
 	return v
 }
 
-// Run calls lead whenever this server has won the leadership and its state
-// holds everything committed before: in a term at most one lead runs, and the
-// next begins only when the last returned. lead's ctx ends at once when
-// leadership does, or when the log store stalls; it must return then. Run ends
-// when ctx does (nil), when lead fails of itself, or when this process must not
-// go on (an entry it cannot read, a damaged log): the caller exits then. All is
-// closed when Run returns.
+// Run calls lead each time this server becomes leader and has applied all earlier
+// commits. It calls lead at most once per term, and calls never overlap. lead must
+// return when its context is cancelled, which happens as soon as leadership is lost or
+// the log store stalls.
+//
+// Run returns nil when ctx is done. It returns an error if lead fails or the node
+// cannot continue, for example because of an unreadable entry or a damaged log. The
+// caller should then exit. The node is closed when Run returns.
 func (n *Node) Run(ctx context.Context, lead func(ctx context.Context, term uint64) error) error {
 	group, gctx := errgroup.WithContext(ctx)
 	group.Go(func() error { n.propose(gctx); return nil })
@@ -284,9 +285,8 @@ func (n *Node) Run(ctx context.Context, lead func(ctx context.Context, term uint
 	return errors.Join(err, n.Close())
 }
 
-// Close leaves the cluster without a word and closes everything, the stream
-// layer too. A disk that hangs makes it give up after some seconds, with an
-// error. Run calls it.
+// Close shuts down the node and its stream layer without notifying peers. If the disk
+// hangs, it returns an error after a few seconds. Run calls Close.
 func (n *Node) Close() error {
 	var err error
 	n.once.Do(func() {
@@ -308,7 +308,7 @@ func (n *Node) Close() error {
 		select {
 		case err = <-closed:
 		case <-t.C:
-			err = fmt.Errorf("close consensus: the log store does not answer for %v", closeTimeout)
+			err = fmt.Errorf("close consensus: the log store did not respond within %v", closeTimeout)
 		}
 	})
 	return err
@@ -333,7 +333,7 @@ func (n *Node) settle(d time.Duration) {
 // fail makes Run return err: going on would diverge from the other servers.
 func (n *Node) fail(err error) {
 	n.failOnce.Do(func() {
-		n.cfg.Log.Error("consensus must stop", "err", err)
+		n.cfg.Log.Error("fatal consensus error; stopping", "err", err)
 		n.failure = err
 		close(n.failed)
 	})
@@ -352,31 +352,32 @@ func (n *Node) await(ctx context.Context, f func() error) error {
 	}
 }
 
-// State is the newest applied state, of any age: this server may lag or be cut
-// off. It never blocks.
+// State returns the last applied state without blocking. It can be arbitrarily stale
+// if this server is lagging or partitioned.
 func (n *Node) State() fsm.State { return *n.machine.state.Load() }
 
-// Leader is who leads as far as this server knows; empty while nobody does.
+// Leader returns the current leader as known to this server, or empty values if there
+// is none.
 func (n *Node) Leader() (id forestall.ServerID, address string) {
 	a, i := n.raft.LeaderWithID()
 	return forestall.ServerID(i), string(a)
 }
 
-// Leading reports whether this server leads and may propose.
+// Leading reports whether this server is the leader and can accept proposals.
 func (n *Node) Leading() bool { return n.tenure.Load() != nil }
 
-// Stats is a look inside, for status pages.
+// Stats describes a node's Raft status.
 type Stats struct {
 	State        string        // Follower, Candidate, Leader or Shutdown
-	Term         uint64        // current
-	LastIndex    uint64        // in the log
-	CommitIndex  uint64        // known to be committed
-	AppliedIndex uint64        // of the newest command in the state
-	LastContact  time.Duration // since the leader was heard; 0 on the leader, -1 never
-	Stalled      bool          // a log write takes too long: the gate is shut
+	Term         uint64        // current term
+	LastIndex    uint64        // index of the last log entry
+	CommitIndex  uint64        // highest index known to be committed
+	AppliedIndex uint64        // index of the last applied command
+	LastContact  time.Duration // time since contact with the leader; 0 on the leader, -1 if never
+	Stalled      bool          // a log write is overdue, so replication and heartbeats are suspended
 }
 
-// Stats looks inside. It never blocks.
+// Stats returns the node's Raft status without blocking.
 func (n *Node) Stats() Stats {
 	s := Stats{
 		State: n.raft.State().String(), Term: n.raft.CurrentTerm(), LastIndex: n.raft.LastIndex(),

@@ -54,7 +54,7 @@ func (n *Node) wait(times time.Duration) bool {
 	c.HeartbeatTimeout, c.ElectionTimeout = times*n.timing.heartbeat, times*n.timing.election
 	err := n.raft.ReloadConfig(c)
 	if err != nil {
-		n.cfg.Log.Warn("time-outs of elections stay as they are", "err", err)
+		n.cfg.Log.Warn("failed to update election timeouts", "err", err)
 	}
 	return err == nil
 }

@@ -42,12 +42,12 @@ func (n *Node) stalled(limit time.Duration) (wasLeading bool) {
 	n.metrics.stalls.Inc()
 	n.reopened = make(chan struct{})
 	if !wasLeading {
-		n.cfg.Log.Warn("log store stalls", "took", limit)
+		n.cfg.Log.Warn("log store stalled", "took", limit)
 		return false
 	}
 	term := n.raft.CurrentTerm()
 	n.stalledIn.Store(term)
-	n.cfg.Log.Error("log store stalls; giving up the leadership", "term", term, "took", limit)
+	n.cfg.Log.Error("log store stalled; stepping down as leader", "term", term, "took", limit)
 	reopened := n.reopened
 	n.wg.Go(func() { n.hint(reopened) })
 	return true
@@ -63,7 +63,7 @@ func (n *Node) applied(term uint64) {
 
 // unstalled is called after the gate opened.
 func (n *Node) unstalled() {
-	n.cfg.Log.Info("log store answers again")
+	n.cfg.Log.Info("log store recovered")
 	close(n.reopened)
 	n.retenure(func() { n.shut = false })
 }
@@ -147,7 +147,7 @@ func (n *Node) leadLoop(ctx context.Context, lead func(context.Context, uint64) 
 // lead catches up, leads, and returns when the tenure is over.
 func (n *Node) lead(t *tenure, lead func(context.Context, uint64) error) error {
 	if err := n.catchUp(t); err != nil {
-		n.cfg.Log.Info("leadership not taken up", "term", t.term, "err", err)
+		n.cfg.Log.Info("failed to establish leadership", "term", t.term, "err", err)
 		return nil
 	}
 	close(t.ready)
@@ -160,7 +160,7 @@ func (n *Node) lead(t *tenure, lead func(context.Context, uint64) error) error {
 	}
 	<-t.ctx.Done()
 	n.upkeep.stop()
-	n.cfg.Log.Info("leading ended", "term", t.term, "took", time.Since(start))
+	n.cfg.Log.Info("leadership ended", "term", t.term, "took", time.Since(start))
 	return nil
 }
 
@@ -185,10 +185,12 @@ func (n *Node) catchUp(t *tenure) error {
 	}
 }
 
-// TransferLeadership has another server lead, the most up to date if to is empty,
-// and returns when we do not any more. It gives up after an election time-out, or
-// when ctx ends. Raft's own transfer may never end, and a server with one under way
-// refuses all that is proposed whenever it leads again (raft#696).
+// TransferLeadership transfers leadership to the given server, or to the most
+// up-to-date one if to is empty. It returns once this server has stepped down, and
+// fails after an election timeout or when ctx is done.
+//
+// It avoids the library's transfer, which can hang and then makes the server reject
+// all proposals in later terms (hashicorp/raft#696).
 func (n *Node) TransferLeadership(ctx context.Context, to forestall.ServerID) error {
 	t := n.tenure.Load()
 	if t == nil {
@@ -202,7 +204,7 @@ func (n *Node) TransferLeadership(ctx context.Context, to forestall.ServerID) er
 	}
 	id, address, ok := n.trans.successor(voters, 2*n.timing.heartbeat)
 	if !ok {
-		return fmt.Errorf("transfer leadership: no server that could lead answers: %w", forestall.ErrUnavailable)
+		return fmt.Errorf("transfer leadership: no eligible server is responding: %w", forestall.ErrUnavailable)
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.timing.election)
 	defer cancel()
@@ -210,14 +212,14 @@ func (n *Node) TransferLeadership(ctx context.Context, to forestall.ServerID) er
 	case n.turn <- struct{}{}: // nothing is committed meanwhile: who is to lead needs the whole log
 		defer func() { <-n.turn }()
 	case <-ctx.Done():
-		return fmt.Errorf("transfer leadership: not begun: %w: %w", forestall.ErrUnavailable, ctx.Err())
+		return fmt.Errorf("transfer leadership: not started: %w: %w", forestall.ErrUnavailable, ctx.Err())
 	}
 	for c, _ := n.trans.contact(id); c.lastIndex < n.raft.LastIndex(); c, _ = n.trans.contact(id) {
 		select {
 		case <-t.ctx.Done():
 			return nil
 		case <-ctx.Done():
-			return fmt.Errorf("transfer leadership: %s has not the whole log yet: %w: %w", id, forestall.ErrUnavailable, ctx.Err())
+			return fmt.Errorf("transfer leadership: %s has not caught up yet: %w: %w", id, forestall.ErrUnavailable, ctx.Err())
 		case <-time.After(n.timing.heartbeat / 100):
 		}
 	}
@@ -228,6 +230,6 @@ func (n *Node) TransferLeadership(ctx context.Context, to forestall.ServerID) er
 	case <-t.ctx.Done():
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("transfer leadership: %s was asked to lead, and does not yet: %w: %w", id, forestall.ErrOutcomeUnknown, ctx.Err())
+		return fmt.Errorf("transfer leadership: %s was asked to take over but is not the leader yet: %w: %w", id, forestall.ErrOutcomeUnknown, ctx.Err())
 	}
 }

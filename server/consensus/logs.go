@@ -39,9 +39,9 @@ const (
 func (s *logStore) FirstIndex() (uint64, error) { return s.inner.FirstIndex() }
 func (s *logStore) LastIndex() (uint64, error)  { return s.inner.LastIndex() }
 
-// IsMonotonic tells raft that no gap is allowed: it then has the whole log
-// deleted when a snapshot takes its place. It would keep what the snapshot
-// contradicts, and as a leader send it to others, as if it had been committed.
+// IsMonotonic forbids gaps in the log, so raft deletes the whole log when it installs
+// a snapshot. Otherwise entries that conflict with the snapshot would survive and
+// could later be replicated as if they were committed.
 func (s *logStore) IsMonotonic() bool { return true }
 
 // GetLog reads and verifies an entry. A damaged one stops the process.
@@ -60,7 +60,7 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 // StoreLog stores one entry.
 func (s *logStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs stores entries under the watchdog's eye.
+// StoreLogs stores entries, monitored by the stall watchdog.
 func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	sealed := make([]*raft.Log, len(logs))
 	for i, l := range logs {
@@ -77,12 +77,13 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// ErrReopen is why Run ended when Open must follow, and all is well then.
-var ErrReopen = errors.New("the log held entries that no leader committed, and a snapshot took their place: to be opened again")
+// ErrReopen is returned by Run when the node must be opened again. It does not
+// indicate damage.
+var ErrReopen = errors.New("a snapshot replaced uncommitted log entries; the log must be reopened")
 
-// DeleteRange deletes entries lo to hi. It refuses to cut the tail of the log at
-// or below the commit index: no leader of this cluster ever asks for that. Only
-// a snapshot that a leader sent takes the place of the whole log.
+// DeleteRange deletes entries lo through hi. It refuses to truncate committed entries
+// from the end of the log, which a correct leader never requests. The exception is a
+// leader's snapshot, which replaces the whole log.
 func (s *logStore) DeleteRange(lo, hi uint64) error {
 	first, last, err := s.extent()
 	if err != nil {
@@ -99,8 +100,8 @@ func (s *logStore) DeleteRange(lo, hi uint64) error {
 	replaced := lo <= first && hi >= last && covered >= committed
 	if hi >= last && !replaced && lo <= committed {
 		s.metrics.cutsRefused.Inc()
-		err := fmt.Errorf("cut the log from index %d, which is committed (up to %d): a leader asked for the impossible", lo, committed)
-		s.log.Error("refused to cut committed entries", "index", lo, "err", err)
+		err := fmt.Errorf("invalid request to truncate the log from index %d: entries up to %d are committed", lo, committed)
+		s.log.Error("refused to truncate committed entries", "index", lo, "err", err)
 		return err
 	}
 	ahead := replaced && last >= covered
@@ -154,14 +155,14 @@ func seal(l *raft.Log) *raft.Log {
 // open verifies and removes the envelope of the entry read at index.
 func open(index uint64, l *raft.Log) error {
 	if l.Index != index {
-		return fmt.Errorf("entry at index %d says it is %d: damaged", index, l.Index)
+		return fmt.Errorf("entry at index %d is damaged: it contains index %d", index, l.Index)
 	}
 	if len(l.Data) < envelope || l.Data[0] != envelopeVersion {
-		return fmt.Errorf("entry at index %d: no checksum: damaged, or of another version", index)
+		return fmt.Errorf("entry at index %d has no checksum: it is damaged or from another version", index)
 	}
 	data := l.Data[envelope:]
 	if binary.BigEndian.Uint32(l.Data[1:]) != checksum(l, data) {
-		return fmt.Errorf("entry at index %d: checksum differs: damaged", index)
+		return fmt.Errorf("entry at index %d is damaged: checksum mismatch", index)
 	}
 	l.Data = data
 	return nil
@@ -195,7 +196,7 @@ func verify(s *logStore, votes *voteStore) error {
 			return doubt("%s: %w", s.file, err)
 		}
 		if l.Term < term {
-			return doubt("%s: entry at index %d is of term %d, after one of term %d", s.file, i, l.Term, term)
+			return doubt("%s: entry at index %d has term %d but follows an entry with term %d", s.file, i, l.Term, term)
 		}
 		term = l.Term
 	}

@@ -35,8 +35,8 @@ func newMachine(onApply func(fsm.State, []forestall.Event), fail func(error)) *m
 // Apply applies one entry; the response is its []fsm.Result.
 func (m *machine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch applies entries in order. An entry that this release cannot read
-// stops the process: to skip it would be to diverge.
+// ApplyBatch applies entries in order. An undecodable entry stops the process, because
+// skipping it would make the state diverge.
 func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	for i, l := range logs {
@@ -70,16 +70,16 @@ func (m *machine) apply(l *raft.Log) any {
 	return results
 }
 
-// Snapshot costs nothing: a State is immutable.
+// Snapshot returns the current state. It needs no copy because a State is immutable.
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.broken != nil {
-		return nil, fmt.Errorf("snapshot: the state stopped short of the log: %w", m.broken)
+		return nil, fmt.Errorf("snapshot: the log could not be fully applied: %w", m.broken)
 	}
 	return snapshot{state: *m.state.Load()}, nil
 }
 
-// Restore replaces the state. A snapshot that this release cannot read stops the
-// process: the leader would send it again without end.
+// Restore replaces the state. An undecodable snapshot stops the process, because the
+// leader would otherwise resend it indefinitely.
 func (m *machine) Restore(r io.ReadCloser) error {
 	if m.broken != nil {
 		return m.broken

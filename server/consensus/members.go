@@ -16,14 +16,14 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Server is a member of the cluster as this server knows it.
+// Server describes a member of the Raft cluster.
 type Server struct {
 	ID      forestall.ServerID
-	Address string // host:port of its Raft
-	Voter   bool   // false: it still has to prove stable
+	Address string // Raft address as host:port
+	Voter   bool   // false until the server has been stable for Config.StableAfter
 	Leader  bool
-	// Contact is how long ago it answered, as the leader sees it: 0 for itself,
-	// negative if it never did or if we do not lead.
+	// Contact is the time since the server last responded to the leader. It is 0 for the
+	// leader itself, and negative if there was no response or this node is not the leader.
 	Contact time.Duration
 }
 
@@ -39,10 +39,9 @@ func (n *Node) HasState() (bool, error) {
 	return len(snaps) > 0, nil
 }
 
-// Bootstrap makes the first member list of a cluster, in which this server must
-// be. All that call it at the beginning must call it with the same list. A
-// server that has a list already keeps it: then the answer is nil if the same
-// servers are in it, and forestall.ErrExists else.
+// Bootstrap sets a new cluster's initial member list, which must include this server.
+// All servers must pass the same list. An existing list is never changed: Bootstrap
+// then returns nil if it has the same members, and ErrExists otherwise.
 func (n *Node) Bootstrap(servers []Server) error {
 	var c raft.Configuration
 	for _, s := range servers {
@@ -59,7 +58,7 @@ func (n *Node) Bootstrap(servers []Server) error {
 	have := n.configuration().Servers
 	same := slices.EqualFunc(have, c.Servers, func(a, b raft.Server) bool { return a.ID == b.ID && a.Address == b.Address })
 	if !same {
-		return fmt.Errorf("bootstrap: this server is of a cluster with other members (%s): %w", names(have), forestall.ErrExists)
+		return fmt.Errorf("bootstrap: this server belongs to a cluster with different members (%s): %w", names(have), forestall.ErrExists)
 	}
 	return nil
 }
@@ -90,7 +89,7 @@ func (n *Node) voters() []raft.Server {
 	})
 }
 
-// Servers is the member list, by id.
+// Servers returns the cluster's members, ordered by ID.
 func (n *Node) Servers() []Server {
 	leader, _ := n.Leader()
 	leading := n.Leading()
@@ -119,8 +118,8 @@ func (n *Node) server(id forestall.ServerID) (Server, bool) {
 	return all[i], true
 }
 
-// AddServer makes a server a member without a vote; it gets one when it has
-// been healthy for a while. A member's address is updated. The leader only.
+// AddServer adds a server as a non-voter, or updates a member's address. The server
+// becomes a voter once it is stable. AddServer must be called on the leader.
 func (n *Node) AddServer(ctx context.Context, id forestall.ServerID, address string) error {
 	t := n.tenure.Load()
 	if t == nil {
@@ -131,7 +130,7 @@ func (n *Node) AddServer(ctx context.Context, id forestall.ServerID, address str
 		case s.ID == raft.ServerID(id) && s.Address == raft.ServerAddress(address):
 			return nil
 		case s.ID != raft.ServerID(id) && s.Address == raft.ServerAddress(address):
-			return fmt.Errorf("add server %s: server %s has the address %s: remove that one first: %w", id, s.ID, address, forestall.ErrConflict)
+			return fmt.Errorf("add server %s: server %s already uses address %s; remove it first: %w", id, s.ID, address, forestall.ErrConflict)
 		}
 	}
 	err := n.await(ctx, func() error {
@@ -140,10 +139,10 @@ func (n *Node) AddServer(ctx context.Context, id forestall.ServerID, address str
 	return n.changeError(fmt.Sprintf("add server %s", id), err)
 }
 
-// RemoveServer takes a member from the list, for good: its id must not return
-// with its data. It is refused where the voters left could not commit: fewer
-// than a majority of them have answered lately. A leader that is to go hands
-// over first and answers forestall.ErrNotLeader: ask the next one.
+// RemoveServer removes a member permanently. Its ID must not be reused with the old
+// data. The call is rejected unless a majority of the remaining voters responded
+// recently. If id is the leader, it transfers leadership and returns ErrNotLeader, and
+// the caller should retry on the new leader.
 func (n *Node) RemoveServer(ctx context.Context, id forestall.ServerID) error {
 	what := fmt.Sprintf("remove server %s", id)
 	if !n.Leading() {
@@ -165,14 +164,14 @@ func (n *Node) RemoveServer(ctx context.Context, id forestall.ServerID) error {
 			}
 		}
 		if there < left/2+1 {
-			return fmt.Errorf("%s: of the %d voters left %d answer, too few to commit: %w", what, left, there, forestall.ErrRefused)
+			return fmt.Errorf("%s: %d voters would remain and only %d are responding, too few for a quorum: %w", what, left, there, forestall.ErrRefused)
 		}
 	}
 	if id == n.cfg.ID {
 		if err := n.TransferLeadership(ctx, ""); err != nil {
 			return fmt.Errorf("%s: %w", what, err)
 		}
-		return fmt.Errorf("%s: leadership was handed over: %w", what, forestall.ErrNotLeader)
+		return fmt.Errorf("%s: leadership was transferred: %w", what, forestall.ErrNotLeader)
 	}
 	return n.changeError(what, n.await(ctx, func() error {
 		return n.raft.RemoveServer(raft.ServerID(id), 0, enqueueTimeout).Error()
@@ -190,7 +189,7 @@ func (n *Node) changeError(what string, err error) error {
 	return fmt.Errorf("%s: %w: %w", what, certainty(err), err)
 }
 
-// Liveness says who is there, by gossip: a hint.
+// Liveness reports whether servers are alive according to gossip. It is only a hint.
 type Liveness interface {
 	Alive(id forestall.ServerID) bool
 }
@@ -241,7 +240,7 @@ func (u *upkeep) stop() {
 	}
 }
 
-// AutopilotConfig is asked anew each round.
+// AutopilotConfig returns the configuration. Autopilot calls it on every pass.
 func (u *upkeep) AutopilotConfig() *autopilot.Config {
 	return &autopilot.Config{
 		CleanupDeadServers:      u.n.cfg.Liveness != nil,
@@ -252,8 +251,8 @@ func (u *upkeep) AutopilotConfig() *autopilot.Config {
 	}
 }
 
-// KnownServers is the member list itself, so that nobody is "stale": gossip
-// knows nobody in the seconds after a start, and that must remove nobody.
+// KnownServers returns the Raft member list rather than the gossip members. Gossip is
+// empty just after a start, and autopilot would remove unknown servers as stale.
 func (u *upkeep) KnownServers() map[raft.ServerID]*autopilot.Server {
 	out := map[raft.ServerID]*autopilot.Server{}
 	now := time.Now()
@@ -288,7 +287,7 @@ func (u *upkeep) dead(id raft.ServerID, now time.Time) bool {
 	return now.Sub(since) >= or(u.n.cfg.DeadAfter, defaultDeadAfter)
 }
 
-// FetchServerStats needs no calls: each answer to an append said it all.
+// FetchServerStats returns statistics gathered from AppendEntries responses.
 func (u *upkeep) FetchServerStats(_ context.Context, servers map[raft.ServerID]*autopilot.Server) map[raft.ServerID]*autopilot.ServerStats {
 	lastTerm, _ := strconv.ParseUint(u.n.raft.Stats()["last_log_term"], 10, 64)
 	current := u.n.raft.CurrentTerm()
@@ -311,10 +310,10 @@ func (u *upkeep) FetchServerStats(_ context.Context, servers map[raft.ServerID]*
 	return out
 }
 
-// NotifyState is told how things are; Servers and the metrics say it already.
+// NotifyState does nothing. Servers and the metrics already expose this state.
 func (*upkeep) NotifyState(*autopilot.State) {}
 
-// RemoveFailedServer removes one that autopilot has found dispensable.
+// RemoveFailedServer removes a dead server that autopilot considers safe to remove.
 func (u *upkeep) RemoveFailedServer(s *autopilot.Server) {
 	u.n.wg.Go(func() {
 		t := u.n.tenure.Load()
@@ -325,9 +324,9 @@ func (u *upkeep) RemoveFailedServer(s *autopilot.Server) {
 		defer cancel()
 		err := u.n.RemoveServer(ctx, forestall.ServerID(s.ID))
 		if err != nil {
-			u.n.cfg.Log.Warn("dead server not removed", "peer", s.ID, "err", err)
+			u.n.cfg.Log.Warn("failed to remove dead server", "peer", s.ID, "err", err)
 			return
 		}
-		u.n.cfg.Log.Warn("dead server removed", "peer", s.ID, "reason", "gone and replaced")
+		u.n.cfg.Log.Warn("dead server removed", "peer", s.ID, "reason", "unreachable and replaced")
 	})
 }

@@ -27,14 +27,14 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: "forestall_raft_" + name, Help: help, Buckets: buckets})
 	}
 	m := &metrics{
-		leader:        prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_raft_leader", Help: "Does this server lead (1) or not (0)? The sum over servers is 1."}),
-		stalls:        counter("log_stalls_total", "How often did a write of the log take so long that the stall gate shut?"),
-		cutsRefused:   counter("log_cuts_refused_total", "How often was somebody refused who wanted to cut committed entries? More than 0 is an attack or a fault."),
-		damaged:       counter("log_damaged_total", "How many entries read from disk had a wrong checksum?"),
-		refused:       counter("requests_refused_total", "How many requests found the queue full?"),
-		storeSeconds:  histogram("log_store_seconds", "How long does a write of the log take on this server's disk?", seconds),
-		commitSeconds: histogram("commit_seconds", "How long does an entry take from proposal to applied?", seconds),
-		entryRequests: histogram("entry_requests", "How many requests share an entry?", prometheus.ExponentialBuckets(1, 2, 9)),
+		leader:        prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_raft_leader", Help: "Whether this server is the Raft leader (1) or not (0)."}),
+		stalls:        counter("log_stalls_total", "Number of Raft log writes that stalled long enough to suspend replication and heartbeats."),
+		cutsRefused:   counter("log_cuts_refused_total", "Number of rejected attempts to truncate committed entries. Any increase indicates a bug or an attack."),
+		damaged:       counter("log_damaged_total", "Number of Raft log entries read from disk with a checksum mismatch."),
+		refused:       counter("requests_refused_total", "Number of requests rejected because the queue was full."),
+		storeSeconds:  histogram("log_store_seconds", "Duration of Raft log writes on this server.", seconds),
+		commitSeconds: histogram("commit_seconds", "Time from proposing a Raft log entry to applying it.", seconds),
+		entryRequests: histogram("entry_requests", "Number of requests batched into each Raft log entry.", prometheus.ExponentialBuckets(1, 2, 9)),
 	}
 	if r == nil {
 		return m, nil

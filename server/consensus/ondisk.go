@@ -51,7 +51,7 @@ func (s *Stores) openBolt(path string) error {
 // it waits for ever for a directory in use, and never lets go of one.
 func (s *Stores) openWAL(dir string, cfg Config) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make the log directory: %w", err)
+		return fmt.Errorf("create the log directory: %w", err)
 	}
 	lock, err := durable.Lock(filepath.Join(dir, "lock"))
 	if err != nil {

@@ -39,11 +39,13 @@ type outcome struct {
 	err    error
 }
 
-// Propose commits one request and returns what the state made of it; a refusal
-// is in the Result. It returns forestall.ErrNotLeader, ErrUnavailable (the
-// queue is full, or ctx ended while waiting in it) or ErrInvalid (too big) when
-// the request surely did not happen and will not, and ErrOutcomeUnknown when it
-// may have, or still may: look, or propose it again under the same request id.
+// Propose commits a request and returns its result. A rejection by the state machine
+// is reported in the Result.
+//
+// The request was definitely not applied if the error is ErrNotLeader, ErrInvalid (too
+// large) or ErrUnavailable (the queue was full, or ctx was done while queued). After
+// ErrOutcomeUnknown it may have been applied or may still be. Check the state, or
+// retry with the same request ID.
 func (n *Node) Propose(ctx context.Context, req fsm.Request) (fsm.Result, error) {
 	if !n.Leading() {
 		return fsm.Result{}, fmt.Errorf("propose: %w", forestall.ErrNotLeader)
@@ -53,7 +55,7 @@ func (n *Node) Propose(ctx context.Context, req fsm.Request) (fsm.Result, error)
 		return fsm.Result{}, fmt.Errorf("propose: %w", err)
 	}
 	if len(alone) > maxEntryBytes {
-		return fsm.Result{}, fmt.Errorf("propose: %d bytes are more than %d: %w", len(alone), maxEntryBytes, forestall.ErrInvalid)
+		return fsm.Result{}, fmt.Errorf("propose: %d bytes exceeds the limit of %d: %w", len(alone), maxEntryBytes, forestall.ErrInvalid)
 	}
 	p := &proposal{req: req, size: len(alone), answer: make(chan outcome, 1)}
 	select {
@@ -67,7 +69,7 @@ func (n *Node) Propose(ctx context.Context, req fsm.Request) (fsm.Result, error)
 		return o.result, o.err
 	case <-ctx.Done():
 		if p.taken.CompareAndSwap(false, true) {
-			return fsm.Result{}, fmt.Errorf("propose: not begun: %w: %w", forestall.ErrUnavailable, ctx.Err())
+			return fsm.Result{}, fmt.Errorf("propose: not started: %w: %w", forestall.ErrUnavailable, ctx.Err())
 		}
 		return fsm.Result{}, fmt.Errorf("propose: %w: %w", forestall.ErrOutcomeUnknown, ctx.Err())
 	}
@@ -215,7 +217,7 @@ func (n *Node) apply(batch []*proposal) ([]fsm.Result, error) {
 	case error:
 		return nil, fmt.Errorf("propose: %w: %w", forestall.ErrOutcomeUnknown, r)
 	default:
-		return nil, fmt.Errorf("propose: applied with %T: %w", r, forestall.ErrOutcomeUnknown)
+		return nil, fmt.Errorf("propose: unexpected apply result %T: %w", r, forestall.ErrOutcomeUnknown)
 	}
 }
 

@@ -9,18 +9,16 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// The consistencies of a read.
+// Read consistency levels.
 const (
-	// Stale is any server's state, of any age.
+	// Stale reads the local state of any server, however old.
 	Stale = "stale"
-	// Default is the leader's state once it holds all that was committed before
-	// its term. A leader that is just being replaced may answer for as long as
-	// its lease (half a second) after another was elected.
+	// Default reads the leader's state, once it has applied all commits of earlier terms.
+	// A deposed leader may still serve such reads until its leader lease (500 ms) expires.
 	Default = "default"
-	// Linearizable is Default after a quorum confirmed, by a round of
-	// heartbeats begun after the request arrived, that this server still leads.
-	// What Propose acknowledged before is in it: it is acknowledged after it was
-	// applied to this very state.
+	// Linearizable is like Default, but first confirms leadership with a round of
+	// heartbeats that starts after the request arrives. The result includes every request
+	// that Propose acknowledged earlier.
 	Linearizable = "linearizable"
 )
 
@@ -34,8 +32,8 @@ const verifyQueue = 4096
 // verification is somebody who waits for a quorum's word.
 type verification struct{ answer chan error }
 
-// Read returns a state of the given consistency ("" is Default). Others than
-// Stale are the leader's to answer: forestall.ErrNotLeader elsewhere.
+// Read returns the state at the given consistency level. The empty string means
+// Default. Followers return ErrNotLeader for every level except Stale.
 func (n *Node) Read(ctx context.Context, consistency string) (fsm.State, error) {
 	if consistency == Stale {
 		return n.State(), nil
@@ -78,16 +76,16 @@ func (n *Node) read(ctx context.Context, consistency string) (fsm.State, error) 
 	return n.State(), nil
 }
 
-// Confirm returns nil once a quorum has confirmed, after the call began, that
-// this server leads: what a lease renewal needs (DESIGN 4, rule 2). Concurrent
-// calls share rounds. It returns when ctx ends, at the latest.
+// Confirm returns nil once a quorum has confirmed, after the call began, that this
+// server is the leader. Lease renewals depend on this (safety rule 2). Concurrent
+// calls share heartbeat rounds. Confirm returns an error if ctx is done first.
 func (n *Node) Confirm(ctx context.Context) error {
 	v := &verification{answer: make(chan error, 1)}
 	select {
 	case n.verifies <- v:
 	default:
 		n.metrics.refused.Inc()
-		return fmt.Errorf("confirm leadership: %d are waiting: %w", verifyQueue, forestall.ErrUnavailable)
+		return fmt.Errorf("confirm leadership: %d requests are waiting: %w", verifyQueue, forestall.ErrUnavailable)
 	}
 	select {
 	case err := <-v.answer:
@@ -156,7 +154,7 @@ func (n *Node) verifyRound() error {
 	case t.ctx.Err() != nil:
 		return fmt.Errorf("confirm leadership: %w", forestall.ErrNotLeader)
 	case ctx.Err() != nil:
-		return fmt.Errorf("confirm leadership: no quorum answered within %v: %w", readTimeout, forestall.ErrUnavailable)
+		return fmt.Errorf("confirm leadership: no quorum responded within %v: %w", readTimeout, forestall.ErrUnavailable)
 	case err != nil:
 		return fmt.Errorf("confirm leadership: %w: %w", forestall.ErrNotLeader, err)
 	}

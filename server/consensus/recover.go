@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Members is the newest member list on the disk of a server that does not run.
+// Members returns the latest member list stored by a stopped server.
 func Members(cfg Config) (out []Server, err error) {
 	err = offline(cfg, func(_ *machine, c *raft.Config, logs *logStore, votes *voteStore, snaps raft.SnapshotStore) error {
 		_, trans := raft.NewInmemTransport("")
@@ -24,10 +24,10 @@ func Members(cfg Config) (out []Server, err error) {
 	return out, err
 }
 
-// Recover makes a server that does not run the only member of its cluster, at address,
-// for when most of the others are gone for good: should they come back, they would be
-// a cluster of their own. All that is in its log counts as committed. take says what
-// becomes of the state.
+// Recover makes a stopped server the only member of its cluster, at address. Use it
+// only when a majority is permanently lost: if those servers returned, they would form
+// a separate cluster. All entries in the log are treated as committed, and take
+// transforms the resulting state.
 func Recover(cfg Config, address string, take func(fsm.State) fsm.State) error {
 	return offline(cfg, func(m *machine, c *raft.Config, logs *logStore, votes *voteStore, snaps raft.SnapshotStore) error {
 		_, trans := raft.NewInmemTransport("")
@@ -69,7 +69,7 @@ func offline(cfg Config, f func(*machine, *raft.Config, *logStore, *voteStore, r
 		err = errors.Join(err, stores.close())
 	}
 	if err = errors.Join(damaged, err); err != nil {
-		return fmt.Errorf("read what server %s has: %w", cfg.ID, err)
+		return fmt.Errorf("read the stored state of server %s: %w", cfg.ID, err)
 	}
 	return nil
 }

@@ -57,13 +57,13 @@ func openSnapshots(dir string, stable raft.StableStore, fail func(error), log *s
 	s := &snapshotStore{FileSnapshotStore: files, dir: filepath.Join(dir, "snapshots"), stable: stable, fail: fail, log: log}
 	b, err := read(stable, keySeals)
 	if err != nil {
-		return nil, fmt.Errorf("read the seals of the snapshots: %w", err)
+		return nil, fmt.Errorf("read snapshot checksums: %w", err)
 	}
 	if b == nil {
 		return s, s.adopt()
 	}
 	if len(b) < 4 || binary.BigEndian.Uint32(b) != crc32.Checksum(b[4:], castagnoli) || json.Unmarshal(b[4:], &s.seals) != nil {
-		return nil, doubt("the record of the checksums of %s is damaged", s.dir)
+		return nil, doubt("the checksum record for %s is damaged", s.dir)
 	}
 	return s, s.sweep()
 }
@@ -104,7 +104,7 @@ func (s *snapshotStore) write(seals []snapshotSeal) error {
 		err = s.stable.Set(keySeals, append(binary.BigEndian.AppendUint32(nil, crc32.Checksum(b, castagnoli)), b...))
 	}
 	if err != nil {
-		return fmt.Errorf("store the seals of the snapshots: %w", err)
+		return fmt.Errorf("store snapshot checksums: %w", err)
 	}
 	s.seals = seals
 	return nil
@@ -133,7 +133,7 @@ func (s *snapshotStore) newest() (snapshotSeal, bool) {
 	return s.seals[0], true
 }
 
-// Create begins a snapshot, which counts once it is closed.
+// Create starts a snapshot, which becomes visible when its sink is closed.
 func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink, err := s.FileSnapshotStore.Create(version, index, term, c, at, t)
 	if err != nil {
@@ -149,7 +149,7 @@ type sealedSink struct {
 	sealed bool
 }
 
-// Close is called twice for a snapshot of our own.
+// Close finishes the snapshot. It is called twice for locally created snapshots.
 func (k *sealedSink) Close() error {
 	if k.sealed {
 		return nil
@@ -164,7 +164,7 @@ func (k *sealedSink) Close() error {
 	return nil
 }
 
-// List has the newest snapshot only.
+// List returns only the newest snapshot.
 func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	k, ok := s.newest()
 	if !ok {
@@ -183,7 +183,7 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	i := slices.IndexFunc(s.seals, func(k snapshotSeal) bool { return k.ID == id })
 	if i < 0 {
 		s.mu.Unlock()
-		return nil, nil, fmt.Errorf("open snapshot %s: there is none", id)
+		return nil, nil, fmt.Errorf("open snapshot %s: not found", id)
 	}
 	k := s.seals[i]
 	s.mu.Unlock()
@@ -214,7 +214,7 @@ func (s *snapshotStore) damaged(k snapshotSeal, err error) error {
 func (s *snapshotStore) meta(k snapshotSeal) (*raft.SnapshotMeta, error) {
 	b, err := os.ReadFile(filepath.Join(s.dir, k.ID, "meta.json"))
 	if err == nil && crc32.Checksum(b, castagnoli) != k.Meta {
-		err = errors.New("the checksum of meta.json differs")
+		err = errors.New("checksum mismatch in meta.json")
 	}
 	m := &raft.SnapshotMeta{}
 	if err == nil {
@@ -265,9 +265,9 @@ func (s *snapshotStore) settle(first, last uint64) error {
 		covered = rest[0].Index
 	}
 	if first == 0 || first > covered+1 || last < newest.Index {
-		return doubt("%w, and the log does not have all that was in it", damage[0])
+		return doubt("%w, and it cannot be rebuilt from the log", damage[0])
 	}
-	s.log.Warn("a damaged snapshot is left out: the log has all that was in it", "index", newest.Index, "err", errors.Join(damage...))
+	s.log.Warn("ignoring a damaged snapshot; the log contains all its entries", "index", newest.Index, "err", errors.Join(damage...))
 	if err := s.write(rest); err != nil {
 		return err
 	}

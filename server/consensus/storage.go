@@ -11,17 +11,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Storage names where the log and the vote are kept.
+// Storage selects the backend that stores the log and the vote.
 type Storage string
 
-// The storages.
+// Storage backends.
 const (
 	Bolt   Storage = "bolt"   // one bbolt file: the default
-	WAL    Storage = "wal"    // raft-wal: faster; its tagged release has open faults on failing writes: experimental
-	Memory Storage = "memory" // for tests: what a restarted server finds is what it is given
+	WAL    Storage = "wal"    // raft-wal: faster, but experimental because of known bugs after failed writes
+	Memory Storage = "memory" // for tests; state survives a restart only through Config.Stores
 )
 
-// Stores is what a Node keeps.
+// Stores holds a Node's storage.
 type Stores struct {
 	Logs      raft.LogStore
 	Stable    raft.StableStore
@@ -29,8 +29,8 @@ type Stores struct {
 	closers   []io.Closer
 }
 
-// NewMemory returns fresh stores in memory. A node that restarts with the same
-// finds what it wrote; nothing is ever half written.
+// NewMemory returns empty in-memory stores. Reuse them to simulate a restart. Their
+// writes are atomic.
 func NewMemory() *Stores {
 	s := raft.NewInmemStore()
 	return &Stores{Logs: s, Stable: s, Snapshots: raft.NewInmemSnapshotStore()}
@@ -51,7 +51,7 @@ func (s *Stores) open(cfg Config, fail func(error)) error {
 		return nil
 	}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return fmt.Errorf("make the raft directory: %w", err)
+		return fmt.Errorf("create the raft directory: %w", err)
 	}
 	if err := s.openLog(cfg); err != nil {
 		return err

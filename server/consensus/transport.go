@@ -15,7 +15,7 @@ import (
 )
 
 // errStalled is what raft gets for an append while the gate is shut.
-var errStalled = errors.New("our log store stalls: the stall gate is shut")
+var errStalled = errors.New("replication is suspended because the local log store has stalled")
 
 // transport is raft's NetworkTransport with two guards: the stall gate, which
 // stops a leader whose disk hangs from holding its followers, and the heartbeat
@@ -122,14 +122,13 @@ func (t *transport) holds(c *raft.InstallSnapshotRequest) bool {
 	}
 }
 
-// Consumer is raft's main queue.
+// Consumer returns the channel from which raft's main loop receives RPCs.
 func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
-// SetHeartbeatHandler takes raft's fast path for heartbeats, which runs beside
-// its main loop, and filters it. Only a heartbeat of the very term in which we
-// follow may take it: it changes nothing then. Any other may change term or
-// state under the main loop, and an entry stored just then bears a term that
-// its leader does not lead (raft#695); the main queue is the place for it.
+// SetHeartbeatHandler installs raft's heartbeat fast path, which runs concurrently
+// with the main loop. Only current-term heartbeats received as a follower use it. Any
+// other heartbeat could change the term while an entry is being stored, giving the
+// entry a wrong term (hashicorp/raft#695), so it goes through the main loop.
 func (t *transport) SetHeartbeatHandler(fast func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
 		hb, ok := rpc.Command.(*raft.AppendEntriesRequest)
@@ -141,7 +140,7 @@ func (t *transport) SetHeartbeatHandler(fast func(raft.RPC)) {
 	})
 }
 
-// AppendEntries sends entries or a heartbeat, unless the gate is shut.
+// AppendEntries sends entries or a heartbeat, unless the log store has stalled.
 func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if t.dog.shut() {
 		return errStalled
@@ -160,8 +159,8 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 	return nil
 }
 
-// InstallSnapshot sends a snapshot, unless the gate is shut: it counts as a
-// sign of life of the leader.
+// InstallSnapshot sends a snapshot, unless the log store has stalled. Followers would
+// count it as contact with a working leader.
 func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	if t.dog.shut() {
 		return errStalled
@@ -169,9 +168,9 @@ func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req
 	return t.NetworkTransport.InstallSnapshot(id, to, req, resp, data)
 }
 
-// AppendEntriesPipeline opens a pipeline behind the gate. It matters when
-// maxInFlight is above 1: an open pipeline sends an empty append each
-// CommitTimeout, so that gating AppendEntries alone is not enough.
+// AppendEntriesPipeline opens a pipeline that also stops during a stall. When
+// maxInFlight exceeds 1, a pipeline sends an empty append every CommitTimeout, so
+// blocking AppendEntries alone is not enough.
 func (t *transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
 	if t.dog.shut() {
 		return nil, errStalled
@@ -206,17 +205,17 @@ func afresh(call func() error) (err error) {
 	return err
 }
 
-// RequestVote asks for a vote; the same twice is one.
+// RequestVote requests a vote. It is safe to retry.
 func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	return afresh(func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
 }
 
-// RequestPreVote asks whether there would be one.
+// RequestPreVote asks whether a peer would grant its vote.
 func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	return afresh(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
 }
 
-// TimeoutNow has a peer stand for election.
+// TimeoutNow asks a peer to start an election.
 func (t *transport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	return afresh(func() error { return t.NetworkTransport.TimeoutNow(id, to, req, resp) })
 }

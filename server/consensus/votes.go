@@ -13,10 +13,10 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// ErrDoubtful is why Open refuses a directory: this server may have forgotten a
-// vote or an entry that it acknowledged, and would break the cluster's promises
-// if it took part under the same id.
-var ErrDoubtful = errors.New("the log or the vote on disk is in doubt")
+// ErrDoubtful is returned by Open if the server may have lost a vote or an
+// acknowledged entry. Rejoining under the same ID could violate Raft's safety
+// guarantees.
+var ErrDoubtful = errors.New("the stored Raft log or vote may be corrupt")
 
 // doubt wraps a reason.
 func doubt(format string, args ...any) error {
@@ -70,7 +70,7 @@ func openVotes(inner raft.StableStore, server forestall.ServerID) (*voteStore, e
 		return nil, doubt("vote: %w", err)
 	}
 	if s.saved.server != server {
-		return nil, fmt.Errorf("the data directory is that of server %s, not of %s: give each server a directory of its own", s.saved.server, server)
+		return nil, fmt.Errorf("the data directory belongs to server %s, not %s; give each server a directory of its own", s.saved.server, server)
 	}
 	return s, nil
 }
@@ -92,14 +92,14 @@ func (s *voteStore) write(v vote) error {
 	return nil
 }
 
-// SetUint64 stores the term, or remembers the term of the vote that Set brings.
+// SetUint64 stores the current term, or buffers a vote's term for the following Set.
 func (s *voteStore) SetUint64(key []byte, v uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case bytes.Equal(key, keyCurrentTerm):
 		if v < s.saved.term {
-			return fmt.Errorf("store term %d: it is %d already, and a term never falls", v, s.saved.term)
+			return fmt.Errorf("store term %d: lower than the stored term %d", v, s.saved.term)
 		}
 		if v == s.saved.term {
 			return nil
@@ -111,7 +111,7 @@ func (s *voteStore) SetUint64(key []byte, v uint64) error {
 		s.pending = v
 		return nil
 	}
-	return fmt.Errorf("stable store: unknown number %q", key)
+	return fmt.Errorf("stable store: unknown integer key %q", key)
 }
 
 // Set stores a vote, with its term, in one transaction.
@@ -129,7 +129,7 @@ func (s *voteStore) Set(key, v []byte) error {
 	return s.write(next)
 }
 
-// GetUint64 answers what is on disk, or an error that raft knows.
+// GetUint64 returns the stored current term or vote term.
 func (s *voteStore) GetUint64(key []byte) (uint64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -139,10 +139,10 @@ func (s *voteStore) GetUint64(key []byte) (uint64, error) {
 	case bytes.Equal(key, keyVoteTerm):
 		return s.saved.voteTerm, nil
 	}
-	return 0, fmt.Errorf("stable store: unknown number %q", key)
+	return 0, fmt.Errorf("stable store: unknown integer key %q", key)
 }
 
-// Get answers what is on disk; nil for no vote.
+// Get returns the stored vote, or nil if there is none.
 func (s *voteStore) Get(key []byte) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,7 +15,7 @@ func (s *Store) node(id forestall.NodeID) *node {
 	return n
 }
 
-// Connected notes that a node's evidence stream began or ended.
+// Connected records that a node's evidence stream opened or closed.
 func (s *Store) Connected(id forestall.NodeID, connected bool, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -28,7 +28,7 @@ func (s *Store) Connected(id forestall.NodeID, connected bool, at time.Time) {
 	}
 }
 
-// Alive notes gossip's hint about a node.
+// Alive records whether gossip considers a node alive.
 func (s *Store) Alive(id forestall.NodeID, alive bool, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -37,15 +37,15 @@ func (s *Store) Alive(id forestall.NodeID, alive bool, at time.Time) {
 	}
 }
 
-// NodeInfo is what is known of a node beside the replicated record.
+// NodeInfo is a node's liveness, which is not replicated.
 type NodeInfo struct {
-	Alive      bool      // by gossip
-	Connected  bool      // its stream is there and brings reports
-	Since      time.Time // either changed
+	Alive      bool      // according to gossip
+	Connected  bool      // the agent's stream is open and delivering reports
+	Since      time.Time // when Alive or Connected last changed
 	LastReport time.Time
 }
 
-// Node is what is known of one node at now; false when it was never heard of.
+// Node returns a node's liveness at now, or false if the node has never been seen.
 func (s *Store) Node(id forestall.NodeID, now time.Time) (NodeInfo, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

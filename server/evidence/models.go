@@ -7,10 +7,10 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// Models are those that this server runs; the first makes the score.
+// Models returns the built-in models. The first is the base scoring model.
 func (s *Store) Models() []forestall.Model { return slices.Clone(s.ships) }
 
-// Model is the record of a learned model that is new here.
+// Model returns the record with which to register a learned model.
 func Model(l *consolidate.Shadow, origin string) (forestall.Model, error) {
 	parameters, err := l.Parameters()
 	return forestall.Model{Version: l.Version(), Standing: forestall.InShadow, Trained: l.Trained(), Origin: origin, Parameters: parameters}, err

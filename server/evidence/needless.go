@@ -65,8 +65,8 @@ func calledAt(r *resource, of forestall.Suspicion) int {
 	return min(newest, last[len(last)-of.K]) / 10
 }
 
-// Needless is how often the scores of a group called for a move that no failure
-// followed, since this server leads.
+// Needless returns how many false-positive moves a group's scores would have caused
+// since this server became leader.
 func (s *Store) Needless(id forestall.GroupID, now time.Time) forestall.NeedlessMoves {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,10 +12,10 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// Report takes what a node said. Node is the one of its certificate and becomes
-// the vantage point, whatever the payload says; at is when this server received
-// it, by its own clock. Of its own resources a node may say anything; of others
-// only what its probes found, and no hard facts.
+// Report stores an agent's report. id comes from the agent's certificate and overrides
+// any probing node in the payload. at is the time of receipt on this server's clock.
+// For resources on other nodes, only probe results are accepted, and never hard
+// faults.
 func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.Evidence, observed []forestall.Observed, routers []forestall.RouterStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -26,7 +26,7 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 		n.refusal = Refusal{Node: id, Reason: fmt.Sprintf(format, args...), At: at, Count: n.refusal.Count + 1}
 	}
 	if len(evidence) > MaxPerReport {
-		refuse("bound", "%d pieces of evidence in one report, %d are read", len(evidence), MaxPerReport)
+		refuse("bound", "report contains %d evidence items; only the first %d are read", len(evidence), MaxPerReport)
 		evidence = evidence[:MaxPerReport]
 	}
 	accepted := 0
@@ -43,7 +43,7 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 		case known && e.At.Before(old.At), began(e).Before(r.bornAt): // overtaken on the way
 			continue
 		case !known && len(r.evidence) >= MaxPerResource:
-			refuse("bound", "%s of %s: %d signals are kept", e.Signal, e.Resource, MaxPerResource)
+			refuse("bound", "%s of %s: limit of %d signals reached", e.Signal, e.Resource, MaxPerResource)
 			continue
 		}
 		if k.signal == signalGone && id == r.owner && e.Value == 0 && old.Value > 0 { // it runs again, by whomever
@@ -65,11 +65,11 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 		case r == nil:
 			refuse("unknown", "observed %s: no such resource", o.Resource)
 		case r.owner != id:
-			refuse("owner", "observed %s: it is on %s", o.Resource, r.owner)
+			refuse("owner", "observed %s: the resource is on node %s", o.Resource, r.owner)
 		case o.At.After(at.Add(consolidate.Skew)):
-			refuse("future", "observed %s: dated %s ahead", o.Resource, o.At.Sub(at))
+			refuse("future", "observed %s: timestamp is %s in the future", o.Resource, o.At.Sub(at))
 		case o.Running != "yes" && o.Running != "no" && o.Running != "unknown":
-			refuse("absurd", "observed %s: running %q", o.Resource, o.Running)
+			refuse("absurd", "observed %s: invalid running state %q", o.Resource, o.Running)
 		case o.At.Before(r.observed.At), o.At.Before(r.bornAt):
 		default:
 			o = s.follows(o)
@@ -110,9 +110,9 @@ func unbelievable(r *resource, from forestall.NodeID, e forestall.Evidence, now 
 	case r == nil:
 		return "unknown", "no such resource"
 	case r.owner != from && !strings.HasPrefix(e.Signal, "probe."):
-		return "owner", fmt.Sprintf("it is on %s, so others may only probe it", r.owner)
+		return "owner", fmt.Sprintf("the resource is on %s; other nodes may only report probe results", r.owner)
 	case r.owner != from && e.Hard:
-		return "owner", "only its own node may state facts"
+		return "owner", "only the resource's own node may report hard faults"
 	case e.Signal == "" || len(e.Signal) > 256 || len(e.Reason) > 4096:
 		return "absurd", "signal or reason missing or too long"
 	case !(e.Value >= 0 && e.Value <= 1):
@@ -120,11 +120,11 @@ func unbelievable(r *resource, from forestall.NodeID, e forestall.Evidence, now 
 	case !finite(e.Measure) || !finite(e.Limit) || t != nil && !(t.Probability >= 0 && t.Probability <= 1):
 		return "absurd", "not a number"
 	case !consolidate.Readable(e.Signals):
-		return "absurd", "its signals are not those that learned models read"
+		return "absurd", "the signals do not match the inputs of learned models"
 	case e.TTL <= 0:
-		return "absurd", "no time to live"
+		return "absurd", "missing TTL"
 	case e.At.After(now.Add(consolidate.Skew)):
-		return "future", fmt.Sprintf("dated %s ahead of this server's clock", e.At.Sub(now).Round(time.Millisecond))
+		return "future", fmt.Sprintf("timestamp is %s ahead of this server's clock", e.At.Sub(now).Round(time.Millisecond))
 	}
 	return "", ""
 }
@@ -148,7 +148,7 @@ func probing(signal string) bool {
 
 func finite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }
 
-// Refusals is the newest refusal of each node that had one, by node.
+// Refusals returns each node's most recent rejection, ordered by node.
 func (s *Store) Refusals() []Refusal {
 	s.mu.Lock()
 	defer s.mu.Unlock()

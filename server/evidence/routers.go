@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// RouteFaults is every route that a node which reports does not offer, by group
+// RouteFaults returns the routes that reporting nodes fail to serve, ordered by group
 // and node.
 func (s *Store) RouteFaults(now time.Time) []forestall.RouteFault {
 	s.mu.Lock()
@@ -27,7 +27,7 @@ func (s *Store) RouteFaults(now time.Time) []forestall.RouteFault {
 	return out
 }
 
-// Routers is what the agents' routers last said of a group's route, a copy.
+// Routers returns a copy of each router's last reported status for a group.
 func (s *Store) Routers(g forestall.GroupID) map[forestall.NodeID]forestall.RouterStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()

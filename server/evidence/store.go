@@ -1,8 +1,10 @@
-// Package evidence keeps, on the leader and in memory only, the newest that
-// agents said: evidence, what they observe, routers, results of tasks, and the
-// scores made of it once a second. None of it survives leadership; agents
-// rebuild it within one report interval. It refuses what an agent has no right
-// to say, and what cannot be true, and keeps the reason.
+// Package evidence holds the agents' latest reports in the leader's memory: evidence,
+// resource observations, router status and task results. It computes Failure Scores
+// from them every second.
+//
+// Nothing survives a leader change. Agents repopulate the store within one report
+// interval. Unauthorized or implausible reports are rejected, and the reason is
+// recorded.
 package evidence
 
 import (
@@ -21,15 +23,15 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// Bounds. A node past them is refused, not the cluster.
+// Size limits. Exceeding one affects only the reporting node.
 const (
-	MaxPerReport   = 8192 // pieces of evidence in one report
-	MaxPerResource = 1024 // signals times vantage points
-	MaxTasks       = 4096 // results kept; the oldest go first
-	MaxRecent      = 32   // scores kept per resource for k of m, one a second
+	MaxPerReport   = 8192 // evidence items per report
+	MaxPerResource = 1024 // combinations of signal and probing node per resource
+	MaxTasks       = 4096 // task results retained; the oldest are evicted first
+	MaxRecent      = 32   // scores retained per resource for k-of-m checks, one per second
 )
 
-// TTL is the longest that evidence is believed, whatever it says of itself.
+// TTL is the maximum lifetime of evidence. It caps the TTL that an agent reports.
 const TTL = 5 * time.Second
 
 // signalGone is the fact, from a resource's own agent, that its process set is
@@ -40,7 +42,8 @@ const signalGone = "process.gone"
 // more: it reports each second.
 const muteAfter = 2500 * time.Millisecond
 
-// State is what is agreed, as far as evidence needs it; fsm.State is one.
+// State is the part of the replicated state that the store reads. fsm.State implements
+// it.
 type State interface {
 	Groups() iter.Seq[forestall.Group]
 	Nodes() iter.Seq[forestall.Node]
@@ -106,12 +109,12 @@ type resource struct {
 	toldAt       time.Time              // of the newest that its own agent said; at first, when it was first known
 }
 
-// Refusal is the newest thing that an agent said and was not believed.
+// Refusal describes the most recently rejected item from an agent.
 type Refusal struct {
 	Node   forestall.NodeID
-	Reason string // in words
+	Reason string // human-readable explanation
 	At     time.Time
-	Count  uint64 // since this server leads
+	Count  uint64 // rejections since this server became leader
 }
 
 type metrics struct {
@@ -138,16 +141,16 @@ func NewStore(reg prometheus.Registerer) (*Store, error) {
 	ships := []forestall.Model{{Version: consolidate.ModelFor("", "").Version, Standing: forestall.Acts, Origin: origin}, second}
 	s := &Store{learned: learned.Shadow(), ships: ships, metrics: metrics{
 		accepted: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "forestall_evidence_accepted_total", Help: "How many pieces of evidence did the leader take?",
+			Name: "forestall_evidence_accepted_total", Help: "Number of evidence items accepted by the leader.",
 		}),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "forestall_evidence_refused_total", Help: "How many did it refuse, and why?",
+			Name: "forestall_evidence_refused_total", Help: "Number of evidence items rejected by the leader, by reason.",
 		}, []string{"reason"}),
 		score: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "forestall_failure_score_ratio", Help: "How likely is it that the likeliest of a group's carriers fails within its horizon?",
+			Name: "forestall_failure_score_ratio", Help: "Highest probability (0 to 1) that an active instance of the group fails within the prediction horizon.",
 		}, []string{"group"}),
 		shadow: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "forestall_shadow_score_ratio", Help: "How likely does the learned model alone find the same?",
+			Name: "forestall_shadow_score_ratio", Help: "Highest failure probability (0 to 1) among the group's active instances according to the learned model alone.",
 		}, []string{"group", "model"}),
 	}}
 	s.clear()
@@ -174,8 +177,8 @@ func (s *Store) clear() {
 	s.since = time.Time{}
 }
 
-// Reset forgets everything: leadership was lost or gained. Tick must be called
-// before the first Report, because a report counts only for known resources.
+// Reset clears the store after a leadership change. Call Tick before the next Report,
+// because reports about unknown resources are rejected.
 func (s *Store) Reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,8 +187,8 @@ func (s *Store) Reset() {
 	s.metrics.shadow.Reset()
 }
 
-// Activated notes how long a standby of that tier took from claim to serving;
-// View gives the average, the newer ones counting more.
+// Activated records how long a standby of the given tier took from being claimed to
+// serving. View exposes a moving average that favours recent values.
 func (s *Store) Activated(tier forestall.Tier, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -201,15 +204,15 @@ type looks struct {
 	times    int
 }
 
-// Looked keeps how often the planner came to its newest decision about a group
-// again, for people: it is in the log only once another follows.
+// Looked records how many times the planner has repeated its latest decision for a
+// group. The count is for display and reaches the log only with the next decision.
 func (s *Store) Looked(g forestall.GroupID, d forestall.DecisionID, times int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.looks[g] = looks{d, times}
 }
 
-// Looks is what Looked was told of a decision, or 0.
+// Looks returns the count recorded by Looked for a decision, or 0.
 func (s *Store) Looks(g forestall.GroupID, d forestall.DecisionID) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -219,8 +222,8 @@ func (s *Store) Looks(g forestall.GroupID, d forestall.DecisionID) int {
 	return 0
 }
 
-// Reborn forgets what was seen of a resource before at: it was restarted, and
-// the evidence of its last life must not judge this one.
+// Reborn discards a resource's evidence from before its restart at the given time, so
+// that the new process is not scored on the old one's behaviour.
 func (s *Store) Reborn(id forestall.ResourceID, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -234,8 +237,8 @@ func reborn(owner forestall.NodeID, at time.Time) resource {
 	return resource{owner: owner, evidence: map[key]forestall.Evidence{}, bornAt: at, toldAt: at}
 }
 
-// Score is the newest score of a resource and, at now, its age; false before
-// the first evidence of it.
+// Score returns a resource's latest score with its age at now, or false if there has
+// been no evidence yet.
 func (s *Store) Score(id forestall.ResourceID, now time.Time) (forestall.FailureScore, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -256,7 +259,7 @@ func (r *resource) told(at time.Time) {
 	}
 }
 
-// Evidence is all that is kept of a resource, by signal and vantage point.
+// Evidence returns a resource's stored evidence, ordered by signal and probing node.
 func (s *Store) Evidence(id forestall.ResourceID) []forestall.Evidence {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -278,7 +281,7 @@ func (r *resource) list() []forestall.Evidence {
 	return out
 }
 
-// Observed is what the owning agent last saw of a resource.
+// Observed returns the latest observation from the resource's own agent.
 func (s *Store) Observed(id forestall.ResourceID) (forestall.Observed, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -6,8 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Waits keeps what an operation waits for, so that people can be told; an empty
-// why forgets it.
+// Waits records, for display, why an operation is waiting. An empty why clears it.
 func (s *Store) Waits(id forestall.OperationID, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -18,14 +17,15 @@ func (s *Store) Waits(id forestall.OperationID, why string) {
 	s.waiting[id] = why
 }
 
-// Waiting is what an operation waits for, as Waits was told last.
+// Waiting returns the reason last recorded by Waits.
 func (s *Store) Waiting(id forestall.OperationID) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.waiting[id]
 }
 
-// Expect names the node that a task was sent to: nobody else may answer for it.
+// Expect records the node that a task was sent to. Results from other nodes are
+// rejected.
 func (s *Store) Expect(id forestall.TaskID, n forestall.NodeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -33,7 +33,7 @@ func (s *Store) Expect(id forestall.TaskID, n forestall.NodeID) {
 	s.expected[id] = n
 }
 
-// TaskResult takes a node's word about a task. A final word is not taken back.
+// TaskResult stores a node's result for a task. A final result is never overwritten.
 func (s *Store) TaskResult(n forestall.NodeID, res forestall.TaskResult) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +45,7 @@ func (s *Store) TaskResult(n forestall.NodeID, res forestall.TaskResult) {
 	if want != n {
 		nn := s.node(n)
 		s.metrics.refused.WithLabelValues("owner").Inc()
-		nn.refusal = Refusal{Node: n, Reason: fmt.Sprintf("result of task %s, which is another node's", res.ID), At: nn.reported, Count: nn.refusal.Count + 1}
+		nn.refusal = Refusal{Node: n, Reason: fmt.Sprintf("result for task %s, which was sent to another node", res.ID), At: nn.reported, Count: nn.refusal.Count + 1}
 		return
 	}
 	if known && old.result.Done {
@@ -69,7 +69,7 @@ func (s *Store) remember(id forestall.TaskID) {
 	s.taskOrder = append(s.taskOrder, id)
 }
 
-// Task is the newest word about a task.
+// Task returns a task's latest result.
 func (s *Store) Task(id forestall.TaskID) (forestall.TaskResult, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,9 +18,9 @@ import (
 // confidence, because it was expected.
 const gone = time.Minute
 
-// Tick learns who owns what, forgets what is not there any more, and scores
-// every resource. The leader calls it in each round; k of m counts seconds, so the
-// newest score of each second with fresh evidence is in that window.
+// Tick updates resource ownership from state, drops deleted resources and scores the
+// rest. The leader calls it on every reconcile pass. The k-of-m window keeps the last
+// score of each second that had fresh evidence.
 func (s *Store) Tick(state State, now time.Time) {
 	type job struct {
 		in      consolidate.Input
@@ -238,8 +238,8 @@ func (s *Store) failing(r *resource, now time.Time) (failing, passing []forestal
 	return failing, passing, newest
 }
 
-// View is what the planner sees now: copies, in integers. A resource of which
-// nothing is known has no entry.
+// View returns a copy of the planner's inputs at now, converted to integers. Resources
+// without data have no entry.
 func (s *Store) View(state State, now time.Time) scheduler.View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -325,7 +325,7 @@ func former(state State) map[string]forestall.ResourceID {
 func (s *Store) follows(o forestall.Observed) forestall.Observed {
 	if d := o.Data; d != nil && o.Ready && d.Role == forestall.RoleStandby {
 		if from := s.former[d.Source]; from != "" && from != o.Resource {
-			o.Ready, o.ReadyWhy = false, fmt.Sprintf("it receives from %s, which has no part in the group any more", from)
+			o.Ready, o.ReadyWhy = false, fmt.Sprintf("replicating from %s, which no longer has a role in the group", from)
 		}
 	}
 	return o

@@ -1,9 +1,9 @@
-// Package port is a server's one TCP port. TLS 1.3 is always on, and the
-// protocol that a client asks for in its handshake (ALPN) decides where its
-// connection goes: "forestall-raft/1" to the Raft transport, for servers of
-// this cluster only; "h2" and "http/1.1" to gRPC, by content type, or to the
-// REST handler, with or without a client certificate. The package routes
-// connections; who may call what is decided behind it.
+// Package port multiplexes Raft, gRPC and REST on a server's single TCP port.
+//
+// All connections use TLS 1.3 and are routed by their ALPN protocol.
+// "forestall-raft/1" goes to the Raft transport and is restricted to this cluster's
+// servers. "h2" and "http/1.1" go to gRPC or REST depending on the content type, with
+// or without a client certificate. Authorization is left to the handlers.
 package port
 
 import (
@@ -45,13 +45,14 @@ const (
 	raftBacklog       = 64              // Raft connections not yet accepted; one more is closed
 )
 
-// Config is what Listen needs. Listener and Dial replace TCP, for tests.
+// Config contains the parameters for [Listen]. Tests can replace TCP with Listener and
+// Dial.
 type Config struct {
 	Listen    string       // host:port to listen on; ":0" takes a free port
-	Advertise string       // host:port that other servers dial; empty: the listener's own address
-	Identity  *tlsx.Keeper // our certificate; its role must be server
+	Advertise string       // host:port that other servers dial; defaults to the listener's address
+	Identity  *tlsx.Keeper // this server's certificate, which must have the server role
 	Log       *slog.Logger
-	Metrics   prometheus.Registerer // nil: none
+	Metrics   prometheus.Registerer // optional
 
 	Listener net.Listener
 	Dial     func(ctx context.Context, network, address string) (net.Conn, error)
@@ -68,7 +69,7 @@ type Port struct {
 // Listen opens the port.
 func Listen(cfg Config) (*Port, error) {
 	if id := cfg.Identity.Identity(); id.Role != tlsx.RoleServer {
-		return nil, fmt.Errorf("listen: our certificate is of %s, not of a server", id)
+		return nil, fmt.Errorf("listen: the certificate was issued to %s, which is not a server", id)
 	}
 	l := cfg.Listener
 	if l == nil {
@@ -88,7 +89,7 @@ func Listen(cfg Config) (*Port, error) {
 		cfg: cfg,
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_port_connections_refused_total",
-			Help: "Connections that were closed: are we flooded, or is a stranger knocking at the Raft port?",
+			Help: "Number of connections rejected because of overload or an unauthorized Raft peer.",
 		}, []string{"reason"}),
 		raft: &streamLayer{addr: addr, cfg: cfg, queue: make(chan net.Conn, raftBacklog), done: make(chan struct{}), open: map[net.Conn]struct{}{}},
 	}
@@ -102,11 +103,11 @@ func Listen(cfg Config) (*Port, error) {
 	return p, nil
 }
 
-// Addr is the address that others dial.
+// Addr returns the advertised address.
 func (p *Port) Addr() net.Addr { return p.raft.addr }
 
-// StreamLayer is where Raft accepts and dials. Closing it closes every Raft
-// connection and leaves the rest of the port open.
+// StreamLayer returns Raft's stream layer. Closing it closes all Raft connections and
+// leaves the rest of the port open.
 func (p *Port) StreamLayer() raft.StreamLayer { return p.raft }
 
 // Close closes the port. Needed only if Serve is never called.
@@ -226,7 +227,7 @@ func (s *streamLayer) offer(c net.Conn) bool {
 	}
 }
 
-// Accept waits for a connection of another server.
+// Accept waits for a connection from another server.
 func (s *streamLayer) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.queue:
@@ -236,7 +237,7 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 	}
 }
 
-// Addr is the address by which the other servers know us.
+// Addr returns the advertised address.
 func (s *streamLayer) Addr() net.Addr { return s.addr }
 
 // Dial connects to another server of our cluster, handshake included, within
@@ -262,7 +263,7 @@ func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	}
 	if got := c.ConnectionState().NegotiatedProtocol; got != RaftProtocol {
 		_ = c.Close()
-		return nil, fmt.Errorf("dial server %s: it speaks %q, not %s", address, got, RaftProtocol)
+		return nil, fmt.Errorf("dial server %s: negotiated protocol %q, expected %s", address, got, RaftProtocol)
 	}
 	conn := &raftConn{Conn: c, closed: make(chan struct{}), layer: s}
 	if !s.track(conn) {
