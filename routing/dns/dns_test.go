@@ -216,17 +216,37 @@ func FuzzQuestions(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		f.Add(m)
+		for n := range len(m) + 1 {
+			f.Add(m[:n])
+		}
 	}
 	s := New(Config{Zone: "x", Groups: []forestall.GroupID{"shop"}, TTL: time.Second})
 	s.set(func() { s.routed["shop"] = []target{{"shop-1", netip.MustParseAddrPort("[fd00::1]:1"), 1}} })
 	f.Fuzz(func(t *testing.T, packet []byte) {
 		var m dns.Msg
-		if m.Unpack(packet) != nil || len(m.Question) != 1 {
+		if m.Unpack(packet) != nil {
 			return
 		}
 		if _, err := s.zone.answer(&m).Pack(); err != nil {
 			t.Errorf("asked %v: %v", m.Question, err)
 		}
 	})
+}
+
+func TestHeaderWithoutQuestionGetsFormatError(t *testing.T) {
+	s, dig := served(t)
+	dig("db.example.com", "SOA") // waits for the listener
+	for _, network := range []string{"udp", "tcp"} {
+		c, err := dns.Dial(network, s.cfg.Listen)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if _, err := c.Write([]byte{0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0}); err != nil {
+			t.Fatal(err)
+		}
+		if r, err := c.ReadMsg(); err != nil || r.Rcode != dns.RcodeFormatError {
+			t.Errorf("%s: %v, %v", network, r, err)
+		}
+	}
 }

@@ -59,6 +59,10 @@ func names(groups []forestall.GroupID, routed map[forestall.GroupID][]target) ma
 func (z *zone) answer(m *dns.Msg) *dns.Msg {
 	r := new(dns.Msg).SetReply(m)
 	r.Compress = true
+	if len(m.Question) != 1 { // the library checks only the count in the header
+		r.Rcode = dns.RcodeFormatError
+		return r
+	}
 	q := m.Question[0]
 	name := strings.ToLower(q.Name)
 	switch {
