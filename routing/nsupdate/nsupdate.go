@@ -95,6 +95,13 @@ func (p *name) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpoint
 		if err := p.update(ctx, key, mark, r, wanted); err != nil {
 			return nil, err
 		}
+		// A server may ignore records and still report success (RFC 2136, 3.4.2.2).
+		if _, _, has, err = p.look(ctx, key); err != nil {
+			return nil, err
+		}
+		if len(wanted) > 0 && !slices.Equal(has, wanted) {
+			return nil, fmt.Errorf("the DNS server accepted the update, but the name resolves to %v instead of %v; check the server's log", has, wanted)
+		}
 	}
 	p.done, p.next = r, time.Now().Add(lookEvery)
 	return nil, nil
@@ -139,6 +146,9 @@ func (p *name) look(ctx context.Context, k key) (mark *dns.TXT, r forestall.Rout
 			return nil, r, nil, fmt.Errorf("%s does not serve %s", p.Server, p.Zone)
 		}
 		for _, record := range answer.Answer {
+			if !strings.EqualFold(record.Header().Name, q.name) {
+				continue // a record of a CNAME's target
+			}
 			switch x := record.(type) {
 			case *dns.A:
 				a, _ := netip.AddrFromSlice(x.A.To4())
@@ -169,6 +179,7 @@ func (p *name) update(ctx context.Context, k key, mark *dns.TXT, r forestall.Rou
 	} else {
 		m.RRsetNotUsed([]dns.RR{&dns.TXT{Hdr: of(p.mark(), dns.TypeTXT)}})
 	}
+	m.RRsetNotUsed([]dns.RR{&dns.CNAME{Hdr: of(p.Name, dns.TypeCNAME)}})
 	next := &dns.TXT{Hdr: of(p.mark(), dns.TypeTXT), Txt: []string{fmt.Sprintf("epoch=%d version=%d", r.Epoch, r.Version)}}
 	m.RemoveRRset([]dns.RR{next})
 	m.Insert([]dns.RR{next})
@@ -186,6 +197,8 @@ func (p *name) update(ctx context.Context, k key, mark *dns.TXT, r forestall.Rou
 	switch {
 	case err != nil:
 		return err
+	case answer.Rcode == dns.RcodeYXRrset && p.isAlias(ctx, k):
+		return fmt.Errorf("%s is a CNAME and cannot have addresses; delete the CNAME or use another name", p.Name)
 	case answer.Rcode == dns.RcodeNXRrset || answer.Rcode == dns.RcodeYXRrset:
 		return errors.New("another agent updates it at the same time; looking again")
 	case answer.Rcode != dns.RcodeSuccess:
@@ -204,8 +217,16 @@ func (p *name) exchange(ctx context.Context, k key, m *dns.Msg) (*dns.Msg, error
 		return nil, fmt.Errorf("%w: %w", follow.ErrDeaf, err)
 	case err != nil:
 		return nil, fmt.Errorf("key %s: %w: is it the one that the server has, and are both clocks right?", k.name, err)
+	case answer.IsTsig() == nil: // the library verifies only a signature that is present
+		return nil, fmt.Errorf("the response from %s is not signed with key %s; use the address of the zone's primary server", p.Server, k.name)
 	}
 	return answer, nil
+}
+
+// isAlias reports whether the name has a CNAME record.
+func (p *name) isAlias(ctx context.Context, k key) bool {
+	answer, err := p.exchange(ctx, k, new(dns.Msg).SetQuestion(p.Name, dns.TypeCNAME))
+	return err == nil && len(answer.Answer) > 0
 }
 
 // key is what an update is signed with.

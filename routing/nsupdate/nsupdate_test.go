@@ -42,7 +42,7 @@ func bind(t *testing.T) (address, keyFile string) {
 		}
 		return path
 	}
-	write("zone", "$TTL 1\n@ SOA ns hostmaster 1 60 60 60 1\n@ NS ns\nns A 127.0.0.1\n")
+	write("zone", "$TTL 1\n@ SOA ns hostmaster 1 60 60 60 1\n@ NS ns\nns A 127.0.0.1\nalias CNAME ns\n*.any CNAME ns\n")
 	config := write("named.conf", fmt.Sprintf(`%s
 options { directory %q; listen-on port %s { 127.0.0.1; }; listen-on-v6 { none; }; recursion no; pid-file none; session-keyfile none; dnssec-validation no; managed-keys-directory %[2]q; };
 controls { };
@@ -162,6 +162,7 @@ func TestWhatBINDRefusesIsSaid(t *testing.T) {
 	}{
 		{"another secret", "key forestall.", func(c *Config) { c.KeyFile = other }},
 		{"another zone", "does not serve example.org.", func(c *Config) { c.Zone, c.Name = "example.org.", "shop.example.org." }},
+		{"an alias", "is a CNAME", func(c *Config) { c.Name = "alias.example.com." }},
 		{"no key", "not a key", func(c *Config) { c.KeyFile = os.Args[0] }},
 		{"nobody there", "does not answer", func(c *Config) { c.Server = must(local.Ports(1))[0] }},
 	} {
@@ -169,6 +170,42 @@ func TestWhatBINDRefusesIsSaid(t *testing.T) {
 		test.change(&p.Config)
 		if _, err := p.Fit(t.Context(), route(1, 1, "10.0.0.1")); err == nil || !strings.Contains(err.Error(), test.says) {
 			t.Errorf("%s: %v, want %q", test.what, err, test.says)
+		}
+	}
+}
+
+func TestWildcardAliasDoesNotBlockUpdate(t *testing.T) {
+	server, keyFile := bind(t)
+	p := &name{Config: Config{Group: "shop", Server: server, Zone: "example.com.", Name: "shop.any.example.com.", TTL: time.Second, KeyFile: keyFile}}
+	if _, err := p.Fit(t.Context(), route(1, 1, "10.0.0.1")); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestUnsignedOrIneffectiveSuccessIsRejected(t *testing.T) {
+	keyFile := filepath.Join(t.TempDir(), "key")
+	if err := os.WriteFile(keyFile, []byte(`key "k" { algorithm hmac-sha256; secret "dGVzdA=="; };`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for signed, want := range map[bool]string{false: "not signed", true: "accepted the update, but"} {
+		l := must(net.Listen("tcp", "127.0.0.1:0"))
+		defer l.Close()
+		server := &dns.Server{
+			Listener: l, TsigSecret: map[string]string{"k.": "dGVzdA=="},
+			MsgAcceptFunc: func(dns.Header) dns.MsgAcceptAction { return dns.MsgAccept },
+			Handler: dns.HandlerFunc(func(w dns.ResponseWriter, m *dns.Msg) {
+				r := new(dns.Msg).SetReply(m)
+				r.Authoritative = true
+				if signed {
+					r.SetTsig("k.", dns.HmacSHA256, 300, time.Now().Unix())
+				}
+				_ = w.WriteMsg(r)
+			}),
+		}
+		go func() { _ = server.ActivateAndServe() }()
+		p := &name{Config: Config{Group: "shop", Server: l.Addr().String(), Zone: "example.com.", Name: "shop.example.com.", KeyFile: keyFile}}
+		if _, err := p.Fit(t.Context(), route(1, 1, "10.0.0.1")); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("signed %v: got %v, want %q", signed, err, want)
 		}
 	}
 }
