@@ -41,7 +41,7 @@ func TestResourcesAreWhatEnvoysOwnCodeReads(t *testing.T) {
 			[type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager] {
 				stat_prefix: "shop" rds { config_source { ads {} resource_api_version: V3 } route_config_name: "shop" }
 				http_filters { name: "router" typed_config { [type.googleapis.com/envoy.extensions.filters.http.router.v3.Router] {} } } } } }`},
-		routes:   {&routev3.RouteConfiguration{}, &routev3.RouteConfiguration{}, `name: "shop" virtual_hosts { name: "shop" domains: "*" routes { match { prefix: "" } route { cluster: "shop" } } }`},
+		routes:   {&routev3.RouteConfiguration{}, &routev3.RouteConfiguration{}, `name: "shop" virtual_hosts { name: "shop" domains: "*" routes { match { prefix: "" } route { cluster: "shop" timeout {} } } }`},
 		clusters: {&clusterv3.Cluster{}, &clusterv3.Cluster{}, `name: "shop" type: EDS eds_cluster_config { eds_config { ads {} resource_api_version: V3 } }`},
 		endpoints: {&endpointv3.ClusterLoadAssignment{}, &endpointv3.ClusterLoadAssignment{}, `cluster_name: "shop"
 			endpoints { locality { sub_zone: "shop-1" } load_balancing_weight { value: 30 } lb_endpoints {

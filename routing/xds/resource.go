@@ -112,7 +112,8 @@ func listener(name string) []byte {
 
 // route is a RouteConfiguration that leads all to the cluster of the same name.
 func route(name string) []byte {
-	all := message(3, message(1, text(1, "")), message(2, text(1, name)))
+	noTimeout := message(8) // Envoy would otherwise end requests after 15 s
+	all := message(3, message(1, text(1, "")), message(2, text(1, name), noTimeout))
 	return slices.Concat(text(1, name), message(2, text(1, name), text(2, "*"), all))
 }
 
