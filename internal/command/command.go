@@ -3,7 +3,6 @@
 package command
 
 import (
-	"bytes"
 	"context"
 	"os/exec"
 	"syscall"
@@ -23,11 +22,17 @@ func New(ctx context.Context, args []string) *exec.Cmd {
 // Output keeps the first Most bytes that are written to it.
 type Output struct {
 	Most int
-	bytes.Buffer
+	kept []byte
 }
 
-// Write never fails.
+// Write discards what exceeds the limit and never fails.
 func (o *Output) Write(p []byte) (int, error) {
-	o.Buffer.Write(p[:min(len(p), o.Most-o.Len())]) //nolint:errcheck // a bytes.Buffer's Write returns no error
+	o.kept = append(o.kept, p[:min(len(p), o.Most-len(o.kept))]...)
 	return len(p), nil
 }
+
+// Bytes returns the output that was kept.
+func (o *Output) Bytes() []byte { return o.kept }
+
+// String returns the output that was kept, as text.
+func (o *Output) String() string { return string(o.kept) }

@@ -7,13 +7,16 @@
 package exec
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"os/exec"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/forestall/forestall"
@@ -36,11 +39,12 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	if len(args) == 0 {
 		return probes.Answer{}, probes.Unclear(errors.New("the probe has no command"))
 	}
-	out := command.Output{Most: maxOutput}
+	out, errs := command.Output{Most: maxOutput}, command.Output{Most: maxOutput}
 	cmd := command.New(ctx, args)
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout, cmd.Stderr = &out, &errs
 	err = cmd.Run()
 	said, figures := read(out.String())
+	said = cmp.Or(said, probes.Line(errs.String()))
 	a := probes.Answer{Reason: said, Value: figures.value}
 	exit, ended := errors.AsType[*exec.ExitError](err)
 	switch {
@@ -59,12 +63,11 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	return a, probes.Unclear(fmt.Errorf("%w: %s", exit, said))
 }
 
-// perfdata are the figures of a plugin by label: the number, with its unit where
-// that is one of time.
+// perfdata holds a plugin's values by label, with times in seconds and sizes in bytes.
 type perfdata map[string]string
 
 // figure is 'label'=value[unit];..., of which the rest is the plugin's own opinion.
-var figure = regexp.MustCompile(`(?:'((?:[^']|'')+)'|([^\s='][^\s=]*))=(-?[0-9.]+)([^\s;0-9]*)\S*`)
+var figure = regexp.MustCompile(`(?:'((?:[^']|'')+)'|([^\s='][^\s=]*))=(-?[0-9.,]*[0-9.](?:[eE][-+]?[0-9]+)?)([^\s;0-9]*)\S*`)
 
 // read tells what a plugin said from its figures, which follow a "|" in the first
 // line, and after the text of the others.
@@ -74,12 +77,8 @@ func read(output string) (said string, figures perfdata) {
 	_, rest, _ := strings.Cut(more, "|")
 	figures = perfdata{}
 	for _, m := range figure.FindAllStringSubmatch(data+" "+rest, -1) {
-		label, value := strings.ReplaceAll(m[1], "''", "'")+m[2], m[3]
-		if unit := m[4]; unit == "s" || unit == "ms" || unit == "us" {
-			value += unit
-		}
-		if _, ok := forestall.Number(value); ok {
-			figures[label] = value
+		if value, ok := inBaseUnit(m[3], m[4]); ok {
+			figures[strings.ReplaceAll(m[1], "''", "'")+m[2]] = value
 		}
 	}
 	return strings.TrimSpace(said), figures
@@ -91,4 +90,22 @@ func (p perfdata) value(subject string) (string, error) {
 		return "", fmt.Errorf("the program gave none; it gave %s", strings.Join(slices.Sorted(maps.Keys(p)), ", "))
 	}
 	return v, nil
+}
+
+// inBaseUnit converts a time to seconds and a size to bytes. Other units are dropped.
+func inBaseUnit(number, unit string) (string, bool) {
+	v, err := strconv.ParseFloat(strings.ReplaceAll(number, ",", "."), 64) // some locales use a decimal comma
+	switch unit {
+	case "ms":
+		v /= 1e3
+	case "us":
+		v /= 1e6
+	case "KB":
+		v *= 1e3
+	default:
+		if size, err := forestall.ParseBytes("1" + unit); err == nil {
+			v *= float64(size)
+		}
+	}
+	return strconv.FormatFloat(v, 'f', -1, 64), err == nil && !math.IsInf(v, 0)
 }

@@ -21,6 +21,7 @@ func TestExitStatusMeansWhatNagiosSays(t *testing.T) {
 		reason  string
 	}{
 		"ok":            {"echo 'DISK OK - 3 GiB free|free=3;1;0'; echo more", probes.Pass, "DISK OK - 3 GiB free"},
+		"stderr":        {"echo deprecated >&2; echo 'DISK OK'", probes.Pass, "DISK OK"},
 		"warning":       {"echo 'nearly full'; exit 1", probes.Pass, "warning: nearly full"},
 		"critical":      {"echo 'full' >&2; exit 2", probes.Fail, "full"},
 		"unknown":       {"echo 'no such disk'; exit 3", probes.Inconclusive, "exit status 3: no such disk"},
@@ -89,6 +90,13 @@ func TestSomethingCanBeExpectedOfPerformanceData(t *testing.T) {
 		{"OK|'C: used'=12%;80;90 time=0.020s;;", "perf:C: used < 13", probes.Pass},
 		{"OK|'C: used'=12%;80;90 rta=20ms;;", "perf:rta < 30ms", probes.Pass},
 		{"OK|a=U b=1\nmore text\nand more|c=3;4", "perf:c == 3", probes.Pass},
+		{"OK|used=2GB", "perf:used < 1000", probes.Fail},
+		{"OK|used=2GB", "perf:used < 3GB", probes.Pass},
+		{"OK|used=2KB;3;4", "perf:used == 2000", probes.Pass},
+		{"OK|used=1.5MiB", "perf:used == 1536KiB", probes.Pass},
+		{"OK|n=1.5e+06", "perf:n < 1000", probes.Fail},
+		{"OK|t=2e-03s", "perf:t == 2ms", probes.Pass},
+		{"OK|load=0,9;1;2", "perf:load == 0.9", probes.Pass},
 		{"OK|a=U b=1", "perf:a < 1", probes.Fail},
 	} {
 		r := Probe(t.Context(), probes.Target{Spec: forestall.ProbeSpec{

@@ -15,6 +15,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"strconv"
 	"strings"
@@ -43,7 +44,11 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	if err != nil {
 		return out, err
 	}
-	a, said, err := ask(ctx, t.Endpoint(), check, secure)
+	host := cmp.Or(t.Spec.Options["host"], t.Spec.Options["server_name"])
+	if ip, err := netip.ParseAddr(host); err == nil && ip.Is6() {
+		host = "[" + host + "]"
+	}
+	a, said, err := ask(ctx, t.Endpoint(), host, check, secure)
 	out.Reason, out.Value = said, a.value
 	return out, err
 }
@@ -52,7 +57,7 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 // or why that is no success. c's missing fields mean GET, 200 and 1 s. It is
 // safe for concurrent use.
 func Check(ctx context.Context, address string, c forestall.HTTPCheck) (string, error) {
-	_, said, err := ask(ctx, address, c, nil)
+	_, said, err := ask(ctx, address, "", c, nil)
 	return said, err
 }
 
@@ -79,7 +84,7 @@ func Ask(ctx context.Context, address string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	_, said, err := ask(ctx, t.Address, forestall.HTTPCheck{Path: u.RequestURI(), Status: success, Timeout: forestall.Duration(10 * time.Second)}, secure)
+	_, said, err := ask(ctx, t.Address, "", forestall.HTTPCheck{Path: u.RequestURI(), Status: success, Timeout: forestall.Duration(10 * time.Second)}, secure)
 	return said, err
 }
 
@@ -91,8 +96,9 @@ type answer struct {
 	whole  bool
 }
 
-// ask makes one request, encrypted where secure is not nil.
-func ask(ctx context.Context, address string, c forestall.HTTPCheck, secure *tls.Config) (answer, string, error) {
+// ask makes one request, encrypted where secure is not nil. The Host header is host,
+// or address if host is empty.
+func ask(ctx context.Context, address, host string, c forestall.HTTPCheck, secure *tls.Config) (answer, string, error) {
 	timeout := c.Timeout.D()
 	if timeout <= 0 {
 		timeout = time.Second
@@ -110,6 +116,7 @@ func ask(ctx context.Context, address string, c forestall.HTTPCheck, secure *tls
 	if err != nil {
 		return answer{}, "", fmt.Errorf("%s %s: %w", method, c.Path, err)
 	}
+	req.Host = cmp.Or(host, req.Host)
 	req.Header.Set("User-Agent", "forestall-probe")
 	began := time.Now()
 	conn, err := probes.Dial(ctx, "tcp", address)

@@ -199,3 +199,22 @@ func TestHTTPSTellsWhenItsCertificateEnds(t *testing.T) {
 		}
 	}
 }
+
+func TestHostHeaderSelectsVirtualHost(t *testing.T) {
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Site", r.Host) }))
+	defer s.Close()
+	address := s.Listener.Addr().String()
+	for want, options := range map[string]map[string]string{
+		address:          nil,
+		"a.example":      {"server_name": "a.example"},
+		"[fd00::1]":      {"server_name": "fd00::1"},
+		"b.example:8080": {"server_name": "a.example", "host": "b.example:8080"},
+	} {
+		r := Probe(t.Context(), probes.Target{Address: address, Spec: forestall.ProbeSpec{
+			HTTP: &forestall.HTTPCheck{Path: "/"}, Options: options, Expect: []string{"header:Site == " + want}, Timeout: forestall.Duration(20 * time.Second),
+		}})
+		if r.Verdict != probes.Pass {
+			t.Errorf("%v: %+v", options, r)
+		}
+	}
+}

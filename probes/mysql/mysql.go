@@ -18,9 +18,26 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// refused are the codes of a login, or of a right, that the server does not give us:
-// our file is wrong then, not the server.
-var refused = map[uint16]bool{1044: true, 1045: true, 1142: true, 1227: true, 1698: true}
+// refused holds the error codes with which a working server rejects the probe's
+// account or host. They indicate a configuration problem, not a failed server.
+var refused = map[uint16]bool{
+	1044: true, 1045: true, 1698: true, // access denied
+	1142: true, 1143: true, 1227: true, 1370: true, // missing privilege
+	1129: true, 1130: true, // host blocked or not allowed
+	1203: true, 1226: true, // per-account limit reached
+	1251: true, 1524: true, // authentication plugin not available
+	1820: true, 1862: true, // password expired
+	3118: true, 3955: true, 4150: true, 4151: true, // account locked (MySQL, MariaDB)
+	3159: true, // TLS required
+}
+
+// rejected reports whether err means that the probe could not log in or lacks a privilege.
+func rejected(err error) bool {
+	if e, ok := errors.AsType[*mysql.MySQLError](err); ok {
+		return refused[e.Number]
+	}
+	return errors.Is(err, mysql.ErrUnknownPlugin) || errors.Is(err, mysql.ErrCleartextPassword) || errors.Is(err, mysql.ErrOldPassword)
+}
 
 // Probe is a probes.Probe of type mysql; the options say as whom to log in and what
 // to ask, SELECT 1 without query.
@@ -45,7 +62,7 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 		return a, probes.Unclear(err)
 	}
 	value, err := ask(ctx, connector, cmp.Or(t.Spec.Options["query"], "SELECT 1"))
-	if said, ok := errors.AsType[*mysql.MySQLError](err); ok && refused[said.Number] {
+	if rejected(err) {
 		return a, probes.Unclear(err)
 	}
 	a.Reason, a.Value = "query answered: "+probes.Line(value), probes.Values(map[string]string{"result": value})

@@ -154,3 +154,13 @@ func TestAServerPassesByAnsweringAQuery(t *testing.T) {
 		}
 	}
 }
+
+func TestRejectedAccountIsInconclusive(t *testing.T) {
+	for _, code := range []uint16{1129, 1130, 1820, 1862, 3118, 3159, 4151} {
+		address := listen(t, func(s *server) { s.send(fault(code, "rejected")) })
+		r := Probe(t.Context(), probes.Target{Address: address, Spec: forestall.ProbeSpec{Timeout: forestall.Duration(20 * time.Second)}})
+		if r.Verdict != probes.Inconclusive {
+			t.Errorf("error %d: %+v", code, r)
+		}
+	}
+}

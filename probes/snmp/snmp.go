@@ -30,12 +30,19 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 		return probes.Answer{}, err
 	}
 	if err := c.Connect(); err != nil {
+		if _, network := errors.AsType[net.Error](err); !network {
+			err = probes.Unclear(err) // invalid options
+		}
 		return probes.Answer{}, err
 	}
 	defer c.Conn.Close() //nolint:errcheck // it is not used again
 	oid := "." + strings.TrimPrefix(t.Spec.Options["oid"], ".")
 	reply, err := c.Get([]string{oid})
 	switch {
+	case err != nil && rejected(err):
+		return probes.Answer{}, probes.Unclear(fmt.Errorf("get %s: %w; check the probe's user, passphrases and protocols", oid, err))
+	case err == nil && (reply.Error == gosnmp.AuthorizationError || reply.Error == gosnmp.NoAccess):
+		return probes.Answer{}, probes.Unclear(fmt.Errorf("get %s: %v; check the user's access rights and security level", oid, reply.Error))
 	case err != nil:
 		return probes.Answer{}, fmt.Errorf("get %s: %w", oid, err)
 	case reply.Error != gosnmp.NoError:
@@ -89,7 +96,21 @@ var authProtocols = map[string]gosnmp.SnmpV3AuthProtocol{
 	"MD5": gosnmp.MD5, "SHA": gosnmp.SHA, "SHA224": gosnmp.SHA224, "SHA256": gosnmp.SHA256, "SHA384": gosnmp.SHA384, "SHA512": gosnmp.SHA512,
 }
 
-var privacyProtocols = map[string]gosnmp.SnmpV3PrivProtocol{"DES": gosnmp.DES, "AES": gosnmp.AES, "AES192": gosnmp.AES192, "AES256": gosnmp.AES256}
+var privacyProtocols = map[string]gosnmp.SnmpV3PrivProtocol{
+	"DES": gosnmp.DES, "AES": gosnmp.AES, "AES192": gosnmp.AES192, "AES256": gosnmp.AES256,
+	"AES192C": gosnmp.AES192C, "AES256C": gosnmp.AES256C, // with the Reeder key extension
+}
+
+// rejected reports whether the device responded but did not accept the credentials.
+func rejected(err error) bool {
+	for _, e := range []error{gosnmp.ErrUnknownUsername, gosnmp.ErrWrongDigest, gosnmp.ErrDecryption, gosnmp.ErrUnknownSecurityLevel, gosnmp.ErrUnknownSecurityModels} {
+		if errors.Is(err, e) {
+			return true
+		}
+	}
+	// A device cannot sign its report of a wrong key, and gosnmp has no error value for that.
+	return strings.Contains(err.Error(), "not authentic")
+}
 
 // text is a value as people and expectations read it.
 func text(v gosnmp.SnmpPDU) (string, error) {
