@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,17 +19,23 @@ type cgroup struct {
 	names string // what /proc/PID/cgroup said
 	at    time.Time
 
-	memory, memoryMax, memoryStat *file
-	tasks, tasksMax               *file
-	quota, period                 *file
+	// A limit on any ancestor applies too, so each controller has one entry for
+	// every level of the hierarchy.
+	memory, tasks, quota []controller
 
 	most float64 // CPUs, the highest quota seen
 	used usual   // CPUs
 }
 
+// controller holds the open files of one controller at one level. For the CPU
+// controller, extra is the period of version 1; for memory, it is memory.stat.
+type controller struct{ limit, usage, extra *file }
+
 func (g *cgroup) close() {
-	for _, f := range []*file{g.memory, g.memoryMax, g.memoryStat, g.tasks, g.tasksMax, g.quota, g.period} {
-		f.close()
+	for _, c := range slices.Concat(g.memory, g.tasks, g.quota) {
+		c.limit.close()
+		c.usage.close()
+		c.extra.close()
 	}
 	*g = cgroup{root: g.root}
 }
@@ -46,63 +53,74 @@ func (g *cgroup) look(now time.Time, proc string) {
 	most, used := g.most, g.used
 	g.close()
 	g.at, g.names, g.most, g.used = now, string(b), most, used
-	g.memory = g.open("memory", "memory.current")
-	g.memoryMax = g.open("memory", "memory.max")
-	g.memoryStat = g.open("memory", "memory.stat")
-	g.tasks, g.tasksMax = g.open("pids", "pids.current"), g.open("pids", "pids.max")
-	g.quota, g.period = g.open("cpu", "cpu.max", "cpu.cfs_quota_us"), g.open("cpu", "cpu.cfs_period_us")
+	g.memory = append(g.open("", "memory.max", "memory.current", "memory.stat"),
+		g.open("memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "memory.stat")...)
+	g.tasks = append(g.open("", "pids.max", "pids.current", ""), g.open("pids", "pids.max", "pids.current", "")...)
+	g.quota = append(g.open("", "cpu.max", "", ""), g.open("cpu", "cpu.cfs_quota_us", "", "cpu.cfs_period_us")...)
 }
 
-// open returns the first of files that the group has for a controller; nil: none.
-func (g *cgroup) open(controller string, files ...string) *file {
+// open opens the named files of the group and its ancestors. The hierarchy is a
+// version 1 controller, or empty for version 2.
+func (g *cgroup) open(hierarchy, limit, usage, extra string) (levels []controller) {
 	for text := range strings.Lines(g.names) {
 		// 0::/path, or 4:cpu,cpuacct:/path
 		_, rest, _ := strings.Cut(strings.TrimSpace(text), ":")
 		controllers, path, _ := strings.Cut(rest, ":")
-		dir := filepath.Join(g.root, path)
-		if controllers != "" {
-			dir = filepath.Join(g.root, controller, path)
-		}
-		if controllers != "" && !strings.Contains(","+controllers+",", ","+controller+",") {
+		if !strings.Contains(","+controllers+",", ","+hierarchy+",") {
 			continue
 		}
-		for _, name := range files {
-			if f, err := openFile(filepath.Join(dir, name)); err == nil {
-				return f
+		open := func(name string) (f *file) {
+			if name != "" {
+				f, _ = openFile(filepath.Join(g.root, hierarchy, path, name)) // a nil file reads as empty
+			}
+			return f
+		}
+		for last := ""; path != last; last, path = path, filepath.Dir(path) {
+			if f := open(limit); f != nil {
+				levels = append(levels, controller{f, open(usage), open(extra)})
 			}
 		}
 	}
-	return nil
+	return levels
 }
 
-// of reads a use and its limit; the limit is 0 where there is none.
-func (g *cgroup) of(use, limit *file, buf []byte) (used, most float64) {
-	var v [1]uint64
-	if numbers(limit.read(buf), v[:]) != 1 { // "max"
-		return 0, 0
+// tightest returns the usage and limit of the level with the least headroom. The
+// limit is 0 if no level has one.
+func tightest(levels []controller, buf []byte) (used, limit float64) {
+	const unlimited = 1 << 62 // version 1 writes a number near 2^63 instead of "max"
+	for _, c := range levels {
+		var v [2]uint64
+		if numbers(c.limit.read(buf), v[:1]) != 1 || v[0] >= unlimited || numbers(c.usage.read(buf), v[1:]) != 1 {
+			continue
+		}
+		u, l := max(0, float64(v[1])-pageCache(c.extra.read(buf))), float64(v[0])
+		if limit == 0 || l-u < limit-used {
+			used, limit = u, l
+		}
 	}
-	most = float64(v[0])
-	if numbers(use.read(buf), v[:]) != 1 {
-		return 0, 0
+	return used, limit
+}
+
+// pageCache returns the file pages in memory.stat. They do not count as used,
+// because the kernel reclaims them before it kills a process.
+func pageCache(stat []byte) (size float64) {
+	for _, keys := range [][2]string{{"\ntotal_inactive_file ", "\ninactive_file "}, {"\ntotal_active_file ", "\nactive_file "}} {
+		n, ok := number(stat, keys[0]) // version 1 includes descendants only in the totals
+		if !ok {
+			n, _ = number(stat, keys[1])
+		}
+		size += float64(n)
 	}
-	return float64(v[0]), most
+	return size
 }
 
 // sample adds what is left of the group's memory, tasks and CPU time; cpu is how many
 // CPUs the set uses. It returns how many the set may use.
 func (g *cgroup) sample(cpu float64, buf []byte, s *sink) float64 {
-	if used, limit := g.of(g.memory, g.memoryMax, buf); limit > 0 {
-		// Pages of files are dropped before anybody is killed: a backup that reads all
-		// the data fills the group with them, and harms nobody.
-		b := g.memoryStat.read(buf)
-		for _, key := range []string{"\ninactive_file ", "\nactive_file "} {
-			if pages, ok := number(b, key); ok {
-				used = max(0, used-float64(pages))
-			}
-		}
+	if used, limit := tightest(g.memory, buf); limit > 0 {
 		s.add("memory.cgroup", used, limit, "bytes", RoleUsage)
 	}
-	if used, limit := g.of(g.tasks, g.tasksMax, buf); limit > 0 {
+	if used, limit := tightest(g.tasks, buf); limit > 0 {
 		s.add("threads.cgroup", used, limit, "count", RoleUsage)
 	}
 	// A quota is no limit to run into: what uses all of it is slower and lives. One
@@ -116,19 +134,23 @@ func (g *cgroup) sample(cpu float64, buf []byte, s *sink) float64 {
 	return quota
 }
 
-// cpus is the quota, at most all that there are; false where there is none to read.
-func (g *cgroup) cpus(buf []byte) (float64, bool) {
-	all := float64(runtime.NumCPU())
-	b := g.quota.read(buf)
-	if len(b) == 0 {
-		return all, false
+// cpus returns the lowest quota, capped at the number of CPUs. It returns false if
+// no quota file could be read.
+func (g *cgroup) cpus(buf []byte) (quota float64, ok bool) {
+	quota = float64(runtime.NumCPU())
+	for _, c := range g.quota {
+		b := c.limit.read(buf)
+		if bytes.HasPrefix(b, []byte("-")) || bytes.HasPrefix(b, []byte("max")) {
+			ok = true
+			continue
+		}
+		var v [2]uint64
+		if numbers(b, v[:]) == 1 {
+			numbers(c.extra.read(buf), v[1:])
+		}
+		if v[1] > 0 {
+			quota, ok = min(quota, float64(v[0])/float64(v[1])), true
+		}
 	}
-	if b[0] == '-' || bytes.HasPrefix(b, []byte("max")) {
-		return all, true
-	}
-	v := [2]uint64{}
-	if n := numbers(b, v[:]); n == 0 || n == 1 && numbers(g.period.read(buf), v[1:]) != 1 || v[1] == 0 {
-		return all, false
-	}
-	return min(all, float64(v[0])/float64(v[1])), true
+	return quota, ok
 }

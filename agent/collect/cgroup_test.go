@@ -1,0 +1,45 @@
+package collect
+
+import "testing"
+
+func TestCgroupReportsTheTightestLimit(t *testing.T) {
+	for name, c := range map[string]struct {
+		cgroup, series string
+		files          map[string]string
+		used, limit    float64
+	}{
+		"version 1": {"4:memory:/a/b\n0::/", "memory.cgroup", map[string]string{
+			"memory/a/b/memory.usage_in_bytes": "700", "memory/a/b/memory.limit_in_bytes": "900",
+			"memory/a/b/memory.stat": "cache 1\ninactive_file 5\ntotal_inactive_file 200\ntotal_active_file 100",
+		}, 400, 900},
+		"version 1 without a limit": {"4:memory:/a", "memory.cgroup", map[string]string{
+			"memory/a/memory.usage_in_bytes": "700", "memory/a/memory.limit_in_bytes": "9223372036854771712",
+		}, 0, 0},
+		"limit on the slice": {"0::/a/b", "memory.cgroup", map[string]string{
+			"a/b/memory.current": "100", "a/b/memory.max": "max", "a/memory.current": "300", "a/memory.max": "500",
+		}, 300, 500},
+		"slice with less headroom": {"0::/a/b", "memory.cgroup", map[string]string{
+			"a/b/memory.current": "100", "a/b/memory.max": "400", "a/memory.current": "950", "a/memory.max": "1000",
+		}, 950, 1000},
+		"tasks":     {"0::/a/b", "threads.cgroup", map[string]string{"a/pids.current": "7", "a/pids.max": "10"}, 7, 10},
+		"CPU quota": {"0::/a/b", "cpus", map[string]string{"a/b/cpu.max": "max 100000", "a/cpu.max": "50000 100000"}, 0, 0.5},
+	} {
+		t.Run(name, func(t *testing.T) {
+			proc, g := t.TempDir(), cgroup{root: t.TempDir()}
+			defer g.close()
+			write(t, c.cgroup+"\n", proc, "cgroup")
+			for file, text := range c.files {
+				write(t, text+"\n", g.root, file)
+			}
+			g.look(noon, proc)
+			var s sink
+			got := map[string]Sample{"cpus": {Limit: g.sample(0, make([]byte, 4096), &s)}}
+			for _, x := range s.samples {
+				got[x.Series] = x
+			}
+			if x := got[c.series]; x.Value != c.used || x.Limit != c.limit {
+				t.Errorf("got %g of %g, want %g of %g", x.Value, x.Limit, c.used, c.limit)
+			}
+		})
+	}
+}
