@@ -46,6 +46,7 @@ type Config struct {
 	Cluster   string            // cluster id: others' packets are dropped by this label
 	Bind      string            // host:port, UDP and TCP
 	Advertise string            // host:port that others use; empty: Bind's
+	Host      string            // host, with or without a port, that is advertised if Bind is a wildcard and Advertise is empty
 	Key       []byte            // KeySize bytes; there is no gossip without encryption
 	Tags      map[string]string // 512 bytes in all, encoded
 	Join      []string          // host:port of members; tried again while nobody else is alive
@@ -118,6 +119,9 @@ func Open(cfg Config) (*Gossip, error) {
 			return nil, fmt.Errorf("open gossip as %s: %w", cfg.Name, err)
 		}
 	}
+	if ip, _, err := t.FinalAdvertiseAddr(m.AdvertiseAddr, m.AdvertisePort); err != nil || ip.IsUnspecified() {
+		return nil, errors.Join(fmt.Errorf("gossip %q: no address to advertise; set gossip_advertise to a host:port that other nodes can reach", cfg.Bind), t.Shutdown())
+	}
 	m.Transport = screen(t, cfg.Log)
 	if g.serf, err = serf.Create(c); err != nil {
 		return nil, errors.Join(fmt.Errorf("open gossip as %s: %w", cfg.Name, err), m.Transport.Shutdown())
@@ -139,14 +143,8 @@ func memberlistConfig(cfg Config) (*memberlist.Config, error) {
 	m.DeadNodeReclaimTime = 30 * time.Second // a restarted host may return at another address
 	m.UDPBufferSize = 1400
 	m.LogOutput, m.Logger = nil, log.New(logWriter{cfg.Log}, "", 0)
-	var err error
-	if m.BindAddr, m.BindPort, err = split(cfg.Bind); err != nil {
+	if err := setAddresses(m, cfg); err != nil {
 		return nil, err
-	}
-	if cfg.Advertise != "" {
-		if m.AdvertiseAddr, m.AdvertisePort, err = split(cfg.Advertise); err != nil {
-			return nil, err
-		}
 	}
 	for _, s := range cfg.Allowed {
 		_, cidr, err := net.ParseCIDR(s)
@@ -156,18 +154,6 @@ func memberlistConfig(cfg Config) (*memberlist.Config, error) {
 		m.CIDRsAllowed = append(m.CIDRsAllowed, *cidr)
 	}
 	return m, nil
-}
-
-func split(addr string) (string, int, error) {
-	host, p, err := net.SplitHostPort(addr)
-	if err != nil {
-		return "", 0, fmt.Errorf("gossip address: %w", err)
-	}
-	port, err := strconv.ParseUint(p, 10, 16)
-	if err != nil {
-		return "", 0, fmt.Errorf("gossip address %s: port: %w", addr, err)
-	}
-	return host, int(port), nil
 }
 
 // rejoin is the pace at which somebody who is alone looks for others.
@@ -180,6 +166,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { g.deliver(ctx); return nil })
 	group.Go(func() error { g.stayJoined(ctx); return nil })
+	group.Go(func() error { g.stayMerged(ctx); return nil })
 	group.Go(func() error { g.stayKnown(ctx); return nil })
 	_ = group.Wait()
 	return g.Close()
@@ -221,6 +208,35 @@ func (g *Gossip) stayJoined(ctx context.Context) {
 		}
 		if rejoin.Wait(ctx, try) != nil {
 			return
+		}
+	}
+}
+
+// merge is the interval between checks for forgotten members.
+var merge = backoff.Policy{Min: 2 * time.Minute, Max: 2 * time.Minute}
+
+// stayMerged joins every configured address at which no member is known. Serf
+// retries failed members for only 24 hours, so without this the two sides of a
+// longer partition would remain separate clusters.
+func (g *Gossip) stayMerged(ctx context.Context) {
+	for merge.Wait(ctx, 0) == nil {
+		members := g.Members()
+		missing := slices.DeleteFunc(slices.Clone(g.cfg.Join), func(seed string) bool {
+			at, err := resolve(ctx, seed[strings.IndexByte(seed, '/')+1:]) // serf allows a "name/" prefix
+			return err != nil || slices.ContainsFunc(members, func(m Member) bool { return m.Address == at.String() })
+		})
+		if len(missing) == 0 || g.alone() {
+			continue
+		}
+		joined := make(chan error, 1)
+		go func() { // Join cannot be canceled, and must not delay a shutdown
+			_, err := g.Join(missing)
+			joined <- err
+		}()
+		select {
+		case err := <-joined:
+			g.cfg.Log.Debug("gossip join", "err", err)
+		case <-ctx.Done():
 		}
 	}
 }
