@@ -60,29 +60,27 @@ func TestABadFileIsRefusedWithEveryFaultAndItsRemedy(t *testing.T) {
 	}
 }
 
-// Each block of the pages on what follows routes, below what every file needs.
-func TestWhatThePagesSayOfRoutesIsTaken(t *testing.T) {
+func TestDocumentedIntegrationsAreValid(t *testing.T) {
+	page, err := os.ReadFile("../docs/routing.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, text, _ := strings.Cut(string(page), "\n## Integrations\n")
 	blocks := 0
-	for _, page := range []string{"traffic.md", "haproxy.md"} {
-		text, err := os.ReadFile("../docs/operate/" + page)
-		if err != nil {
+	for _, after := range strings.Split(text, "```yaml\n")[1:] {
+		block, _, _ := strings.Cut(after, "```")
+		blocks++
+		file := filepath.Join(t.TempDir(), "agent.yaml")
+		head := "schema: forestall.agent/v1\nnode: n\naddress: 10.0.1.1\ndata_dir: /d\nservers: [\"s:7400\"]\n"
+		if err := os.WriteFile(file, []byte(head+block), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		for _, after := range strings.Split(string(text), "```yaml\n")[1:] {
-			block, _, _ := strings.Cut(after, "```")
-			blocks++
-			file := filepath.Join(t.TempDir(), "agent.yaml")
-			head := "schema: forestall.agent/v1\nnode: n\naddress: 10.0.1.1\ndata_dir: /d\nservers: [\"s:7400\"]\n"
-			if err := os.WriteFile(file, []byte(head+block), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			c, err := Load(file)
-			if err == nil {
-				err = c.Check()
-			}
-			if err != nil {
-				t.Errorf("%s: %v in\n%s", page, err, block)
-			}
+		c, err := Load(file)
+		if err == nil {
+			err = c.Check()
+		}
+		if err != nil {
+			t.Errorf("%v in\n%s", err, block)
 		}
 	}
 	if blocks != 6 {

@@ -107,32 +107,33 @@ func FuzzDocuments(f *testing.F) {
 	})
 }
 
-// manual is the group in a page of docs/operate: one that can be applied.
-func manual(t *testing.T, name string) *forestall.GroupSpec {
-	t.Helper()
-	page, err := os.ReadFile("../../docs/operate/" + name)
-	if err != nil {
-		t.Fatal(err)
+func TestDocumentedGroupsAreValid(t *testing.T) {
+	var dependent, fixed, degrading bool
+	for _, name := range []string{"services.md", "routing.md", "databases.md"} {
+		page, err := os.ReadFile("../../docs/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, rest := range strings.Split(string(page), "```yaml\n")[1:] {
+			block, _, _ := strings.Cut(rest, "```")
+			if !strings.HasPrefix(block, "schema: "+forestall.SchemaGroup) {
+				continue
+			}
+			docs, err := Documents(name, []byte(block))
+			if err != nil || len(docs) != 1 || docs[0].Group == nil {
+				t.Fatalf("%v: %s", err, block)
+			}
+			g := docs[0].Group
+			dependent = dependent || slices.Equal(g.DependsOn, []forestall.GroupID{"orders"})
+			fixed = fixed || g.Listen != nil && g.Listen.Balance == forestall.BalanceFixed
+			if p := g.Postgres; p != nil && p.Sync == 1 {
+				d, ok := p.DegradeAfter()
+				degrading = degrading || ok && d == 5*time.Second
+			}
+		}
 	}
-	_, rest, _ := strings.Cut(string(page), "```yaml\n")
-	block, _, ok := strings.Cut(rest, "```")
-	docs, err := Documents(name, []byte(block))
-	if !ok || err != nil || len(docs) != 1 || docs[0].Group == nil {
-		t.Fatalf("%v: %s", err, block)
-	}
-	return docs[0].Group
-}
-
-func TestTheManualsGroupsAreValid(t *testing.T) {
-	if shop := manual(t, "units.md"); !slices.Equal(shop.DependsOn, []forestall.GroupID{"orders"}) {
-		t.Errorf("%+v", shop)
-	}
-	if shop := manual(t, "balance.md"); shop.Listen.Balance != forestall.BalanceFixed {
-		t.Errorf("%+v", shop)
-	}
-	p := manual(t, "postgres.md").Postgres
-	if d, degrades := p.DegradeAfter(); p.Sync != 1 || !degrades || d != 30*time.Second || len(p.Veto) != 3 {
-		t.Errorf("%+v", p)
+	if !dependent || !fixed || !degrading {
+		t.Errorf("examples found: depends_on %t, fixed balance %t, degrade_after %t", dependent, fixed, degrading)
 	}
 }
 

@@ -32,11 +32,11 @@ backend short
   server-template slot 1-1 127.0.0.1:9 disabled
 `
 
-// manual is the haproxy.cfg of docs/operate/haproxy.md, at addresses of the test's
+// manual is the haproxy.cfg of docs/routing.md, at addresses of the test's
 // own, and others.
 func manual(t testing.TB, dir, router string) []byte {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/operate/haproxy.md")
+	text, err := os.ReadFile("../../docs/routing.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -83,10 +83,10 @@ func workload(t testing.TB) string {
 	return l.Addr().String()
 }
 
-// bootstrap is what docs/operate/traffic.md gives clients, for an agent at address.
+// bootstrap is what docs/routing.md gives clients, for an agent at address.
 func bootstrap(t testing.TB, address string) []byte {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/operate/traffic.md")
+	page, err := os.ReadFile("../../docs/routing.md")
 	if err != nil {
 		t.Fatal(err)
 	}

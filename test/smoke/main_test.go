@@ -73,13 +73,14 @@ func up(t *testing.T, cfg cluster.Config) *cluster.Cluster {
 }
 
 // allListed: each file that the servers and agents of a cluster leave in dir is in
-// docs/operate/files.md, which says what a damaged one costs.
+// docs/operations.md, which says what a damaged one costs.
 func allListed(t *testing.T, dir string) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/operate/files.md")
+	page, err := os.ReadFile("../../docs/operations.md")
 	if err != nil {
 		t.Fatal(err)
 	}
+	_, page, _ = bytes.Cut(page, []byte("\n## Files on disk\n"))
 	names := regexp.MustCompile("`([^` ]+)`").FindAllSubmatch(page, -1)
 	listed := func(path string) bool {
 		parts := strings.Split(path, "/")
@@ -102,7 +103,7 @@ func allListed(t *testing.T, dir string) {
 			case e.IsDir() && listed(name):
 				return fs.SkipDir
 			case e.Type().IsRegular() && !listed(name):
-				t.Errorf("%s is in no table of docs/operate/files.md", name)
+				t.Errorf("%s is in no table of docs/operations.md", name)
 			}
 			return nil
 		}); err != nil {

@@ -19,7 +19,7 @@ func TestReadme(t *testing.T) {
 	steps := readManual(t, "../../README.md")
 	done := 0
 	for _, s := range steps {
-		if s.section != "## A first group in five minutes" {
+		if s.section != "## Quick start" {
 			continue
 		}
 		done++

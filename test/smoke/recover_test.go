@@ -23,7 +23,7 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// operator does what docs/operate/recover.md says, line by line, on hosts that are
+// operator does what docs/operations.md says, line by line, on hosts that are
 // processes here. Nobody asks whether they are sure.
 type operator struct {
 	t     *testing.T
@@ -121,7 +121,7 @@ func (o *operator) noSecrets(files ...string) {
 	}
 }
 
-// TestServersThatLoseTheirStateStopNoWriter follows docs/operate/recover.md under a
+// TestServersThatLoseTheirStateStopNoWriter follows docs/operations.md under a
 // PostgreSQL that is written to: all servers are lost and take up a snapshot that is
 // three moves old; then two of the three are lost for good.
 func TestServersThatLoseTheirStateStopNoWriter(t *testing.T) {
@@ -144,8 +144,8 @@ func TestServersThatLoseTheirStateStopNoWriter(t *testing.T) {
 	client := history.Client{ID: 1, Run: "smoke", DSN: strings.Replace(super, "user=postgres", "user="+history.Role, 1), Rate: 50, Timeout: 15 * time.Second, Connections: 4, To: rec}
 	go func() { written <- client.Write(ctx) }()
 
-	o := &operator{t: t, c: c, steps: readManual(t, "../../docs/operate/recover.md"), hosts: []string{"s1", "s2", "s3"}}
-	o.follow("Each night: a snapshot")
+	o := &operator{t: t, c: c, steps: readManual(t, "../../docs/operations.md"), hosts: []string{"s1", "s2", "s3"}}
+	o.follow("Backups")
 	trust := filepath.Join(c.Dir, "trust")
 	o.noSecrets(secret, filepath.Join(c.Dir, "e1.token"), filepath.Join(trust, "s1", "ca.key"), filepath.Join(trust, "s1", "node.key"), filepath.Join(trust, "s1", "gossip.key"), filepath.Join(trust, "operator", "node.key"))
 	for range 3 {
@@ -180,9 +180,9 @@ func TestServersThatLoseTheirStateStopNoWriter(t *testing.T) {
 	}
 	lost("s1", "s2", "s3")
 	wait(t, 6*time.Second) // longer than a lease
-	o.follow("All servers are gone")
+	o.follow("Restoring a snapshot")
 	wait(t, 6*time.Second)
-	o.follow("Accept what runs")
+	o.follow("Accepting the running state")
 	unmoved("after the snapshot was restored")
 	wait(t, time.Second)
 
@@ -190,8 +190,8 @@ func TestServersThatLoseTheirStateStopNoWriter(t *testing.T) {
 	lost("s2", "s3")
 	wait(t, 6*time.Second)
 	o.hosts = []string{"s1"}
-	o.follow("Two of three servers are gone for good")
-	o.follow("Accept what runs")
+	o.follow("Recovering from quorum loss")
+	o.follow("Accepting the running state")
 	unmoved("after s1 went on alone")
 	to := rec.Now()
 	for _, w := range rec.SoFar().Writes {

@@ -1,0 +1,63 @@
+groups:
+  - name: forestall
+    rules:
+      - alert: ForestallGroupDown
+        expr: max by (group) (forestall_alert{name="GroupDown"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.group }} has no working active resource: forestall group describe {{ $labels.group }}"}
+      - alert: ForestallRecommendation
+        expr: max by (group) (forestall_alert{name="Recommendation"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Forestall recommends an operation for {{ $labels.group }}: forestall explain {{ $labels.group }}"}
+      - alert: ForestallApprovalWanted
+        expr: max by (group) (forestall_alert{name="ApprovalWanted"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "An operation of {{ $labels.group }} waits for approval: forestall operation list"}
+      - alert: ForestallOperationStuck
+        expr: max by (group) (forestall_alert{name="OperationStuck"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "An operation of {{ $labels.group }} is stuck: forestall operation list"}
+      - alert: ForestallNoStandbyReady
+        expr: max by (group) (forestall_alert{name="NoStandbyReady"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.group }} has no ready standby: forestall explain {{ $labels.group }}"}
+      - alert: ForestallWritesWait
+        expr: max by (group) (forestall_alert{name="WritesWait"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.group }} is blocking commits because synchronous standbys are missing: forestall group describe {{ $labels.group }}"}
+      - alert: ForestallStateRecovered
+        expr: max(forestall_alert{name="StateRecovered"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "The cluster state was restored, and groups must be accepted: forestall status"}
+      - alert: ForestallGlassBroken
+        expr: max by (group) (forestall_alert{name="GlassBroken"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.group }} has an unresolved break-glass promotion: forestall explain {{ $labels.group }}"}
+      - alert: ForestallUnitApart
+        expr: max by (group) (forestall_alert{name="UnitApart"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.group }} is in a different environment from its dependent groups: forestall explain {{ $labels.group }}"}
+      - alert: ForestallStorm
+        expr: max(forestall_alert{name="Storm"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "Storm mode: predictive moves are stopped in an environment: forestall status"}
+      - alert: ForestallQuorumAtRisk
+        expr: max(forestall_alert{name="QuorumAtRisk"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "Losing one more server would lose the quorum: forestall server list"}
+      - alert: ForestallAgentSilent
+        expr: max(forestall_alert{name="AgentSilent"}) > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations: {summary: "An agent is not reporting: forestall node list"}
+      - alert: ForestallRouteNotServed
+        expr: max by (group) (forestall_alert{name="RouteNotServed"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "A node cannot serve the route of {{ $labels.group }}: forestall group describe {{ $labels.group }}"}
+      - alert: ForestallClockOff
+        expr: max(forestall_alert{name="ClockOff"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "A server's clock is more than 2 s off: forestall status"}
