@@ -239,4 +239,6 @@ type JoinToken struct {
 	UsedBy      string        `json:"used_by,omitempty"` // who, and by which key; it admits nobody else
 	Former      string        `json:"former,omitempty"`  // whom the revoked token of that name admitted before
 	Index       uint64        `json:"index"`
+	// Grant is set for API tokens, sign-in codes and sessions.
+	Grant *Grant `json:"grant,omitempty"`
 }

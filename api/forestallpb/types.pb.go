@@ -6876,6 +6876,7 @@ type JoinToken struct {
 	UsedBy        string                 `protobuf:"bytes,7,opt,name=used_by,json=usedBy,proto3" json:"used_by,omitempty"`
 	Index         uint64                 `protobuf:"varint,8,opt,name=index,proto3" json:"index,omitempty"`
 	Former        string                 `protobuf:"bytes,9,opt,name=former,proto3" json:"former,omitempty"` // whom the revoked token of that name admitted before
+	Grant         *Grant                 `protobuf:"bytes,10,opt,name=grant,proto3" json:"grant,omitempty"`  // Set if role is api, sign-in or session.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6973,6 +6974,82 @@ func (x *JoinToken) GetFormer() string {
 	return ""
 }
 
+func (x *JoinToken) GetGrant() *Grant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
+// Grant is the identity and role that the holder of a token acts with.
+type Grant struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`     // The actor name that events record.
+	Access        string                 `protobuf:"bytes,2,opt,name=access,proto3" json:"access,omitempty"` // viewer, operator, approver or admin.
+	Key           string                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`       // Key ID of the certificate that a session was started with.
+	Issued        *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=issued,proto3" json:"issued,omitempty"` // When that certificate was issued.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Grant) Reset() {
+	*x = Grant{}
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Grant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Grant) ProtoMessage() {}
+
+func (x *Grant) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Grant.ProtoReflect.Descriptor instead.
+func (*Grant) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *Grant) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Grant) GetAccess() string {
+	if x != nil {
+		return x.Access
+	}
+	return ""
+}
+
+func (x *Grant) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *Grant) GetIssued() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Issued
+	}
+	return nil
+}
+
 // Protection reports whether a group would survive the loss of its active host now.
 type Protection struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6986,7 +7063,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6998,7 +7075,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7011,7 +7088,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Protection) GetState() string {
@@ -7057,7 +7134,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7069,7 +7146,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7082,7 +7159,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Replication) GetRole() string {
@@ -7139,7 +7216,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7151,7 +7228,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7164,7 +7241,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -7200,7 +7277,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7212,7 +7289,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7225,7 +7302,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PendingChange) GetField() string {
@@ -7264,7 +7341,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7276,7 +7353,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7289,7 +7366,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *SpecChange) GetField() string {
@@ -8024,7 +8101,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\fclock_offset\x18\t \x01(\v2\x19.google.protobuf.DurationR\vclockOffsetB\b\n" +
 	"\x06_aliveB\n" +
 	"\n" +
-	"\b_healthy\"\xad\x02\n" +
+	"\b_healthy\"\xd8\x02\n" +
 	"\tJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12 \n" +
@@ -8037,7 +8114,14 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"expires_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\x12\x17\n" +
 	"\aused_by\x18\a \x01(\tR\x06usedBy\x12\x14\n" +
 	"\x05index\x18\b \x01(\x04R\x05index\x12\x16\n" +
-	"\x06former\x18\t \x01(\tR\x06former\"h\n" +
+	"\x06former\x18\t \x01(\tR\x06former\x12)\n" +
+	"\x05grant\x18\n" +
+	" \x01(\v2\x13.forestall.v1.GrantR\x05grant\"y\n" +
+	"\x05Grant\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06access\x18\x02 \x01(\tR\x06access\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\x122\n" +
+	"\x06issued\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x06issued\"h\n" +
 	"\n" +
 	"Protection\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
@@ -8079,7 +8163,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*Node)(nil),                  // 1: forestall.v1.Node
@@ -8150,26 +8234,27 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*Event)(nil),                 // 66: forestall.v1.Event
 	(*Server)(nil),                // 67: forestall.v1.Server
 	(*JoinToken)(nil),             // 68: forestall.v1.JoinToken
-	(*Protection)(nil),            // 69: forestall.v1.Protection
-	(*Replication)(nil),           // 70: forestall.v1.Replication
-	(*ConfigState)(nil),           // 71: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 72: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 73: forestall.v1.SpecChange
-	nil,                           // 74: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 75: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 76: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 77: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 78: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 79: forestall.v1.Operation.WeightsEntry
-	(*timestamppb.Timestamp)(nil), // 80: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 81: google.protobuf.Duration
-	(*structpb.Struct)(nil),       // 82: google.protobuf.Struct
+	(*Grant)(nil),                 // 69: forestall.v1.Grant
+	(*Protection)(nil),            // 70: forestall.v1.Protection
+	(*Replication)(nil),           // 71: forestall.v1.Replication
+	(*ConfigState)(nil),           // 72: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 73: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 74: forestall.v1.SpecChange
+	nil,                           // 75: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 76: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 77: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 78: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 79: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 80: forestall.v1.Operation.WeightsEntry
+	(*timestamppb.Timestamp)(nil), // 81: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 82: google.protobuf.Duration
+	(*structpb.Struct)(nil),       // 83: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
-	80,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	80,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	81,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	81,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
 	59,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	81,  // 3: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	82,  // 3: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	4,   // 4: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	11,  // 5: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	13,  // 6: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
@@ -8178,57 +8263,57 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	18,  // 9: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
 	5,   // 10: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
 	7,   // 11: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	74,  // 12: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	75,  // 12: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	9,   // 13: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	81,  // 14: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	82,  // 14: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	10,  // 15: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	10,  // 16: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	10,  // 17: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	75,  // 18: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	81,  // 19: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	81,  // 20: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	76,  // 18: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	82,  // 19: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	82,  // 20: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	6,   // 21: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	6,   // 22: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	76,  // 23: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	81,  // 24: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	77,  // 23: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	82,  // 24: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
 	8,   // 25: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	81,  // 26: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	82,  // 26: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
 	12,  // 27: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
 	10,  // 28: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	81,  // 29: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	81,  // 30: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	77,  // 31: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	81,  // 32: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	81,  // 33: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	81,  // 34: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	82,  // 29: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	82,  // 30: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	78,  // 31: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	82,  // 32: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	82,  // 33: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	82,  // 34: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
 	16,  // 35: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
 	17,  // 36: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	78,  // 37: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	81,  // 38: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	79,  // 37: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	82,  // 38: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
 	19,  // 39: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	81,  // 40: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	81,  // 41: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	82,  // 40: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	82,  // 41: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
 	20,  // 42: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
 	21,  // 43: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
 	22,  // 44: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	81,  // 45: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	81,  // 46: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	82,  // 45: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	82,  // 46: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
 	23,  // 47: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	81,  // 48: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	82,  // 48: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
 	24,  // 49: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
 	25,  // 50: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
 	25,  // 51: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	81,  // 52: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	81,  // 53: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	81,  // 54: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	81,  // 55: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	81,  // 56: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	82,  // 52: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	82,  // 53: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	82,  // 54: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	82,  // 55: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	82,  // 56: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
 	2,   // 57: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	80,  // 58: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	80,  // 59: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	80,  // 60: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	81,  // 58: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	81,  // 59: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	81,  // 60: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
 	56,  // 61: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	80,  // 62: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	81,  // 62: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
 	31,  // 63: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
 	34,  // 64: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
 	59,  // 65: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
@@ -8238,94 +8323,96 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	65,  // 69: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
 	64,  // 70: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
 	27,  // 71: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	69,  // 72: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	80,  // 73: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	70,  // 72: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	81,  // 73: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
 	28,  // 74: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
 	31,  // 75: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
 	40,  // 76: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
 	40,  // 77: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	80,  // 78: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	80,  // 79: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	80,  // 80: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	80,  // 81: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	80,  // 82: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	80,  // 83: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	70,  // 84: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	71,  // 85: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	81,  // 78: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	81,  // 79: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	81,  // 80: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	81,  // 81: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	81,  // 82: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	81,  // 83: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	71,  // 84: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	72,  // 85: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
 	33,  // 86: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	80,  // 87: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	81,  // 88: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	81,  // 89: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	81,  // 90: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	81,  // 91: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	81,  // 92: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	81,  // 93: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	80,  // 94: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	81,  // 87: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	82,  // 88: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	82,  // 89: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	82,  // 90: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	82,  // 91: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	82,  // 92: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	82,  // 93: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	81,  // 94: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
 	36,  // 95: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
 	33,  // 96: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	81,  // 97: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	82,  // 97: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
 	35,  // 98: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	80,  // 99: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	81,  // 99: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
 	39,  // 100: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
 	38,  // 101: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	71,  // 102: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	80,  // 103: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	72,  // 102: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	81,  // 103: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
 	41,  // 104: forestall.v1.DataState.received:type_name -> forestall.v1.Position
 	41,  // 105: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	81,  // 106: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	82,  // 106: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
 	40,  // 107: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	80,  // 108: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	81,  // 108: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
 	45,  // 109: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
 	56,  // 110: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	80,  // 111: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	80,  // 112: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	81,  // 111: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	81,  // 112: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
 	46,  // 113: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	79,  // 114: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	80,  // 114: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
 	41,  // 115: forestall.v1.Operation.final:type_name -> forestall.v1.Position
 	43,  // 116: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
 	44,  // 117: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	81,  // 118: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	81,  // 119: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	82,  // 118: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	82,  // 119: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
 	25,  // 120: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	80,  // 121: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	80,  // 122: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	81,  // 123: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	80,  // 124: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	80,  // 125: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	81,  // 121: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	81,  // 122: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	82,  // 123: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	81,  // 124: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	81,  // 125: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
 	48,  // 126: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	82,  // 127: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	83,  // 127: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
 	46,  // 128: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	80,  // 129: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	80,  // 130: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	80,  // 131: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	80,  // 132: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	80,  // 133: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	81,  // 129: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	81,  // 130: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	81,  // 131: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	81,  // 132: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	81,  // 133: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
 	52,  // 134: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
 	53,  // 135: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
 	53,  // 136: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	80,  // 137: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	81,  // 137: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
 	46,  // 138: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	80,  // 139: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	80,  // 140: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	81,  // 139: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	81,  // 140: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
 	14,  // 141: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
 	57,  // 142: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	80,  // 143: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	81,  // 143: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
 	60,  // 144: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
 	61,  // 145: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	81,  // 146: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	82,  // 146: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
 	63,  // 147: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	80,  // 148: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	82,  // 149: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	81,  // 150: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	80,  // 151: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	80,  // 152: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	81,  // 153: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	72,  // 154: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	155, // [155:155] is the sub-list for method output_type
-	155, // [155:155] is the sub-list for method input_type
-	155, // [155:155] is the sub-list for extension type_name
-	155, // [155:155] is the sub-list for extension extendee
-	0,   // [0:155] is the sub-list for field type_name
+	81,  // 148: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	83,  // 149: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	82,  // 150: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	81,  // 151: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	81,  // 152: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	69,  // 153: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	81,  // 154: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	82,  // 155: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	73,  // 156: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	157, // [157:157] is the sub-list for method output_type
+	157, // [157:157] is the sub-list for method input_type
+	157, // [157:157] is the sub-list for extension type_name
+	157, // [157:157] is the sub-list for extension extendee
+	0,   // [0:157] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -8341,7 +8428,7 @@ func file_forestall_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   80,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -196,6 +196,9 @@ func (t *tx) putToken(c PutToken) error {
 	if err := checkID("id", tok.ID); err != nil {
 		return err
 	}
+	if tok.Grant != nil {
+		return t.putGrant(tok)
+	}
 	person := slices.Contains(forestall.Accesses, tok.Role)
 	old, exists := t.Token(tok.ID)
 	switch {
@@ -228,7 +231,7 @@ func (t *tx) useToken(c UseToken) error {
 	}
 	tok, ok := t.Token(c.ID)
 	switch {
-	case !ok, subtle.ConstantTimeCompare(tok.Hash, c.Hash) != 1: // one answer: a guesser learns nothing
+	case !ok, tok.Grant != nil, subtle.ConstantTimeCompare(tok.Hash, c.Hash) != 1: // one answer: a guesser learns nothing
 		return denied("unknown token ID or wrong secret")
 	case c.By == "":
 		return badField("by", "", "specify who is using the token")
@@ -263,6 +266,10 @@ func (t *tx) deleteToken(c DeleteToken) error {
 		return nil
 	}
 	t.tokens.del(c.ID)
+	if tok.Grant != nil {
+		t.emitToken(EventTokenDeleted, tok, "token %s of %s is no longer valid", c.ID, tok.Grant.Name)
+		return nil
+	}
 	t.emitToken(EventTokenDeleted, tok, "join token %s deleted", c.ID)
 	return nil
 }

@@ -85,6 +85,9 @@ func since(c Command) Rules {
 			return Rollouts
 		}
 	case PutToken:
+		if c.Token.Grant != nil {
+			return Availability
+		}
 		if slices.Contains(forestall.Accesses, c.Token.Role) {
 			return People
 		}
