@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -52,7 +53,30 @@ func (t *tx) putGroup(c PutGroup) error {
 		verb = "changed"
 	}
 	t.emit(EventGroupChanged, info, forestall.Event{Group: spec.ID}, g, "group %s %s", spec.ID, verb)
+	t.applyListen(spec.ID)
 	return nil
+}
+
+// applyListen publishes a new version of the group's route if its listen settings
+// differ from the spec, so that routers apply them without waiting for a move.
+func (t *tx) applyListen(id forestall.GroupID) {
+	g, _ := t.Group(id)
+	want := listenOf(g.Spec)
+	if !t.Has(Availability) || len(g.Route.Endpoints) == 0 || reflect.DeepEqual(want, g.Route.Listen) {
+		return
+	}
+	g.Route.Listen = want
+	g.Route.Version++
+	t.putGroupRecord(g)
+	t.emitRoute(g.Route, "")
+}
+
+// listenOf returns the listen settings that a route of the group should have.
+func listenOf(spec forestall.GroupSpec) forestall.ListenSpec {
+	if spec.Listen == nil {
+		return forestall.ListenSpec{}
+	}
+	return *spec.WithDefaults().Listen
 }
 
 func (t *tx) putGroupRecord(g forestall.Group) { t.groups.put(string(g.Spec.ID), g) }

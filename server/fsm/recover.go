@@ -571,6 +571,9 @@ func (t *tx) leadingTo(g forestall.Group, all []forestall.Resource) forestall.Ro
 		was[e.Resource], most = e.Weight, max(most, e.Weight)
 	}
 	route := forestall.Route{Group: g.Spec.ID, Epoch: g.Epoch, Version: max(g.Route.Version+1, t.index)}
+	if t.Has(Availability) {
+		route.Listen = listenOf(g.Spec)
+	}
 	for _, r := range all {
 		weight, routed := was[r.ID]
 		switch {

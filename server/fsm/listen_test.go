@@ -1,0 +1,45 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/forestall/forestall"
+)
+
+func TestListenChangePublishesRoute(t *testing.T) {
+	for rules, want := range map[Rules]uint64{Availability - 1: 0, Availability: 2} {
+		r, s := newReplica(t), spec("db", forestall.Single)
+		r.world()
+		r.must(PutGroup{Spec: s})
+		r.carrier("db", "db-1", "e1")
+		r.s.cluster.Rules = rules
+		before := r.group("db").Route.Version
+		for _, tls := range []string{"", "", forestall.TLSPass, forestall.TLSPass} {
+			s.Listen = &forestall.ListenSpec{Address: "127.0.0.1:5432", Protocol: forestall.ProtocolPostgres, TLS: tls}
+			r.must(PutGroup{Spec: s})
+		}
+		g := r.group("db")
+		if got := g.Route.Version - before; got != want {
+			t.Errorf("feature version %d: %d new route versions, want %d", rules, got, want)
+		}
+		recovered := (&tx{State: r.s}).leadingTo(g, r.s.ResourcesOf("db"))
+		for _, l := range []forestall.ListenSpec{g.Route.Listen, recovered.Listen} {
+			if applied := l.TLS == forestall.TLSPass && l.HoldMax > 0; applied != (want > 0) {
+				t.Errorf("feature version %d: %+v", rules, l)
+			}
+		}
+	}
+}
+
+func TestServiceOptionsRequireFeatureVersion(t *testing.T) {
+	for _, s := range []forestall.GroupSpec{
+		{Process: &forestall.ProcessSpec{OSUser: "web"}},
+		{Process: &forestall.ProcessSpec{LogMaxSize: 1 << 20}},
+		{Listen: &forestall.ListenSpec{TrustedProxies: []string{"::1"}, StartRate: 1}},
+		{Redis: &forestall.RedisSpec{Users: []forestall.RedisUser{{Name: "app"}}}},
+	} {
+		if got := since(PutGroup{Spec: s}); got != Availability {
+			t.Errorf("%+v requires version %d", s, got)
+		}
+	}
+}
