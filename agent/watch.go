@@ -74,8 +74,13 @@ func (as Assigned) ref(a *Agent) drivers.Ref {
 func (w *watcher) run(ctx context.Context) {
 	var reloading sync.WaitGroup
 	defer reloading.Wait()
+	var logs sync.WaitGroup
+	defer logs.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	if w.a.parts.Layout != nil {
+		logs.Go(func() { w.rotateLogs(ctx) })
+	}
 	reloading.Go(func() { w.keepConfigured(ctx) })
 	gone := w.driver.Gone(ctx, w.assigned().ref(w.a))
 	ticks := time.NewTicker(lookEvery)
