@@ -12,6 +12,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/gossip"
 )
 
 // SchemaConfig is the version of the server's configuration file.
@@ -93,6 +94,9 @@ func (c Config) Check() error {
 		if _, _, err := net.SplitHostPort(a.value); err != nil {
 			fault(a.field, a.value, "use host:port")
 		}
+	}
+	if gossip.Wildcard(c.GossipAdvertise) {
+		fault("gossip_advertise", c.GossipAdvertise, "use a host and port that other nodes can reach, or leave it out")
 	}
 	for _, a := range []struct{ field, value string }{{"advertise", c.Advertise}, {"gossip_advertise", c.GossipAdvertise}, {"metrics", c.Metrics}} {
 		if _, _, err := net.SplitHostPort(a.value); a.value != "" && err != nil {

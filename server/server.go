@@ -157,7 +157,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	}
 	undo = append(undo, func() { _ = s.node.Close() })
 	gc := gossip.Config{
-		Name: serverName(cfg.ID), Cluster: s.identity.Identity().Cluster, Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Key: s.gossipKey,
+		Name: serverName(cfg.ID), Cluster: s.identity.Identity().Cluster, Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Host: cfg.advertise(), Key: s.gossipKey,
 		Tags: map[string]string{
 			gossip.TagRole: tlsx.RoleServer, gossip.TagID: string(cfg.ID), gossip.TagAPI: cfg.advertise(),
 			tagExpect: fmt.Sprint(cfg.BootstrapExpect), tagVersion: version.String(),

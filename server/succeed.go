@@ -79,7 +79,7 @@ func succeed(ctx context.Context, cfg, now Config, log *slog.Logger, parts Parts
 	defer lock.Close() //nolint:errcheck // nothing is written to it
 	gc := gossip.Config{
 		// Not by the server's name: it is not there.
-		Name: "doubt." + string(now.ID), Cluster: s.identity.Identity().Cluster, Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Key: s.gossipKey,
+		Name: "doubt." + string(now.ID), Cluster: s.identity.Identity().Cluster, Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Host: cfg.advertise(), Key: s.gossipKey,
 		Join: cfg.Join, Log: log,
 	}
 	if parts.Gossip != nil {

@@ -91,6 +91,12 @@ var table = []row{
 		why:  "what drivers know of any server they run, so it knows no technology and no client of one",
 	},
 	{
+		from:  "drivers/process",
+		may:   []string{".", "drivers", "drivers/owned", "probes", "internal/..."},
+		third: []string{anyone},
+		why:   "runs the group's probes for readiness and drills; cmd/agent supplies the implementations",
+	},
+	{
 		from:  "drivers/*",
 		may:   []string{".", "drivers", "drivers/owned", "internal/..."},
 		third: []string{anyone},
