@@ -28,6 +28,9 @@ func (b backend) DeleteEnvironment(ctx context.Context, w rpc.Write, id forestal
 }
 
 func (b backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (rpc.Applied, error) {
+	if err := checkSpecChange(b.node.State(), spec); err != nil {
+		return rpc.Applied{}, b.refuse(ctx, w, err)
+	}
 	s, err := b.change(ctx, w, fsm.PutGroup{Spec: spec, IfIndex: w.Etag})
 	if err != nil {
 		return rpc.Applied{}, err

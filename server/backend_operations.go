@@ -31,6 +31,7 @@ func (b backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 	}
 	now := time.Now().UTC()
 	id := operationID(w, ask)
+	ask.Kind = restartKind(s, ask)
 	op, again := s.Operation(id) // of the same request
 	switch {
 	case again && ask.Undo:

@@ -105,6 +105,7 @@ func (p *controlPlane) GetStatus(ctx context.Context, r *forestallpb.GetStatusRe
 		return nil, err
 	}
 	out.GroupStates = groupStates(s)
+	p.statusView(s).summarize(out)
 	for _, in := range out.GetGroupStates() {
 		out.Groups += in.GetCount()
 	}
@@ -200,16 +201,16 @@ func (p *controlPlane) ListEnvironments(ctx context.Context, r *forestallpb.List
 }
 
 // group is g with its resources and their scores.
-func (p *controlPlane) group(s State, g forestall.Group) (*forestallpb.Group, error) {
+func (v statusView) group(g forestall.Group) (*forestallpb.Group, error) {
 	out, err := convert.Message(g, &forestallpb.Group{})
 	if err != nil {
 		return nil, err
 	}
-	live := p.backend.Live()
-	resources := s.ResourcesOf(g.Spec.ID)
+	live, resources := v.live, v.state.ResourcesOf(g.Spec.ID)
+	out.Resources, out.ConfigStatus = v.members(g)
+	out.Protection = convert.Protection(v.protection(g))
 	out.State = string(groupState(resources))
 	for _, r := range resources {
-		out.Resources = append(out.Resources, convert.Resource(r))
 		if score, ok := live.Score(r.ID); ok {
 			out.Scores = append(out.Scores, convert.Score(score))
 		}
@@ -288,8 +289,9 @@ func (p *controlPlane) ListGroups(ctx context.Context, r *forestallpb.ListGroups
 		return nil, err
 	}
 	out.NextPageToken = next
+	view := p.statusView(s)
 	for _, g := range groups {
-		m, err := p.group(s, g)
+		m, err := view.group(g)
 		if err != nil {
 			return nil, err
 		}
@@ -310,7 +312,7 @@ func (p *controlPlane) GetGroup(ctx context.Context, r *forestallpb.GetGroupRequ
 		return nil, unknown("group", r.GetId())
 	}
 	out := &forestallpb.GetGroupResponse{Index: s.Index()}
-	if out.Group, err = p.group(s, g); err != nil {
+	if out.Group, err = p.statusView(s).group(g); err != nil {
 		return nil, err
 	}
 	for _, id := range s.Units()[g.Spec.ID] {
@@ -427,8 +429,9 @@ func (p *controlPlane) ListResources(ctx context.Context, r *forestallpb.ListRes
 		return nil, err
 	}
 	out := &forestallpb.ListResourcesResponse{NextPageToken: next, Index: s.Index()}
+	view := p.statusView(s)
 	for _, res := range list {
-		out.Resources = append(out.Resources, convert.Resource(res))
+		out.Resources = append(out.Resources, view.resource(res))
 	}
 	return out, nil
 }
@@ -443,7 +446,7 @@ func (p *controlPlane) GetResource(ctx context.Context, r *forestallpb.GetResour
 	if !ok {
 		return nil, unknown("resource", r.GetId())
 	}
-	out, live := &forestallpb.GetResourceResponse{Resource: convert.Resource(res)}, p.backend.Live()
+	out, live := &forestallpb.GetResourceResponse{Resource: p.statusView(s).resource(res)}, p.backend.Live()
 	if score, ok := live.Score(id); ok {
 		out.Score = convert.Score(score)
 	}
@@ -571,6 +574,7 @@ func (p *controlPlane) Explain(ctx context.Context, r *forestallpb.ExplainReques
 			return nil, err
 		}
 		if g, ok := s.Group(x.Decision.Group); ok {
+			out.Protection = convert.Protection(p.statusView(s).protection(g))
 			if out.Needless, err = needless(p.backend.Live(), g); err != nil {
 				return nil, err
 			}

@@ -168,12 +168,17 @@ func (p *controlPlane) ApplyGroup(ctx context.Context, r *forestallpb.ApplyGroup
 	if err != nil {
 		return nil, err
 	}
+	before, err := p.backend.Read(ctx, Stale) // only the leader handles writes
+	if err != nil {
+		return nil, err
+	}
+	changes := specChanges(before, spec)
 	a, err := p.backend.ApplyGroup(ctx, w, spec)
 	if err != nil {
 		return nil, err
 	}
-	out := &forestallpb.ApplyGroupResponse{Departures: a.Departures}
-	if out.Group, err = convert.Message(a.Group, &forestallpb.Group{}); err != nil {
+	out := &forestallpb.ApplyGroupResponse{Departures: a.Departures, Changes: changes}
+	if out.Group, err = p.statusView(before).group(a.Group); err != nil {
 		return nil, err
 	}
 	out.Plan, err = decision(a.Plan)

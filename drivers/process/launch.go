@@ -51,6 +51,7 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 		if _, err := os.Stat(owned.PlaceOf(ref.Dir).Data()); errors.Is(err, os.ErrNotExist) {
 			r.OwnData = true
 		}
+		r.Launched = launchConfigOf(ref, r.Port)
 		r.Launch, r.PID, r.Start, r.Boot, r.SyncedAt = rand.Text(), 0, 0, "", time.Time{}
 		return nil
 	}

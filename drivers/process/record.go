@@ -35,6 +35,8 @@ type record struct {
 	// SyncedAt is when the readiness request last passed before a freeze; zero:
 	// not frozen.
 	SyncedAt time.Time `json:"synced_at,omitzero"`
+	// Launched is what the process was started with. Earlier releases did not record it.
+	Launched *launchConfig `json:"launched,omitempty"`
 }
 
 // lock takes dir's lock for one short change of the record. The kernel frees it

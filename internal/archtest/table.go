@@ -261,6 +261,11 @@ var table = []row{
 		why:   "parts of the server that do not depend on Raft or the planner",
 	},
 	{
+		from: "internal/specdiff",
+		may:  []string{"."},
+		why:  "compares group specs for the API and the server",
+	},
+	{
 		from:  "internal/conf",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},

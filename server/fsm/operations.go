@@ -119,6 +119,9 @@ func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 	if o.Source != "" && o.Source == o.Destination {
 		return badField("destination", string(o.Destination), "use a resource other than the source")
 	}
+	if o.Kind == forestall.RollingRestart && t.Has(Availability) {
+		return t.claimForRestart(o)
+	}
 	want := needs[o.Kind]
 	if want == nil {
 		return badField("kind", string(o.Kind), "use a supported operation kind")

@@ -57,7 +57,7 @@ func shares(r forestall.Route) string {
 }
 
 // movesTraffic are the kinds that own their group's route while they run.
-var movesTraffic = []forestall.OperationKind{forestall.Switchover, forestall.Failover, forestall.Failback, forestall.Redirect, forestall.Rollout}
+var movesTraffic = []forestall.OperationKind{forestall.Switchover, forestall.Failover, forestall.Failback, forestall.Redirect, forestall.Rollout, forestall.RollingRestart}
 
 func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.OperationID) error {
 	if op != "" {
@@ -94,7 +94,7 @@ func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.O
 	if g.Deleting {
 		return nil // nobody is to be served any more
 	}
-	if len(route.Endpoints) > 0 && total == 0 && !(writers(g) == forestall.Single && op != "") { // a writer that moves is waited for
+	if o, _ := t.Operation(op); len(route.Endpoints) > 0 && total == 0 && !(writers(g) == forestall.Single && op != "") && o.Kind != forestall.RollingRestart { // a writer that moves is waited for
 		return badField("endpoints", shares(route), "give at least one endpoint a weight above 0")
 	}
 	return t.reachesWork(route)

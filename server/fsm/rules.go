@@ -78,6 +78,9 @@ func since(c Command) Rules {
 			return Rollouts
 		}
 	case StartOperation:
+		if c.Operation.Kind == forestall.RollingRestart {
+			return Availability
+		}
 		if c.Operation.Manual != nil {
 			return Availability
 		}

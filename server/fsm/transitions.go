@@ -98,6 +98,12 @@ var rules = []rule{
 	{T19, "completed fence rolled back", "none/*/quarantine", "serving|writer/=/steady", undoers, false, []guard{undoing, source, regranted, policyRole, sole}},
 	{T19, "unfinished activation rolled back", "standby/*/activating", "=/=/steady", undoers, false, []guard{undoing, destination}},
 	{T19, "activation rolled back while the source is still serving", "serving/*/steady|draining", "standby/=/steady", undoers, false, []guard{undoing, destination, many, another, idle}},
+	{T8, "drained for a rolling restart", "serving|writer/healthy|degraded|unknown/steady", "=/=/draining", rollers, true, nil},
+	{T11, "covers for an instance that restarts", "standby/healthy|degraded/steady", "=/=/activating", rollers, true, []guard{many, destination, ready}},
+	{T11, "serves while an instance restarts", "standby/healthy|degraded|unknown/activating", "serving/=/steady", rollers, false, []guard{many, destination}},
+	{T19, "back in service after a rolling restart", "serving|writer/*/steady|draining", "=/=/steady", rollers, false, nil},
+	{T19, "still a standby after a rolling restart", "standby/*/steady|activating", "=/=/steady", rollers, false, nil},
+	{T19, "becomes a standby after a rolling restart", "serving/*/steady", "standby/=/steady", rollers, false, []guard{many, another, idle}},
 }
 
 var (

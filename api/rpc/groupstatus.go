@@ -1,0 +1,133 @@
+package rpc
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/specdiff"
+)
+
+// ProtectionReporter is a Backend that can tell whether groups would survive the loss
+// of their active host.
+type ProtectionReporter interface {
+	// Protection returns a function that evaluates groups against the current state. The
+	// function is valid for one request and is not safe for concurrent use.
+	Protection() func(forestall.Group) forestall.Protection
+}
+
+// statusView adds protection, configuration and replication status to the responses of
+// one request. Only the leader has this information; on other servers it adds nothing.
+type statusView struct {
+	state      State
+	live       Live
+	leads      bool
+	protection func(forestall.Group) forestall.Protection
+}
+
+func (p *controlPlane) statusView(s State) statusView {
+	v := statusView{state: s, live: p.backend.Live(), protection: func(forestall.Group) (unknown forestall.Protection) { return unknown }}
+	v.leads = v.live.Status().Leads()
+	if reporter, ok := p.backend.(ProtectionReporter); ok && v.leads {
+		v.protection = reporter.Protection()
+	}
+	return v
+}
+
+// resource converts a resource of a stored group.
+func (v statusView) resource(r forestall.Resource) *forestallpb.Resource {
+	g, _ := v.state.Group(r.Group)
+	return v.member(g, v.state.ResourcesOf(r.Group), r)
+}
+
+func (v statusView) member(g forestall.Group, members []forestall.Resource, r forestall.Resource) *forestallpb.Resource {
+	out := convert.Resource(r)
+	if !v.leads {
+		return out
+	}
+	seen, _ := v.live.Observed(r.ID)
+	status, config := specdiff.StatusOf(g.Spec, members, r, seen)
+	out.ConfigStatus, out.Config = string(status), convert.ConfigState(config)
+	if seen.Data != nil && seen.Data.Role != "" && v.live.Node(r.Node).Connected {
+		out.Replication = v.replication(members, r.ID, seen.Data)
+	}
+	return out
+}
+
+func (v statusView) replication(members []forestall.Resource, id forestall.ResourceID, d *forestall.DataState) *forestallpb.Replication {
+	_, lsn, _ := strings.Cut(d.Replayed.String(), "/")
+	out := &forestallpb.Replication{Role: "primary", Timeline: d.Replayed.Timeline, Lsn: lsn}
+	if d.Role == forestall.RoleWriter {
+		return out
+	}
+	out.Role, out.LagBytes, out.Lag, out.SyncState = "replica", int64(d.LagBytes), convert.Duration(d.Lag), "async"
+	var primary forestall.DataState
+	for _, m := range members {
+		if seen, _ := v.live.Observed(m.ID); m.Role == forestall.RoleWriter && seen.Data != nil {
+			primary = *seen.Data
+		}
+	}
+	switch {
+	case d.Source == "": // it cannot know its own lag
+		out.SyncState = "disconnected"
+		out.LagBytes = max(out.LagBytes, int64(primary.Replayed.Offset-min(d.Replayed.Offset, primary.Replayed.Offset)))
+	case slices.Contains(primary.Synchronous, id):
+		out.SyncState = "sync"
+	}
+	return out
+}
+
+// members converts the resources of g, and returns their worst configuration status.
+func (v statusView) members(g forestall.Group) (out []*forestallpb.Resource, configStatus string) {
+	var worst specdiff.Status
+	members := v.state.ResourcesOf(g.Spec.ID)
+	for _, r := range members {
+		m := v.member(g, members, r)
+		out, worst = append(out, m), specdiff.Worse(worst, specdiff.Status(m.GetConfigStatus()))
+	}
+	return out, string(worst)
+}
+
+// summarize counts the groups by protection and configuration status.
+func (v statusView) summarize(out *forestallpb.GetStatusResponse) {
+	out.ProtectionStates = v.countBy(string(forestall.Protected), func(g forestall.Group) string { return string(v.protection(g).State) })
+	out.ConfigStates = v.countBy(string(specdiff.Applied), func(g forestall.Group) string {
+		_, status := v.members(g)
+		return status
+	})
+}
+
+// countBy counts groups by state, and names the first few in each state except good.
+func (v statusView) countBy(good string, stateOf func(forestall.Group) string) []*forestallpb.GroupsInState {
+	counts := map[string]*forestallpb.GroupsInState{}
+	for g := range v.state.Groups() {
+		state := stateOf(g)
+		in := cmp.Or(counts[state], &forestallpb.GroupsInState{State: state})
+		if in.Count++; state != good && len(in.Groups) < namedGroups {
+			in.Groups = append(in.Groups, string(g.Spec.ID))
+		}
+		counts[state] = in
+	}
+	delete(counts, "")
+	return slices.SortedFunc(maps.Values(counts), func(a, b *forestallpb.GroupsInState) int { return cmp.Compare(a.GetState(), b.GetState()) })
+}
+
+// specChanges lists how spec differs from the group's spec in s.
+func specChanges(s State, spec forestall.GroupSpec) (out []*forestallpb.SpecChange) {
+	g, ok := s.Group(spec.ID)
+	if !ok {
+		return nil
+	}
+	running := len(s.ResourcesOf(spec.ID)) > 0
+	for _, c := range specdiff.Changes(g.Spec, spec) {
+		if !running || c.Effect == specdiff.Immutable { // the backend accepted it, so nothing depends on it yet
+			c.Effect = specdiff.Live
+		}
+		out = append(out, &forestallpb.SpecChange{Field: c.Field, From: c.From, To: c.To, Effect: string(c.Effect)})
+	}
+	return out
+}

@@ -1,0 +1,129 @@
+package specdiff
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+)
+
+// Change is one field that differs between two specs.
+type Change struct {
+	Field    string // YAML path, such as probes[0].timeout or process.env.MODE
+	From, To string // empty if the field is not set
+	Effect   Effect
+}
+
+// Changes returns the differences between two specs, with defaults applied, in the
+// order of the spec's fields.
+func Changes(from, to forestall.GroupSpec) []Change {
+	from, to = from.WithDefaults(), to.WithDefaults()
+	changes := compare(location{}, reflect.ValueOf(from), reflect.ValueOf(to))
+	for i, c := range changes {
+		switch {
+		case c.Field == "instances" && to.Instances > from.Instances:
+			changes[i].Effect = Live
+		case c.Effect == Replace && c.From == "" && strings.HasPrefix(c.Field, "standbys["): // a new rule
+			changes[i].Effect = Live
+		case strings.HasPrefix(c.Field, "postgres.adopt.") && c.To != "": // a running group cannot adopt another primary
+			changes[i].Effect = Immutable
+		}
+	}
+	return changes
+}
+
+// CheckMutable returns an error that wraps forestall.ErrRefused if an immutable field
+// differs between two specs. It applies to groups that have resources.
+func CheckMutable(from, to forestall.GroupSpec) error {
+	for _, c := range Changes(from, to) {
+		if c.Effect == Immutable {
+			return fmt.Errorf("group %s: %w: %s cannot change from %q to %q while the group has resources; keep the current value, or create a new group",
+				to.ID, forestall.ErrRefused, c.Field, c.From, c.To)
+		}
+	}
+	return nil
+}
+
+// location is a position in a spec.
+type location struct {
+	path   string // as shown to users
+	key    string // without list indexes and map keys
+	effect Effect
+}
+
+func (l location) field(f reflect.StructField) location {
+	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+	key := strings.TrimPrefix(l.key+"."+name, ".")
+	return location{strings.TrimPrefix(l.path+"."+name, "."), key, cmp.Or(effects[key], l.effect)}
+}
+
+func (l location) element(suffix string) location {
+	l.path += suffix
+	return l
+}
+
+// compare walks two values of one type. One of them may be invalid, which means absent.
+func compare(at location, a, b reflect.Value) (changes []Change) {
+	a, b = reflect.Indirect(a), reflect.Indirect(b)
+	switch {
+	case !a.IsValid() && !b.IsValid():
+		return nil
+	case !a.IsValid():
+		a = reflect.Zero(b.Type())
+	case !b.IsValid():
+		b = reflect.Zero(a.Type())
+	}
+	switch t := a.Type(); {
+	case t.Kind() == reflect.Struct:
+		for i := range t.NumField() {
+			changes = append(changes, compare(at.field(t.Field(i)), a.Field(i), b.Field(i))...)
+		}
+	case t.Kind() == reflect.Map:
+		keys := append(a.MapKeys(), b.MapKeys()...)
+		slices.SortFunc(keys, func(x, y reflect.Value) int { return cmp.Compare(x.String(), y.String()) })
+		for _, k := range slices.CompactFunc(keys, reflect.Value.Equal) {
+			if from, to := entry(a, k), entry(b, k); from != to {
+				changes = append(changes, Change{at.path + "." + k.String(), from, to, at.effect})
+			}
+		}
+	case t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Struct:
+		for i := range max(a.Len(), b.Len()) {
+			changes = append(changes, compare(at.element(fmt.Sprintf("[%d]", i)), index(a, i), index(b, i))...)
+		}
+	case format(a) != format(b):
+		changes = []Change{{at.path, format(a), format(b), at.effect}}
+	}
+	return changes
+}
+
+// entry formats a map entry. An empty value differs from an absent one.
+func entry(m, key reflect.Value) string {
+	if v := m.MapIndex(key); v.IsValid() {
+		return cmp.Or(format(v), `""`)
+	}
+	return ""
+}
+
+func index(list reflect.Value, i int) reflect.Value {
+	if i < list.Len() {
+		return list.Index(i)
+	}
+	return reflect.Value{}
+}
+
+func format(v reflect.Value) string {
+	if v.IsZero() || v.Kind() == reflect.Slice && v.Len() == 0 {
+		return ""
+	}
+	switch x := v.Interface().(type) {
+	case []string:
+		return fmt.Sprintf("%q", x)
+	case forestall.Duration:
+		return x.Short()
+	default:
+		return fmt.Sprint(x)
+	}
+}

@@ -1,0 +1,36 @@
+package server
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/specdiff"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// checkSpecChange refuses a spec that cannot be applied to the running group.
+func checkSpecChange(s fsm.State, spec forestall.GroupSpec) error {
+	g, _ := s.Group(spec.ID)
+	if len(g.Route.Endpoints) == 0 || len(s.ResourcesOf(spec.ID)) == 0 { // nothing has served yet, or nothing is left
+		return nil
+	}
+	// The remaining members would restart with a spec that no standby has tested.
+	if op, _ := s.Operation(g.Operation); op.Kind == forestall.RollingRestart && spec.Digest() != g.Spec.Digest() {
+		return fmt.Errorf("group %s: %w: the spec cannot change during rolling restart %s", spec.ID, forestall.ErrBusy, op.ID)
+	}
+	return specdiff.CheckMutable(g.Spec, spec)
+}
+
+// restartKind resolves a request for a restart. It repairs a failed active instance if
+// there is one, and is a rolling restart otherwise.
+func restartKind(s fsm.State, ask rpc.Ask) forestall.OperationKind {
+	failed := func(r forestall.Resource) bool {
+		return r.Carries() && r.Health == forestall.Broken && (ask.Source == "" || ask.Source == r.ID)
+	}
+	if ask.Kind == forestall.Restart && !slices.ContainsFunc(s.ResourcesOf(ask.Group), failed) {
+		return forestall.RollingRestart
+	}
+	return ask.Kind
+}
