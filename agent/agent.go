@@ -74,6 +74,10 @@ type Parts struct {
 	// Guardian returns the guardian that keeps its file below dir, and what must
 	// run for it to be there.
 	Guardian func(dir string) (Guardian, func(ctx context.Context) error, error)
+	// LeaseHolder is the command line of a process that calls TakeOverLeases. The
+	// agent starts it when it is stopped while it holds a lease. If it is empty,
+	// renewals end with the agent.
+	LeaseHolder []string
 	// Layout tells where in a resource's directory its data and its log lie;
 	// nil: neither is watched.
 	Layout  func(dir string, spec forestall.GroupSpec) (data, log string)
@@ -213,6 +217,7 @@ func (a *Agent) run(ctx context.Context) error {
 	if a.gossip, err = a.openGossip(); err != nil {
 		return err
 	}
+	defer a.renewLeases(ctx, leases, guard)()
 	group, ctx := errgroup.WithContext(ctx)
 	if l, at := a.listen(); l != nil {
 		a.peerAt = at
@@ -227,7 +232,6 @@ func (a *Agent) run(ctx context.Context) error {
 	if keep != nil {
 		group.Go(func() error { return keep(ctx) })
 	}
-	group.Go(func() error { return leases.Run(ctx) })
 	group.Go(func() error { return a.standing.Run(ctx) })
 	group.Go(func() error { return a.runner.Run(ctx) })
 	group.Go(func() error { return a.steer(ctx) })

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/conf"
@@ -49,6 +50,10 @@ type Config struct {
 	// where a writer outlives its lease: for when agent, guardian and its mate are
 	// all killed or frozen. Armed only while this node has a writer. Empty: none.
 	Watchdog string `json:"watchdog,omitempty"`
+	// RestartGrace is how long writers on this node keep running after the agent is
+	// stopped with SIGTERM or SIGINT. It does not delay a failover. Default 5m, at
+	// most 1h; with 0s a writer is stopped when its lease expires.
+	RestartGrace forestall.Duration `json:"restart_grace"`
 	// HAProxy names what of an HAProxy on this host follows routes, beside the
 	// agent's own router. Empty: nothing.
 	HAProxy HAProxy `json:"haproxy,omitzero"`
@@ -73,7 +78,7 @@ type Config struct {
 
 // DefaultConfig is what holds where the file is silent.
 func DefaultConfig() Config {
-	return Config{Schema: SchemaConfig, Slots: 8, LogLevel: "info", MemoryLimit: 32 << 20, GCPercent: 50}
+	return Config{Schema: SchemaConfig, Slots: 8, LogLevel: "info", MemoryLimit: 32 << 20, GCPercent: 50, RestartGrace: forestall.Duration(5 * time.Minute)}
 }
 
 // Load reads a configuration file over the defaults. Its faults come as
@@ -131,6 +136,9 @@ func (c Config) Check() error {
 	}
 	if c.Watchdog != "" && !filepath.IsAbs(c.Watchdog) {
 		fault("watchdog", c.Watchdog, "use the absolute path of a watchdog device, such as /dev/watchdog")
+	}
+	if c.RestartGrace < 0 || c.RestartGrace.D() > time.Hour {
+		fault("restart_grace", c.RestartGrace.String(), "use 0s to 1h; the default is 5m")
 	}
 	c.HAProxy.check(fault)
 	c.DNS.check(fault)

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
@@ -74,33 +73,26 @@ type Keeper struct {
 	log      *slog.Logger
 	kick     chan struct{} // holds one: something is due
 	asked    *prometheus.CounterVec
+	shared   func() bool // see Import; nil in the agent
 
 	mu     sync.Mutex // guards what follows and what is in it
 	leases map[forestall.GroupID]*lease
-	owed   map[forestall.GroupID]round // promises that are to be given back
+	owed   map[forestall.GroupID]Round // promises that are to be given back
 }
 
-// lease is one that is held, as far as is known here.
+// lease is a State with its renewal schedule.
 type lease struct {
-	group    forestall.GroupID
-	resource forestall.ResourceID
-	epoch    uint64
-	ttl      time.Duration
-	due      time.Time
-	busy     bool // being renewed now
-	failed   int  // renewals in a row without an answer
-	lost     context.CancelCauseFunc
-
-	told   Answer // the newest
-	round  round  // the last
-	asking bool   // for the promises of round
-	alone  bool   // it goes on without servers
+	State
+	group forestall.GroupID
+	due   time.Time
+	busy  bool // a renewal is in flight
+	lost  context.CancelCauseFunc
 }
 
 // New makes a keeper that holds nothing yet.
 func New(g Guardian, renew Renew, peers Peers, log *slog.Logger, metrics prometheus.Registerer) *Keeper {
 	k := &Keeper{
-		guardian: g, renew: renew, peers: peers, log: log, kick: make(chan struct{}, 1), leases: map[forestall.GroupID]*lease{}, owed: map[forestall.GroupID]round{},
+		guardian: g, renew: renew, peers: peers, log: log, kick: make(chan struct{}, 1), leases: map[forestall.GroupID]*lease{}, owed: map[forestall.GroupID]Round{},
 		asked: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_lease_requests_total", Help: "How many requests for a writer's lease were made, by outcome (granted, refused, unanswered; alone: extended without servers)?",
 		}, []string{"outcome"}),
@@ -116,16 +108,17 @@ func New(g Guardian, renew Renew, peers Peers, log *slog.Logger, metrics prometh
 // its cause, when the lease is lost. Holding what is held already is a renewal.
 // A refusal wraps forestall.ErrRefused, and no answer within ctx ErrUnavailable.
 func (k *Keeper) Hold(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch uint64) (context.Context, error) {
-	l := &lease{group: group, resource: resource, epoch: epoch}
+	wanted := State{Resource: resource, Epoch: epoch}
 	var why error // of the last request that was not cut short
 	for try := 0; ; try++ {
 		sent := time.Now()
-		a, err := k.ask(ctx, l, firstTry, false)
+		a, err := k.ask(ctx, group, wanted, false)
 		if err == nil {
-			l.told, l.ttl, l.due = a, a.TTL, next(sent, a.TTL)
-			break
+			held, lost := context.WithCancelCause(ctx)
+			k.put(&lease{State: wanted, group: group, due: next(sent, a.TTL), lost: lost}, a)
+			return held, nil
 		}
-		if errors.Is(err, guardian.ErrBurned) || errors.Is(err, errNotOurs) || errors.Is(err, errReleased) || errors.Is(err, forestall.ErrStaleEpoch) || errors.Is(err, forestall.ErrPermissionDenied) {
+		if Permanent(err) {
 			return nil, err
 		}
 		if why == nil || ctx.Err() == nil {
@@ -135,21 +128,17 @@ func (k *Keeper) Hold(ctx context.Context, group forestall.GroupID, resource for
 			return nil, fmt.Errorf("epoch %d of %s for %s: %w: %w", epoch, group, resource, forestall.ErrUnavailable, why)
 		}
 	}
-	ctx, l.lost = context.WithCancelCause(ctx)
-	k.put(l)
-	return ctx, nil
 }
 
-// put has l renewed from now on.
-func (k *Keeper) put(l *lease) {
+// put starts to renew l, which was granted by a.
+func (k *Keeper) put(l *lease, a Answer) {
 	k.mu.Lock()
+	var before State
 	if old := k.leases[l.group]; old != nil {
-		if old.epoch == l.epoch && old.told.Revision > l.told.Revision { // the leader relies on its being known
-			l.told = old.told
-		}
-		l.round = old.round
+		before = old.State
 		k.forget(old)
 	}
+	l.State = l.Acquired(a, before)
 	k.leases[l.group] = l
 	k.mu.Unlock()
 	signal(k.kick)
@@ -172,10 +161,10 @@ func (k *Keeper) Drop(ctx context.Context, group forestall.GroupID, resource for
 	if h := held[group]; h.Resource != "" && h.Resource != resource {
 		return nil
 	}
-	var last round
+	var last Round
 	k.mu.Lock()
-	if l := k.leases[group]; l != nil && l.epoch <= epoch {
-		last = l.round
+	if l := k.leases[group]; l != nil && l.Epoch <= epoch {
+		last = l.Round
 		k.forget(l)
 	}
 	k.mu.Unlock()
@@ -183,7 +172,7 @@ func (k *Keeper) Drop(ctx context.Context, group forestall.GroupID, resource for
 }
 
 // revoke burns epoch; once its holder was seen stopped it needs no promise.
-func (k *Keeper) revoke(ctx context.Context, group forestall.GroupID, epoch uint64, last round) error {
+func (k *Keeper) revoke(ctx context.Context, group forestall.GroupID, epoch uint64, last Round) error {
 	if err := k.guardian.Revoke(ctx, group, epoch); err != nil {
 		return err
 	}
@@ -195,8 +184,8 @@ func (k *Keeper) revoke(ctx context.Context, group forestall.GroupID, epoch uint
 }
 
 // owe has the promises of r given back; k.mu is held.
-func (k *Keeper) owe(group forestall.GroupID, r round) {
-	if r.id != 0 {
+func (k *Keeper) owe(group forestall.GroupID, r Round) {
+	if r.ID != 0 {
 		k.owed[group] = r
 	}
 }
@@ -214,7 +203,7 @@ func (k *Keeper) Release(ctx context.Context, group forestall.GroupID, resource 
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if l := k.leases[group]; l != nil && l.resource == resource && l.epoch == epoch {
+	if l := k.leases[group]; l != nil && l.Resource == resource && l.Epoch == epoch {
 		k.forget(l)
 	}
 	return nil
@@ -230,44 +219,30 @@ func (k *Keeper) forget(l *lease) {
 	}
 }
 
-// errNotOurs is the leader's refusal, and errReleased its word that the group is
-// no more.
-var (
-	errNotOurs  = fmt.Errorf("the leader does not grant it: %w", forestall.ErrRefused)
-	errReleased = fmt.Errorf("the group was released: %w", forestall.ErrRefused)
-)
-
-// ask is one request: the ticket before it is sent, the answer to the guardian.
-func (k *Keeper) ask(ctx context.Context, l *lease, within time.Duration, holds bool) (a Answer, err error) {
-	ctx, cancel := context.WithTimeout(ctx, within)
+// ask takes a ticket, sends one request, and passes a grant to the guardian.
+func (k *Keeper) ask(ctx context.Context, group forestall.GroupID, s State, holds bool) (a Answer, err error) {
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout())
 	defer cancel()
-	ticket, err := k.guardian.Ticket(ctx, l.group)
+	ticket, err := k.guardian.Ticket(ctx, group)
 	if err != nil {
 		return a, err
 	}
-	k.mu.Lock()
-	knows := l.told.Revision
-	k.mu.Unlock()
-	a, err = k.renew(ctx, l.group, l.resource, l.epoch, knows, holds)
-	switch {
-	case err != nil:
+	if a, err = k.renew(ctx, group, s.Resource, s.Epoch, s.Confirms(), holds); err != nil {
 		k.asked.WithLabelValues("unanswered").Inc()
 		return a, err
-	case a.Released:
+	}
+	if err := a.Err(); err != nil {
 		k.asked.WithLabelValues("refused").Inc()
-		return a, errReleased
-	case !a.Granted:
-		k.asked.WithLabelValues("refused").Inc()
-		return a, fmt.Errorf("%w: %s", errNotOurs, a.Reason)
+		return a, err
 	}
 	k.asked.WithLabelValues("granted").Inc()
-	return a, k.guardian.Grant(ctx, l.group, ticket, l.resource, l.epoch, a.TTL)
+	return a, k.guardian.Grant(ctx, group, ticket, s.Resource, s.Epoch, a.TTL)
 }
 
 // next is when a lease that was asked for at sent is asked for again: a third
 // of it later, or up to a quarter of that earlier, so that many do not come together.
 func next(sent time.Time, ttl time.Duration) time.Time {
-	every := ttl / share
+	every := Interval(ttl)
 	return sent.Add(every - time.Duration(rand.Int64N(int64(every/4)+1)))
 }
 
@@ -316,7 +291,7 @@ func (k *Keeper) resume(ctx context.Context) bool {
 			k.mu.Lock()
 			for g, h := range held {
 				if k.leases[g] == nil {
-					k.leases[g] = &lease{group: g, resource: h.Resource, epoch: h.Epoch, ttl: h.TTL}
+					k.leases[g] = &lease{group: g, State: Resumed(h)}
 				}
 			}
 			k.mu.Unlock()
@@ -346,96 +321,74 @@ func (k *Keeper) due(now time.Time) (due []*lease, wait time.Duration) {
 }
 
 // debts takes what is to be given back.
-func (k *Keeper) debts() map[forestall.GroupID]round {
+func (k *Keeper) debts() map[forestall.GroupID]Round {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if len(k.owed) == 0 {
 		return nil
 	}
 	owed := k.owed
-	k.owed = map[forestall.GroupID]round{}
+	k.owed = map[forestall.GroupID]Round{}
 	return owed
 }
 
-// renewed notes a server's answer to a request of sent; k.mu is held.
-func (k *Keeper) renewed(l *lease, a Answer, sent time.Time) {
-	if l.alone {
-		k.log.Info("servers answer again", "group", l.group, "resource", l.resource, "epoch", l.epoch)
-	}
-	l.ttl, l.due, l.failed, l.alone = a.TTL, next(sent, a.TTL), 0, false
-	if a.Revision >= l.told.Revision {
-		if a.OnControlLoss != l.told.OnControlLoss || !slices.Equal(a.Members, l.told.Members) {
-			l.due = time.Now() // nobody can rely on its being known before we say so
-		}
-		l.told = a
-	}
-	if !sent.Add(a.TTL).Before(l.round.ends) { // the servers count for longer than the promises do
-		k.owe(l.group, l.round)
-		l.round = round{}
-	}
-}
-
-// keep renews l once and says when it is due again. A refusal burns its epoch; a
-// release leaves the writer as it is, and nobody guards it from then on. Without
-// an answer it may go on by other means.
+// keep renews l once and performs the action that State.Renewed returns.
 func (k *Keeper) keep(ctx context.Context, l *lease) {
 	sent := time.Now()
 	a, err := k.renewal(ctx, l)
-	refused, released := errors.Is(err, errNotOurs), errors.Is(err, errReleased)
-	unanswered := false
 	k.mu.Lock()
-	l.busy = false
-	last := l.round
-	switch {
-	case err == nil:
-		k.renewed(l, a, sent)
-	case released:
-		k.log.Info("lease let go: its group was deleted, and it runs on", "group", l.group, "resource", l.resource, "epoch", l.epoch)
+	s, do, release := l.Renewed(a, err, sent)
+	log := k.log.With("group", l.group, "resource", s.Resource, "epoch", s.Epoch)
+	if l.Alone && !s.Alone {
+		log.Info("servers are reachable again")
+	}
+	l.State, l.busy = s, false
+	k.owe(l.group, release)
+	switch do {
+	case RenewLater:
+		l.due = next(sent, s.TTL)
+	case RenewNow:
+		l.due = time.Now()
+	case Extend, Retry:
+		l.due = time.Now().Add(again.Delay(s.Failed))
+		log.Debug("lease renewal failed; retrying", "err", err)
+	case Unguard:
+		log.Info("group was deleted; its writer keeps running without a lease")
 		k.forget(l)
-	case refused || errors.Is(err, ErrLost):
+	case Forget, Revoke:
 		if ctx.Err() == nil && k.leases[l.group] == l {
-			k.log.Warn("lease lost", "group", l.group, "resource", l.resource, "epoch", l.epoch, "err", err)
+			log.Warn("lease lost", "err", err)
 		}
 		k.forget(l)
-	default:
-		unanswered = !errors.Is(err, forestall.ErrPermissionDenied) // which some server answered
-		l.failed++
-		l.due = time.Now().Add(again.Delay(l.failed))
-		k.log.Debug("lease not renewed; asking again", "group", l.group, "resource", l.resource, "epoch", l.epoch, "err", err)
 	}
 	k.mu.Unlock()
-	if released {
-		if err := k.guardian.Release(ctx, l.group, l.resource, l.epoch); err != nil {
-			k.log.Error("the guardian does not let go, and will stop it", "group", l.group, "resource", l.resource, "epoch", l.epoch, "err", err)
-			k.put(&lease{group: l.group, resource: l.resource, epoch: l.epoch, ttl: l.ttl}) // and be asked again
-		}
-	}
-	if refused {
-		if err := k.revoke(ctx, l.group, l.epoch, last); err != nil {
-			k.log.Error("a refused lease is not burned; it ends by itself", "group", l.group, "resource", l.resource, "epoch", l.epoch, "err", err)
-		}
-	}
 	signal(k.kick)
-	if unanswered {
-		k.goOn(ctx, l)
+	switch do {
+	case Unguard:
+		if err := k.guardian.Release(ctx, l.group, s.Resource, s.Epoch); err != nil {
+			log.Error("cannot release the writer from the guardian; retrying until its lease expires", "err", err)
+			k.put(&lease{group: l.group, State: State{Resource: s.Resource, Epoch: s.Epoch}}, Answer{TTL: s.TTL})
+		}
+	case Revoke:
+		if err := k.revoke(ctx, l.group, s.Epoch, s.Round); err != nil {
+			log.Error("cannot revoke a refused lease; the writer will be stopped when it expires", "err", err)
+		}
+	case Extend:
+		k.extend(ctx, l)
 	}
 }
 
-// renewal asks once. What the guardian does not hold any more is not asked for:
-// the leader would wait for it.
+// renewal sends one renewal request, if the guardian still holds the lease.
 func (k *Keeper) renewal(ctx context.Context, l *lease) (Answer, error) {
-	within := firstTry
-	if l.ttl > 0 {
-		within = l.ttl / patience
-	}
-	if h, err := k.guardian.Leases(ctx); err != nil {
+	held, err := k.guardian.Leases(ctx)
+	if err != nil {
 		return Answer{}, err
-	} else if now := h[l.group]; now.Resource != l.resource || now.Epoch != l.epoch {
-		return Answer{}, fmt.Errorf("%w: the guardian ended it", ErrLost)
 	}
-	a, err := k.ask(ctx, l, within, true)
-	if errors.Is(err, guardian.ErrBurned) || errors.Is(err, forestall.ErrStaleEpoch) {
-		err = fmt.Errorf("%w: %w", ErrLost, err)
+	k.mu.Lock()
+	s := k.state(l)
+	k.mu.Unlock()
+	if err := s.Check(held[l.group]); err != nil {
+		return Answer{}, err
 	}
-	return a, err
+	return k.ask(ctx, l.group, s, true)
 }

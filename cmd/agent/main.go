@@ -46,6 +46,8 @@ const usage = `usage:
   forestall-agent bench [-seconds N] [-metrics N] [-json]
                                                 what the agent itself costs, on this host
   forestall-agent break-glass -help             make a standby here the writer while no server answers
+  forestall-agent hold-leases -config FILE      keep writers running while you upgrade an agent
+                                                that does not support restart_grace
   forestall-agent version
 
 flags that override FILE:
@@ -59,6 +61,8 @@ SIGHUP reads log_level and metrics from FILE again. Exit codes: 0 ended by a sig
 // hidden are the programs that this one is for itself.
 var hidden = map[string]func(ctx context.Context, args []string) error{
 	"guardian":         runGuardian,
+	"lease-holder":     runLeaseHolder,
+	"hold-leases":      holdLeases,
 	"guardian-mate":    runMate,
 	"exec-with-limits": func(_ context.Context, args []string) error { return process.ExecWithLimits(args) },
 	"break-glass": func(ctx context.Context, args []string) error {
@@ -220,13 +224,9 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 			}
 			return append(agent.Routers{own}, followers(cfg, own.Routes(), log, metrics)...), nil
 		},
-		Guardian: agent.GuardianProcess(log, func(dir, socket string) []string {
-			return []string{
-				self, "guardian", "-dir", dir, "-socket", socket, "-resources", filepath.Join(cfg.DataDir, "resources"),
-				"-while", filepath.Join(cfg.DataDir, "node.json"), "-cgroup", cfg.Cgroup, "-watchdog", cfg.Watchdog,
-			}
-		}),
-		Layout: drivers.Layout, Log: log, Level: level, Metrics: metrics, Reload: reload,
+		Guardian:    guardianProcess(self, cfg, log),
+		LeaseHolder: []string{"/proc/self/exe", "lease-holder", filepath.Join(cfg.DataDir, "guardian")}, // this release, even after an upgrade
+		Layout:      drivers.Layout, Log: log, Level: level, Metrics: metrics, Reload: reload,
 	})
 }
 

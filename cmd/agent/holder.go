@@ -1,0 +1,62 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/forestall/forestall/agent"
+	"github.com/forestall/forestall/agent/guardian"
+)
+
+// guardianProcess finds the node's guardian, or starts it from the program self.
+func guardianProcess(self string, cfg agent.Config, log *slog.Logger) func(string) (agent.Guardian, func(context.Context) error, error) {
+	return agent.GuardianProcess(log, func(dir, socket string) []string {
+		return []string{
+			self, "guardian", "-dir", dir, "-socket", socket, "-resources", filepath.Join(cfg.DataDir, "resources"),
+			"-while", filepath.Join(cfg.DataDir, "node.json"), "-cgroup", cfg.Cgroup, "-watchdog", cfg.Watchdog,
+		}
+	})
+}
+
+func holderParts(self string, cfg agent.Config) agent.Parts {
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	return agent.Parts{Guardian: guardianProcess(self, cfg, log), Log: log}
+}
+
+// runLeaseHolder is the process that a stopping agent starts to renew its leases.
+// Its argument only identifies the node in process listings.
+func runLeaseHolder(ctx context.Context, _ []string) error {
+	self, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("locate the executable: %w", err)
+	}
+	return agent.TakeOverLeases(ctx, os.Stdin, os.Stdout, func(cfg agent.Config) agent.Parts {
+		parts := holderParts(self, cfg)
+		guardian.Harden("forestall-lease", cfg.Cgroup, parts.Log)
+		return parts
+	})
+}
+
+// holdLeases implements the hold-leases subcommand.
+func holdLeases(ctx context.Context, args []string) error {
+	o, err := parse(args, os.Stderr)
+	if err != nil {
+		return usageError{err}
+	}
+	cfg, err := o.config()
+	if err != nil {
+		return usageError{err}
+	}
+	if o.check {
+		return usageError{errors.New("hold-leases does not take -check-config; run forestall-agent -config FILE -check-config")}
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("locate the executable: %w", err)
+	}
+	return agent.HoldLeases(ctx, cfg, holderParts(self, cfg))
+}
