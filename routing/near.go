@@ -9,8 +9,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// NearFor is how long a router goes on with the last Advice.Near while it hears nothing, and
-// for how long the leader takes one that says nothing to have the callers that it had.
+// NearFor is how long locality data remains valid without updates. It applies to a
+// router's last Advice.Near and to the leader's record of a router's traffic.
 const NearFor = 5 * time.Minute
 
 const (
@@ -22,20 +22,22 @@ const (
 	abroad = 0.05
 )
 
-// Advice is what a router is told of a route's endpoints besides their weights. The zero
-// value is to do as the route says.
+// Advice holds load balancing hints for a route. With the zero value, a router uses
+// only the route's weights.
 type Advice struct {
-	Adapts bool                             // endpoints that do worse than others may get less (routing/balance)
-	Scores map[forestall.ResourceID]float64 // Failure Scores that are known, percent
-	Near   map[forestall.ResourceID]float64 // the part of the router's callers that each gets, in sum 1; empty: by weight
+	Adapts bool                             // enables adaptive load balancing (see routing/balance)
+	Scores map[forestall.ResourceID]float64 // known Failure Scores, in percent
+	Near   map[forestall.ResourceID]float64 // each endpoint's share of this router's traffic, summing to 1; empty uses the weights
 }
 
-// Near is the part, from 0 to 1, of the callers in environment at that each endpoint of r
-// gets, so that as many as possible stay there, and no endpoint gets more than 105 % of
-// what r gives it: together they take what is spare elsewhere. places says where the
-// endpoints are, and callers how many come up in each environment, in any unit. known,
-// from 0 to 1, is how much that is to be trusted; at 0 all goes as r says. So it does
-// where no endpoint has a weight.
+// Near computes locality-aware routing. It returns each endpoint's share, from 0 to 1,
+// of the traffic that originates in environment at. As much traffic as possible stays
+// local, but no endpoint receives more than 105 % of its share under r. The excess
+// goes to spare capacity elsewhere.
+//
+// places maps endpoints to environments, and callers gives each environment's traffic
+// in any unit. known is the confidence in that data, from 0 to 1. If known is 0 or no
+// endpoint has a weight, the shares follow r.
 func Near(r forestall.Route, places map[forestall.ResourceID]forestall.EnvironmentID, callers map[forestall.EnvironmentID]float64, known float64, at forestall.EnvironmentID) map[forestall.ResourceID]float64 {
 	out := Shares(r)
 	room := map[forestall.EnvironmentID]float64{} // shares of the work

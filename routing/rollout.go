@@ -7,15 +7,14 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Ramp is how an endpoint comes by the work of another: in rising steps, each of which
-// soaks before the next. Shift says what a step does to a route, and Restore undoes
-// all of them, exactly.
+// Ramp moves traffic from one endpoint to another in increasing steps, with a soak
+// period after each. [Shift] applies a step, and [Restore] reverts all steps.
 type Ramp struct {
-	Steps []int // rising percentages, the last of them 100
+	Steps []int // increasing percentages, ending with 100
 	Soak  time.Duration
 }
 
-// Next is the step above percent; false when there is none.
+// Next returns the first step above percent, or false if there is none.
 func (r Ramp) Next(percent int) (int, bool) {
 	for _, s := range r.Steps {
 		if s > percent {
@@ -25,8 +24,9 @@ func (r Ramp) Next(percent int) (int, bool) {
 	return percent, false
 }
 
-// Match gives beside as much of from's work as to has, so that the two can be compared:
-// nothing where from has less than that left.
+// Match moves weight from endpoint from to the baseline endpoint beside, so that it
+// equals the weight of the canary to. The baseline gets no weight if from has too
+// little left.
 func Match(r forestall.Route, from, to, beside forestall.ResourceID, address string) forestall.Route {
 	return change(r, func(m map[forestall.ResourceID]forestall.Endpoint) {
 		if src, share := m[from], m[to].Weight; src.Weight >= share {
@@ -36,7 +36,8 @@ func Match(r forestall.Route, from, to, beside forestall.ResourceID, address str
 	})
 }
 
-// Yield gives all of from's work to to; from may finish until by what it has begun.
+// Yield moves all weight from one endpoint to another. The source may finish its
+// requests until the deadline by.
 func Yield(r forestall.Route, from, to forestall.ResourceID, by time.Time) forestall.Route {
 	gives := Weight(r, from)
 	if gives == 0 {
@@ -49,7 +50,7 @@ func Yield(r forestall.Route, from, to forestall.ResourceID, by time.Time) fores
 	}), from, by)
 }
 
-// Weight is that of id, 0 where r does not lead there.
+// Weight returns the weight of endpoint id, or 0 if it is not in r.
 func Weight(r forestall.Route, id forestall.ResourceID) int {
 	i := slices.IndexFunc(r.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == id })
 	if i < 0 {
@@ -58,9 +59,9 @@ func Weight(r forestall.Route, id forestall.ResourceID) int {
 	return r.Endpoints[i].Weight
 }
 
-// Peers are the endpoints of r that have at least as much work as id, and so can be
-// compared with it: none while it has none. Who gets copies is compared with all that
-// have work.
+// Peers returns the endpoints that id can be compared with: those with at least its
+// weight. An endpoint without weight has no peers, except that a mirror is compared
+// with all weighted endpoints.
 func Peers(r forestall.Route, id forestall.ResourceID) []forestall.ResourceID {
 	share := 0
 	for _, e := range r.Endpoints {

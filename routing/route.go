@@ -1,6 +1,6 @@
-// Package routing holds what may be done to a route as pure functions of it,
-// and Sink, by which a route takes effect somewhere. Weights are explicit:
-// there are no priorities, so a change is as gradual as its caller wants.
+// Package routing provides pure functions that transform routes, and the [Sink]
+// interface that applies them. Routes use explicit weights instead of priorities, so
+// traffic can be moved gradually.
 package routing
 
 import (
@@ -14,25 +14,24 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Sink applies routes: the agent's own router, or an adapter to another's.
-// Apply is idempotent and refuses a version older than the one it has.
+// Sink applies routes to the agent's router or to an external system. Apply is
+// idempotent and rejects a route older than the current one.
 type Sink interface {
 	Apply(ctx context.Context, r forestall.Route) error
 	Status() []forestall.RouterStatus
 }
 
-// Supersedes reports whether a sink that has old is to take r instead: false when
-// it is the same one; forestall.ErrConflict when old is newer. A route of a higher
-// epoch is newer whatever its version.
+// Supersedes reports whether r should replace old. It returns false for the same
+// version, and ErrConflict if old is newer. Epochs are compared before versions.
 func Supersedes(r, old forestall.Route) (bool, error) {
 	c := cmp.Or(cmp.Compare(r.Epoch, old.Epoch), cmp.Compare(r.Version, old.Version))
 	if c < 0 {
-		return false, fmt.Errorf("route of %s: version %d of epoch %d is older than %d of %d: %w", r.Group, r.Version, r.Epoch, old.Version, old.Epoch, forestall.ErrConflict)
+		return false, fmt.Errorf("route of %s: version %d of epoch %d is older than version %d of epoch %d: %w", r.Group, r.Version, r.Epoch, old.Version, old.Epoch, forestall.ErrConflict)
 	}
 	return c > 0, nil
 }
 
-// Validate returns every fault of r as forestall.FieldErrors, or nil.
+// Validate returns all problems with r as forestall.FieldErrors, or nil.
 func Validate(r forestall.Route) error {
 	var faults forestall.FieldErrors
 	sum, seen := 0, map[forestall.ResourceID]bool{}
@@ -70,14 +69,13 @@ func change(r forestall.Route, f func(m map[forestall.ResourceID]forestall.Endpo
 	return r
 }
 
-// Only sends everything to one endpoint and forgets all others.
+// Only sends all traffic to one endpoint and removes the others.
 func Only(r forestall.Route, id forestall.ResourceID, address string) forestall.Route {
 	r.Endpoints = []forestall.Endpoint{{Resource: id, Address: address, Weight: 100}}
 	return r
 }
 
-// Join adds an endpoint that gets as much as the one that has most; the others
-// keep their weights.
+// Join adds an endpoint with the highest existing weight. Other weights are unchanged.
 func Join(r forestall.Route, id forestall.ResourceID, address string) forestall.Route {
 	most := 0
 	for _, e := range r.Endpoints {
@@ -88,24 +86,25 @@ func Join(r forestall.Route, id forestall.ResourceID, address string) forestall.
 	})
 }
 
-// Ahead adds an endpoint without a weight: work is to go there next, and sinks may
-// prepare for it.
+// Ahead adds an endpoint with zero weight, so that sinks can prepare for traffic to
+// move there.
 func Ahead(r forestall.Route, id forestall.ResourceID, address string) forestall.Route {
 	return change(r, func(m map[forestall.ResourceID]forestall.Endpoint) {
 		m[id] = forestall.Endpoint{Resource: id, Address: address}
 	})
 }
 
-// Mirror adds an endpoint that gets copies of reads, and no weight.
+// Mirror adds an endpoint with zero weight that receives mirrored read requests.
 func Mirror(r forestall.Route, id forestall.ResourceID, address string) forestall.Route {
 	return change(r, func(m map[forestall.ResourceID]forestall.Endpoint) {
 		m[id] = forestall.Endpoint{Resource: id, Address: address, Mirror: true}
 	})
 }
 
-// Shift gives to percent of the work of from and to together; from keeps the
-// rest. Other endpoints keep their weights. A percent above 0 gives to at least
-// 1, also where neither had any: a destination must be seen to serve.
+// Shift redistributes the combined weight of endpoints from and to, so that the
+// destination has the given percentage. Other weights are unchanged. Any positive
+// percentage gives the destination a weight of at least 1, so that it can be observed
+// serving.
 func Shift(r forestall.Route, from, to forestall.ResourceID, address string, percent int) forestall.Route {
 	return change(r, func(m map[forestall.ResourceID]forestall.Endpoint) {
 		both := m[from].Weight + m[to].Weight
@@ -121,7 +120,8 @@ func Shift(r forestall.Route, from, to forestall.ResourceID, address string, per
 	})
 }
 
-// Drain gives id no new connection and lets the ones it has live until by.
+// Drain stops new connections to endpoint id. Existing ones may continue until the
+// deadline by.
 func Drain(r forestall.Route, id forestall.ResourceID, by time.Time) forestall.Route {
 	return change(r, func(m map[forestall.ResourceID]forestall.Endpoint) {
 		if e, ok := m[id]; ok {
@@ -131,7 +131,7 @@ func Drain(r forestall.Route, id forestall.ResourceID, by time.Time) forestall.R
 	})
 }
 
-// Readdress says where id is reached now.
+// Readdress changes the address of endpoint id.
 func Readdress(r forestall.Route, id forestall.ResourceID, address string) forestall.Route {
 	return change(r, func(m map[forestall.ResourceID]forestall.Endpoint) {
 		if e, ok := m[id]; ok {
@@ -141,7 +141,7 @@ func Readdress(r forestall.Route, id forestall.ResourceID, address string) fores
 	})
 }
 
-// Restore puts the endpoints of saved back, exactly (rule 4).
+// Restore replaces r's endpoints with exactly those of saved (safety rule 4).
 func Restore(r, saved forestall.Route) forestall.Route {
 	r.Endpoints = slices.Clone(saved.Endpoints)
 	return r
@@ -165,8 +165,8 @@ func SameWeights(a, b forestall.Route) bool {
 	})
 }
 
-// Shares is the part, from 0 to 1, of the new connections that each endpoint
-// gets; all 0 when nothing has a weight.
+// Shares returns each endpoint's share of new connections, from 0 to 1. All shares are
+// 0 if no endpoint has a weight.
 func Shares(r forestall.Route) map[forestall.ResourceID]float64 {
 	sum, out := 0, make(map[forestall.ResourceID]float64, len(r.Endpoints))
 	for _, e := range r.Endpoints {

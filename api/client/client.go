@@ -1,6 +1,6 @@
-// Package client is the one way in which the CLI, agents and servers call the
-// API: connections to any of several servers, retries that can do no harm, and
-// watches that outlive a leader. It keeps no copy of the cluster's state.
+// Package client is the Go client for the Forestall API, also used by the CLI, agents
+// and servers. It connects to any available server, retries calls when that is safe,
+// and resumes watches across leader changes. It does not cache cluster state.
 package client
 
 import (
@@ -23,24 +23,23 @@ import (
 	retry "github.com/forestall/forestall/internal/backoff"
 )
 
-// Config says whom to call, and how.
+// Config contains the parameters for [Dial].
 type Config struct {
-	// Addresses are host:port of servers; calls go round them, past those that
-	// do not answer. One address pins the client to that server.
+	// Addresses lists the servers as host:port. Calls rotate among them and skip
+	// unreachable ones. A single address pins the client to that server.
 	Addresses []string
-	// TLS proves us to the servers and them to us (internal/tlsx makes it).
+	// TLS is the mutual TLS configuration. [Context.Config] builds it from PEM files.
 	TLS *tls.Config
-	// Attempts bounds how often a call that may be repeated is tried; default 5.
+	// Attempts is the maximum number of attempts for a retryable call. The default is 5.
 	Attempts int
-	// Retried, when not nil, hears of each repetition before it is made, for a
-	// metric or a line of log. It may be called concurrently.
+	// Retried, if not nil, is called before each retry. It may be called concurrently.
 	Retried func(method string, err error)
-	// Options are added to those of the connection, such as a dialer in tests.
+	// Options are additional gRPC dial options.
 	Options []grpc.DialOption
 }
 
-// Client calls the API. Its methods may be called concurrently. Errors are
-// *convert.Error: errors.Is finds the sentinels of package forestall.
+// Client calls the API. It is safe for concurrent use. Its errors are of type
+// *convert.Error and match the sentinel errors of package forestall with errors.Is.
 type Client struct {
 	forestallpb.ControlPlaneClient
 	Agent      forestallpb.AgentLinkClient
@@ -57,7 +56,7 @@ func Dial(cfg Config) (*Client, error) {
 		return nil, errors.New("no server address: set FORESTALL_ADDR, --addr or a context")
 	}
 	if cfg.TLS == nil {
-		return nil, errors.New("no TLS settings: every connection is mutual TLS")
+		return nil, errors.New("no TLS settings: mutual TLS is required")
 	}
 	if cfg.Attempts == 0 {
 		cfg.Attempts = 5
@@ -93,7 +92,7 @@ func Dial(cfg Config) (*Client, error) {
 	}, nil
 }
 
-// Conn is the connection, for forwarding calls as they are.
+// Conn returns the underlying connection, for forwarding calls unchanged.
 func (c *Client) Conn() grpc.ClientConnInterface { return c.conn }
 
 // Close ends all calls and connections.

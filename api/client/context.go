@@ -13,21 +13,21 @@ import (
 	"github.com/forestall/forestall/internal/tlsx"
 )
 
-// Context says which cluster to talk to, and as whom.
+// Context holds a cluster's addresses and the credentials for it.
 type Context struct {
 	Addresses []string `json:"addresses,omitempty"` // host:port of servers
-	CACert    string   `json:"ca_cert,omitempty"`   // PEM files
+	CACert    string   `json:"ca_cert,omitempty"`   // CACert, Cert and Key are paths of PEM files
 	Cert      string   `json:"cert,omitempty"`
 	Key       string   `json:"key,omitempty"`
 }
 
-// Contexts is the file ~/.config/forestall/config.yaml.
+// Contexts is the content of ~/.config/forestall/config.yaml.
 type Contexts struct {
 	Current  string             `json:"current,omitempty"`
 	Contexts map[string]Context `json:"contexts,omitempty"`
 }
 
-// The environment variables that stand above the file.
+// Environment variables that override the configuration file.
 const (
 	EnvAddr    = "FORESTALL_ADDR" // host:port, comma separated
 	EnvCACert  = "FORESTALL_CACERT"
@@ -36,8 +36,8 @@ const (
 	EnvContext = "FORESTALL_CONTEXT"
 )
 
-// ContextFile is the path of the file: $XDG_CONFIG_HOME or ~/.config, then
-// forestall/config.yaml; empty when there is no home.
+// ContextFile returns the path of forestall/config.yaml under $XDG_CONFIG_HOME or
+// ~/.config. It returns "" if there is no home directory.
 func ContextFile(getenv func(string) string) string {
 	dir := getenv("XDG_CONFIG_HOME")
 	if home := getenv("HOME"); dir == "" && home != "" {
@@ -64,9 +64,10 @@ func readContexts(path string) (file Contexts, err error) {
 	return file, nil
 }
 
-// LoadContext joins flags over environment over file, field by field. Name
-// chooses one of the file's contexts; empty means FORESTALL_CONTEXT, then the
-// file's current one. Paths in the file are relative to it.
+// LoadContext merges flags, environment variables and the configuration file, in that
+// order of precedence. name selects a context in the file. It defaults to
+// FORESTALL_CONTEXT and then to the file's current context. Paths in the file are
+// relative to the file.
 func LoadContext(flags Context, name string, getenv func(string) string) (Context, error) {
 	path := ContextFile(getenv)
 	file, err := readContexts(path)
@@ -95,7 +96,7 @@ func LoadContext(flags Context, name string, getenv func(string) string) (Contex
 	return c, nil
 }
 
-// Config reads the certificates of c.
+// Config loads c's certificates and returns a configuration for [Dial].
 func (c Context) Config() (Config, error) {
 	for _, f := range []struct{ name, value, set, flag string }{
 		{"server address", strings.Join(c.Addresses, ""), EnvAddr, "--addr"},

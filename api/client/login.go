@@ -17,10 +17,10 @@ import (
 	"github.com/forestall/forestall/internal/tlsx"
 )
 
-// Login trades a person's one-use token for a certificate, whose key never leaves
-// this host, and makes a context of the cluster's name with it, the current one, in
-// the file of that path. The files lie beside it, in a directory of that name. Options
-// are added to those of the connection, such as a dialer in tests.
+// Login exchanges a user's single-use token for a certificate. The private key never
+// leaves this host. Login adds a context named after the cluster to the file at path,
+// makes it current, and stores the credentials in a directory of the same name next to
+// that file. options are additional gRPC dial options.
 func Login(ctx context.Context, path string, addresses []string, token string, options ...grpc.DialOption) (tlsx.Identity, Context, error) {
 	fail := func(err error) (tlsx.Identity, Context, error) {
 		return tlsx.Identity{}, Context{}, fmt.Errorf("log in: %w", err)
@@ -72,8 +72,9 @@ func Login(ctx context.Context, path string, addresses []string, token string, o
 	return k.Identity(), own, durable.WriteFile(path, data, 0o600)
 }
 
-// Renew has the certificate of c renewed when two thirds of its life are over, if it
-// lies beside its key and CA as Login and forestall-server leave them.
+// Renew renews c's certificate once two thirds of its lifetime have passed. It only
+// does so if the certificate, key and CA are in one directory, as Login and
+// forestall-server write them.
 func (c Context) Renew(ctx context.Context, by *Client) error {
 	dir := filepath.Dir(c.Cert)
 	if filepath.Base(c.Cert) != "node.crt" || c.Key != filepath.Join(dir, "node.key") {
@@ -88,7 +89,7 @@ func (c Context) Renew(ctx context.Context, by *Client) error {
 		return r.GetCertificate(), err
 	})
 	if err != nil {
-		return fmt.Errorf("%s ends at %s and was not renewed: %w", c.Cert, k.Certificate().Leaf.NotAfter.Format(time.RFC3339), err)
+		return fmt.Errorf("%s expires at %s and was not renewed: %w", c.Cert, k.Certificate().Leaf.NotAfter.Format(time.RFC3339), err)
 	}
 	return nil
 }

@@ -10,19 +10,21 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// Watching is what to watch.
+// Watching contains the parameters for [Client.Follow].
 type Watching struct {
-	After  convert.Revision // zero: from now on
-	Group  string           // empty: all
-	Scores bool             // scores too, as they change
-	// Lost, when not nil, hears of each break before the watch is resumed.
+	After  convert.Revision // resume after this revision; zero means new events only
+	Group  string           // empty means all groups
+	Scores bool             // also stream score changes
+	// Lost, if not nil, is called after each interruption, before the watch resumes.
 	Lost func(error)
 }
 
-// Follow hands every event after w.After to fn, once and in order, and scores as
-// they come, through any number of lost connections and leader changes, until
-// ctx ends, fn fails, or the server refuses for good. An item with Resync means
-// that history was lost: what was derived from events must be read anew.
+// Follow calls fn with each event after w.After, exactly once and in order, and with
+// scores as they arrive. It resumes after lost connections and leader changes. It
+// returns when ctx is done, fn fails, or the server reports a permanent error.
+//
+// A Resync item means that events were lost. The caller must then reload any state
+// that it derived from them.
 func (c *Client) Follow(ctx context.Context, w Watching, fn func(*forestallpb.WatchResponse) error) error {
 	at := w.After
 	for failed := 0; ; {

@@ -1,13 +1,11 @@
-// Package convert turns the records of package forestall into the messages of
-// the API and back, and errors into statuses and back. It is the one place
-// that knows both; it decides nothing and does no I/O.
+// Package convert translates between the types of package forestall and API messages,
+// and between Go errors and gRPC statuses. It performs no I/O.
 //
-// There are two ways. Message and Record are a generic bridge over JSON: a
-// record's JSON names are the message's field names (see package forestall), so
-// a field needs no code here, and one that exists on one side only is an error,
-// never silently dropped (TestEveryRecordSurvivesTheWire fills every field of
-// every record). What travels every second between agents and servers has
-// hand-written functions instead, held equal to the bridge by a test.
+// [Message] and [Record] convert generically through JSON, because a record's JSON
+// keys equal the message's field names. A new field therefore needs no code here, and
+// a field that exists on only one side is an error. Messages that agents and servers
+// exchange every second have faster, dedicated functions. Tests check that both
+// methods agree.
 package convert
 
 import (
@@ -30,8 +28,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Message sets m to what record says and returns it. The record is a value of
-// package forestall; a field that m does not have is an error.
+// Message fills m from record, a value of package forestall, and returns m. It fails
+// if m lacks one of the record's fields.
 func Message[M proto.Message](record any, m M) (M, error) {
 	if t, ok := record.(forestall.JoinToken); ok { // its hash never leaves the servers
 		record = struct {
@@ -49,7 +47,7 @@ func Message[M proto.Message](record any, m M) (M, error) {
 	return m, nil
 }
 
-// Messages is Message for a list.
+// Messages calls [Message] for each record.
 func Messages[T any, M proto.Message](records []T, message func() M) ([]M, error) {
 	out := make([]M, len(records))
 	for i, r := range records {
@@ -70,8 +68,8 @@ var seenOnly = map[protoreflect.FullName][]protoreflect.Name{
 	"forestall.v1.Resource": {"state", "replication", "config_status", "config"},
 }
 
-// Record returns the record that m says; nil gives the zero value. A field
-// that T does not have is an error, but for those that only the API shows.
+// Record converts m to a T. A nil message yields the zero value. It fails if T lacks
+// one of m's fields, except for output-only fields.
 func Record[T any](m proto.Message) (T, error) {
 	var record T
 	r := m.ProtoReflect()
@@ -172,12 +170,12 @@ func plainValue(f protoreflect.FieldDescriptor, v protoreflect.Value, path strin
 func duration(v *durationpb.Duration, path string) (time.Duration, error) {
 	d := v.AsDuration() // the nearest that there is
 	if v.CheckValid() != nil || d == math.MaxInt64 || d == math.MinInt64 {
-		return 0, &forestall.FieldError{Field: path, Value: fmt.Sprintf("%d.%09ds", v.GetSeconds(), v.GetNanos()), Remedy: "use a time below 292 years, such as 30s"}
+		return 0, &forestall.FieldError{Field: path, Value: fmt.Sprintf("%d.%09ds", v.GetSeconds(), v.GetNanos()), Remedy: "use a duration below 292 years, such as 30s"}
 	}
 	return d, nil
 }
 
-// Time is t, or nil when t is zero.
+// Time converts t to a timestamp. It returns nil for the zero time.
 func Time(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
@@ -185,7 +183,7 @@ func Time(t time.Time) *timestamppb.Timestamp {
 	return timestamppb.New(t)
 }
 
-// FromTime is t in UTC, or the zero time when t is nil.
+// FromTime converts t to a time in UTC. It returns the zero time for nil.
 func FromTime(t *timestamppb.Timestamp) time.Time {
 	if t == nil {
 		return time.Time{}
@@ -193,7 +191,7 @@ func FromTime(t *timestamppb.Timestamp) time.Time {
 	return t.AsTime()
 }
 
-// Duration is d, or nil when d is zero.
+// Duration converts d to its API message. It returns nil for zero.
 func Duration(d forestall.Duration) *durationpb.Duration {
 	if d == 0 {
 		return nil
@@ -201,7 +199,7 @@ func Duration(d forestall.Duration) *durationpb.Duration {
 	return durationpb.New(d.D())
 }
 
-// FromDuration is d, or zero when d is nil.
+// FromDuration is the inverse of [Duration]. It returns zero for nil.
 func FromDuration(d *durationpb.Duration) forestall.Duration {
 	return forestall.Duration(d.AsDuration())
 }

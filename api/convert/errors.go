@@ -18,14 +18,14 @@ import (
 // Domain is the domain of the ErrorInfo detail that every error carries.
 const Domain = "forestall"
 
-// Retry says whether trying again can do harm.
+// Retry indicates whether a failed call can safely be retried.
 type Retry string
 
-// The answers.
+// Retry classifications.
 const (
-	RetrySafe          Retry = "safe"            // nothing was done
-	RetrySameRequestID Retry = "same_request_id" // it may have been done: only with the same request_id
-	RetryNever         Retry = "no"              // the same again gets the same answer
+	RetrySafe          Retry = "safe"            // the call had no effect
+	RetrySameRequestID Retry = "same_request_id" // the call may have taken effect; retry only with the same request_id
+	RetryNever         Retry = "no"              // a retry would fail in the same way
 )
 
 // kinds pairs each sentinel with how it looks on the wire. The first that
@@ -52,9 +52,9 @@ var kinds = []struct {
 	{context.Canceled, codes.Canceled, "CANCELLED", RetrySameRequestID},
 }
 
-// Status is err as a status with its reason, whether a retry is safe and, for
-// bad input, every field with its remedy. A status stays what it is; an error
-// of no known kind is Internal. Nil is nil.
+// Status converts err to a gRPC status. The details hold the reason, whether a retry
+// is safe and, for invalid input, each field with its remedy. An existing status is
+// returned unchanged, an unrecognized error becomes Internal, and nil yields nil.
 func Status(err error) *status.Status {
 	if err == nil {
 		return nil
@@ -110,11 +110,11 @@ func fieldErrors(err error) forestall.FieldErrors {
 	return nil
 }
 
-// Error is an error that came over the wire. errors.Is finds the sentinel that
-// the server meant, errors.As its forestall.FieldErrors.
+// Error is an error received from a server. errors.Is matches the server's sentinel
+// error, and errors.As extracts its forestall.FieldErrors.
 type Error struct {
 	Status   *status.Status
-	Reason   string // such as NO_LEADER; empty when the server did not say
+	Reason   string // such as NO_LEADER; empty if the server sent none
 	Retry    Retry
 	Fields   forestall.FieldErrors
 	sentinel error // nil when there is none
@@ -122,10 +122,10 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Status.Message() }
 
-// GRPCStatus lets status.FromError find the status, and forwarding keep it.
+// GRPCStatus returns the original status, for status.FromError and for forwarding.
 func (e *Error) GRPCStatus() *status.Status { return e.Status }
 
-// Unwrap gives the sentinel and the faults.
+// Unwrap returns the sentinel error and any field errors.
 func (e *Error) Unwrap() []error {
 	var out []error
 	if e.sentinel != nil {
@@ -137,9 +137,9 @@ func (e *Error) Unwrap() []error {
 	return out
 }
 
-// FromError is the reverse of Status: err from a call as an *Error, so that
-// errors.Is(err, forestall.ErrNoLeader) holds across the wire. An error that
-// carries no status stays as it is; nil is nil.
+// FromError is the inverse of [Status]. It converts a call's error to an *Error, so
+// that errors.Is works on the client. Nil and errors without a status are returned
+// unchanged.
 func FromError(err error) error {
 	s, ok := status.FromError(err)
 	if err == nil || !ok {

@@ -8,14 +8,14 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// Revision is a place in the order of all events: the id of a server-sent
-// event, written "index.seq". The zero value is before all of them.
+// Revision is a position in the event history. It is written "index.seq" and serves as
+// the ID of a server-sent event. The zero value precedes all events.
 type Revision struct {
 	Index uint64
 	Seq   int32
 }
 
-// RevisionOf is the place of e.
+// RevisionOf returns the revision of e.
 func RevisionOf(e *forestallpb.Event) Revision { return Revision{e.GetIndex(), e.GetSeq()} }
 
 // ParseRevision reads "index.seq" or "index"; the latter is after all events of
@@ -38,10 +38,9 @@ func ParseRevision(s string) (Revision, error) {
 
 func (r Revision) String() string { return fmt.Sprintf("%d.%d", r.Index, r.Seq) }
 
-// After is what to ask a watch for, so that nothing after r is missed: the
-// rest of r's own index comes again, and Seen tells what of it to skip. (Index
-// 1 is Raft's own first entry and has no events, so 0, which asks for live
-// events only, is never the answer for a real one.)
+// After returns the index from which to resume a watch without missing events after r.
+// Events at r's own index are delivered again; use Seen to skip them. A real event
+// never yields 0, which would request new events only, because index 1 has no events.
 func (r Revision) After() uint64 {
 	if r.Seq == 1<<31-1 || r.Index <= 1 {
 		return r.Index
@@ -54,6 +53,6 @@ func (r Revision) Seen(e *forestallpb.Event) bool {
 	return e.GetIndex() < r.Index || e.GetIndex() == r.Index && e.GetSeq() <= r.Seq
 }
 
-// WatchingHeader is in the header of a watch from its start, so that a gateway
-// can tell a quiet watch from one that is refused.
+// WatchingHeader is the response header sent as soon as a watch starts. It lets a
+// gateway distinguish an idle watch from a rejected one.
 const WatchingHeader = "forestall-watching"

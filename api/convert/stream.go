@@ -19,7 +19,8 @@ func all[A, B any](in []A, f func(A) B) []B {
 	return out
 }
 
-// Evidence is e as a message. NaN and infinities pass: the server judges them.
+// Evidence converts e to its API message. NaN and infinite values are left for the
+// server to reject.
 func Evidence(e forestall.Evidence) *forestallpb.Evidence {
 	return &forestallpb.Evidence{
 		Resource: string(e.Resource), Signal: e.Signal, Vantage: string(e.Vantage), Value: e.Value, Cause: string(e.Cause),
@@ -37,7 +38,7 @@ func FromEvidence(e *forestallpb.Evidence) forestall.Evidence {
 	}
 }
 
-// Forecast is f as a message; nil stays nil.
+// Forecast converts f to its API message. It returns nil if f is nil.
 func Forecast(f *forestall.Forecast) *forestallpb.Forecast {
 	if f == nil {
 		return nil
@@ -58,7 +59,7 @@ func FromForecast(f *forestallpb.Forecast) *forestall.Forecast {
 	}
 }
 
-// Score is s as a message.
+// Score converts s to its API message.
 func Score(s forestall.FailureScore) *forestallpb.FailureScore {
 	return &forestallpb.FailureScore{
 		Resource: string(s.Resource), Percent: s.Percent, Horizon: Duration(s.Horizon), Cause: string(s.Cause), Confidence: s.Confidence,
@@ -95,7 +96,7 @@ func fromShadow(s *forestallpb.ShadowScore) *forestall.ShadowScore {
 	return &forestall.ShadowScore{Model: s.GetModel(), Known: s.GetKnown(), Percent: s.GetPercent(), Reason: s.GetReason(), Promoted: s.GetPromoted()}
 }
 
-// Observed is o as a message.
+// Observed converts o to its API message.
 func Observed(o forestall.Observed) *forestallpb.Observed {
 	return &forestallpb.Observed{
 		Resource: string(o.Resource), Running: o.Running, Pids: int32(o.PIDs), Address: o.Address, Epoch: o.Epoch,
@@ -181,7 +182,7 @@ func fromPosition(p *forestallpb.Position) forestall.Position {
 	return forestall.Position{Timeline: p.GetTimeline(), Offset: p.GetOffset()}
 }
 
-// RouterStatus is s as a message.
+// RouterStatus converts s to its API message.
 func RouterStatus(s forestall.RouterStatus) *forestallpb.RouterStatus {
 	return &forestallpb.RouterStatus{
 		Group: string(s.Group), Version: s.Version, Waiting: int32(s.Waiting), Error: s.Error, Unchecked: s.Unchecked, Asked: s.Asked,
@@ -218,7 +219,7 @@ func fromCopies(c *forestallpb.Copies) *forestall.Copies {
 	return &forestall.Copies{Total: c.GetTotal(), Failed: c.GetFailed(), Without: c.GetWithout(), Took: c.GetTook(), Reads: c.GetReads()}
 }
 
-// Task is t as a message.
+// Task converts t to its API message.
 func Task(t forestall.Task) *forestallpb.Task {
 	return &forestallpb.Task{
 		Id: string(t.ID), Node: string(t.Node), Verb: string(t.Verb), Group: string(t.Group), Resource: string(t.Resource), Epoch: t.Epoch,
@@ -238,7 +239,7 @@ func FromTask(t *forestallpb.Task) forestall.Task {
 	}
 }
 
-// TaskUpdate is r as a message.
+// TaskUpdate converts r to its API message.
 func TaskUpdate(r forestall.TaskResult) *forestallpb.TaskUpdate {
 	return &forestallpb.TaskUpdate{
 		Id: string(r.ID), Done: r.Done, Ok: r.OK, Message: r.Message, Address: r.Address, Empty: r.Empty, Took: Duration(r.Took), Progress: int32(r.Progress),
@@ -255,7 +256,7 @@ func FromTaskUpdate(r *forestallpb.TaskUpdate) forestall.TaskResult {
 	}
 }
 
-// Route is r as a message.
+// Route converts r to its API message.
 func Route(r forestall.Route) *forestallpb.Route {
 	return &forestallpb.Route{
 		Group: string(r.Group), Version: r.Version, Epoch: r.Epoch, Listen: listen(r.Listen),
@@ -299,7 +300,7 @@ func listen(l forestall.ListenSpec) *forestallpb.ListenSpec {
 	}
 }
 
-// Resource is r as a message, with its public state.
+// Resource converts r to its API message, including its derived state.
 func Resource(r forestall.Resource) *forestallpb.Resource {
 	return &forestallpb.Resource{
 		Id: string(r.ID), Group: string(r.Group), Node: string(r.Node), Environment: string(r.Environment), Role: string(r.Role),

@@ -1,8 +1,8 @@
-// Package http is the REST face of a server: the same API as gRPC through
-// grpc-gateway, live views as server-sent events, and the documents that
-// describe them. Every API call goes through the gRPC server in this process,
-// so that its checks hold here too; this package authorises nothing by itself
-// beyond asking for a certificate, and terminates no TLS.
+// Package http serves the REST API through grpc-gateway, watches as server-sent
+// events, and the OpenAPI and JSON Schema documents.
+//
+// Every API call passes through the in-process gRPC server, which authorizes it. This
+// package only requires that the caller is authenticated. It does not terminate TLS.
 package http
 
 import (
@@ -46,25 +46,24 @@ const (
 	patience  = 10 * time.Second // for one write to a client that does not read
 )
 
-// Config is what New needs.
+// Config contains the parameters for [New].
 type Config struct {
-	// GRPC answers the calls (rpc.New).
+	// GRPC is the server that handles the calls, as returned by rpc.New.
 	GRPC *grpc.Server
-	// OnBehalf returns ctx for calls on behalf of the one whose certificate the
-	// request showed (rpc.Gateway); !ok: it showed none.
+	// OnBehalf returns a context that carries the identity of the request's client (see
+	// rpc.Gateway). ok is false if the client is not authenticated.
 	OnBehalf func(ctx context.Context, r *nethttp.Request) (_ context.Context, ok bool)
-	// MayView is nil when that one may read all that the API shows.
+	// MayView returns an error unless the request's client has read access.
 	MayView func(*nethttp.Request) error
-	// Ready is nil when a leader is known and this server accepts calls; else
-	// the error says what is missing.
+	// Ready returns an error unless a leader is known and this server accepts calls.
 	Ready   func(context.Context) error
 	Metrics nethttp.Handler
-	// Schemas by name ("group", "environment"): JSON Schema documents.
+	// Schemas holds JSON Schema documents by name ("group", "environment").
 	Schemas map[string][]byte
 	Log     *slog.Logger
 }
 
-// Handler serves HTTP. Run it before it serves.
+// Handler serves the HTTP API. [Handler.Run] must be running for it to handle calls.
 type Handler struct {
 	cfg      Config
 	listener *bufconn.Listener
@@ -105,7 +104,8 @@ func (m whole) NewDecoder(r io.Reader) runtime.Decoder {
 // variable of its package, and whoever sets it for one mux sets it for all.
 var parseStrictly sync.Once
 
-// New returns the handler of every path. Close is Run's end.
+// New returns a handler for all HTTP paths. Its resources are released when Run
+// returns.
 func New(cfg Config) (*Handler, error) {
 	h := &Handler{cfg: cfg, listener: bufconn.Listen(256 << 10)}
 	conn, err := grpc.NewClient("passthrough:///in-process", grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -146,7 +146,7 @@ func (q strictQuery) Parse(m proto.Message, values url.Values, filter *utilities
 				f = fields.ByName(protoreflect.Name(part))
 			}
 			if f == nil {
-				return status.Errorf(codes.InvalidArgument, "query parameter %q: there is none of that name: see /openapi.json", name)
+				return status.Errorf(codes.InvalidArgument, "unknown query parameter %q; see /openapi.json", name)
 			}
 			fields = nil
 			if inner := f.Message(); inner != nil {
@@ -174,7 +174,7 @@ func (h *Handler) routes(gateway nethttp.Handler) nethttp.Handler {
 	return nethttp.NewCrossOriginProtection().Handler(mux)
 }
 
-// Run serves until ctx ends; then no call is left.
+// Run serves until ctx is done. No calls are in flight when it returns.
 func (h *Handler) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
@@ -190,7 +190,7 @@ func (h *Handler) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// ServeHTTP answers one request.
+// ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w nethttp.ResponseWriter, r *nethttp.Request) {
 	r.Body = nethttp.MaxBytesReader(w, r.Body, maxBody)
 	if err := legible(r.URL); err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-var errNoCertificate = fmt.Errorf("%w: show a client certificate of this cluster", forestall.ErrPermissionDenied)
+var errNoCertificate = fmt.Errorf("%w: a client certificate of this cluster is required", forestall.ErrPermissionDenied)
 
 // watch streams server-sent events: "event" with id index.seq, "score", and
 // "resync" when the history after the asked revision is gone. It goes on after
@@ -52,7 +52,7 @@ func asked(r *nethttp.Request) (convert.Revision, *forestallpb.WatchRequest, err
 	q := r.URL.Query()
 	for name := range q {
 		if name != "after" && name != "group" && name != "scores" {
-			return convert.Revision{}, nil, &forestall.FieldError{Field: name, Remedy: "leave it out: a watch knows after, group and scores"}
+			return convert.Revision{}, nil, &forestall.FieldError{Field: name, Remedy: "unknown parameter; a watch accepts after, group and scores"}
 		}
 	}
 	from, field := r.Header.Get("Last-Event-ID"), "Last-Event-ID"

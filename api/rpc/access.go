@@ -11,17 +11,17 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// The roles of a certificate.
+// Certificate roles.
 const (
 	RoleServer   = "server"
 	RoleAgent    = "agent"
 	RoleOperator = "operator"
 )
 
-// Access is what an operator may do; each level includes those before it.
+// Access is a user's permission level. Each level includes the lower ones.
 type Access string
 
-// The levels, from least to most.
+// Access levels, from lowest to highest.
 const (
 	Viewer   Access = "viewer"
 	Operator Access = "operator"
@@ -35,14 +35,14 @@ const (
 // level is 0 for what is none.
 func (a Access) level() int { return slices.Index(forestall.Accesses, string(a)) + 1 }
 
-// Caller is who asks. The zero value is a stranger without a certificate.
+// Caller identifies the client of a call. The zero value is an anonymous client.
 type Caller struct {
 	Name   string    `json:"name"`
 	Role   string    `json:"role"`             // RoleServer, RoleAgent or RoleOperator
-	Access Access    `json:"access,omitempty"` // of an operator
-	From   string    `json:"from"`             // address
-	Issued time.Time `json:"issued,omitzero"`  // its certificate was
-	Key    string    `json:"key,omitempty"`    // SHA-256, hexadecimal, of the public key that it proved to have
+	Access Access    `json:"access,omitempty"` // set for RoleOperator
+	From   string    `json:"from"`             // network address
+	Issued time.Time `json:"issued,omitzero"`  // when the certificate was issued
+	Key    string    `json:"key,omitempty"`    // hex SHA-256 of the certificate's public key
 }
 
 func (c Caller) String() string {
@@ -52,9 +52,9 @@ func (c Caller) String() string {
 	return c.Role + " " + c.Name
 }
 
-// May reports whether c has at least the access need. A server may do all that
-// an admin may: it can forge any forwarded identity anyway. An agent may talk
-// only about its own node.
+// May reports whether c has at least the given access level. Servers have admin
+// access, since they can forward calls under any identity. Agents may only make calls
+// about their own node.
 func (c Caller) May(need Access) bool {
 	switch {
 	case need == anybody:
@@ -152,17 +152,17 @@ func authorise(c Caller, method string) (rule, error) {
 	r, ok := rules[method]
 	switch {
 	case !ok:
-		return rule{}, fmt.Errorf("%s: %w: no rule admits anybody", method, forestall.ErrPermissionDenied)
+		return rule{}, fmt.Errorf("%s: %w: the method has no access rule", method, forestall.ErrPermissionDenied)
 	case c.May(r.need):
 		return r, nil
 	case r.need == agentOnly:
-		return rule{}, fmt.Errorf("%s by %s: %w: only agents call it", short(method), c, forestall.ErrPermissionDenied)
+		return rule{}, fmt.Errorf("%s by %s: %w: only agents may call this method", short(method), c, forestall.ErrPermissionDenied)
 	default:
 		return rule{}, c.lacks(r.need)
 	}
 }
 
-// MayView is nil when c may read all that the API shows.
+// MayView returns an error unless c has read access.
 func (c Caller) MayView() error {
 	if c.May(Viewer) {
 		return nil
@@ -173,11 +173,11 @@ func (c Caller) MayView() error {
 func (c Caller) lacks(need Access) error {
 	switch {
 	case c.Role != RoleOperator:
-		return fmt.Errorf("%s: %w: this takes the certificate of a person with access %s or more", c, forestall.ErrPermissionDenied, need)
+		return fmt.Errorf("%s: %w: requires a user certificate with access %s or higher", c, forestall.ErrPermissionDenied, need)
 	case c.Access == "":
 		return fmt.Errorf("%s: %w: this access was revoked", c.Name, forestall.ErrPermissionDenied)
 	default:
-		return fmt.Errorf("%s has access %s: %w: this takes access %s or more", c.Name, c.Access, forestall.ErrPermissionDenied, need)
+		return fmt.Errorf("%s has access %s: %w: requires access %s or higher", c.Name, c.Access, forestall.ErrPermissionDenied, need)
 	}
 }
 
@@ -186,7 +186,7 @@ func short(method string) string { return method[strings.LastIndexByte(method, '
 
 type callerKey struct{}
 
-// CallerOf is who made the call that ctx belongs to.
+// CallerOf returns the client of the call that ctx belongs to.
 func CallerOf(ctx context.Context) Caller {
 	c, _ := ctx.Value(callerKey{}).(Caller)
 	return c

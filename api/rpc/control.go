@@ -57,7 +57,7 @@ func page[T any](all iter.Seq[T], key func(T) string, size int32, token string, 
 	}
 	after, err := base64.RawURLEncoding.DecodeString(token)
 	if err != nil {
-		return nil, "", &forestall.FieldError{Field: "page_token", Value: token, Remedy: "use the next_page_token of the page before, unchanged"}
+		return nil, "", &forestall.FieldError{Field: "page_token", Value: token, Remedy: "use the next_page_token of the previous page, unchanged"}
 	}
 	limit := int(cmp.Or(size, defaultPage))
 	var out []T
@@ -331,9 +331,9 @@ func (p *controlPlane) GetGroup(ctx context.Context, r *forestallpb.GetGroupRequ
 	return out, err
 }
 
-// Newest is the decision that says how things are with g: why the operation that runs was
-// begun, else the newest one. What a person asked for in vain is not it: they were told,
-// and it would hide all others from everybody else.
+// Newest returns the decision that best describes g's status: the one that started its
+// running operation, or else the latest. Rejected manual requests are skipped, because
+// they would hide the planner's decisions.
 func Newest(s State, g forestall.GroupID) (forestall.Decision, bool) {
 	for _, op := range s.OperationsOf(g) {
 		if d, ok := s.Decision(op.Decision); ok && !op.State.Final() {
@@ -555,7 +555,7 @@ func (p *controlPlane) Plan(ctx context.Context, r *forestallpb.PlanRequest) (*f
 }
 
 func (p *controlPlane) Explain(ctx context.Context, r *forestallpb.ExplainRequest) (*forestallpb.ExplainResponse, error) {
-	if err := given("subject", r.GetSubject(), "name a group or a decision"); err != nil {
+	if err := given("subject", r.GetSubject(), "specify a group or a decision"); err != nil {
 		return nil, err
 	}
 	x, err := p.backend.Explain(ctx, r.GetSubject())
@@ -683,8 +683,8 @@ func (p *controlPlane) ListEvents(ctx context.Context, r *forestallpb.ListEvents
 	return &forestallpb.ListEventsResponse{Events: events, Index: index}, err
 }
 
-// Watch is answered here, from this server's own copy, unless scores are wanted,
-// which only the leader has: then it is passed on, once.
+// Watch streams events from the local state. A watch that includes scores is
+// forwarded, at most once, to the leader.
 func (p *controlPlane) Watch(r *forestallpb.WatchRequest, out forestallpb.ControlPlane_WatchServer) error {
 	ctx := out.Context()
 	from, err := p.watchElsewhere(ctx, r)
@@ -738,7 +738,7 @@ func relay(from forestallpb.ControlPlane_WatchClient, to forestallpb.ControlPlan
 	for {
 		m, err := from.Recv()
 		if s := status.Convert(err); s.Code() == codes.Unavailable && len(s.Details()) == 0 {
-			return fmt.Errorf("watch: the leader is gone: %w", forestall.ErrNoLeader)
+			return fmt.Errorf("watch: lost the connection to the leader: %w", forestall.ErrNoLeader)
 		}
 		if err != nil {
 			return err

@@ -73,7 +73,7 @@ func newResponse(method string) (proto.Message, error) {
 	}
 	m, ok := d.(protoreflect.MethodDescriptor)
 	if !ok {
-		return nil, fmt.Errorf("forward %s: it is no method", method)
+		return nil, fmt.Errorf("forward %s: unknown method", method)
 	}
 	t, err := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName())
 	if err != nil {

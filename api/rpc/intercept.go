@@ -33,14 +33,14 @@ func newInterceptor(cfg Config) *interceptor {
 	i := &interceptor{
 		cfg: cfg,
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "forestall_api_requests_total", Help: "How many API calls ended, and how?",
+			Name: "forestall_api_requests_total", Help: "Number of completed API calls, by method and result.",
 		}, []string{"method", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "forestall_api_request_seconds", Help: "How long do unary API calls take, forwarding included?",
+			Name: "forestall_api_request_seconds", Help: "Duration of unary API calls, including forwarding to the leader.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 5, 30},
 		}, []string{"method"}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "forestall_api_panics_total", Help: "How many API calls hit a bug that made their handler panic?",
+			Name: "forestall_api_panics_total", Help: "Number of API calls whose handler panicked.",
 		}),
 	}
 	cfg.Metrics.MustRegister(i.requests, i.seconds, i.panics)
@@ -92,7 +92,7 @@ func (i *interceptor) finish(method string, panicked any, err error) error {
 	if panicked != nil {
 		i.panics.Inc()
 		i.cfg.Log.Error("an API handler panicked", "method", method, "err", panicked, "stack", string(debug.Stack()))
-		err = status.Error(codes.Internal, short(method)+": a bug in the server; it is in its log; look before trying again")
+		err = status.Error(codes.Internal, short(method)+": internal error (a bug in the server); see the server log, and check whether the request took effect before retrying")
 	}
 	s := convert.Status(err)
 	if known(method) { // a stranger cannot make labels
@@ -156,7 +156,7 @@ func (i *interceptor) identify(ctx context.Context) (c Caller, forwarded bool, e
 	secret := metadata.ValueFromIncomingContext(ctx, gatewayHeader)
 	gateway := i.cfg.GatewaySecret != "" && len(secret) == 1 && subtle.ConstantTimeCompare([]byte(secret[0]), []byte(i.cfg.GatewaySecret)) == 1
 	if !gateway && c.Role != RoleServer {
-		return c, false, fmt.Errorf("%w: %s may not speak for others", forestall.ErrPermissionDenied, c)
+		return c, false, fmt.Errorf("%w: %s may not forward calls on behalf of other clients", forestall.ErrPermissionDenied, c)
 	}
 	var claimed Caller
 	if len(claims) != 1 || json.Unmarshal([]byte(claims[0]), &claimed) != nil {
@@ -176,7 +176,7 @@ func Gateway(ctx context.Context, secret string, c Caller) context.Context {
 func (c Caller) header() string {
 	b, err := json.Marshal(c)
 	if err != nil {
-		panic(fmt.Sprintf("rpc: a caller of strings cannot be written: %v", err))
+		panic(fmt.Sprintf("rpc: encode caller: %v", err))
 	}
 	return string(b)
 }

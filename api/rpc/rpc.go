@@ -1,8 +1,9 @@
-// Package rpc is the gRPC surface of a server: who may call what (access.go),
-// what every call goes through (intercept.go), how a follower hands a call to
-// the leader (forward.go), and the handlers, which check what a request shows by
-// itself, ask a Backend and translate. It decides nothing about groups, holds
-// no state of the cluster and knows neither Raft nor TLS.
+// Package rpc implements the gRPC API.
+//
+// It authorizes calls (access.go), applies limits and records metrics (intercept.go),
+// and forwards calls from followers to the leader (forward.go). The handlers validate
+// each request, call a [Backend] and convert the result. The package holds no cluster
+// state and does not depend on Raft or TLS.
 package rpc
 
 import (
@@ -16,18 +17,18 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// Consistency says how fresh a read must be.
+// Consistency specifies how up to date a read must be.
 type Consistency string
 
-// The three kinds of read.
+// Read consistency levels.
 const (
-	Default      Consistency = "default"      // a leader that has committed in its term
+	Default      Consistency = "default"      // served by a leader that has committed an entry in its term
 	Linearizable Consistency = "linearizable" // leadership confirmed by a quorum after the request arrived
-	Stale        Consistency = "stale"        // whatever this server has
+	Stale        Consistency = "stale"        // served from any server's local state
 )
 
-// State is one immutable version of what is agreed; sequences are in the order
-// of ids. fsm.State is one.
+// State is an immutable version of the replicated state. Sequences are ordered by ID.
+// fsm.State implements it.
 type State interface {
 	Index() uint64
 	ClusterID() string
@@ -52,32 +53,32 @@ type State interface {
 	Tokens() iter.Seq[forestall.JoinToken]
 }
 
-// Live is what a server sees and nobody replicates. On a follower scores,
-// evidence, reports and routes are empty.
+// Live is a server's in-memory, unreplicated view of the cluster. Scores, evidence,
+// agent reports and router status are empty on followers.
 type Live interface {
 	Score(forestall.ResourceID) (forestall.FailureScore, bool)
 	Evidence(forestall.ResourceID) []forestall.Evidence
 	Observed(forestall.ResourceID) (forestall.Observed, bool)
-	// Needless is empty on a follower, as scores are.
+	// Needless returns a group's false-positive move statistics.
 	Needless(forestall.GroupID) forestall.NeedlessMoves
-	// Waiting says what an operation waits for now; empty: it does not.
+	// Waiting returns what an operation is waiting for, or "" if it is not waiting.
 	Waiting(forestall.OperationID) string
 	Node(forestall.NodeID) NodeLive
-	// RouteFaults is every route that a node does not offer, though it should.
+	// RouteFaults returns the routes that nodes are failing to serve.
 	RouteFaults() []forestall.RouteFault
-	// Routers is what each node's router last said of a group's route.
+	// Routers returns each router's last reported status for a group.
 	Routers(forestall.GroupID) map[forestall.NodeID]forestall.RouterStatus
-	// Near is the part, in percent, of what the routers of each environment were asked of
-	// late that is done there; empty unless the group prefers that, and on a follower.
+	// Near returns, per environment, the percentage of recent traffic that was served
+	// locally. It is empty unless the group uses locality-aware routing.
 	Near(forestall.GroupID) map[forestall.EnvironmentID]float64
 	Servers() []Server
 	Status() Status
 }
 
-// NodeLive is what is seen of a node. The zero value: nothing.
+// NodeLive is a node's liveness. The zero value means that it has not been seen.
 type NodeLive struct {
-	Alive      bool // gossip
-	Connected  bool // its stream reaches this server
+	Alive      bool // according to gossip
+	Connected  bool // its agent is connected to this server
 	LastReport time.Time
 }
 
@@ -87,120 +88,122 @@ type Server struct {
 	Address   string             `json:"address"`
 	Leader    bool               `json:"leader"`
 	Voter     bool               `json:"voter"`
-	Alive     *bool              `json:"alive,omitempty"`   // by gossip; nil: it never heard of it
-	Healthy   *bool              `json:"healthy,omitempty"` // alive and in contact with the leader; nil: only a leader measures it
+	Alive     *bool              `json:"alive,omitempty"`   // according to gossip; nil if never seen
+	Healthy   *bool              `json:"healthy,omitempty"` // alive and in contact with the leader; nil when reported by a follower
 	LastIndex uint64             `json:"last_index"`
 	Version   string             `json:"version"`
-	// ClockOffset is its clock minus the leader's; 0: not measured.
+	// ClockOffset is the server's clock minus the leader's, or 0 if not measured.
 	ClockOffset forestall.Duration `json:"clock_offset,omitempty"`
 }
 
-// Status is what this server knows about its cluster.
+// Status is the cluster's status as seen by the responding server.
 type Status struct {
 	Leader       forestall.ServerID // empty when there is none
 	Term         uint64
-	Server       forestall.ServerID // this one
-	Version      string             // of this one
-	QuorumAtRisk bool               // one more server lost would stop decisions
-	QuorumLost   bool               // no leader, and no majority: nothing is decided
-	Alerts       []forestall.Alert  // that fire: what a human should know now
-	Rules, Known uint32             // that the cluster goes by, and the newest that this one knows
-	Agreed       string             // the only first member list that this one makes a cluster with; empty: none yet
+	Server       forestall.ServerID // ID of the responding server
+	Version      string             // software version of the responding server
+	QuorumAtRisk bool               // losing one more server would lose quorum
+	QuorumLost   bool               // there is no leader and no majority, so no changes are possible
+	Alerts       []forestall.Alert  // currently firing alerts
+	Rules, Known uint32             // cluster feature version, and the highest that this server supports
+	Agreed       string             // initial member list that this server agreed to bootstrap with, if any
 }
 
-// Leads reports that the server which answers leads: agents report to it alone.
+// Leads reports whether the responding server is the leader. Agents report only to the
+// leader.
 func (s Status) Leads() bool { return s.Leader != "" && s.Leader == s.Server }
 
-// Removal is a node to forget.
+// Removal is a request to remove a node.
 type Removal struct {
 	Node forestall.NodeID
-	Lost bool // its host is lost, on the caller's word, whatever others see of what was on it
+	Lost bool // the operator declares the host lost, overriding signs that it is running
 }
 
-// Write is what every change bears.
+// Write holds the parameters common to all write requests.
 type Write struct {
 	Caller       Caller
-	RequestID    string // the same id gives the same answer; empty: not deduplicated
-	Etag         uint64 // index the object must have; 0: do not compare
-	ValidateOnly bool   // all checks, no change
+	RequestID    string // repeating an ID returns the original result; empty disables deduplication
+	Etag         uint64 // expected index of the object; 0 skips the check
+	ValidateOnly bool   // run all checks without making the change
 	Reason       string // for the audit log
 }
 
-// Applied is what became of a group's spec.
+// Applied is the result of applying a group spec.
 type Applied struct {
 	Group      forestall.Group
-	Departures []string           // from the defaults, each as path: value (default value)
+	Departures []string           // non-default settings, each as "path: value (default value)"
 	Plan       forestall.Decision // what the planner would do under the new spec, now
 }
 
-// Deleted is what becomes of a group's resources.
+// Deleted is the result of deleting a group.
 type Deleted struct {
-	Resources []forestall.Resource // that the group had
-	Operation forestall.Operation  // that stops them; its ID is empty where there is none
+	Resources []forestall.Resource // the group's resources
+	Operation forestall.Operation  // operation that stops the resources; its ID is empty if there is none
 }
 
-// Accepted is what becomes of a group after servers took up an older state.
+// Accepted is the result of accepting a group's running state after a recovery.
 type Accepted struct {
-	Cause    string // which state that was; empty: there is nothing to accept
+	Cause    string // cause of the recovery; empty if there is nothing to accept
 	Findings []forestall.Finding
 	Epoch    uint64
 }
 
-// Models are what is known of models at Index.
+// Models lists the prediction models and their positive predictions at Index.
 type Models struct {
 	All    []JudgedModel
 	Alarms []forestall.Alarm
 	Index  uint64
 }
 
-// JudgedModel is a model with how it did.
+// JudgedModel is a model with its accuracy statistics.
 type JudgedModel struct {
 	forestall.Model
 	Tally  forestall.Tally `json:"tally"`
-	Acting forestall.Tally `json:"acting"`          // of the model that makes the score, over the same time
-	Lacks  string          `json:"lacks,omitempty"` // what keeps it from being promoted, in words
+	Acting forestall.Tally `json:"acting"`          // statistics of the base model over the same period
+	Lacks  string          `json:"lacks,omitempty"` // why the model cannot be promoted, if it cannot
 }
 
-// Ask is an operation wanted by a person. Empty fields are for the server to choose.
+// Ask is a request for a manual operation. The server chooses values for empty fields.
 type Ask struct {
 	Group       forestall.GroupID
 	Kind        forestall.OperationKind
 	Source      forestall.ResourceID
 	Destination forestall.ResourceID
 	Environment forestall.EnvironmentID
-	Weights     map[forestall.ResourceID]int // redirect: percent by resource
-	Alone       bool                         // of a move: the rest of the unit stays
+	Weights     map[forestall.ResourceID]int // for a redirect: percentage of traffic per resource
+	Alone       bool                         // for a move: leave dependent groups where they are
 	Rollout     *forestall.RolloutSpec
-	Undo        bool // of a rollout: the server chooses what it brings
+	Undo        bool // for a rollout: roll back to the previous release
 }
 
-// Explanation is a decision with what stands behind it.
+// Explanation is a decision with its supporting data.
 type Explanation struct {
 	Decision  forestall.Decision
-	Identical bool   // the re-run on the stored snapshot gave the same bytes
-	Planner   string // version that re-ran it
+	Identical bool   // rerunning the planner on the stored snapshot gave an identical result
+	Planner   string // planner version used for the rerun
 	Scores    []forestall.FailureScore
-	Operation *forestall.Operation // the one that it started; nil when none
+	Operation *forestall.Operation // operation that the decision started, or nil
 }
 
-// Watching is what a watcher wants.
+// Watching contains the parameters of a watch.
 type Watching struct {
-	After  uint64            // revision; 0: from now on
-	Group  forestall.GroupID // empty: all
-	Scores bool              // scores too, as they change
+	After  uint64            // resume after this revision; 0 means new events only
+	Group  forestall.GroupID // empty means all groups
+	Scores bool              // also stream score changes
 }
 
-// Item is one of three: an event, a score, or the word that the history after
-// the asked revision is gone (Resync, the revision to go on from).
+// Item is one watch message: an event, a score or a resync. Resync means that the
+// requested history is no longer available, and holds the revision at which the stream
+// continues.
 type Item struct {
 	Event  *forestall.Event
 	Score  *forestall.FailureScore
 	Resync uint64
 }
 
-// Backend is the server behind the API. Its methods return errors that wrap the
-// sentinels of package forestall; all may be called concurrently. Objects have
-// been validated by themselves before; what only the state knows is its affair.
+// Backend is the server behind the API. Its methods must be safe for concurrent use
+// and return errors that wrap the sentinels of package forestall. Arguments are
+// already validated, except for checks that need the cluster state.
 type Backend interface {
 	Reader
 	SpecWriter
@@ -217,17 +220,16 @@ type Backend interface {
 
 // Reader provides the cluster state and the server's own status.
 type Reader interface {
-	// Serves is nil unless this server must not answer any more, whoever asks.
+	// Serves returns an error if this server must reject all calls.
 	Serves() error
-	// Revoked reports whether the access of a person was revoked, as far as this
-	// server knows.
+	// Revoked reports whether a user's access is revoked in this server's local state.
 	Revoked(c Caller) bool
-	// Read returns a state as fresh as c asks, within ctx's deadline, or
-	// ErrNotLeader (default and linearizable, on a follower).
+	// Read returns the state at consistency level c. Followers return ErrNotLeader for
+	// every level except Stale.
 	Read(ctx context.Context, c Consistency) (State, error)
 	Live() Live
-	// LeaderConn gives the connection to the leader; self when that is us, or
-	// ErrNoLeader.
+	// LeaderConn returns a connection to the leader, or ErrNoLeader. self is true if this
+	// server is the leader.
 	LeaderConn(ctx context.Context) (conn grpc.ClientConnInterface, self bool, err error)
 }
 
@@ -241,26 +243,26 @@ type SpecWriter interface {
 
 // OperationRunner starts and controls operations for an operator.
 type OperationRunner interface {
-	// StartOperation gives the operation, and the decision with all its guards,
-	// also beside ErrRefused and ErrBusy.
+	// StartOperation returns the new operation and its decision. The decision, with all
+	// guards, is also returned with ErrRefused and ErrBusy.
 	StartOperation(context.Context, Write, Ask) (forestall.Operation, forestall.Decision, error)
 	ApproveOperation(context.Context, Write, forestall.OperationID) (forestall.Operation, error)
-	// PauseOperation is for a rollout; ApproveOperation lets it go on.
+	// PauseOperation pauses a rollout. ApproveOperation resumes it.
 	PauseOperation(context.Context, Write, forestall.OperationID) (forestall.Operation, error)
 	CancelOperation(context.Context, Write, forestall.OperationID) (forestall.Operation, error)
 }
 
 // ModelStore manages prediction models and the outcomes that rate them.
 type ModelStore interface {
-	// MarkOutcome labels an operation that has ended, a recommendation, or an alarm, by its
-	// id. The answer says which, and has the whole outcome.
+	// MarkOutcome labels a finished operation, a recommendation or a positive prediction.
+	// It returns the ID of the labelled record and the outcome.
 	MarkOutcome(ctx context.Context, w Write, subject string, label forestall.OutcomeLabel) (string, forestall.Outcome, error)
-	// Models are those that are known, each with how it did here, and the alarms by which
-	// that was told, newest first.
+	// Models returns the registered models with their accuracy on this cluster, and the
+	// underlying predictions, newest first.
 	Models(context.Context, Consistency) (Models, error)
-	// AddModel takes a file of forestall backtest --train.
+	// AddModel adds a model file written by forestall backtest --train.
 	AddModel(ctx context.Context, w Write, file []byte) (JudgedModel, error)
-	// PromoteModel and DemoteModel give the model as it is then.
+	// PromoteModel and DemoteModel return the updated model.
 	PromoteModel(ctx context.Context, w Write, version string) (JudgedModel, error)
 	DemoteModel(ctx context.Context, w Write, version string) (JudgedModel, error)
 }
@@ -276,7 +278,8 @@ type Membership interface {
 
 // HoldWriter sets and clears pause, maintenance, the kill switch and storm mode.
 type HoldWriter interface {
-	// SetHold fills in actor and times: the hold ends after lasts, or never when 0.
+	// SetHold stores h with its actor and times filled in. The hold expires after lasts,
+	// or never if that is 0.
 	SetHold(ctx context.Context, w Write, h forestall.Hold, lasts time.Duration) (forestall.Hold, error)
 	LiftHold(context.Context, Write, forestall.Mode, forestall.ScopeKind, string) error
 	ClearStorm(context.Context, Write, forestall.EnvironmentID) error
@@ -284,8 +287,8 @@ type HoldWriter interface {
 
 // TokenIssuer creates and revokes join tokens.
 type TokenIssuer interface {
-	// CreateToken returns the token and its secret, which nobody can ask for again.
-	// Only a token for a person has a name.
+	// CreateToken returns a new token and its secret, which cannot be retrieved later.
+	// Only user tokens have a name.
 	CreateToken(ctx context.Context, w Write, role, name string, env forestall.EnvironmentID, ttl time.Duration) (forestall.JoinToken, string, error)
 	RevokeToken(context.Context, Write, string) error
 }
@@ -295,20 +298,21 @@ type Restorer interface {
 	// SaveSnapshot calls send with the parts of a file, in order.
 	SaveSnapshot(ctx context.Context, w Write, send func([]byte) error) error
 	StageSnapshot(ctx context.Context, w Write, id string, part int, data []byte) error
-	// RestoreSnapshot gives what is in the file of those parts, and what is otherwise by
-	// it, in words.
+	// RestoreSnapshot restores the staged file. It returns a summary of the file and
+	// descriptions of the changes.
 	RestoreSnapshot(ctx context.Context, w Write, id string, parts int, sum []byte) (forestall.Snapshot, []string, error)
-	// AcceptGroup gives what is known of the group, also beside ErrRefused.
+	// AcceptGroup accepts a group's running state. The findings are also returned with
+	// ErrRefused.
 	AcceptGroup(context.Context, Write, forestall.GroupID) (Accepted, error)
 	WaiveNode(context.Context, Write, forestall.NodeID) error
 }
 
 // Planner previews and explains decisions.
 type Planner interface {
-	// Plan says what the planner would do now for group (all when empty), under
-	// spec instead of the stored one when that is not nil.
+	// Plan returns the planner's current decisions for group, or for all groups if it is
+	// empty. A non-nil spec is used in place of the stored one.
 	Plan(ctx context.Context, group forestall.GroupID, spec *forestall.GroupSpec) ([]forestall.Decision, uint64, error)
-	// Explain takes a group's or a decision's id.
+	// Explain explains a decision, given its ID or its group's ID.
 	Explain(ctx context.Context, subject string) (Explanation, error)
 }
 
@@ -322,11 +326,11 @@ type EventSource interface {
 
 // AgentHandler handles enrollment, agent streams and lease renewals.
 type AgentHandler interface {
-	// Enroll is asked by anybody who has a token; from is the peer's address.
+	// Enroll exchanges a join token for a certificate. from is the client's address.
 	Enroll(ctx context.Context, from string, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error)
-	// AgentStream is the node's own stream; its end is the connection's end.
+	// AgentStream serves a node's stream until the agent disconnects.
 	AgentStream(node forestall.NodeID, stream forestallpb.AgentLink_ConnectServer) error
-	// Renew answers only after a quorum confirmed leadership that was asked for
-	// after the call.
+	// Renew renews a writer's lease. It must first confirm leadership with a quorum, in a
+	// round that starts after the call.
 	Renew(ctx context.Context, node forestall.NodeID, req *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error)
 }

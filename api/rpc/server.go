@@ -15,36 +15,37 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// The limits of every call (RELIABILITY: gRPC's own defaults are unsafe).
+// Limits on every call. gRPC sets no deadline by default.
 const (
-	MaxDeadline  = 30 * time.Second // of any call, and the default of writes
-	ReadDeadline = 5 * time.Second  // default of reads
-	MaxRequest   = 1 << 20          // bytes
+	MaxDeadline  = 30 * time.Second // maximum deadline, and the default for writes
+	ReadDeadline = 5 * time.Second  // default deadline for reads
+	MaxRequest   = 1 << 20          // maximum request size in bytes
 	maxStreams   = 200              // of one connection
-	maxHeader    = 16 << 10         // bytes
-	maxRequestID = 64               // bytes
-	maxReason    = 1024             // bytes
+	maxHeader    = 16 << 10         // maximum request size in bytes
+	maxRequestID = 64               // maximum request size in bytes
+	maxReason    = 1024             // maximum request size in bytes
 	maxTokenTTL  = 7 * 24 * time.Hour
 )
 
-// Config is what New needs; all of it.
+// Config contains the parameters for [New].
 type Config struct {
 	Backend Backend
-	// Identify tells who the verified certificate speaks for that the call's
-	// connection showed, From aside; !ok: it showed none.
+	// Identify returns the identity in the connection's verified certificate, or false if
+	// there is none. It need not set From.
 	Identify func(ctx context.Context) (Caller, bool)
-	// GatewaySecret is known to the HTTP gateway of this process only, made
-	// anew at each start: what bears it says for whom it asks (see Gateway).
+	// GatewaySecret authenticates the in-process HTTP gateway, which makes calls on behalf
+	// of its clients (see [Gateway]). Generate a new one at each start.
 	GatewaySecret string
 	Log           *slog.Logger
 	Metrics       prometheus.Registerer
 }
 
-// New returns a gRPC server with all services, without transport credentials:
-// serve it through http.Server (ServeHTTP, with TLS there) and, for the HTTP
-// gateway, on an in-process listener. Keepalive and the header limit bind where
-// it owns the connection; http.Server has its own. Health is set by the caller:
-// "" is SERVING from the start.
+// New returns a gRPC server with all services registered and no transport credentials.
+// Serve it through an http.Server that terminates TLS and, for the HTTP gateway, on an
+// in-process listener. Its keepalive and header limits apply only to connections that
+// it accepts itself.
+//
+// The caller maintains the health status. The service "" starts as SERVING.
 func New(cfg Config) (*grpc.Server, *health.Server) {
 	i := newInterceptor(cfg)
 	s := grpc.NewServer(

@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// SaveSnapshot is the leader's to answer: other servers pass it on.
+// SaveSnapshot streams a snapshot file. Followers forward the call to the leader.
 func (p *controlPlane) SaveSnapshot(r *forestallpb.SaveSnapshotRequest, stream grpc.ServerStreamingServer[forestallpb.SaveSnapshotResponse]) error {
 	ctx := stream.Context()
 	conn, self, err := p.backend.LeaderConn(ctx)
@@ -55,7 +55,7 @@ func (p *controlPlane) RestoreSnapshot(ctx context.Context, r *forestallpb.Resto
 	if err != nil {
 		return nil, err
 	}
-	if err := check(given("reason", w.Reason, "say why, for the audit log")); err != nil {
+	if err := check(given("reason", w.Reason, "give a reason for the audit log")); err != nil {
 		return nil, err
 	}
 	s, changes, err := p.backend.RestoreSnapshot(ctx, w, r.GetId(), int(r.GetParts()), r.GetSha256())
@@ -86,7 +86,7 @@ func (p *controlPlane) AcceptGroup(ctx context.Context, r *forestallpb.AcceptGro
 func (p *controlPlane) WaiveNode(ctx context.Context, r *forestallpb.WaiveNodeRequest) (*forestallpb.WaiveNodeResponse, error) {
 	w, err := write(ctx, r)
 	if err == nil {
-		err = check(given("reason", w.Reason, "say why nothing runs there any more, for the audit log"))
+		err = check(given("reason", w.Reason, "explain, for the audit log, why the node's resources can no longer run"))
 	}
 	if err == nil {
 		err = p.backend.WaiveNode(ctx, w, forestall.NodeID(r.GetId()))

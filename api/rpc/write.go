@@ -78,7 +78,7 @@ func write(ctx context.Context, r proto.Message) (Write, error) {
 // for done what was never heard of here.
 func understood(m protoreflect.Message) error {
 	if n := len(m.GetUnknown()); n > 0 {
-		return &forestall.FieldError{Field: string(m.Descriptor().Name()), Value: fmt.Sprintf("%d bytes that it does not know", n), Remedy: "a newer client wrote it: upgrade the servers first"}
+		return &forestall.FieldError{Field: string(m.Descriptor().Name()), Value: fmt.Sprintf("%d bytes of unknown fields", n), Remedy: "the request is from a newer client; upgrade the servers first"}
 	}
 	var err error
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
@@ -233,8 +233,8 @@ func (p *controlPlane) named(ctx context.Context, ask Ask) error {
 	return nil
 }
 
-// StartOperation answers a dry run that would be refused with the decision, why,
-// and no error: the guards are what was asked for.
+// StartOperation starts a manual operation. A dry run that would be rejected succeeds
+// and returns the decision, so that the client can show its guards.
 func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartOperationRequest) (*forestallpb.StartOperationResponse, error) {
 	w, err := write(ctx, r)
 	if err != nil {
@@ -245,8 +245,8 @@ func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartO
 		Destination: forestall.ResourceID(r.GetDestination()), Environment: forestall.EnvironmentID(r.GetEnvironment()), Alone: r.GetAlone(), Undo: r.GetUndo(),
 	}
 	if err := check(
-		given("group", r.GetGroup(), "name the group"),
-		given("reason", r.GetReason(), "say why, for the audit log"),
+		given("group", r.GetGroup(), "specify the group"),
+		given("reason", r.GetReason(), "give a reason for the audit log"),
 		oneOf("kind", ask.Kind, forestall.PreProvision, forestall.Switchover, forestall.Failover, forestall.Failback,
 			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Restart, forestall.RollingRestart, forestall.Rollout),
 		weights(&ask, r.GetWeights()),
@@ -282,7 +282,7 @@ func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartO
 // alone is a word about moves.
 func alone(ask Ask) error {
 	if ask.Alone && ask.Kind != forestall.Switchover && ask.Kind != forestall.Failover && ask.Kind != forestall.Failback {
-		return &forestall.FieldError{Field: "alone", Value: "true", Remedy: "leave it out: only a switchover, failover or failback takes others along"}
+		return &forestall.FieldError{Field: "alone", Value: "true", Remedy: "omit it; it applies only to a switchover, failover or failback"}
 	}
 	return nil
 }
@@ -291,13 +291,13 @@ func alone(ask Ask) error {
 func rollout(ask *Ask, in *forestallpb.RolloutSpec) error {
 	switch {
 	case ask.Kind != forestall.Rollout && in != nil:
-		return &forestall.FieldError{Field: "rollout", Remedy: "leave it out: only a rollout brings a release"}
+		return &forestall.FieldError{Field: "rollout", Remedy: "omit it; it applies only to a rollout"}
 	case ask.Kind != forestall.Rollout && ask.Undo:
-		return &forestall.FieldError{Field: "undo", Value: "true", Remedy: "leave it out: only a rollout is undone; cancel any other operation"}
+		return &forestall.FieldError{Field: "undo", Value: "true", Remedy: "omit it; it applies only to a rollout (cancel other operations instead)"}
 	case ask.Undo && in != nil:
-		return &forestall.FieldError{Field: "rollout", Remedy: "leave it out: with undo the release before comes back"}
+		return &forestall.FieldError{Field: "rollout", Remedy: "omit it; undo restores the previous release"}
 	case ask.Undo && ask.Source+forestall.ResourceID(ask.Environment) != "":
-		return &forestall.FieldError{Field: "source, environment", Remedy: "leave them out: undo goes back to where the release before is kept"}
+		return &forestall.FieldError{Field: "source, environment", Remedy: "omit them; undo uses the retained instance of the previous release"}
 	case ask.Kind != forestall.Rollout, ask.Undo:
 		return nil
 	}
@@ -313,7 +313,7 @@ func rollout(ask *Ask, in *forestallpb.RolloutSpec) error {
 func weights(ask *Ask, in map[string]int32) error {
 	if ask.Kind != forestall.Redirect {
 		if len(in) > 0 {
-			return &forestall.FieldError{Field: "weights", Remedy: "leave it out: only a redirect has weights"}
+			return &forestall.FieldError{Field: "weights", Remedy: "omit it; it applies only to a redirect"}
 		}
 		return nil
 	}
@@ -327,7 +327,7 @@ func weights(ask *Ask, in map[string]int32) error {
 		sum += int(w)
 	}
 	if sum != 100 {
-		return &forestall.FieldError{Field: "weights", Value: fmt.Sprintf("%d in all", sum), Remedy: "give percentages by resource that sum to 100"}
+		return &forestall.FieldError{Field: "weights", Value: fmt.Sprintf("%d in total", sum), Remedy: "give percentages by resource that sum to 100"}
 	}
 	return nil
 }
@@ -377,7 +377,7 @@ func (p *controlPlane) MarkOutcome(ctx context.Context, r *forestallpb.MarkOutco
 		return nil, err
 	}
 	label := forestall.OutcomeLabel(r.GetLabel())
-	if err := check(given("subject", r.GetSubject(), "name an operation, a decision or an alarm"), oneOf("label", label, forestall.Verified, forestall.Refuted, forestall.Censored)); err != nil {
+	if err := check(given("subject", r.GetSubject(), "specify the ID of an operation, a decision or a prediction (alarm)"), oneOf("label", label, forestall.Verified, forestall.Refuted, forestall.Censored)); err != nil {
 		return nil, err
 	}
 	subject, o, err := p.backend.MarkOutcome(ctx, w, r.GetSubject(), label)
@@ -397,7 +397,7 @@ func (p *controlPlane) AddModel(ctx context.Context, r *forestallpb.AddModelRequ
 		return nil, err
 	}
 	if n := len(r.GetFile()); n == 0 || n > maxModel {
-		return nil, &forestall.FieldError{Field: "file", Value: fmt.Sprintf("%d bytes", n), Remedy: fmt.Sprintf("send a file of forestall backtest --train, of at most %d bytes", maxModel)}
+		return nil, &forestall.FieldError{Field: "file", Value: fmt.Sprintf("%d bytes", n), Remedy: fmt.Sprintf("send a file written by forestall backtest --train, of at most %d bytes", maxModel)}
 	}
 	one, err := p.backend.AddModel(ctx, w, r.GetFile())
 	if err != nil {
@@ -427,7 +427,7 @@ func stand(ctx context.Context, r interface {
 	if err != nil {
 		return nil, err
 	}
-	if err := check(given("version", r.GetVersion(), "name a model")); err != nil {
+	if err := check(given("version", r.GetVersion(), "specify a model")); err != nil {
 		return nil, err
 	}
 	m, err := change(ctx, w, r.GetVersion())
@@ -448,7 +448,7 @@ func (p *controlPlane) RemoveNode(ctx context.Context, r *forestallpb.RemoveNode
 func (p *controlPlane) RemoveServer(ctx context.Context, r *forestallpb.RemoveServerRequest) (*forestallpb.RemoveServerResponse, error) {
 	w, err := write(ctx, r)
 	if err == nil {
-		err = given("id", r.GetId(), "name the server")
+		err = given("id", r.GetId(), "specify the server")
 	}
 	if err == nil {
 		err = p.backend.RemoveServer(ctx, w, forestall.ServerID(r.GetId()))
@@ -473,9 +473,9 @@ func target(mode, scope, name string) error {
 	}
 	switch fleet := scope == string(forestall.ScopeFleet); {
 	case fleet && name != "":
-		errs = append(errs, &forestall.FieldError{Field: "name", Value: name, Remedy: "leave it out: the fleet has no name"})
+		errs = append(errs, &forestall.FieldError{Field: "name", Value: name, Remedy: "omit it; the fleet scope takes no name"})
 	case !fleet && name == "":
-		errs = append(errs, &forestall.FieldError{Field: "name", Remedy: "name the " + scope})
+		errs = append(errs, &forestall.FieldError{Field: "name", Remedy: "specify the " + scope})
 	}
 	return check(errs...)
 }
@@ -488,12 +488,12 @@ func (p *controlPlane) SetHold(ctx context.Context, r *forestallpb.SetHoldReques
 	if err := target(r.GetMode(), r.GetScope(), r.GetName()); err != nil {
 		return nil, err
 	}
-	if err := given("reason", r.GetReason(), "say why, for those who find it at night"); err != nil {
+	if err := given("reason", r.GetReason(), "give a reason for other operators and the audit log"); err != nil {
 		return nil, err
 	}
 	lasts := r.GetLasts().AsDuration()
 	if lasts < 0 || lasts == math.MaxInt64 || r.GetLasts() != nil && !r.GetLasts().IsValid() {
-		return nil, &forestall.FieldError{Field: "lasts", Value: lasts.String(), Remedy: "use a time above 0 and below 292 years, or leave it out to hold until lifted"}
+		return nil, &forestall.FieldError{Field: "lasts", Value: lasts.String(), Remedy: "use a positive duration below 292 years, or omit it for no expiry"}
 	}
 	h, err := p.backend.SetHold(ctx, w, forestall.Hold{
 		Mode: forestall.Mode(r.GetMode()), Scope: forestall.ScopeKind(r.GetScope()), Name: r.GetName(), Reason: r.GetReason(),
@@ -538,10 +538,10 @@ func (p *controlPlane) CreateToken(ctx context.Context, r *forestallpb.CreateTok
 			return nil, err
 		}
 	case r.GetName() != "":
-		return nil, &forestall.FieldError{Field: "name", Value: r.GetName(), Remedy: "leave it out: a host says its own name when it joins"}
+		return nil, &forestall.FieldError{Field: "name", Value: r.GetName(), Remedy: "omit it; a host provides its own name when it joins"}
 	}
 	if d := r.GetTtl().AsDuration(); d <= 0 || d > maxTokenTTL {
-		return nil, &forestall.FieldError{Field: "ttl", Value: d.String(), Remedy: fmt.Sprintf("use a time above 0 and up to %s, such as 1h", maxTokenTTL)}
+		return nil, &forestall.FieldError{Field: "ttl", Value: d.String(), Remedy: fmt.Sprintf("use a positive duration of at most %s, such as 1h", maxTokenTTL)}
 	}
 	t, secret, err := p.backend.CreateToken(ctx, w, r.GetRole(), r.GetName(), forestall.EnvironmentID(r.GetEnvironment()), r.GetTtl().AsDuration())
 	if err != nil {

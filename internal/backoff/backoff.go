@@ -1,5 +1,5 @@
-// Package backoff spaces retries: exponential growth with jitter up to a limit.
-// It bounds the pace, not the number, of tries: the caller's context does that.
+// Package backoff implements capped exponential back-off with jitter. It does not
+// limit the number of attempts; use a context for that.
 package backoff
 
 import (
@@ -8,15 +8,14 @@ import (
 	"time"
 )
 
-// Policy is a pace. Min is the longest first wait, Max the longest of all;
-// both must be > 0, and Max at least Min.
+// Policy sets the retry delays. Min caps the first delay and Max caps all of them.
+// Both must be positive, and Max must be at least Min.
 type Policy struct {
 	Min, Max time.Duration
 }
 
-// Delay is the wait before try n (0 is the first retry): uniform in the upper
-// half of min(Max, Min*2^n), so that clients who failed together do not return
-// together.
+// Delay returns the delay before retry n, counting from 0. It is drawn uniformly from
+// the upper half of min(Max, Min*2^n), so that clients do not retry in step.
 func (p Policy) Delay(n int) time.Duration {
 	d := p.Min
 	for ; n > 0 && d < p.Max; n-- {
@@ -26,7 +25,7 @@ func (p Policy) Delay(n int) time.Duration {
 	return d - time.Duration(rand.Int64N(int64(d/2)+1))
 }
 
-// Wait waits Delay(n), or until ctx ends, and returns ctx's error then.
+// Wait sleeps for Delay(n). It returns ctx's error if ctx is done first.
 func (p Policy) Wait(ctx context.Context, n int) error {
 	t := time.NewTimer(p.Delay(n))
 	defer t.Stop()

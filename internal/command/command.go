@@ -1,5 +1,5 @@
-// Package command runs programs that others wrote: what they start ends with them, and
-// of what they say no more is kept than there is room for.
+// Package command runs external programs. It kills their child processes along with
+// them and limits how much output is kept.
 package command
 
 import (
@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// New is a program with its arguments, without a shell. With ctx it ends together with
-// all that it started.
+// New returns a command that runs args without a shell. The program and its children
+// are killed when ctx is done.
 func New(ctx context.Context, args []string) *exec.Cmd {
 	c := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // a file of the operator's names it
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -1,7 +1,6 @@
-// Package conf reads YAML strictly: unknown keys, wrong types and wrong units
-// are faults with path, line and remedy, and all of them are reported at once.
-// What it accepts is decoded through the JSON form of the target, so that files
-// and the API spell everything alike.
+// Package conf decodes YAML strictly. It reports all unknown keys, wrong types and
+// wrong units at once, each with its path, line and remedy. Values are decoded through
+// the target's JSON form, so files and the API use the same names.
 package conf
 
 import (
@@ -20,7 +19,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// MaxSize bounds a file.
+// MaxSize is the maximum file size in bytes.
 const MaxSize = 1 << 20
 
 // Document is one YAML document of a file: a group or an environment.
@@ -29,16 +28,16 @@ type Document struct {
 	Environment *forestall.Environment
 }
 
-// Decode reads the one document of data into the struct that into points to.
-// Faults come as forestall.FieldErrors. Fields that the file leaves out keep
-// the value they have.
+// Decode decodes a single YAML document into the struct that into points to.
+// Validation errors are returned as forestall.FieldErrors. Omitted fields keep their
+// values.
 func Decode(name string, data []byte, into any) error {
 	docs, err := parse(name, data)
 	if err != nil {
 		return err
 	}
 	if len(docs) != 1 {
-		return fmt.Errorf("%s: %d documents where one is wanted: remove the lines with ---", name, len(docs))
+		return fmt.Errorf("%s: found %d documents, expected one; remove the --- lines", name, len(docs))
 	}
 	_, faults, err := decode(docs[0], into)
 	if len(faults) > 0 {
@@ -54,13 +53,13 @@ func DecodeGroup(name string, data []byte) (forestall.GroupSpec, error) {
 	case err != nil:
 		return forestall.GroupSpec{}, err
 	case len(docs) != 1 || docs[0].Group == nil:
-		return forestall.GroupSpec{}, fmt.Errorf("%s: one group document is wanted", name)
+		return forestall.GroupSpec{}, fmt.Errorf("%s: expected exactly one group document", name)
 	}
 	return *docs[0].Group, nil
 }
 
-// Documents reads and validates every document of a file, told apart by their
-// schema. All faults of all documents are reported at once.
+// Documents decodes and validates every document in a file according to its schema
+// key. It reports the errors of all documents at once.
 func Documents(name string, data []byte) ([]Document, error) {
 	nodes, err := parse(name, data)
 	if err != nil {
@@ -103,11 +102,11 @@ type environmentDocument struct {
 
 func parse(name string, data []byte) ([]ast.Node, error) {
 	if len(data) > MaxSize {
-		return nil, fmt.Errorf("%s: %d bytes: a file has at most %d", name, len(data), MaxSize)
+		return nil, fmt.Errorf("%s: the file has %d bytes; at most %d are allowed", name, len(data), MaxSize)
 	}
 	f, err := parser.ParseBytes(data, 0)
 	if n := tabbed(data); err != nil && n > 0 {
-		return nil, fmt.Errorf("%s:\nline %d: it begins with a tab: use spaces", name, n)
+		return nil, fmt.Errorf("%s:\nline %d: indented with a tab: use spaces", name, n)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -119,7 +118,7 @@ func parse(name string, data []byte) ([]ast.Node, error) {
 		}
 	}
 	if len(out) == 0 {
-		return nil, fmt.Errorf("%s: it is empty: forestall config default prints an example", name)
+		return nil, fmt.Errorf("%s: the file is empty; forestall config default prints an example", name)
 	}
 	return out, nil
 }
@@ -219,11 +218,11 @@ func (w *walker) value(n ast.Node, t reflect.Type, path string) any {
 		n = a.Value
 	}
 	if _, ok := n.(*ast.AnchorNode); ok {
-		w.fault(n, path, "", "anchors and aliases are not read here: write the value out")
+		w.fault(n, path, "", "anchors and aliases are not supported; write the value out")
 		return nil
 	}
 	if _, ok := n.(*ast.AliasNode); ok {
-		w.fault(n, path, "", "anchors and aliases are not read here: write the value out")
+		w.fault(n, path, "", "anchors and aliases are not supported; write the value out")
 		return nil
 	}
 	if reflect.PointerTo(t).Implements(unmarshaler) {
@@ -264,7 +263,7 @@ func (w *walker) value(n ast.Node, t reflect.Type, path string) any {
 		case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode:
 			return text(n)
 		}
-		w.fault(n, path, text(n), "use text")
+		w.fault(n, path, text(n), "use a string")
 	case reflect.Bool:
 		if b, ok := n.(*ast.BoolNode); ok {
 			return b.Value
@@ -284,7 +283,7 @@ func (w *walker) value(n ast.Node, t reflect.Type, path string) any {
 		}
 		w.fault(n, path, text(n), "use a number")
 	default:
-		panic(fmt.Sprintf("conf: %s has type %s, which no file can hold", path, t))
+		panic(fmt.Sprintf("conf: %s has unsupported type %s", path, t))
 	}
 	return nil
 }
@@ -293,7 +292,7 @@ func (w *walker) value(n ast.Node, t reflect.Type, path string) any {
 func (w *walker) scalar(n ast.Node, t reflect.Type, path string) any {
 	switch n.(type) {
 	case *ast.MappingNode, *ast.MappingValueNode, *ast.SequenceNode:
-		w.fault(n, path, "", "use one value here")
+		w.fault(n, path, "", "use a single value")
 		return nil
 	}
 	raw, _ := json.Marshal(text(n))
@@ -338,7 +337,7 @@ func (w *walker) mapping(n ast.Node, path string) []*ast.MappingValueNode {
 	if path == "" {
 		path = "document"
 	}
-	w.fault(n, path, text(n), "use keys and values here")
+	w.fault(n, path, text(n), "use a mapping of keys and values")
 	return nil
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// ReadFile is Decode of a file. Its faults say in which file they are.
+// ReadFile calls [Decode] on the file at path. Its errors include the path.
 func ReadFile(path string, into any) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -17,8 +17,8 @@ func ReadFile(path string, into any) error {
 	return Within(path, Decode(path, data, into))
 }
 
-// Within says in which file the faults of err are; another error, and one
-// without a file, stay as they are.
+// Within adds path to validation errors. It returns err unchanged if it is another
+// kind of error or path is empty.
 func Within(path string, err error) error {
 	if faults, ok := errors.AsType[forestall.FieldErrors](err); ok && path != "" {
 		return fmt.Errorf("%s:\n%w", path, faults)

@@ -10,8 +10,8 @@ import (
 	"syscall"
 )
 
-// Reload reads the configuration again at each SIGHUP and hands it to use, until
-// ctx ends. A file that became wrong is said in the log and changes nothing.
+// Reload rereads the configuration on each SIGHUP and passes it to use, until ctx is
+// done. An invalid file is logged and ignored.
 func Reload[C any](ctx context.Context, read func() (C, error), use func(C), log *slog.Logger) {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
@@ -24,7 +24,7 @@ func Reload[C any](ctx context.Context, read func() (C, error), use func(C), log
 		}
 		cfg, err := read()
 		if err != nil {
-			log.Error("configuration not read again", "err", err)
+			log.Error("failed to reload the configuration", "err", err)
 			continue
 		}
 		use(cfg)

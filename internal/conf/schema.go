@@ -11,8 +11,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Schema is the JSON Schema (2020-12) of a document: "group" or "environment";
-// nil for any other.
+// Schema returns the JSON Schema (2020-12) for kind "group" or "environment", and nil
+// otherwise.
 func Schema(kind string) []byte {
 	var t reflect.Type
 	switch kind {
@@ -99,7 +99,7 @@ func withOverruled(err error, spec forestall.GroupSpec, said map[string]int) err
 	for _, path := range slices.Sorted(maps.Keys(used)) {
 		v := written[path]
 		if _, named := said[path]; named && v != used[path] && (v == "0" || v == "0s") {
-			faults = append(faults, &forestall.FieldError{Field: path, Value: v, Remedy: fmt.Sprintf("zero would be taken for the default (%s): leave it out, or use another value", used[path])})
+			faults = append(faults, &forestall.FieldError{Field: path, Value: v, Remedy: fmt.Sprintf("zero would be replaced by the default (%s); omit the key, or use another value", used[path])})
 		}
 	}
 	if len(faults) == 0 {

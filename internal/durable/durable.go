@@ -1,6 +1,6 @@
-// Package durable replaces files so that they are whole after a crash, of the
-// program or of the host: a reader finds the old content or the new one, never
-// a part. It keeps nothing open and knows nothing of what it writes.
+// Package durable replaces files atomically. After a process or host crash, a reader
+// finds either the old content or the new content. It also provides file locks and
+// checksums.
 package durable
 
 import (
@@ -14,10 +14,9 @@ import (
 // crash leaves at most one such file, which the next write takes over.
 const suffix = ".new"
 
-// WriteFile replaces path with data, with exactly the mode perm, and returns nil
-// when both would survive a power cut. After an error path is the old file or
-// the new one: only the directory's own sync comes after the new one is in
-// place. One path has one writer at a time; that is for its owner to see to.
+// WriteFile atomically replaces path with data and sets its mode to exactly perm. It
+// returns nil once both would survive a power failure. After an error, path holds
+// either the old or the new content. Callers must not write one path concurrently.
 func WriteFile(path string, data []byte, perm os.FileMode) error {
 	if err := stage(path+suffix, data, perm); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
@@ -31,8 +30,8 @@ func WriteFile(path string, data []byte, perm os.FileMode) error {
 	return nil
 }
 
-// Remove takes away path and what a crash may have left beside it. What is not
-// there is no error.
+// Remove deletes path and any temporary file that a crash left next to it. A missing
+// file is not an error.
 func Remove(path string) error {
 	for _, p := range []string{path + suffix, path} {
 		if err := os.Remove(p); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -71,5 +70,5 @@ func syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// ErrLocked is why Lock fails where another process has the file.
-var ErrLocked = errors.New("another process has it")
+// ErrLocked is returned by Lock if another process holds the lock.
+var ErrLocked = errors.New("locked by another process")

@@ -10,8 +10,8 @@ import (
 	"syscall"
 )
 
-// Lock takes the file at path, which it makes when it is missing, until what it
-// returns is closed, or this process ends. One that another has is an error at once.
+// Lock locks the file at path, creating it if needed, until the result is closed or
+// the process exits. It fails immediately if the file is already locked.
 func Lock(path string) (io.Closer, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

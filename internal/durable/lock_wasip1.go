@@ -5,5 +5,5 @@ import (
 	"os"
 )
 
-// Lock opens the file: there are no locks here, and no other process.
+// Lock only opens the file, because WASI has neither file locks nor other processes.
 func Lock(path string) (io.Closer, error) { return os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600) }

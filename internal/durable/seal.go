@@ -7,14 +7,14 @@ import (
 	"slices"
 )
 
-// ErrDamaged is why Unseal returns nothing.
-var ErrDamaged = errors.New("damaged on disk: its checksum differs")
+// ErrDamaged is returned by Unseal on a checksum mismatch.
+var ErrDamaged = errors.New("damaged on disk: checksum mismatch")
 
 // sealSize is 32 bits, as blanks and tabs, and a newline.
 const sealSize = 33
 
-// Seal returns data with its checksum behind it. The checksum is white space, with
-// which JSON may end: jq, and releases that know of no seal, read it as before.
+// Seal appends a checksum to data. The checksum is encoded as white space, so that jq
+// and older releases can still read a JSON file.
 func Seal(data []byte) []byte {
 	sum := crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli))
 	out := slices.Grow(bytes.Clone(data), sealSize)
@@ -24,8 +24,8 @@ func Seal(data []byte) []byte {
 	return append(out, '\n')
 }
 
-// Unseal returns what Seal was given, or ErrDamaged. Data without a seal was
-// written by a release that knew none, and is returned as it is.
+// Unseal verifies and removes the checksum added by Seal, or returns ErrDamaged. Data
+// without a checksum, as older releases wrote it, is returned unchanged.
 func Unseal(data []byte) ([]byte, error) {
 	body := data[:max(0, len(data)-sealSize)]
 	blank := 0

@@ -1,8 +1,8 @@
-// Package gossip is the membership of servers and agents: who is there, with
-// which tags, how far away. It is a thin layer over serf with its settings made
-// safe. What it says is a hint: anyone who holds the key can forge it, and a
-// false "failed" happens under load, so nothing may be promoted, fenced or
-// granted because gossip said so.
+// Package gossip tracks the liveness, tags and network distance of servers and agents.
+// It is a thin wrapper around serf with safe settings.
+//
+// Gossip is only a hint. Anyone with the key can forge it, and load can cause false
+// failure reports. It must never be the basis for a promotion, a fence or a lease.
 package gossip
 
 import (
@@ -40,39 +40,39 @@ const (
 // eventQueue bounds events not yet handled; serf waits when it is full.
 const eventQueue = 512
 
-// Config is what Open needs.
+// Config contains the parameters for [Open].
 type Config struct {
 	Name      string            // unique in the cluster: role and id, such as server.s1
-	Cluster   string            // cluster id: others' packets are dropped by this label
+	Cluster   string            // cluster ID; packets with another label are dropped
 	Bind      string            // host:port, UDP and TCP
-	Advertise string            // host:port that others use; empty: Bind's
+	Advertise string            // host:port that other members use; defaults to Bind
 	Host      string            // host, with or without a port, that is advertised if Bind is a wildcard and Advertise is empty
-	Key       []byte            // KeySize bytes; there is no gossip without encryption
-	Tags      map[string]string // 512 bytes in all, encoded
-	Join      []string          // host:port of members; tried again while nobody else is alive
-	Snapshot  string            // directory for serf's memory of members, a mere cache; empty: none
-	Allowed   []string          // CIDRs from which members may be; empty: any
+	Key       []byte            // encryption key of KeySize bytes; required
+	Tags      map[string]string // at most 512 bytes when encoded
+	Join      []string          // host:port of members; retried while no other member is alive
+	Snapshot  string            // optional directory for serf's member cache
+	Allowed   []string          // CIDRs that members may connect from; empty allows all
 	Log       *slog.Logger
 	OnEvent   func(Event) // called in order by Run; must not block
 
 	Transport memberlist.NodeAwareTransport // in tests: internal/memnet; nil: UDP and TCP
 }
 
-// Status is what gossip believes of a member.
+// Status is a member's liveness according to gossip.
 type Status string
 
-// The statuses.
+// Member statuses.
 const (
 	Alive   Status = "alive"
 	Leaving Status = "leaving"
-	Left    Status = "left"   // said goodbye
-	Failed  Status = "failed" // silent to several; perhaps only unreachable
+	Left    Status = "left"   // left gracefully
+	Failed  Status = "failed" // not responding to several members; possibly only partitioned
 )
 
 // Member is one server or agent.
 type Member struct {
 	Name    string
-	Address string // host:port of its gossip
+	Address string // gossip address as host:port
 	Tags    map[string]string
 	Status  Status
 }
@@ -80,17 +80,17 @@ type Member struct {
 // Event is a member whose status or tags changed.
 type Event struct {
 	Member Member
-	Gone   bool // forgotten altogether: left or failed long ago
+	Gone   bool // the member was dropped from the list, long after it left or failed
 }
 
-// Gossip is this member. Its methods may be called concurrently.
+// Gossip is the local member of a gossip pool. It is safe for concurrent use.
 type Gossip struct {
 	cfg    Config
 	serf   *serf.Serf
 	events chan serf.Event
 }
 
-// Open begins to listen and to answer. Run must follow, or Close.
+// Open starts listening for gossip. The caller must then call Run or Close.
 func Open(cfg Config) (*Gossip, error) {
 	if len(cfg.Key) != KeySize {
 		return nil, fmt.Errorf("open gossip: the key has %d bytes, want %d", len(cfg.Key), KeySize)
@@ -159,9 +159,8 @@ func memberlistConfig(cfg Config) (*memberlist.Config, error) {
 // rejoin is the pace at which somebody who is alone looks for others.
 var rejoin = backoff.Policy{Min: 500 * time.Millisecond, Max: 30 * time.Second}
 
-// Run hands out events, and joins while we are alone, until ctx ends; then it
-// falls silent, which others see as a failure. To be seen to leave, call Leave
-// before.
+// Run delivers events, and retries joining while no other member is alive, until ctx
+// is done. Other members then see this one as failed, unless Leave was called first.
 func (g *Gossip) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { g.deliver(ctx); return nil })
@@ -172,7 +171,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	return g.Close()
 }
 
-// Close stops without waiting for anybody to notice.
+// Close stops gossiping without notifying other members.
 func (g *Gossip) Close() error {
 	if err := g.serf.Shutdown(); err != nil {
 		return fmt.Errorf("close gossip: %w", err)
@@ -263,20 +262,20 @@ func (g *Gossip) alone() bool {
 	})
 }
 
-// Join makes us known to members at these addresses; one that answers is
-// enough. It blocks for seconds per address that does not.
+// Join contacts the members at addrs, and succeeds if any responds. It blocks for
+// several seconds per unreachable address.
 func (g *Gossip) Join(addrs []string) (int, error) {
 	n, err := g.serf.Join(addrs, false)
 	if n > 0 {
 		return n, nil
 	}
 	if err == nil {
-		err = errors.New("nobody answered")
+		err = errors.New("no member responded")
 	}
 	return 0, fmt.Errorf("join %s: %w", strings.Join(addrs, ", "), err)
 }
 
-// Leave says goodbye, so that others see "left", not "failed".
+// Leave announces a graceful departure, so that others see "left" instead of "failed".
 func (g *Gossip) Leave() error {
 	if err := g.serf.Leave(); err != nil {
 		return fmt.Errorf("leave: %w", err)
@@ -292,7 +291,7 @@ func (g *Gossip) SetTags(tags map[string]string) error {
 	return nil
 }
 
-// Members is everybody known, ourselves too, by name.
+// Members returns all known members, including this one, ordered by name.
 func (g *Gossip) Members() []Member {
 	ms := g.serf.Members()
 	out := make([]Member, len(ms))
@@ -303,7 +302,7 @@ func (g *Gossip) Members() []Member {
 	return out
 }
 
-// Alive reports whether gossip believes that the member is there.
+// Alive reports whether gossip considers the named member alive.
 func (g *Gossip) Alive(name string) bool {
 	return slices.ContainsFunc(g.serf.Members(), func(m serf.Member) bool {
 		return m.Name == name && m.Status == serf.StatusAlive

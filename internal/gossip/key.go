@@ -51,7 +51,7 @@ func LoadKey(dir string) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read the gossip key: %w", err)
 	case string(sum) != string(sumOf(key)):
-		return nil, fmt.Errorf("%s is damaged, or %s is: copy both from another host of the cluster", path, sumFile)
+		return nil, fmt.Errorf("%s or %s is damaged; copy both from another host of the cluster", path, sumFile)
 	}
 	return key, nil
 }

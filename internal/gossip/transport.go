@@ -69,7 +69,8 @@ func (s *screened) run() {
 func (s *screened) PacketCh() <-chan *memberlist.Packet { return s.packets }
 func (s *screened) StreamCh() <-chan net.Conn           { return s.streams }
 
-// DialAddressTimeout is for exchanges that we begin: the answer is screened, too.
+// DialAddressTimeout opens an outgoing connection whose responses are validated like
+// incoming data.
 func (s *screened) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	c, err := s.NodeAwareTransport.DialAddressTimeout(a, timeout)
 	if err != nil {
@@ -120,7 +121,7 @@ func begins(r io.Reader) ([]byte, error) {
 	}
 	size := uint32(message[1])<<24 | uint32(message[2])<<16 | uint32(message[3])<<8 | uint32(message[4])
 	if message[0] != encrypted || message[5] != encryption || size <= overhead {
-		return nil, errors.New("what it begins with is no encrypted message")
+		return nil, errors.New("the stream does not start with an encrypted message")
 	}
 	return head, nil
 }

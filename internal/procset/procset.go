@@ -1,8 +1,6 @@
-// Package procset finds, signals and outwaits the processes that belong
-// together on this host, whoever started them. A process is known by its number
-// and its start time, so a number that was used again is never mistaken. The
-// package does not know what the processes do, and signals only what its caller
-// found by Find.
+// Package procset finds, signals and waits for sets of local processes, which need not
+// be children of the caller. Processes are identified by PID and start time, so PID
+// reuse is harmless.
 package procset
 
 import (
@@ -23,19 +21,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Proc is what /proc/PID/stat (proc(5)) says of a process.
+// Proc describes a process, as read from /proc/PID/stat.
 type Proc struct {
 	PID, Parent, Session int
 	State                byte // such as 'T', stopped by a signal
 	Threads              int
 	Start                uint64 // ticks since boot
-	Kernel               bool   // a thread of the kernel's own
+	Kernel               bool   // true for kernel threads
 }
 
 // buffers are for what is read of one process after another.
 var buffers = sync.Pool{New: func() any { return new([4 << 10]byte) }}
 
-// Look looks at one process; false: there is none.
+// Look returns the process with the given PID, or false if there is none.
 func Look(pid int) (Proc, bool) {
 	b := buffers.Get().(*[4 << 10]byte) // the line has at most 52 numbers and 16 bytes of a name
 	defer buffers.Put(b)
@@ -106,8 +104,7 @@ func (p *Proc) field(n int, f []byte) (err error) {
 	return err
 }
 
-// Dead reports whether p can do nothing any more: a zombie, unless other
-// threads outlive the first one.
+// Dead reports whether p is a zombie with no running threads.
 func (p Proc) Dead() bool { return (p.State == 'Z' || p.State == 'X') && p.Threads <= 1 }
 
 // Stopped reports whether a signal or a debugger has stopped the process (proc(5)).
@@ -119,8 +116,8 @@ func (p Proc) Alive() bool {
 	return ok && now.Start == p.Start && !now.Dead()
 }
 
-// Find gives every living process of the host but ourselves that is ours. It
-// costs about 10 us a process and what ours costs, and nothing for the kernel's own.
+// Find returns the live processes for which ours returns true, excluding the caller
+// and kernel threads. It takes about 10 µs per process, plus the time spent in ours.
 func Find(ours func(Proc) bool) ([]Proc, error) {
 	kernel := kernelThreads()
 	dir, err := os.Open("/proc")
@@ -164,9 +161,9 @@ func kernelThreads() map[string]bool {
 	return all
 }
 
-// Bears reports whether p was started with one of the settings, NAME=value, in its
-// environment and has not overwritten it. One that we may not look into is another
-// user's.
+// Bears reports whether p's initial environment still contains one of the NAME=value
+// settings. It returns false if the environment is unreadable, as for another user's
+// process.
 func (p Proc) Bears(settings ...string) bool {
 	b := buffers.Get().(*[4 << 10]byte)
 	defer buffers.Put(b)
@@ -182,8 +179,8 @@ func (p Proc) Bears(settings ...string) bool {
 	return false
 }
 
-// Program is the path of p's program, and Directory that in which p works, as
-// the kernel names them; empty where we may not look.
+// Program returns the path of p's executable, and Directory its working directory.
+// Both return "" if access is denied.
 func (p Proc) Program() string   { return p.link("exe") }
 func (p Proc) Directory() string { return p.link("cwd") }
 
@@ -195,7 +192,7 @@ func (p Proc) link(name string) string {
 	return strings.TrimSuffix(to, " (deleted)")
 }
 
-// Resolved is path as the kernel names it.
+// Resolved returns path with symbolic links resolved, as /proc shows it.
 func Resolved(path string) string {
 	if abs, err := filepath.Abs(path); err == nil {
 		path = abs
@@ -206,8 +203,8 @@ func Resolved(path string) string {
 	return path
 }
 
-// Signal sends sig to p, and to no other that got its number since: the
-// descriptor is opened before the look. One that is gone is no error.
+// Signal sends sig to p. It opens a pidfd before checking the start time, so it never
+// signals a process that reused the PID. It returns nil if p has exited.
 func (p Proc) Signal(sig syscall.Signal) error {
 	fd, err := unix.PidfdOpen(p.PID, 0)
 	if err == nil {
@@ -223,8 +220,8 @@ func (p Proc) Signal(sig syscall.Signal) error {
 	return err
 }
 
-// Reap takes p's exit status where p is our child and has ended, and says it in
-// words; empty otherwise. Until then the kernel keeps its entry.
+// Reap collects and describes p's exit status if p is an exited child of this process.
+// Otherwise it returns "".
 func (p Proc) Reap() string {
 	now, ok := Look(p.PID)
 	if !ok || !now.Dead() || now.Start != p.Start || now.Parent != os.Getpid() {
@@ -240,8 +237,7 @@ func (p Proc) Reap() string {
 	return fmt.Sprintf("exited with status %d", ws.ExitStatus())
 }
 
-// Ended waits until p has ended, without polling: its pidfd becomes readable in
-// the runtime's own poller. It returns ctx's error when that comes first.
+// Ended waits on a pidfd until p exits. It returns ctx's error if ctx is done first.
 func (p Proc) Ended(ctx context.Context) error {
 	fd, err := unix.PidfdOpen(p.PID, unix.PIDFD_NONBLOCK)
 	if errors.Is(err, unix.ESRCH) {
@@ -272,16 +268,15 @@ func (p Proc) Ended(ctx context.Context) error {
 	return err
 }
 
-// Kill sends SIGKILL to all that find finds until two looks in a row find
-// nothing: it may be forking while we look. Only then, and when all that were found
-// have ended, it returns nil: one that is ending shows neither program nor
-// environment any more, and has its number and its locks still.
+// Kill sends SIGKILL to the processes that find returns until two consecutive scans
+// are empty, because they may fork during a scan. It also waits for each to exit: an
+// exiting process is invisible to find but still holds its PID and locks.
 func Kill(ctx context.Context, find func() ([]Proc, error)) error {
 	empty, found := 0, map[int]Proc{}
 	for wait := time.Millisecond; ; wait = min(2*wait, 50*time.Millisecond) {
 		left, err := find()
 		if err != nil {
-			return fmt.Errorf("look at the process set: %w", err)
+			return fmt.Errorf("list processes: %w", err)
 		}
 		for _, p := range left {
 			found[p.PID] = p

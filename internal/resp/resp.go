@@ -1,6 +1,7 @@
-// Package resp speaks RESP2, the protocol of Redis (redis.io/docs/reference/protocol-spec),
-// for those who watch or move a server: one connection, one command at a time,
-// each ended by its ctx. It pools nothing, follows no redirect and repeats no command.
+// Package resp is a minimal client for RESP2, the Redis protocol
+// (redis.io/docs/reference/protocol-spec), for probes and drivers. A connection runs
+// one command at a time, bounded by its context. There is no pooling, redirection or
+// retrying.
 package resp
 
 import (
@@ -15,7 +16,7 @@ import (
 	"time"
 )
 
-// Error is what the server answered instead: its first word says of what kind.
+// Error is an error reply from the server. Its first word is the error kind.
 type Error string
 
 func (e Error) Error() string { return string(e) }
@@ -26,7 +27,8 @@ func (e Error) Kind() string {
 	return kind
 }
 
-// Kind is the kind of the server's error in err; empty: the server did not say one.
+// Kind returns the kind of the server error in err, or "" if err is not a server
+// error.
 func Kind(err error) string {
 	if e, ok := errors.AsType[Error](err); ok {
 		return e.Kind()
@@ -41,15 +43,15 @@ const (
 	maxDepth = 8
 )
 
-// Conn is one connection. One goroutine at a time may use it; after an error
-// that is no Error it is of no use.
+// Conn is a connection to a server. It is not safe for concurrent use. Discard it
+// after any error other than an [Error].
 type Conn struct {
 	c net.Conn
 	r *bufio.Reader
 }
 
-// Dial connects to a TCP address or, where it has a slash, a socket, and says who
-// it is; an empty password says nothing.
+// Dial connects to a TCP address, or to a Unix socket if address contains a slash. It
+// authenticates unless password is empty.
 func Dial(ctx context.Context, address, user, password string) (*Conn, error) {
 	network := "tcp"
 	if strings.Contains(address, "/") {
@@ -102,7 +104,7 @@ func (c *Conn) Do(ctx context.Context, args ...string) (any, error) {
 	return nil, fmt.Errorf("%s: %w", args[0], err)
 }
 
-// Text is Do where the reply is one string.
+// Text is like Do, for commands that return a string.
 func (c *Conn) Text(ctx context.Context, args ...string) (string, error) {
 	v, err := c.Do(ctx, args...)
 	if err != nil {
@@ -110,7 +112,7 @@ func (c *Conn) Text(ctx context.Context, args ...string) (string, error) {
 	}
 	s, ok := v.(string)
 	if !ok {
-		return "", fmt.Errorf("%s: answered %T", args[0], v)
+		return "", fmt.Errorf("%s: unexpected reply type %T", args[0], v)
 	}
 	return s, nil
 }
@@ -170,7 +172,7 @@ func read(r *bufio.Reader, depth int) (any, error) {
 	return nil, errProtocol
 }
 
-// Info parses what INFO answers: lines of name:value.
+// Info parses the name:value lines of an INFO reply.
 func Info(text string) map[string]string {
 	out := map[string]string{}
 	for line := range strings.Lines(text) {

@@ -21,8 +21,7 @@ import (
 	"github.com/forestall/forestall/internal/durable"
 )
 
-// Default validities. Servers and agents renew theirs after two thirds; an
-// operator's is made anew.
+// Default certificate lifetimes. Renewal starts after two thirds of the lifetime.
 const (
 	CAValidity     = 10 * 365 * 24 * time.Hour
 	ServerValidity = 90 * 24 * time.Hour // servers and operators
@@ -32,8 +31,8 @@ const (
 // skew is how far a peer's clock may be behind ours.
 const skew = 5 * time.Minute
 
-// ServerName is the DNS name that every server certificate of a cluster has and
-// every client asks for: the name of the role, not of a host.
+// ServerName returns the DNS name in all server certificates of a cluster. Clients
+// verify this name instead of a host name.
 func ServerName(cluster string) string { return "server." + cluster + ".forestall" }
 
 // CA signs certificates of one cluster. It may be used concurrently.
@@ -46,7 +45,7 @@ type CA struct {
 // NewCA makes a certificate authority with a fresh ECDSA P-256 key.
 func NewCA(cluster string) (*CA, error) {
 	if !plain(cluster) {
-		return nil, fmt.Errorf("cluster %q: not a name", cluster)
+		return nil, fmt.Errorf("cluster %q: invalid name", cluster)
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -101,7 +100,7 @@ func ParseCA(certPEM, keyPEM []byte) (*CA, error) {
 		return nil, err
 	}
 	if !cert.IsCA || len(cert.URIs) != 1 || cert.URIs[0].Scheme != "spiffe" {
-		return nil, errors.New("not a certificate authority of Forestall")
+		return nil, errors.New("not a Forestall certificate authority")
 	}
 	if _, err := selfSigned(cert.Raw); err != nil {
 		return nil, err
@@ -111,7 +110,7 @@ func ParseCA(certPEM, keyPEM []byte) (*CA, error) {
 		return nil, err
 	}
 	if pub, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool }); !ok || !pub.Equal(cert.PublicKey) {
-		return nil, errors.New("the key is not the certificate's")
+		return nil, errors.New("the key does not match the certificate")
 	}
 	return &CA{cluster: cert.URIs[0].Host, cert: cert, key: key}, nil
 }
@@ -128,19 +127,19 @@ func (c *CA) Save(dir string) error {
 	return durable.WriteFile(filepath.Join(dir, caFile), c.CertificatePEM(), 0o644)
 }
 
-// Cluster is the id of the cluster it signs for.
+// Cluster returns the ID of the CA's cluster.
 func (c *CA) Cluster() string { return c.cluster }
 
-// CertificatePEM is the CA's own certificate.
+// CertificatePEM returns the CA certificate.
 func (c *CA) CertificatePEM() []byte { return encode("CERTIFICATE", c.cert.Raw) }
 
-// KeyPEM is the CA's private key, to hand to another server over mTLS.
+// KeyPEM returns the CA's private key, for transfer to another server over mutual TLS.
 func (c *CA) KeyPEM() ([]byte, error) { return marshalKey(c.key) }
 
-// Issue signs the key of a PEM request for id, valid now and for validity. Who
-// the caller is allowed to be is the caller's business: names in the request
-// grant nothing, and a URI other than id's is refused. The answer is the chain
-// for node.crt: the certificate, then the CA's.
+// Issue signs a PEM certificate request for id, valid from now for validity. The
+// caller must authorize id. Names in the request are ignored, and a URI other than
+// id's is rejected. Issue returns the chain for node.crt: the new certificate followed
+// by the CA's.
 func (c *CA) Issue(requestPEM []byte, id Identity, dns []string, ips []net.IP, validity time.Duration) ([]byte, error) {
 	req, err := parseRequest(requestPEM)
 	if err != nil {
@@ -148,7 +147,7 @@ func (c *CA) Issue(requestPEM []byte, id Identity, dns []string, ips []net.IP, v
 	}
 	for _, u := range req.URIs {
 		if u.String() != id.String() {
-			return nil, fmt.Errorf("certificate request: asks for %s, but may be %s only", u, id)
+			return nil, fmt.Errorf("certificate request: asks for %s, but only %s is allowed", u, id)
 		}
 	}
 	return c.sign(req.PublicKey, id, dns, ips, validity)
@@ -170,8 +169,8 @@ func parseRequest(requestPEM []byte) (*x509.CertificateRequest, error) {
 	return req, nil
 }
 
-// Reissue signs another certificate with the identity, names and addresses of
-// old, which must be ours, for the key of a new request.
+// Reissue signs a request with the identity, names and addresses of old, which this CA
+// must have issued.
 func (c *CA) Reissue(requestPEM []byte, old *x509.Certificate, validity time.Duration) ([]byte, error) {
 	if err := old.CheckSignatureFrom(c.cert); err != nil {
 		return nil, fmt.Errorf("reissue %s: %w", old.Subject, err)
@@ -188,7 +187,7 @@ func (c *CA) sign(key crypto.PublicKey, id Identity, dns []string, ips []net.IP,
 		return nil, err
 	}
 	if id.Cluster != c.cluster {
-		return nil, fmt.Errorf("identity %s: this CA is of cluster %s", id, c.cluster)
+		return nil, fmt.Errorf("identity %s: this CA belongs to cluster %s", id, c.cluster)
 	}
 	if validity <= 0 {
 		return nil, fmt.Errorf("identity %s: validity %v is not positive", id, validity)
@@ -235,8 +234,9 @@ func withName(name string, more []string) []string {
 	return out
 }
 
-// NewRequest makes a fresh ECDSA P-256 key, in PEM, and a request for it that
-// names id, or nobody where the cluster is not known yet: the token says it.
+// NewRequest generates an ECDSA P-256 key and a certificate request for id, both in
+// PEM. If id has no cluster yet, the request contains no identity and the join token
+// determines it.
 func NewRequest(id Identity) (keyPEM, requestPEM []byte, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -260,7 +260,7 @@ func NewRequest(id Identity) (keyPEM, requestPEM []byte, err error) {
 func serial() (*big.Int, error) {
 	n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
-		return nil, fmt.Errorf("draw a serial number: %w", err)
+		return nil, fmt.Errorf("generate a serial number: %w", err)
 	}
 	return n, nil
 }

@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// ServerConfig is for a server's listener: TLS 1.3, and a client either proves
-// an identity of the CA or is anonymous (enrolment must be reachable; IdentityOf
-// tells them apart). Certificate and CAs follow the files. There are no session
-// tickets: a resumed session would outlive its certificate.
+// ServerConfig returns the TLS 1.3 configuration for a server's listener. Client
+// certificates are verified but optional, so that new nodes can enroll; see
+// [IdentityOf]. The certificate and CAs are reloaded when their files change. Session
+// tickets are disabled, because a resumed session could outlive its certificate.
 func (k *Keeper) ServerConfig(protocols ...string) *tls.Config {
 	base := &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -33,9 +33,9 @@ func (k *Keeper) ServerConfig(protocols ...string) *tls.Config {
 	return base
 }
 
-// ClientConfig is for dialling a server of our own cluster: its chain, its role
-// and its cluster are verified; its host name and address are not. Our
-// certificate follows the files; the CAs are those of this moment.
+// ClientConfig returns the configuration for dialling a server of this cluster. It
+// verifies the server's chain, role and cluster, but not its host name or address. The
+// client certificate is reloaded when its files change; the CAs are not.
 func (k *Keeper) ClientConfig(protocols ...string) *tls.Config {
 	_, roots, id := k.current()
 	return clientConfig(roots, id.Cluster, protocols, func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
@@ -43,8 +43,9 @@ func (k *Keeper) ClientConfig(protocols ...string) *tls.Config {
 	})
 }
 
-// AgentConfig is for dialling the agent of our own cluster that is called name,
-// and has that key (KeyID; empty: any). Its certificate is a client's.
+// AgentConfig returns the configuration for dialling the named agent of this cluster.
+// A non-empty key must match the agent's [KeyID]. The agent presents its client
+// certificate.
 func (k *Keeper) AgentConfig(name, key string, protocols ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -67,15 +68,15 @@ func (k *Keeper) AgentConfig(name, key string, protocols ...string) *tls.Config 
 			case id != want:
 				return fmt.Errorf("peer is %s; want %s", id, want)
 			case key != "" && KeyID(leaf) != key:
-				return fmt.Errorf("peer is %s with another key than the node joined with", id)
+				return fmt.Errorf("peer is %s, but its key differs from the one that the node joined with", id)
 			}
 			return nil
 		},
 	}
 }
 
-// OperatorConfig is ClientConfig for a client that has PEM in hand instead of a
-// directory. The cluster is the certificate's.
+// OperatorConfig is like [Keeper.ClientConfig], but takes PEM data. The cluster is
+// read from the certificate.
 func OperatorConfig(caPEM, chainPEM, keyPEM []byte, protocols ...string) (*tls.Config, error) {
 	cert, err := tls.X509KeyPair(chainPEM, keyPEM)
 	if err != nil {
@@ -86,11 +87,11 @@ func OperatorConfig(caPEM, chainPEM, keyPEM []byte, protocols ...string) (*tls.C
 		return nil, fmt.Errorf("client certificate: %w", err)
 	}
 	if now := time.Now(); now.After(cert.Leaf.NotAfter) {
-		return nil, fmt.Errorf("client certificate: of %s, it ended at %s: get a token from an admin and use forestall login, or forestall-server admin on a server's host", id.Name, cert.Leaf.NotAfter.Format(time.RFC3339))
+		return nil, fmt.Errorf("client certificate of %s expired at %s; get a token from an admin and run forestall login, or run forestall-server admin on a server's host", id.Name, cert.Leaf.NotAfter.Format(time.RFC3339))
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(caPEM) {
-		return nil, errors.New("CA certificate: no certificate in it")
+		return nil, errors.New("CA certificate: no certificate found")
 	}
 	return clientConfig(roots, id.Cluster, protocols, func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		return &cert, nil
@@ -108,8 +109,8 @@ func clientConfig(roots *x509.CertPool, cluster string, protocols []string, own 
 	}
 }
 
-// CAHash is the fingerprint by which a join token names a CA: the SHA-256, in
-// hex, of its certificate's DER.
+// CAHash returns the CA fingerprint used in join tokens: the hex SHA-256 of the DER
+// certificate.
 func CAHash(caPEM []byte) (string, error) {
 	c, err := parseCertificate(caPEM)
 	if err != nil {
@@ -123,9 +124,8 @@ func fingerprint(c *x509.Certificate) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// PinnedConfig is for the first call of somebody who has no CA yet but knows its
-// fingerprint: the server must present a server's certificate, signed by the CA
-// that has this fingerprint. The client is anonymous.
+// PinnedConfig returns the configuration for an anonymous client that knows only the
+// CA's fingerprint. The peer must present a server certificate signed by that CA.
 func PinnedConfig(caHash string, protocols ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -139,7 +139,7 @@ func PinnedConfig(caHash string, protocols ...string) *tls.Config {
 					return verifyPinned(cs, ca)
 				}
 			}
-			return errors.New("the server's CA is not the one that the join token names: wrong server, or the token is of another cluster")
+			return errors.New("the server's CA does not match the join token: wrong server, or the token is from another cluster")
 		},
 	}
 }
@@ -148,7 +148,7 @@ func verifyPinned(cs tls.ConnectionState, ca *x509.Certificate) error {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca)
 	if len(ca.URIs) != 1 {
-		return errors.New("the pinned CA names no cluster")
+		return errors.New("the pinned CA contains no cluster name")
 	}
 	cluster := ca.URIs[0].Host
 	chains, err := cs.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: roots, DNSName: ServerName(cluster)})

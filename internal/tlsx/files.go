@@ -72,13 +72,13 @@ func Load(dir string, log *slog.Logger) (*Keeper, error) {
 	return k, nil
 }
 
-// Identity is who the certificate says we are.
+// Identity returns the identity in the current certificate.
 func (k *Keeper) Identity() Identity {
 	_, _, id := k.current()
 	return id
 }
 
-// Certificate is the one in use, with Leaf set.
+// Certificate returns the current certificate, with Leaf set.
 func (k *Keeper) Certificate() *tls.Certificate {
 	c, _, _ := k.current()
 	return c
@@ -91,7 +91,7 @@ func (k *Keeper) current() (*tls.Certificate, *x509.CertPool, Identity) {
 		k.checked = now
 		if stamp := k.stat(); stamp != k.stamp {
 			if err := k.read(); err != nil {
-				k.log.Warn("certificate files changed but cannot be used; keeping the last", "err", err)
+				k.log.Warn("certificate files changed but cannot be used; keeping the previous certificate", "err", err)
 			} else {
 				k.stamp = stamp
 				k.log.Info("certificate reloaded", "reason", "files changed")

@@ -1,8 +1,8 @@
-// Package tlsx is Forestall's trust: a small certificate authority, identities
-// in SPIFFE URIs, TLS 1.3 settings for servers and clients, and join tokens. A
-// name in a certificate's URI decides who somebody is; host names and addresses
-// decide nothing. It refuses anything below TLS 1.3 and keys other than ECDSA
-// P-256 and P-384 and Ed25519.
+// Package tlsx provides Forestall's certificate authority, SPIFFE identities, TLS
+// configurations and join tokens.
+//
+// A peer's identity comes from the URI in its certificate, never from a host name or
+// address. Only TLS 1.3 and ECDSA P-256, ECDSA P-384 and Ed25519 keys are accepted.
 package tlsx
 
 import (
@@ -27,16 +27,16 @@ const (
 // The access levels of an operator, each including those before it.
 var accesses = []string{"viewer", "operator", "approver", "admin"}
 
-// Identity is who a certificate speaks for: spiffe://CLUSTER/ROLE/NAME, or
+// Identity is the subject of a certificate: spiffe://CLUSTER/ROLE/NAME or
 // spiffe://CLUSTER/operator/ACCESS/NAME.
 type Identity struct {
-	Cluster string // the cluster's id, as in the state
+	Cluster string // cluster ID
 	Role    string // server, agent or operator
 	Name    string // a server's or node's id, or an operator's name
-	Access  string // of an operator: viewer, operator, approver or admin
+	Access  string // for operators: viewer, operator, approver or admin
 }
 
-// URI is the identity as it stands in a certificate.
+// URI returns the identity as a SPIFFE URI.
 func (i Identity) URI() *url.URL {
 	path := "/" + i.Role + "/" + i.Name
 	if i.Role == RoleOperator {
@@ -47,8 +47,8 @@ func (i Identity) URI() *url.URL {
 
 func (i Identity) String() string { return i.URI().String() }
 
-// ParseIdentity reads a SPIFFE URI. It refuses anything that URI would not have
-// written, so that two spellings never name one identity.
+// ParseIdentity parses a SPIFFE URI. It accepts only the canonical form produced by
+// [Identity.URI], so that each identity has one spelling.
 func ParseIdentity(u *url.URL) (Identity, error) {
 	part := strings.Split(strings.TrimPrefix(u.Path, "/"), "/")
 	i := Identity{Cluster: u.Host, Role: part[0], Name: part[len(part)-1]}
@@ -74,7 +74,7 @@ func ParseIdentity(u *url.URL) (Identity, error) {
 // check says whether the parts may stand in a certificate.
 func (i Identity) check() error {
 	if !plain(i.Cluster) || !plain(i.Name) {
-		return fmt.Errorf("identity %q: cluster and name are of a-z, A-Z, 0-9, '-', '_' and '.', 1 to 63 long", i)
+		return fmt.Errorf("identity %q: cluster and name must be 1 to 63 characters from a-z, A-Z, 0-9, '-', '_' and '.'", i)
 	}
 	switch i.Role {
 	case RoleServer, RoleAgent:
@@ -83,10 +83,10 @@ func (i Identity) check() error {
 		}
 	case RoleOperator:
 		if !slices.Contains(accesses, i.Access) {
-			return fmt.Errorf("identity %q: access is one of %s", i, strings.Join(accesses, ", "))
+			return fmt.Errorf("identity %q: access must be one of %s", i, strings.Join(accesses, ", "))
 		}
 	default:
-		return fmt.Errorf("identity %q: role is server, agent or operator", i)
+		return fmt.Errorf("identity %q: role must be server, agent or operator", i)
 	}
 	return nil
 }
@@ -100,8 +100,8 @@ func plain(s string) bool {
 	return len(s) >= 1 && len(s) <= 63 && s != "." && s != ".."
 }
 
-// IdentityOf is who the peer of a connection has proved to be. It is false for
-// an anonymous peer and for one whose certificate was not verified.
+// IdentityOf returns the verified identity of a connection's peer, or false if the
+// peer is anonymous or unverified.
 func IdentityOf(cs tls.ConnectionState) (Identity, bool) {
 	if len(cs.VerifiedChains) == 0 || len(cs.VerifiedChains[0]) == 0 {
 		return Identity{}, false
@@ -110,11 +110,11 @@ func IdentityOf(cs tls.ConnectionState) (Identity, bool) {
 	return i, err == nil
 }
 
-// Issued is when a certificate was, by the clock of who issued it.
+// Issued returns the time at which c was issued, on the issuer's clock.
 func Issued(c *x509.Certificate) time.Time { return c.NotBefore.Add(skew) }
 
-// KeyID names the public key of a certificate: the SHA-256 of it, in hexadecimal.
-// A renewed certificate is of the same key (docs/adr/0025).
+// KeyID returns the hex SHA-256 of a certificate's public key. It does not change on
+// renewal (docs/adr/0058).
 func KeyID(c *x509.Certificate) string {
 	return keyID(c.RawSubjectPublicKeyInfo)
 }
@@ -124,7 +124,7 @@ func keyID(der []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// RequestKeyID is the KeyID of the certificates that answer a request in PEM.
+// RequestKeyID returns the [KeyID] of the key in a PEM certificate request.
 func RequestKeyID(requestPEM []byte) (string, error) {
 	req, err := parseRequest(requestPEM)
 	if err != nil {
@@ -137,7 +137,8 @@ func RequestKeyID(requestPEM []byte) (string, error) {
 	return keyID(der), nil
 }
 
-// CertificateIdentity reads the one URI of a certificate.
+// CertificateIdentity returns the identity in a certificate, which must have exactly
+// one URI.
 func CertificateIdentity(c *x509.Certificate) (Identity, error) {
 	if len(c.URIs) != 1 {
 		return Identity{}, fmt.Errorf("certificate %s: has %d URI names, want one", c.Subject, len(c.URIs))

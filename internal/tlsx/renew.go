@@ -23,11 +23,12 @@ var renewAgain = backoff.Policy{Min: time.Minute, Max: time.Hour}
 // lookAgain bounds one wait: the clock may be set, and stops while a host sleeps.
 const lookAgain = time.Hour
 
-// Renew has a new certificate issued for our key whenever two thirds of its life
-// are over, until ctx ends. Ask hands the request, PEM, to who signs and returns
-// the chain. The key stays: so one file changes, in one step, and no crash can
-// leave a key beside another's certificate (docs/adr/0025). Connections that are
-// open go on; the next handshake shows the new one.
+// Renew renews the certificate whenever two thirds of its lifetime have passed, until
+// ctx is done. ask sends the PEM request to the CA and returns the new chain.
+//
+// The key is reused, so only one file changes and a crash cannot leave a mismatched
+// pair (docs/adr/0058). Open connections are unaffected. New handshakes use the new
+// certificate.
 func (k *Keeper) Renew(ctx context.Context, ask func(ctx context.Context, requestPEM []byte) (chainPEM []byte, err error)) {
 	for tries := 0; ; {
 		wait := min(max(time.Until(k.RenewAt()), 0), lookAgain)
@@ -38,10 +39,10 @@ func (k *Keeper) Renew(ctx context.Context, ask func(ctx context.Context, reques
 			}
 			end := k.Certificate().Leaf.NotAfter.Format(time.RFC3339)
 			if err == nil {
-				k.log.Info("certificate renewed", "reason", "it holds until "+end)
+				k.log.Info("certificate renewed", "reason", "valid until "+end)
 				wait, tries = renewAgain.Min, 0 // a life may be too short to wait for
 			} else {
-				k.log.Warn("certificate not renewed; trying again", "err", err, "reason", "it ends at "+end)
+				k.log.Warn("certificate not renewed; trying again", "err", err, "reason", "expires at "+end)
 				wait = renewAgain.Delay(tries)
 				tries++
 			}
@@ -56,13 +57,14 @@ func (k *Keeper) Renew(ctx context.Context, ask func(ctx context.Context, reques
 	}
 }
 
-// RenewAt is when two thirds of the certificate's life are over.
+// RenewAt returns the time at which two thirds of the certificate's lifetime have
+// passed.
 func (k *Keeper) RenewAt() time.Time {
 	leaf := k.Certificate().Leaf
 	return leaf.NotBefore.Add(leaf.NotAfter.Sub(leaf.NotBefore) * 2 / 3)
 }
 
-// RenewNow does that once, whatever is left of its life.
+// RenewNow renews the certificate immediately.
 func (k *Keeper) RenewNow(ctx context.Context, ask func(context.Context, []byte) ([]byte, error)) error {
 	old := k.Certificate()
 	key, ok := old.PrivateKey.(crypto.Signer)
@@ -81,7 +83,7 @@ func (k *Keeper) RenewNow(ctx context.Context, ask func(context.Context, []byte)
 		return err
 	}
 	if err := k.fits(chain, key); err != nil {
-		return fmt.Errorf("the certificate that was issued: %w", err)
+		return fmt.Errorf("check the issued certificate: %w", err)
 	}
 	if err := durable.WriteFile(filepath.Join(k.dir, certFile), chain, 0o644); err != nil {
 		return err
@@ -103,13 +105,13 @@ func (k *Keeper) fits(chainPEM []byte, key crypto.Signer) error {
 		return errors.New("it is for another key")
 	}
 	if got, err := CertificateIdentity(leaf); err != nil || got != id {
-		return errors.Join(fmt.Errorf("it is of %s, not of %s", got, id), err)
+		return errors.Join(fmt.Errorf("it was issued to %s, not %s", got, id), err)
 	}
 	if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}); err != nil {
 		return err
 	}
 	if !leaf.NotAfter.After(k.Certificate().Leaf.NotAfter) {
-		return fmt.Errorf("it ends at %s, no later than the one in use", leaf.NotAfter.Format(time.RFC3339))
+		return fmt.Errorf("it expires at %s, no later than the one in use", leaf.NotAfter.Format(time.RFC3339))
 	}
 	return nil
 }

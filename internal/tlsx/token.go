@@ -12,17 +12,17 @@ import (
 	"strings"
 )
 
-// JoinToken admits one host or person to a cluster, once: ID.SECRET.CAHASH. The secret is
-// kept nowhere but in the token itself; the state holds its hash.
+// JoinToken is a single-use credential with which a host or user joins a cluster. Its
+// form is ID.SECRET.CAHASH. The cluster stores only a hash of the secret.
 type JoinToken struct {
-	ID     string // names it in the state and in lists
+	ID     string // public identifier
 	Secret string // 32 random bytes in lower-case base32
-	CAHash string // fingerprint of the CA that the node must find
+	CAHash string // fingerprint of the CA that the server must present
 }
 
 var secrets = base32.StdEncoding.WithPadding(base32.NoPadding)
 
-// NewToken makes a token of that id for the cluster of the CA.
+// NewToken generates a token with the given ID for the CA's cluster.
 func NewToken(id string, caPEM []byte) (JoinToken, error) {
 	if !plain(id) {
 		return JoinToken{}, fmt.Errorf("token id %q: letters, digits, '-' and '.' only", id)
@@ -33,7 +33,7 @@ func NewToken(id string, caPEM []byte) (JoinToken, error) {
 	}
 	secret := make([]byte, 32)
 	if _, err := rand.Read(secret); err != nil {
-		return JoinToken{}, fmt.Errorf("draw a secret: %w", err)
+		return JoinToken{}, fmt.Errorf("generate a secret: %w", err)
 	}
 	return JoinToken{ID: id, Secret: strings.ToLower(secrets.EncodeToString(secret)), CAHash: hash}, nil
 }
@@ -59,10 +59,10 @@ func ParseToken(s string) (JoinToken, error) {
 	return t, nil
 }
 
-// String is the token as it is handed to a node: a secret.
+// String returns the full token, including its secret.
 func (t JoinToken) String() string { return t.ID + "." + t.Secret + "." + t.CAHash }
 
-// Hash is what the state keeps: SHA-256 of the secret's text.
+// Hash returns the SHA-256 of the secret, which is what the cluster stores.
 func (t JoinToken) Hash() []byte {
 	sum := sha256.Sum256([]byte(t.Secret))
 	return sum[:]

@@ -1,5 +1,5 @@
-// Package version says which build of Forestall this is. It knows nothing
-// else: what an old server may skip or must refuse is decided by server/fsm.
+// Package version reports the build version. Compatibility between releases is handled
+// by package server/fsm.
 package version
 
 import "runtime/debug"

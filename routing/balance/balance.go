@@ -1,9 +1,10 @@
-// Package balance says which endpoint of a route gets the next piece of work, and
-// takes work from one that is worse off than the others before anybody calls it
-// failed. It only ever lowers what the route gives an endpoint, compares endpoints
-// with each other and never with a fixed limit, and leaves all as it is when all are
-// as bad. It has no clock, reads no payload and knows no network: a router tells it
-// what it saw. docs/adr/0200.
+// Package balance implements adaptive load balancing. It picks an endpoint for each
+// request and shifts traffic away from underperforming endpoints before they are
+// marked failed.
+//
+// It only ever reduces a route's weights. Endpoints are compared with each other, not
+// with fixed thresholds, so nothing changes when all are equally unhealthy. The
+// package has no clock and does no I/O: the router supplies all observations.
 package balance
 
 import (
@@ -43,22 +44,23 @@ const (
 	warmUp  = 10 * time.Second
 )
 
-// Seen is what a router saw of an endpoint since it told last.
+// Seen holds a router's observations of an endpoint since its last report.
 type Seen struct {
-	Answers  int           // that came, or are late
-	Took     time.Duration // all of them together, without the way there and back
-	Late     int           // of them, those that took longer than Balance.Late
-	Failures int           // connections and requests that came to nothing
-	Score    float64       // the Failure Score, percent; 0 where nobody knows it
+	Answers  int           // responses received or overdue
+	Took     time.Duration // total response time, excluding network round trips
+	Late     int           // responses slower than Balance.Late
+	Failures int           // failed connections and requests
+	Score    float64       // Failure Score in percent; 0 if unknown
 }
 
-// Endpoint is one target of a route. The zero value gets nothing.
+// Endpoint is one target of a route. The zero value receives no traffic.
 type Endpoint struct {
-	Weight  int       // of the route, percent
-	Suspect time.Time // until then it is taken only when no other is left
-	Since   time.Time // when it came beside others; zero: it was there from the first on
-	// Near is the part of the work that it gets while all do well, in sum 1. What an
-	// endpoint loses of it goes to all by weight. 0 for all: so does everything.
+	Weight  int       // weight in the route, in percent
+	Suspect time.Time // until this time, the endpoint is picked only as a last resort
+	Since   time.Time // when it was added to existing endpoints; zero for initial endpoints
+	// Near is the endpoint's locality-aware share of traffic while all endpoints are
+	// healthy. The shares sum to 1. Traffic taken from an endpoint is redistributed by
+	// weight. If all shares are 0, only the weights are used.
 	Near float64
 
 	credit  int     // of Pick
@@ -87,17 +89,18 @@ type reason struct {
 func (r reason) String() string {
 	switch {
 	case r.failures > r.late:
-		return fmt.Sprintf("%.0f %% of its requests failed; of the others' %.0f %% went badly", 100*r.failures, 100*r.others)
+		return fmt.Sprintf("%.0f %% of its requests failed (other endpoints: %.0f %% failed or slow)", 100*r.failures, 100*r.others)
 	case r.late > 0:
-		return fmt.Sprintf("%.0f %% of its answers took longer than %s; of the others' %.0f %% went badly", 100*r.late, r.limit.Round(100*time.Microsecond), 100*r.others)
+		return fmt.Sprintf("%.0f %% of its responses took longer than %s (other endpoints: %.0f %% failed or slow)", 100*r.late, r.limit.Round(100*time.Microsecond), 100*r.others)
 	case r.score > 0:
-		return fmt.Sprintf("its Failure Score is %.0f %%, the others' %.0f %%", r.score, r.scores)
+		return fmt.Sprintf("its Failure Score is %.0f %% (other endpoints: %.0f %%)", r.score, r.scores)
 	default:
-		return "it is new"
+		return "new endpoint in slow start"
 	}
 }
 
-// Part is how much of its weight the endpoint gets, in (0, 1], and why not all.
+// Part returns the fraction of its weight that the endpoint receives, in (0, 1], and
+// the reason for any reduction.
 func (e *Endpoint) Part() (part float64, why string) {
 	if part = e.gets(); part == 1 {
 		return 1, ""
@@ -112,21 +115,22 @@ func (e *Endpoint) gets() float64 {
 	return e.part
 }
 
-// Reset gives e a weight alone, which a round of picks follows from its beginning.
+// Reset sets e's weight, and clears its locality share and round-robin credit.
 func (e *Endpoint) Reset(weight int) { e.Weight, e.Near, e.credit = weight, 0, 0 }
 
-// Balance is the endpoints of one route. The zero value has none.
+// Balance holds the load balancing state of one route. The zero value has no
+// endpoints.
 type Balance struct {
 	Ends []Endpoint
-	// Late is the time past which an answer is late, as Weigh found it last; 0: there
-	// is none to compare with.
+	// Late is the threshold for a slow response, as last computed by Weigh. It is 0 if
+	// there is no basis for comparison.
 	Late time.Duration
 
 	at time.Time // of the last Weigh
 }
 
-// Weigh looks at what each endpoint did and sets the part of its weight that it gets
-// until the next time. seen has an entry for each endpoint.
+// Weigh updates each endpoint's effective weight from the latest observations. seen
+// must have one entry per endpoint.
 func (b *Balance) Weigh(seen []Seen, now time.Time) {
 	since := max(now.Sub(b.at), 0)
 	b.at = now
@@ -157,7 +161,7 @@ func (b *Balance) Weigh(seen []Seen, now time.Time) {
 	}
 }
 
-// Trust gives every endpoint all of its weight, until the next Weigh.
+// Trust restores every endpoint's full weight until the next call to Weigh.
 func (b *Balance) Trust() {
 	for i := range b.Ends {
 		b.Ends[i].part = 0

@@ -2,12 +2,14 @@ package balance
 
 import "time"
 
-// Pick returns the index of the endpoint for the next piece of work among those
-// that tried does not hold, suspects last; -1: none is left with a weight. It is
-// smooth weighted round robin, as nginx has it (commit
-// 52327e0627f49dbda1e8db695e63a4b0af4448b1): each pick adds every endpoint's weight
-// to its credit, takes the richest, and charges it with the sum. The order is the
-// same each time, and even within one round.
+// Pick returns the index of the endpoint for the next request, or -1 if no weighted
+// endpoint remains. It skips endpoints for which tried returns true, and picks suspect
+// ones last.
+//
+// It uses the smooth weighted round-robin algorithm of nginx (commit
+// 52327e0627f49dbda1e8db695e63a4b0af4448b1). Each pick adds every endpoint's weight to
+// its credit, selects the highest credit, and subtracts the total weight from it. The
+// order is deterministic and evenly spread.
 func (b *Balance) Pick(tried func(int) bool, now time.Time) int {
 	for _, suspects := range [...]bool{false, true} {
 		may := func(i int) bool {

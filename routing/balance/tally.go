@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// Tally counts what became of one endpoint's requests, for Weigh. A request is judged
-// once: when it ends, or when it is late, whichever comes first; so one that hangs is
-// known in time, and says nothing of the endpoint when it ends at last.
+// Tally counts the outcomes of one endpoint's requests for [Balance.Weigh]. A request
+// is counted once, when it finishes or becomes overdue, so a hung request is noticed
+// promptly.
 type Tally struct {
 	seen Seen
 	late time.Duration // as Take was told; 0: nothing is
 	open []*Request
 }
 
-// Request is one that a Tally judges.
+// Request is a request tracked by a Tally.
 type Request struct {
 	since time.Time
 	over  bool
@@ -23,21 +23,21 @@ type Request struct {
 // Outcome is how a request ended.
 type Outcome int
 
-// The outcomes.
+// Request outcomes.
 const (
 	Answered Outcome = iota
-	Failed           // the endpoint did not answer, or that it cannot
-	GivenUp          // by who asked: that says something only when it was late
+	Failed           // the endpoint did not respond, or returned a server error
+	GivenUp          // the client cancelled; counted only if the request was overdue
 )
 
-// Begin takes a request that waits for an answer since then.
+// Begin starts tracking a request that was sent at since.
 func (t *Tally) Begin(since time.Time) *Request {
 	r := &Request{since: since}
 	t.open = append(t.open, r)
 	return r
 }
 
-// End notes how a request ended; only its first end counts.
+// End records a request's outcome. Repeated calls are ignored.
 func (t *Tally) End(r *Request, how Outcome, now time.Time) {
 	if r.over {
 		return
@@ -57,10 +57,10 @@ func (t *Tally) End(r *Request, how Outcome, now time.Time) {
 	t.seen.Took += took
 }
 
-// Fail notes a request that could not even be sent.
+// Fail records a request that could not be sent.
 func (t *Tally) Fail() { t.seen.Failures++ }
 
-// Take gives what was seen since the last time, and begins anew. late is Balance.Late.
+// Take returns and resets the observations. late is the value of Balance.Late.
 func (t *Tally) Take(late time.Duration, now time.Time) Seen {
 	t.late = late
 	t.open = slices.DeleteFunc(t.open, func(r *Request) bool {

@@ -1,9 +1,9 @@
-// Package dns answers for a zone of its own with the endpoints of groups: A, AAAA
-// and SRV, by weight. It knows what its agent knows, so it goes on while no server
-// answers, and asks no other name server but for endpoints that are given by name.
+// Package dns is an authoritative DNS server that publishes groups' endpoints as
+// weighted A, AAAA and SRV records. It uses the agent's routes, so it keeps working
+// while the servers are down. It queries other name servers only to resolve endpoint
+// host names.
 //
-// It is no fence: whoever asked keeps the answer for its TTL, and longer where a
-// client never asks again.
+// DNS does not fence a former writer: clients cache records for the TTL or longer.
 package dns
 
 import (
@@ -25,22 +25,22 @@ import (
 	"github.com/forestall/forestall/routing/follow"
 )
 
-// Config is what a Server needs.
+// Config contains the parameters for [New].
 type Config struct {
 	Listen string // host:port, for UDP and TCP
 	Zone   string // such as db.example.com
 	Groups []forestall.GroupID
-	TTL    time.Duration // of all records, and of there being none; in whole seconds
-	// Hosts are the names of the zone's servers, as whoever delegates it has them.
-	// Empty: the zone's own name.
+	TTL    time.Duration // TTL of all records and negative responses, in whole seconds
+	// Hosts are the zone's name servers, as listed in the parent zone. The default is the
+	// zone's own name.
 	Hosts []string
 	// Last are the routes known before a restart.
 	Last    []forestall.Route
 	Log     *slog.Logger
-	Metrics prometheus.Registerer // nil: none
+	Metrics prometheus.Registerer // optional
 }
 
-// Server is a routing.Sink. Its methods may be called concurrently; Run once.
+// Server implements routing.Sink. It is safe for concurrent use. Call Run only once.
 type Server struct {
 	*follow.Sink
 	cfg      Config
@@ -52,12 +52,12 @@ type Server struct {
 	routed map[forestall.GroupID][]target
 }
 
-// New makes a server that has the last routes once it runs.
+// New returns a server that serves cfg.Last once Run is called.
 func New(cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, routed: map[forestall.GroupID][]target{},
 		answered: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "forestall_dns_answers_total", Help: "How many DNS queries were answered, by code (NOERROR, NXDOMAIN, SERVFAIL, REFUSED ...)?",
+			Name: "forestall_dns_answers_total", Help: "Number of DNS responses, by response code.",
 		}, []string{"code"}),
 	}
 	if cfg.Metrics != nil {
@@ -103,8 +103,8 @@ func (p *records) String() string {
 	return fmt.Sprintf("DNS name %s.%s", p.group, strings.TrimSuffix(p.server.cfg.Zone, "."))
 }
 
-// Fit answers by r. While an endpoint's name cannot be resolved, what was answered
-// for the same route holds.
+// Fit publishes r. If an endpoint cannot be resolved, earlier records for the same
+// route stay in place.
 func (p *records) Fit(ctx context.Context, r forestall.Route) ([]forestall.EndpointStatus, error) {
 	targets, err := targets(ctx, r)
 	s := p.server
@@ -137,13 +137,13 @@ func targets(ctx context.Context, r forestall.Route) ([]target, error) {
 	return out, nil
 }
 
-// Forget answers no more for the group: this agent does not know where it is.
+// Forget removes the group's records.
 func (p *records) Forget(context.Context) error {
 	p.server.set(func() { delete(p.server.routed, p.group) })
 	return nil
 }
 
-// Run answers until ctx ends.
+// Run serves DNS until ctx is done.
 func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.Sink.Run(ctx) })
@@ -180,7 +180,7 @@ func (s *Server) serve(ctx context.Context, up func()) error {
 	return g.Wait()
 }
 
-var errEnded = errors.New("the server ended")
+var errEnded = errors.New("the DNS server stopped")
 
 // largest is how much goes into one UDP packet at most, whatever a client says that
 // it takes: more would be cut into pieces, which get lost (DNS flag day 2020).
@@ -208,6 +208,6 @@ func (s *Server) ServeDNS(w dns.ResponseWriter, m *dns.Msg) {
 	r.Truncate(size)
 	s.answered.WithLabelValues(dns.RcodeToString[r.Rcode]).Inc()
 	if err := w.WriteMsg(r); err != nil {
-		s.cfg.Log.Debug("DNS answer not sent", "peer", w.RemoteAddr().String(), "err", err)
+		s.cfg.Log.Debug("failed to send DNS response", "peer", w.RemoteAddr().String(), "err", err)
 	}
 }

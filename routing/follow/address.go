@@ -8,8 +8,8 @@ import (
 	"strconv"
 )
 
-// Resolve finds the address of an endpoint's host:port. Of several the least is
-// taken, so that it is the same each time.
+// Resolve resolves an endpoint's host:port. If there are several addresses it returns
+// the lowest, so that the result is stable.
 func Resolve(ctx context.Context, address string) (netip.AddrPort, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {

@@ -1,9 +1,8 @@
-// Package follow has what others own follow routes: it keeps trying, says what came
-// of it, and has nobody wait for what does not answer. What it is that follows, and
-// how that is changed, is its callers' part.
+// Package follow keeps external systems, such as load balancers and DNS zones, in sync
+// with routes. It retries failures, reports status, and does not let an unresponsive
+// system delay a route change. Each integration implements [Place].
 //
-// None of it is a fence: whoever follows a route passes answers on, or leads there,
-// without asking whether the epoch stands.
+// These systems do not check the writer's epoch, so none of them provides fencing.
 package follow
 
 import (
@@ -20,29 +19,29 @@ import (
 	"github.com/forestall/forestall/routing"
 )
 
-// ErrDeaf marks a place that could not be asked at all. Until it was asked with
-// success no route waits for it, nor for the other places of its Sink.
-var ErrDeaf = errors.New("does not answer")
+// ErrDeaf indicates that a target is unreachable. Until it responds again, Apply waits
+// neither for it nor for the other targets of the same Sink.
+var ErrDeaf = errors.New("is not responding")
 
-// Place is what follows the route of one group. Its methods are called by one
-// goroutine at a time.
+// Place is an external target for one group's route. Its methods are never called
+// concurrently.
 type Place interface {
-	fmt.Stringer // for people, such as "HAProxy backend pg"
-	// Fit makes the place as r says, as far as that is ours to do, and returns the
-	// connections that are known there, or why it does not follow. It is called for
-	// each new route, and each second: what differs though r is the same was changed by
-	// others.
+	fmt.Stringer // display name, such as "HAProxy backend pg"
+	// Fit updates the target to match r, where its configuration permits, and returns the
+	// endpoints' connection counts. It is called for each new route and once a second. A
+	// difference while r is unchanged means that the target was modified externally.
 	Fit(ctx context.Context, r forestall.Route) ([]forestall.EndpointStatus, error)
-	// Forget ends that: the group is no more, was released, or is not this node's.
+	// Forget is called when the group is deleted, released or no longer routed by this
+	// node.
 	Forget(ctx context.Context) error
 }
 
-// Config is what a Sink needs.
+// Config contains the parameters for [New].
 type Config struct {
 	Places map[forestall.GroupID]Place
 	// Last are the routes known before a restart: older ones are refused.
 	Last []forestall.Route
-	// Within bounds one attempt at one place. Default 1 s.
+	// Within is the timeout for one attempt on one target. The default is 1 s.
 	Within time.Duration
 	Log    *slog.Logger
 }
@@ -54,7 +53,7 @@ const lookEvery = time.Second
 // on without them.
 const patience = 2 * time.Second
 
-// Sink is a routing.Sink. Its methods may be called concurrently; Run once.
+// Sink implements routing.Sink. It is safe for concurrent use. Call Run only once.
 type Sink struct {
 	cfg    Config
 	wake   chan wish
@@ -88,7 +87,7 @@ type state struct {
 	left  bool // has no route, and was told so
 }
 
-// New makes a sink. Run puts the last routes in force.
+// New returns a sink that applies cfg.Last once Run is called.
 func New(cfg Config) *Sink {
 	if cfg.Within <= 0 {
 		cfg.Within = time.Second
@@ -105,7 +104,7 @@ func New(cfg Config) *Sink {
 	return s
 }
 
-// Run keeps the places as their routes are until ctx ends. It leaves them so.
+// Run keeps the targets in sync until ctx is done. It leaves them unchanged on exit.
 func (s *Sink) Run(ctx context.Context) error {
 	defer close(s.closed)
 	ticks := time.NewTicker(lookEvery)
@@ -124,10 +123,10 @@ func (s *Sink) Run(ctx context.Context) error {
 	}
 }
 
-// Apply makes r the route of its group's place, if it has one, and returns when
-// that was seen to follow it, or why it does not; it is then tried again each
-// second. After two seconds it returns though neither is known: Status tells then.
-// An older version is forestall.ErrConflict.
+// Apply sets the route of the group's target, if there is one, and waits for the first
+// attempt. Failed attempts are retried every second. Apply stops waiting after two
+// seconds, and Status reports the eventual result. An older route is rejected with
+// ErrConflict.
 func (s *Sink) Apply(ctx context.Context, r forestall.Route) error {
 	f := s.of(r.Group)
 	if f == nil {
@@ -186,7 +185,8 @@ func (s *Sink) now(ctx context.Context, f *follower) error {
 	return nil
 }
 
-// Remove forgets the route of a group that is no more, or not this node's.
+// Remove drops the route of a group that was deleted or is no longer routed by this
+// node.
 func (s *Sink) Remove(ctx context.Context, g forestall.GroupID) error {
 	f := s.of(g)
 	if f == nil {
@@ -198,8 +198,8 @@ func (s *Sink) Remove(ctx context.Context, g forestall.GroupID) error {
 	return s.now(ctx, f)
 }
 
-// Status says which routes are in force. One that cannot be put in force is told
-// with its fault, and with its own version: nobody is to wait for it.
+// Status returns the applied routes. A route that could not be applied is reported
+// with its error and its new version, so that operations do not wait for it.
 func (s *Sink) Status() []forestall.RouterStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -286,8 +286,8 @@ func (s *Sink) leave(ctx context.Context, f *follower, old state) {
 func (s *Sink) tell(f *follower, before, now error) {
 	switch {
 	case now != nil && (before == nil || before.Error() != now.Error()):
-		s.cfg.Log.Warn("the route is not followed", "group", f.group, "err", now)
+		s.cfg.Log.Warn("failed to apply route", "group", f.group, "err", now)
 	case now == nil && before != nil:
-		s.cfg.Log.Info("the route is followed again", "group", f.group, "reason", f.place.String())
+		s.cfg.Log.Info("route applied after an earlier failure", "group", f.group, "reason", f.place.String())
 	}
 }

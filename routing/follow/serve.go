@@ -7,11 +7,13 @@ import (
 	"time"
 )
 
-// Service is one that routes are offered by on an address of its own. Another may
-// have that: then it is tried again each second, and the fault is the routes'.
+// Service runs a server that publishes routes on its own address. If it fails, for
+// example because the address is in use, it is retried every second and the error
+// appears in the routes' status.
 type Service struct {
 	Name string // such as DNS
-	// Serve serves until ctx ends or it cannot, and calls up once it does.
+	// Serve runs the server until ctx is done or it fails. It calls up once it is
+	// listening.
 	Serve func(ctx context.Context, up func()) error
 	Log   *slog.Logger
 
@@ -42,14 +44,14 @@ func (s *Service) say(fault error) {
 	defer s.mu.Unlock()
 	switch {
 	case fault != nil && s.fault == nil:
-		s.Log.Warn(s.Name+" is not served", "err", fault)
+		s.Log.Warn(s.Name+" server is not running", "err", fault)
 	case fault == nil:
-		s.Log.Info(s.Name + " is served")
+		s.Log.Info(s.Name + " server is running")
 	}
 	s.fault = fault
 }
 
-// Fault is why nobody is served now; nil: all are.
+// Fault returns the reason why the server is not running, or nil.
 func (s *Service) Fault() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -38,7 +38,7 @@ type slot struct {
 // in the result.
 func place(have []slot, want []target) (map[string]target, error) {
 	if len(want) > len(have) {
-		return nil, fmt.Errorf("%d slots for %d endpoints: give the backend more of them", len(have), len(want))
+		return nil, fmt.Errorf("%d slots for %d endpoints; add server slots to the backend", len(have), len(want))
 	}
 	placed := make(map[string]target, len(want))
 	free := slices.Clone(have)
@@ -74,7 +74,7 @@ func differs(s slot, t *target) string {
 	case t == nil:
 		return fmt.Sprintf("%s is in state %s at %s, not %s", s.name, s.state, s.address, maint)
 	case s.address != t.address:
-		return fmt.Sprintf("%s leads to %s, not to %s at %s", s.name, s.address, t.resource, t.address)
+		return fmt.Sprintf("%s points to %s, not to %s at %s", s.name, s.address, t.resource, t.address)
 	case s.state != t.state:
 		return fmt.Sprintf("%s, for %s, is in state %s, not %s", s.name, t.resource, s.state, t.state)
 	case s.state == ready && s.weight != t.weight:

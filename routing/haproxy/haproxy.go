@@ -1,10 +1,9 @@
-// Package haproxy has an HAProxy follow routes by its runtime API. It writes only
-// the slots of the backends that it is given, and says what became of it: every
-// write is read back, and what others change is shown, or put right.
+// Package haproxy applies routes to HAProxy through its runtime API. It changes only
+// the configured server slots and verifies each write. External changes are reported
+// or reverted.
 //
-// It is no fence. HAProxy asks for no epoch before it passes an answer on, holds no
-// session between two transactions, and after a reload its old process keeps
-// the sessions that it has: docs/adr/0100.
+// HAProxy provides no fencing. It does not check epochs or pause sessions between
+// transactions, and after a reload the old process keeps its sessions.
 package haproxy
 
 import (
@@ -21,27 +20,27 @@ import (
 	"github.com/forestall/forestall/routing/follow"
 )
 
-// Backend says which backend follows a group's route.
+// Backend maps a group to an HAProxy backend.
 type Backend struct {
 	Group   forestall.GroupID
 	Backend string
-	// Slots begins the names of the servers that may be changed; a number follows.
+	// Slots is the name prefix of the managed servers. Each name ends in a number.
 	Slots string
-	// Reassert puts right what others changed. Else it is reported and left, until
-	// the route changes or HAProxy forgets all because it was started anew.
+	// Reassert reverts external changes. Otherwise they are reported and kept until the
+	// route changes or HAProxy restarts.
 	Reassert bool
 }
 
 func (b Backend) String() string { return "HAProxy backend " + b.Backend }
 
-// Config is what a Sink needs.
+// Config contains the parameters for [New].
 type Config struct {
 	Socket   string // HAProxy's stats socket, of level admin
 	Backends []Backend
 	// Last are the routes known before a restart: older ones are refused.
 	Last    []forestall.Route
 	Log     *slog.Logger
-	Metrics prometheus.Registerer // nil: none
+	Metrics prometheus.Registerer // optional
 	// Dial replaces the socket, in tests.
 	Dial func(ctx context.Context) (net.Conn, error)
 }
@@ -75,7 +74,7 @@ type tenant struct {
 	before   counts
 }
 
-// New makes the sink that has HAProxy follow routes.
+// New returns a sink that applies routes to HAProxy.
 func New(cfg Config) *follow.Sink {
 	places := map[forestall.GroupID]follow.Place{}
 	for _, b := range backends(cfg) {
@@ -89,7 +88,7 @@ func backends(cfg Config) (all []*backend) {
 		dial: cfg.Dial, log: cfg.Log,
 		written: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_haproxy_writes_total",
-			Help: "How often was an HAProxy backend written, by group and reason (route, restart: HAProxy had forgotten, drift: others had changed it)?",
+			Help: "Number of HAProxy backend updates, by group and reason: route (new route), restart (HAProxy restarted) or drift (external change).",
 		}, []string{"group", "reason"}),
 	}
 	if h.dial == nil {
@@ -105,13 +104,14 @@ func backends(cfg Config) (all []*backend) {
 	return all
 }
 
-// Forget leaves the backend as it is: a group that was released still serves by it.
+// Forget leaves the backend unchanged, so that a released group keeps serving.
 func (b *backend) Forget(context.Context) error {
 	b.memory = memory{}
 	return nil
 }
 
-// Fit looks at the backend and writes what is not as r says, if that is ours to do.
+// Fit updates the backend to match r. It reverts external changes only if Reassert is
+// set.
 func (b *backend) Fit(ctx context.Context, r forestall.Route) ([]forestall.EndpointStatus, error) {
 	want, err := targets(ctx, r)
 	if err != nil {
@@ -134,13 +134,13 @@ func (b *backend) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpo
 		case seen.process != b.process:
 			reason = "restart"
 		case !b.Reassert:
-			return b.count(r, seen, placed), fmt.Errorf("changed by others, and left so by on_drift: report: %s", strings.Join(differences, "; "))
+			return b.count(r, seen, placed), fmt.Errorf("changed externally and not reverted (on_drift: report): %s", strings.Join(differences, "; "))
 		}
 		if seen, err = b.write(ctx, lines, placed); err != nil {
 			return nil, err
 		}
 		b.written.WithLabelValues(string(b.Group), reason).Inc()
-		b.log.Info("HAProxy backend written", "group", b.Group, "reason", reason+": "+strings.Join(differences, "; "))
+		b.log.Info("HAProxy backend updated", "group", b.Group, "reason", reason+": "+strings.Join(differences, "; "))
 	}
 	ends := b.count(r, seen, placed)
 	b.want, b.process = want, seen.process
@@ -162,7 +162,7 @@ func (b *backend) write(ctx context.Context, lines []string, placed map[string]t
 		return sight{}, err
 	}
 	if _, still := orders(b.Backend.Backend, seen.slots, placed); len(still) > 0 {
-		return sight{}, fmt.Errorf("written without effect: %s; %s", strings.Join(still, "; "), said(answers.String()))
+		return sight{}, fmt.Errorf("the update had no effect: %s; %s", strings.Join(still, "; "), said(answers.String()))
 	}
 	return seen, nil
 }

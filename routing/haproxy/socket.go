@@ -120,7 +120,7 @@ func readState(answer, prefix string) (id string, slots []slot, err error) {
 		slots = append(slots, one)
 	}
 	if len(slots) == 0 {
-		return "", nil, fmt.Errorf("it has no server %s1: add `server-template %s 1-4 127.0.0.1:9 disabled`", prefix, prefix)
+		return "", nil, fmt.Errorf("the backend has no server %s1: add `server-template %s 1-4 127.0.0.1:9 disabled`", prefix, prefix)
 	}
 	return id, slots, nil
 }
@@ -161,8 +161,8 @@ func record(columns, values []string) map[string]string {
 func said(answer string) string {
 	for line := range strings.Lines(answer) {
 		if line = strings.TrimSpace(line); line != "" {
-			return "HAProxy says: " + line[:min(len(line), 200)]
+			return "HAProxy responded: " + line[:min(len(line), 200)]
 		}
 	}
-	return "HAProxy says nothing"
+	return "HAProxy sent an empty response"
 }

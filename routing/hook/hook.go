@@ -1,9 +1,8 @@
-// Package hook has a program or a webhook of somebody else's follow the route of a
-// group: each change is an order that bears the route's epoch and version, and an
-// answer that bears them too is its acknowledgement. The receiver is to refuse an
-// order that is older than the one that it has.
+// Package hook sends a group's route to an external program or webhook. Each request
+// carries the route's epoch and version, and the receiver acknowledges it by returning
+// them. The receiver should reject routes older than its current one.
 //
-// It is no fence: nobody here sees what the receiver does.
+// A hook provides no fencing, because Forestall cannot verify what the receiver does.
 package hook
 
 import (
@@ -23,13 +22,13 @@ import (
 	"github.com/forestall/forestall/routing/follow"
 )
 
-// Config says who follows which group. One of Command and URL is given.
+// Config describes the receiver of one group's route. Set either Command or URL.
 type Config struct {
 	Group     forestall.GroupID
 	Command   []string // a program and its arguments, without a shell
 	URL       string
-	TokenFile string // of a bearer token for URL, read for each request; empty: none
-	Reassert  bool   // order again what others changed
+	TokenFile string // optional file with a bearer token for URL, read on each request
+	Reassert  bool   // resend the route after an external change
 	// Last are the routes known before a restart.
 	Last []forestall.Route
 	Log  *slog.Logger
@@ -64,7 +63,7 @@ type receiver struct {
 	tries int             // that went wrong, in a row
 }
 
-// New makes the sink of one receiver.
+// New returns a sink for one receiver.
 func New(cfg Config) *follow.Sink {
 	p := &receiver{reassert: cfg.Reassert}
 	if len(cfg.Command) > 0 {
@@ -77,13 +76,12 @@ func New(cfg Config) *follow.Sink {
 
 func (p *receiver) String() string {
 	if p.silent.Load() {
-		return p.name + " (acknowledges nothing)"
+		return p.name + " (no acknowledgement)"
 	}
 	return p.name
 }
 
-// Fit orders r, unless that was done; then it looks from time to time whether it
-// is still in force.
+// Fit sends r if it is new. Otherwise it periodically checks that r is still applied.
 func (p *receiver) Fit(ctx context.Context, r forestall.Route) ([]forestall.EndpointStatus, error) {
 	if r.Epoch != p.asked.Epoch || r.Version != p.asked.Version {
 		p.asked, p.done, p.tries, p.next = r, false, 0, time.Time{}
@@ -158,13 +156,13 @@ func (p *receiver) ask(ctx context.Context, verb string, r forestall.Route) (*fo
 // One that has a newer route is right, and forestall.ErrConflict.
 func differs(has *forestall.Route, r forestall.Route) error {
 	if has == nil {
-		return errors.New("it does not say any more which route is in force")
+		return errors.New("the receiver no longer reports its current route")
 	}
 	has.Group = r.Group
 	if news, err := routing.Supersedes(r, *has); err != nil {
-		return fmt.Errorf("it has a newer one: %w", err)
+		return fmt.Errorf("the receiver has a newer route: %w", err)
 	} else if news {
-		return fmt.Errorf("version %d of epoch %d is in force there, not %d of %d", has.Version, has.Epoch, r.Version, r.Epoch)
+		return fmt.Errorf("the receiver has version %d of epoch %d, not version %d of epoch %d", has.Version, has.Epoch, r.Version, r.Epoch)
 	}
 	if has.Endpoints == nil {
 		return nil
@@ -172,7 +170,7 @@ func differs(has *forestall.Route, r forestall.Route) error {
 	byName := func(a, b forestall.Endpoint) int { return cmp.Compare(a.Resource, b.Resource) }
 	has.Endpoints = slices.SortedFunc(slices.Values(has.Endpoints), byName)
 	if !routing.SameWeights(*has, r) {
-		return fmt.Errorf("it leads to %s, not to %s", words(has.Endpoints), words(r.Endpoints))
+		return fmt.Errorf("the receiver routes to %s, not to %s", words(has.Endpoints), words(r.Endpoints))
 	}
 	return nil
 }
@@ -190,7 +188,7 @@ func words(ends []forestall.Endpoint) string {
 	return out
 }
 
-// Forget leaves all as it is: whose it was does not matter to the receiver.
+// Forget leaves the receiver's route unchanged.
 func (p *receiver) Forget(context.Context) error {
 	p.asked, p.done = forestall.Route{}, false
 	return nil

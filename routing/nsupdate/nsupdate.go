@@ -1,9 +1,9 @@
-// Package nsupdate has a name in a zone that others serve follow the route of a group,
-// by dynamic updates (RFC 2136) that are signed with a shared key (TSIG, RFC 8945).
+// Package nsupdate publishes a group's route in an external DNS zone, using dynamic
+// updates (RFC 2136) signed with TSIG (RFC 8945).
 //
-// A TXT record beside the addresses says which route they are of. An update is made
-// only where that is as it was read (RFC 2136, section 2.4.2), so that of several agents
-// none undoes what a newer route did.
+// A TXT record holds the route's epoch and version. Each update is conditional on that
+// record (RFC 2136, section 2.4.2), so concurrent agents never overwrite a newer
+// route.
 package nsupdate
 
 import (
@@ -25,15 +25,15 @@ import (
 	"github.com/forestall/forestall/routing/follow"
 )
 
-// Config says which name follows which group.
+// Config maps a group to a DNS name.
 type Config struct {
 	Group    forestall.GroupID
 	Server   string // the zone's primary, host:port
 	Zone     string // such as example.com
 	Name     string // in the zone, such as shop.example.com
 	TTL      time.Duration
-	KeyFile  string // as tsig-keygen writes it
-	Reassert bool   // undo the changes of others
+	KeyFile  string // TSIG key file in the format of tsig-keygen
+	Reassert bool   // revert external changes
 	// Last are the routes known before a restart.
 	Last []forestall.Route
 	Log  *slog.Logger
@@ -45,7 +45,7 @@ const within = 3 * time.Second
 // lookEvery is how soon another's change is seen.
 const lookEvery = 10 * time.Second
 
-// New makes the sink of one name.
+// New returns a sink for one DNS name.
 func New(cfg Config) *follow.Sink {
 	cfg.Zone, cfg.Name = dns.Fqdn(cfg.Zone), dns.Fqdn(cfg.Name)
 	p := &name{Config: cfg}
@@ -64,7 +64,7 @@ func (p *name) String() string { return fmt.Sprintf("name %s at %s", p.Name, p.S
 // mark is the name of the TXT record that says which route is in force.
 func (p *name) mark() string { return "_forestall." + p.Name }
 
-// Fit makes the name lead where r does.
+// Fit points the name at r's endpoints.
 func (p *name) Fit(ctx context.Context, r forestall.Route) ([]forestall.EndpointStatus, error) {
 	if r.Epoch == p.done.Epoch && r.Version == p.done.Version && time.Now().Before(p.next) {
 		return nil, nil
@@ -84,13 +84,13 @@ func (p *name) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpoint
 	inForce.Group = r.Group
 	news, err := routing.Supersedes(r, inForce)
 	if err != nil {
-		return nil, fmt.Errorf("it leads where a newer one says: %w", err)
+		return nil, fmt.Errorf("the name has a newer route: %w", err)
 	}
 	// While nobody may be led to, the name stays: that there is none would be remembered for longer.
 	drifted := len(wanted) > 0 && !slices.Equal(has, wanted)
 	switch {
 	case drifted && !news && !p.Reassert:
-		return nil, fmt.Errorf("others had it lead to %s, not to %s", list(has), list(wanted))
+		return nil, fmt.Errorf("changed externally to point to %s instead of %s", list(has), list(wanted))
 	case drifted || news:
 		if err := p.update(ctx, key, mark, r, wanted); err != nil {
 			return nil, err
@@ -158,7 +158,7 @@ func (p *name) look(ctx context.Context, k key) (mark *dns.TXT, r forestall.Rout
 				has = append(has, a)
 			case *dns.TXT:
 				if _, err := fmt.Sscanf(strings.Join(x.Txt, ""), "epoch=%d version=%d", &r.Epoch, &r.Version); err != nil {
-					return nil, r, nil, fmt.Errorf("TXT record %s is not ours: delete it, or use another name", p.mark())
+					return nil, r, nil, fmt.Errorf("TXT record %s was not written by Forestall; delete it, or use another name", p.mark())
 				}
 				mark = x
 			}
@@ -200,7 +200,7 @@ func (p *name) update(ctx context.Context, k key, mark *dns.TXT, r forestall.Rou
 	case answer.Rcode == dns.RcodeYXRrset && p.isAlias(ctx, k):
 		return fmt.Errorf("%s is a CNAME and cannot have addresses; delete the CNAME or use another name", p.Name)
 	case answer.Rcode == dns.RcodeNXRrset || answer.Rcode == dns.RcodeYXRrset:
-		return errors.New("another agent updates it at the same time; looking again")
+		return errors.New("concurrent update by another agent; retrying")
 	case answer.Rcode != dns.RcodeSuccess:
 		return fmt.Errorf("the update is refused: %s", dns.RcodeToString[answer.Rcode])
 	}
@@ -216,7 +216,7 @@ func (p *name) exchange(ctx context.Context, k key, m *dns.Msg) (*dns.Msg, error
 	case err != nil && answer == nil:
 		return nil, fmt.Errorf("%w: %w", follow.ErrDeaf, err)
 	case err != nil:
-		return nil, fmt.Errorf("key %s: %w: is it the one that the server has, and are both clocks right?", k.name, err)
+		return nil, fmt.Errorf("key %s: %w; check that the DNS server has the same key and that both clocks are correct", k.name, err)
 	case answer.IsTsig() == nil: // the library verifies only a signature that is present
 		return nil, fmt.Errorf("the response from %s is not signed with key %s; use the address of the zone's primary server", p.Server, k.name)
 	}
@@ -242,12 +242,12 @@ func readKey(path string) (key, error) {
 	}
 	part := keyForm.FindStringSubmatch(string(text))
 	if part == nil {
-		return key{}, fmt.Errorf("%s: not a key as tsig-keygen writes it", path)
+		return key{}, fmt.Errorf("%s: not a key in tsig-keygen format", path)
 	}
 	return key{dns.Fqdn(strings.ToLower(part[1])), dns.Fqdn(strings.ToLower(part[2])), part[3]}, nil
 }
 
-// Forget leaves all as it is: clients of the name go on.
+// Forget leaves the records in place, so that clients keep working.
 func (p *name) Forget(context.Context) error {
 	p.done = forestall.Route{}
 	return nil

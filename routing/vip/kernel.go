@@ -65,7 +65,7 @@ func ask(message []byte) (err error) {
 		return err
 	}
 	if n < unix.NLMSG_HDRLEN+4 || binary.NativeEndian.Uint16(answer[4:]) != unix.NLMSG_ERROR {
-		return fmt.Errorf("the kernel answers %x", answer[:n])
+		return fmt.Errorf("unexpected netlink response %x", answer[:n])
 	}
 	if code := int32(binary.NativeEndian.Uint32(answer[unix.NLMSG_HDRLEN:])); code != 0 { //nolint:gosec // it is signed there
 		return unix.Errno(-code)
@@ -76,7 +76,7 @@ func ask(message []byte) (err error) {
 // announce tells all neighbours that ip is at this interface now.
 func announce(at *net.Interface, ip netip.Addr) (err error) {
 	if len(at.HardwareAddr) != 6 {
-		return fmt.Errorf("%s is no Ethernet: nobody there can be told where %s is", at.Name, ip)
+		return fmt.Errorf("%s is not an Ethernet interface, so %s cannot be announced", at.Name, ip)
 	}
 	kind, protocol := unix.SOCK_DGRAM, 0
 	family := unix.AF_PACKET

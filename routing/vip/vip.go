@@ -1,9 +1,9 @@
-// Package vip has a virtual IP address follow the route of a group: the host that the
-// route leads to most has it, and tells the network so (gratuitous ARP, RFC 5227, or
-// an unsolicited neighbour advertisement, RFC 4861).
+// Package vip assigns a virtual IP address to the host of a group's highest-weighted
+// endpoint. It announces the address with gratuitous ARP (RFC 5227) or an unsolicited
+// neighbour advertisement (RFC 4861).
 //
-// It is no fence: a host that is cut off, or whose agent is gone, may answer for the
-// address for 30 s after another took it.
+// A virtual IP provides no fencing. A host that is partitioned or has lost its agent
+// may keep the address for 30 s after another host takes it.
 package vip
 
 import (
@@ -26,13 +26,13 @@ type Address struct {
 	Group     forestall.GroupID
 	IP        netip.Addr
 	Interface string
-	Reassert  bool // undo the changes of others
+	Reassert  bool // revert external changes
 }
 
-// Config is what New needs.
+// Config contains the parameters for [New].
 type Config struct {
 	Addresses []Address
-	Last      []forestall.Route // known before a restart
+	Last      []forestall.Route // routes stored before a restart
 	Log       *slog.Logger
 }
 
@@ -44,7 +44,7 @@ const lifetime = 30 * time.Second
 // lost.
 const announcements = 5
 
-// New makes a sink that looks after all addresses.
+// New returns a sink that manages the configured addresses.
 func New(cfg Config) *follow.Sink {
 	places := map[forestall.GroupID]follow.Place{}
 	for _, a := range cfg.Addresses {
@@ -63,7 +63,7 @@ type holding struct {
 
 func (h *holding) String() string { return fmt.Sprintf("virtual IP %s at %s", h.IP, h.Interface) }
 
-// Fit takes the address, keeps it or gives it up.
+// Fit adds, refreshes or removes the address according to r.
 func (h *holding) Fit(ctx context.Context, r forestall.Route) ([]forestall.EndpointStatus, error) {
 	wants, err := h.here(ctx, r)
 	if err != nil {
@@ -78,9 +78,9 @@ func (h *holding) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpo
 	known := r.Epoch == h.done.Epoch && r.Version == h.done.Version
 	switch {
 	case known && !h.Reassert && has && !wants:
-		return nil, errors.New("others gave it to this host, where the route does not lead")
+		return nil, errors.New("the address was added externally, but the route does not point to this host")
 	case known && !h.Reassert && !has && wants && !paused:
-		return nil, errors.New("others took it from this host, where the route leads")
+		return nil, errors.New("the address was removed externally, but the route points to this host")
 	case wants:
 		err = h.keep(at, has)
 	case has:
@@ -109,7 +109,7 @@ func (h *holding) here(ctx context.Context, r forestall.Route) (bool, error) {
 		return false, fmt.Errorf("address of %s: %w", most.Resource, err)
 	}
 	if to.Addr() == h.IP {
-		return false, fmt.Errorf("%s is reached at the virtual IP itself: give its node an address that stays", most.Resource)
+		return false, fmt.Errorf("%s uses the virtual IP itself as its address; give its node a fixed address", most.Resource)
 	}
 	all, err := net.InterfaceAddrs()
 	return slices.ContainsFunc(all, func(a net.Addr) bool { return is(a, to.Addr()) }), err
@@ -144,7 +144,7 @@ func (h *holding) keep(at *net.Interface, has bool) error {
 	return announce(at, h.IP)
 }
 
-// Forget gives the address up, if it was taken for a route.
+// Forget removes the address if it was added for a route.
 func (h *holding) Forget(context.Context) error {
 	if h.done.Group == "" {
 		return nil

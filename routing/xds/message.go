@@ -145,7 +145,7 @@ func (codec) Name() string { return "proto" }
 func (codec) Marshal(v any) ([]byte, error) {
 	m, ok := v.(*[]byte)
 	if !ok {
-		return nil, fmt.Errorf("%T is no message of this service", v)
+		return nil, fmt.Errorf("unsupported xDS message type %T", v)
 	}
 	return *m, nil
 }
@@ -153,7 +153,7 @@ func (codec) Marshal(v any) ([]byte, error) {
 func (codec) Unmarshal(data []byte, v any) error {
 	m, ok := v.(*[]byte)
 	if !ok {
-		return fmt.Errorf("%T is no message of this service", v)
+		return fmt.Errorf("unsupported xDS message type %T", v)
 	}
 	*m = append([]byte(nil), data...)
 	return nil

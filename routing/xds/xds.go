@@ -1,9 +1,9 @@
-// Package xds tells gRPC clients, and others that speak Envoy's xDS, where groups are:
-// one aggregated stream (ADS) of listeners, routes, clusters and endpoints, in both of
-// the protocol's variants. It tells what its agent knows, so clients go on, and new
-// ones begin, while no server answers.
+// Package xds publishes routes to gRPC clients and others that use Envoy's xDS
+// protocol. It serves listeners, routes, clusters and endpoints on one aggregated
+// stream (ADS), in both the state-of-the-world and incremental variants. It uses the
+// agent's routes, so it keeps working while the servers are down.
 //
-// It is no fence: a client that cannot be reached goes on as it was told last.
+// xDS provides no fencing: an unreachable client keeps its last configuration.
 package xds
 
 import (
@@ -25,17 +25,17 @@ import (
 	"github.com/forestall/forestall/routing/follow"
 )
 
-// Config is what a Server needs.
+// Config contains the parameters for [New].
 type Config struct {
-	Listen string // host:port; nothing is encrypted, and everybody is told everything
+	Listen string // host:port; there is no encryption or authentication
 	Groups []forestall.GroupID
 	// Last are the routes known before a restart.
 	Last    []forestall.Route
 	Log     *slog.Logger
-	Metrics prometheus.Registerer // nil: none
+	Metrics prometheus.Registerer // optional
 }
 
-// Server is a routing.Sink. Its methods may be called concurrently; Run once.
+// Server implements routing.Sink. It is safe for concurrent use. Call Run only once.
 type Server struct {
 	*follow.Sink
 	cfg     Config
@@ -47,13 +47,13 @@ type Server struct {
 	now *snapshot
 }
 
-// New makes a server that has the last routes once it runs.
+// New returns a server that serves cfg.Last once Run is called.
 func New(cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, now: empty(),
-		streams: prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_xds_streams", Help: "How many xDS clients are told of changes?"}),
+		streams: prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_xds_streams", Help: "Number of open xDS client streams."}),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "forestall_xds_refused_total", Help: "How often did an xDS client refuse what it was told, by its type (listener, route, cluster, endpoints)?",
+			Name: "forestall_xds_refused_total", Help: "Number of updates rejected by xDS clients, by resource type (listener, route, cluster, endpoints).",
 		}, []string{"type"}),
 	}
 	if cfg.Metrics != nil {
@@ -76,8 +76,8 @@ type name struct {
 
 func (n *name) String() string { return "xDS clients of " + string(n.group) }
 
-// Fit tells of r. While an endpoint's name cannot be resolved, clients go on as they
-// were told last.
+// Fit publishes r. If an endpoint cannot be resolved, clients keep their last
+// configuration.
 func (n *name) Fit(ctx context.Context, r forestall.Route) ([]forestall.EndpointStatus, error) {
 	fault := n.server.service.Fault()
 	var all []target
@@ -98,7 +98,7 @@ func (n *name) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpoint
 	return nil, fault
 }
 
-// Forget has the group be no more, for clients.
+// Forget withdraws the group from clients.
 func (n *name) Forget(context.Context) error {
 	n.server.tell(n.group, nil)
 	return nil
@@ -200,7 +200,7 @@ func (s *Server) converse(conn grpc.ServerStream, client *stream, heard <-chan r
 			}
 			if client.hear(r) && r.refusal != "" {
 				s.refused.WithLabelValues(kinds[r.url]).Inc()
-				s.cfg.Log.Warn("an xDS client refuses what it was told, and goes on with what it had", "peer", node, "reason", kinds[r.url], "err", r.refusal)
+				s.cfg.Log.Warn("xDS client rejected an update and keeps its previous configuration", "peer", node, "reason", kinds[r.url], "err", r.refusal)
 			}
 		case <-now.replaced:
 			now = s.newest()

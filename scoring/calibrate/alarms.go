@@ -11,13 +11,13 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Judge is how the alarms of one model did.
+// Judge computes the precision of a model's positive predictions.
 //
-// Where we acted on an alarm nobody may ever know whether it was true. To leave such
-// alarms out would judge a model by those that nobody acted on. So each that is known
-// also stands for the censored ones among those that the same models raised (inverse
-// probability of censoring weights: Robins and Finkelstein 2000). The interval is
-// Wilson's (1927), for as many alarms as those weights are worth (Kish 1965).
+// Acting on a prediction can hide whether it was correct, and omitting such censored
+// predictions would bias the result. Each known outcome is therefore weighted to
+// represent the censored predictions made by the same models (inverse probability of
+// censoring weights; Robins and Finkelstein 2000). The confidence interval is Wilson's
+// (1927), for the effective sample size (Kish 1965).
 func Judge(model string, alarms []forestall.Alarm) forestall.Tally {
 	type group struct{ right, wrong, hidden int }
 	var t forestall.Tally
@@ -77,8 +77,8 @@ func Judge(model string, alarms []forestall.Alarm) forestall.Tally {
 	return t
 }
 
-// Lately is Judge by the newest alarms of a model, as many as it takes to know of
-// forestall.EnoughAlarms whether they were true.
+// Lately is like Judge, but uses only the model's most recent predictions, enough to
+// include forestall.EnoughAlarms known outcomes.
 func Lately(model string, alarms []forestall.Alarm) forestall.Tally {
 	newest := slices.Clone(alarms)
 	slices.SortFunc(newest, func(a, b forestall.Alarm) int { return cmp.Or(b.At.Compare(a.At), cmp.Compare(a.ID, b.ID)) })
@@ -94,33 +94,36 @@ func Lately(model string, alarms []forestall.Alarm) forestall.Tally {
 	return Judge(model, newest)
 }
 
-// Since is the alarms from a time on: a model is judged by what it could have foretold.
+// Since returns the predictions made from the given time on, so that a model is
+// evaluated only over the period in which it ran.
 func Since(at time.Time, alarms []forestall.Alarm) []forestall.Alarm {
 	return slices.DeleteFunc(slices.Clone(alarms), func(a forestall.Alarm) bool { return a.At.Before(at) })
 }
 
-// Merit is why a model may get a say beside the one that makes the score; an error says
-// what it lacks. It must surely be right more often, and more often than not.
+// Merit returns the statistics that justify promoting model, or an error that explains
+// why it does not qualify. The lower confidence bound of its precision must exceed
+// both 50 % and the precision of the base model, acting.
 func Merit(model, acting string, alarms []forestall.Alarm) (forestall.Promotion, error) {
 	t, other := Judge(model, alarms), Judge(acting, alarms)
 	bar := math.Max(0.5, other.Precision)
 	p := forestall.Promotion{Known: t.Known(), Least: int(math.Floor(t.Least * 1000)), Bar: int(math.Ceil(bar * 1000))}
-	above := fmt.Sprintf("the score that acts has %.0f %% (%d of %d)", other.Precision*100, other.True, other.Known())
+	above := fmt.Sprintf("the base model has %.0f %% (%d of %d)", other.Precision*100, other.True, other.Known())
 	if other.Precision < bar {
-		above = "it must be right more often than not"
+		above = "precision must exceed 50 %"
 	}
 	switch lately := Lately(model, alarms); {
 	case p.Known < forestall.EnoughAlarms:
-		return p, fmt.Errorf("the end of %d of its alarms is known, and it takes %d, of which more were true than of those of the score that acts", p.Known, forestall.EnoughAlarms)
+		return p, fmt.Errorf("%d of its predictions have a known outcome; promotion requires %d, with higher precision than the base model", p.Known, forestall.EnoughAlarms)
 	case p.Least <= p.Bar:
-		return p, fmt.Errorf("its precision is %.0f %% (%d of %d), and surely above %.0f %% only; %s", t.Precision*100, t.True, p.Known, t.Least*100, above)
+		return p, fmt.Errorf("its precision is %.0f %% (%d of %d), with a lower confidence bound of only %.0f %%; %s", t.Precision*100, t.True, p.Known, t.Least*100, above)
 	case Fallen(lately, p):
-		return p, fmt.Errorf("of its newest %d alarms %d were true; %s", lately.Known(), lately.True, above)
+		return p, fmt.Errorf("of its last %d predictions, %d were correct; %s", lately.Known(), lately.True, above)
 	}
 	return p, nil
 }
 
-// Fallen reports whether a model does worse by now than what it was promoted over.
+// Fallen reports whether a promoted model's recent precision has dropped below the
+// threshold for its promotion.
 func Fallen(lately forestall.Tally, p forestall.Promotion) bool {
 	return lately.Known() >= forestall.EnoughAlarms && lately.Precision*1000 < float64(p.Bar)
 }

@@ -1,6 +1,6 @@
-// Package calibrate makes probabilities that mean what they say, and measures
-// whether they do. A Map is a pure value, fitted offline from labelled pairs;
-// nothing here learns while it runs.
+// Package calibrate maps raw scores to calibrated probabilities and measures
+// calibration quality. A [Map] is fitted offline from labelled predictions and does
+// not change at run time.
 package calibrate
 
 import (
@@ -14,17 +14,17 @@ import (
 // Map is a monotone piecewise linear curve from raw to calibrated probability.
 // The zero value is the identity.
 type Map struct {
-	X, Y   []float64 // in [0, 1], rising; the same length
-	Source string    // from what it was fitted, for people
+	X, Y   []float64 // increasing values in [0, 1], of equal length
+	Source string    // description of the training data
 }
 
-// Default is the identity: the raw value of model baseline/1 is a noisy-or of
-// forecasts that are probabilities already. TestLives (agent/evidence) measures
-// it on synthetic lives; a fitted curve replaces it with the first labelled outcomes.
+// Default returns the identity map. The raw value of model baseline/1 is a noisy-OR of
+// forecasts that are already probabilities. Tests in agent/evidence measure its
+// calibration on synthetic data.
 func Default() Map { return Map{Source: "identity: no labelled outcomes yet"} }
 
-// At is the calibrated probability of raw p. NaN gives 0; the rest is clamped
-// to [0, 1]. 0 stays 0 and 1 stays 1: a fact needs no calibration.
+// At returns the calibrated probability for p, clamped to [0, 1]. NaN yields 0, and
+// the values 0 and 1 are unchanged.
 func (m Map) At(p float64) float64 {
 	switch {
 	case !(p > 0):
@@ -48,7 +48,7 @@ func (m Map) At(p float64) float64 {
 	return y0 + (y1-y0)*(p-x0)/(x1-x0)
 }
 
-// Check reports why m is not a usable curve; nil when it is.
+// Check returns an error if m is not a valid curve.
 func (m Map) Check() error {
 	if len(m.X) != len(m.Y) {
 		return fmt.Errorf("%d raw and %d calibrated points", len(m.X), len(m.Y))
@@ -58,14 +58,14 @@ func (m Map) Check() error {
 			return fmt.Errorf("point %d (%v, %v) is outside [0, 1]", i, m.X[i], m.Y[i])
 		}
 		if i > 0 && (m.X[i] <= m.X[i-1] || m.Y[i] < m.Y[i-1]) {
-			return fmt.Errorf("point %d (%v, %v) does not rise", i, m.X[i], m.Y[i])
+			return fmt.Errorf("point %d (%v, %v) is not in increasing order", i, m.X[i], m.Y[i])
 		}
 	}
 	return nil
 }
 
-// Pair is one labelled prediction: what was said, and whether it came true
-// within the horizon. Weight 0 counts as 1; censored outcomes get less.
+// Pair is a predicted probability and whether a failure followed within the horizon. A
+// Weight of 0 counts as 1. Censored outcomes should have a lower weight.
 type Pair struct {
 	P      float64
 	Failed bool
@@ -86,10 +86,10 @@ func (p Pair) w() float64 {
 	return 1
 }
 
-// Fit is isotonic regression by pool adjacent violators (Ayer et al. 1955;
-// Zadrozny and Elkan 2002 for calibration), each pool joined by two more
-// outcomes at the rate of all (Platt 1999 for why) so that no probability is ever 0
-// or 1 for lack of data. It needs both outcomes.
+// Fit performs isotonic regression with the pool-adjacent-violators algorithm (Ayer et
+// al. 1955; Zadrozny and Elkan 2002). Each pool is smoothed with two
+// pseudo-observations at the base rate (Platt 1999), so that sparse data never yields
+// 0 or 1. pairs must contain both outcomes.
 func Fit(pairs []Pair, source string) (Map, error) {
 	type pool struct{ x, y, w float64 }
 	sorted := slices.Clone(pairs)
@@ -106,7 +106,7 @@ func Fit(pairs []Pair, source string) (Map, error) {
 	failed := 0.0
 	for i, p := range sorted {
 		if !(p.P >= 0 && p.P <= 1) {
-			return Map{}, fmt.Errorf("pair %d: %v is no probability", i, p.P)
+			return Map{}, fmt.Errorf("pair %d: %v is not a probability", i, p.P)
 		}
 		failed += p.w() * p.y()
 		w := p.w()
@@ -123,7 +123,7 @@ func Fit(pairs []Pair, source string) (Map, error) {
 		total += q.w
 	}
 	if failed == 0 || failed == total {
-		return Map{}, errors.New("calibration needs outcomes of both kinds")
+		return Map{}, errors.New("calibration needs both positive and negative outcomes")
 	}
 	stack := pools[:0:0]
 	for _, q := range pools {
@@ -164,8 +164,8 @@ func Brier(pairs []Pair) float64 {
 // Bin is one bar of a reliability diagram.
 type Bin struct {
 	From, To  float64
-	Weight    float64 // of the pairs in it
-	Predicted float64 // mean of what was said
+	Weight    float64 // total weight of the pairs in the bin
+	Predicted float64 // mean predicted probability
 	Observed  float64 // share that failed
 }
 
@@ -200,7 +200,7 @@ func ECE(pairs []Pair, n int) float64 {
 	return sum / w
 }
 
-// Thin is m with at most n points (n >= 2), evenly drawn from its own.
+// Thin returns m reduced to at most n evenly sampled points. n must be at least 2.
 func (m Map) Thin(n int) Map {
 	if len(m.X) <= n {
 		return m

@@ -1,19 +1,20 @@
-// Package canary judges a new release by what is measured of it and, at the same
-// time, of the old one beside it. It may be asked as often as one likes: however
-// often that is, a release that is no worse fails in no more than the agreed share
-// of rollouts. It decides nothing, keeps no clock and never takes silence for good
-// news: without points there is no verdict.
+// Package canary compares a new release with a concurrently running baseline.
 //
-// How long answers take is compared by ranks, so that no outlier decides (Mann and
-// Whitney, Ann. Math. Statist. 18, 1947), in blocks of points that were taken
-// together, so that what befalls both sides alike, such as a busy hour, counts for
-// neither. Each block is one round of a bet against "it is no worse", which on average
-// wins nothing and exceeds 1/a at any time in at most a share a of all cases (Ville
-// 1939; Waudby-Smith and Ramdas, J. Roy. Statist. Soc. B 86, 2024). However many points
-// a block has it is one round: a host that is slow for some seconds loses few of them.
-// Errors are rare, so each is a bet of its own on whose it is: see Errors.e. A part of each
-// bet is kept for later, so that what becomes worse only when it has more work is found
-// although all was lost until then: see Trial.More.
+// It uses sequential tests, so the verdict can be checked at any time without
+// exceeding the configured false-positive rate. Missing data is inconclusive and never
+// a pass. The package has no clock and takes no action.
+//
+// Latencies are compared by rank, which limits the influence of outliers (Mann and
+// Whitney, Ann. Math. Statist. 18, 1947). Samples taken at the same time form a block,
+// so that effects common to both sides, such as peak load, cancel out. Each block
+// updates an e-value against the hypothesis that the new release is no worse. Under
+// that hypothesis, the e-value ever exceeds 1/a with probability at most a (Ville
+// 1939; Waudby-Smith and Ramdas, J. Roy. Statist. Soc. B 86, 2024). A block counts
+// once regardless of its size, so a brief slowdown has little effect.
+//
+// Errors are rare, so each one updates the error test's e-value individually. Each
+// test reserves some of its weight for later rollout steps, to detect regressions that
+// appear only under more traffic. See [Trial.More].
 package canary
 
 import (
@@ -26,28 +27,27 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Limits are what a verdict goes by. The zero value is not usable: see Default.
+// Limits are the thresholds for a verdict. The zero value is not usable; see
+// [Default].
 type Limits struct {
-	FalseAlarms float64 // share of releases that are no worse and fail all the same, over all looks and metrics
-	Effect      float64 // Cliff's delta from which on a difference matters, in [0, 1]
-	Errors      float64 // share of requests that fail beyond the old release's, from which on it matters
-	Beside      string  // where the other points are from, as people are told
+	FalseAlarms float64 // maximum false-positive rate per rollout, across all checks and metrics
+	Effect      float64 // smallest relevant effect size (Cliff's delta), in [0, 1]
+	Errors      float64 // smallest relevant increase in error rate
+	Beside      string  // phrase that identifies the baseline in messages
 }
 
-// Default are the limits that the rollouts of docs/operate/rollout.md go by. An
-// effect below 0.147 is called negligible by Romano et al. (Florida Association of
-// Institutional Research, 2006).
+// Default returns the limits used for rollouts. Romano et al. (Florida Association of
+// Institutional Research, 2006) classify an effect below 0.147 as negligible.
 func Default() Limits {
-	return Limits{FalseAlarms: 0.01, Effect: 0.147, Errors: 0.001, Beside: "at the old release"}
+	return Limits{FalseAlarms: 0.01, Effect: 0.147, Errors: 0.001, Beside: "on the old release"}
 }
 
-// Margin is what a point of the new release may be worse than one of the old before it
-// counts against it, as a share: no two hosts are alike to the last percent.
+// Margin is the fraction by which a canary sample may be worse than a baseline sample
+// without counting as worse. It allows for differences between hosts.
 const Margin = 0.05
 
-// Block is the least number of points of each side that are compared together: with a
-// probe each second as many seconds. Of more, what is worse by far is found later, and
-// a moment in which one host is slow weighs less.
+// Block is the minimum number of samples per side in one comparison. Larger blocks are
+// less sensitive to brief slowdowns, but detect large regressions later.
 const Block = 3
 
 // doubtful is the e-value from which on a difference that matters is no pass any more:
@@ -64,20 +64,20 @@ const (
 // kept is of how many of the newest points of each side people are told the median.
 const kept = 99
 
-// Metric says what points are of, and what is worse.
+// Metric describes a compared metric and its tolerances.
 type Metric struct {
-	Name  string // such as "an answer takes"
-	Unit  string // seconds are said as a duration, all else as it is
-	Falls bool   // less of it is worse, as of throughput
-	Least int    // points of each side, without which there is no pass; 0: it may be silent
-	// Slack is what a point may be worse, beside Margin, before it counts against the
-	// new release: what nobody would notice, in Unit.
+	Name  string // label used in messages
+	Unit  string // seconds are formatted as a duration; other units are appended to the value
+	Falls bool   // lower values are worse, as for throughput
+	Least int    // samples per side required to pass; 0 makes the metric optional
+	// Slack is an absolute tolerance, in Unit, that applies in addition to Margin.
 	Slack float64
-	// Times is how many times as much a point may be; 0: 1 + Margin.
+	// Times is the tolerated ratio between canary and baseline. The default is 1 + Margin.
 	Times float64
 }
 
-// Points compares one metric of both sides. Make one with its Metric alone.
+// Points compares one metric between baseline and canary. Set only Metric to create
+// one.
 type Points struct {
 	Metric
 	log         [len(stakes)]float64 // of what each bet has become
@@ -87,9 +87,9 @@ type Points struct {
 	open        [2][]float64 // of the block that is being filled
 }
 
-// Add takes points of both sides from the same moment; numbers that are none are left
-// out. A block closes when each side has enough; of a side that waits for the other,
-// only the newest are still of the same moment.
+// Add records concurrent samples from both sides, ignoring invalid numbers. A block is
+// evaluated once both sides have enough samples. While one side waits for the other,
+// only its newest samples are kept.
 func (p *Points) Add(base, canary []float64) {
 	for i, from := range [2][]float64{base, canary} {
 		for _, v := range from {
@@ -142,9 +142,8 @@ func (p *Points) worse(base, canary []float64, factor, slack float64) (u float64
 	return u
 }
 
-// Effect is Cliff's delta: how much likelier it is that a point of the new release is
-// worse than one of the old than the other way round, in [-1, 1] (Cliff, Psychol.
-// Bull. 114, 1993).
+// Effect returns Cliff's delta, in [-1, 1]: the probability that a canary sample is
+// worse than a baseline sample, minus the reverse (Cliff, Psychol. Bull. 114, 1993).
 func (p *Points) Effect() float64 {
 	if p.pairs == 0 {
 		return 0
@@ -197,7 +196,7 @@ func (p *Points) why(l Limits, alarm float64) string {
 	if r != forestall.Fail && min(p.counts[0], p.counts[1]) < max(p.Least, 1) {
 		return few(p.Name+": ", "points", uint64(p.counts[0]), uint64(p.counts[1]), p.Least)
 	}
-	said := fmt.Sprintf("%s %s, %s %s (%d and %d points)", p.Name, p.say(median(p.newest[1])), p.say(median(p.newest[0])), l.Beside, p.counts[1], p.counts[0])
+	said := fmt.Sprintf("%s %s, %s %s (%d and %d samples)", p.Name, p.say(median(p.newest[1])), p.say(median(p.newest[0])), l.Beside, p.counts[1], p.counts[0])
 	if r != forestall.Pass {
 		return fmt.Sprintf("%s: worse in %.0f %% of comparisons%s", said, 50*(1+p.Effect()), chance(r, alarm))
 	}
@@ -216,9 +215,9 @@ func few(of, what string, base, canary uint64, least int) string {
 func chance(r forestall.Judgement, alarm float64) string {
 	switch r {
 	case forestall.Fail:
-		return fmt.Sprintf("; by chance that happens in less than 1 of %.0f cases", 1/alarm)
+		return fmt.Sprintf("; the probability of this by chance is below 1 in %.0f", 1/alarm)
 	case forestall.Inconclusive:
-		return ", which may still be chance"
+		return ", not yet statistically significant"
 	}
 	return ""
 }
@@ -236,13 +235,14 @@ func median(v []float64) float64 {
 	return (s[(len(s)-1)/2] + s[len(s)/2]) / 2
 }
 
-// Count is requests and those of them that failed.
+// Count holds the numbers of total and failed requests.
 type Count struct{ Total, Failed uint64 }
 
-// Errors compares how many requests fail on both sides. Make one with Name and Least.
+// Errors compares error rates between baseline and canary. Set Name and Least to
+// create one.
 type Errors struct {
-	Name         string   // of the requests, such as "probes"
-	Least        int      // requests of each side, without which there is no pass; 0: it may be silent
+	Name         string   // label for the requests, such as "probes"
+	Least        int      // requests per side required to pass; 0 makes the comparison optional
 	open         [2]Count // until both sides were asked
 	base, canary Count
 	log          [len(odds)]float64 // of each bet
@@ -252,7 +252,7 @@ type Errors struct {
 // old: one bet on each.
 var odds = [...]float64{2, 5, 25}
 
-// Add takes what both sides were asked at the same time.
+// Add records both sides' request counts for the same interval.
 func (c *Errors) Add(base, canary Count) {
 	for i, more := range [2]Count{base, canary} {
 		c.open[i].Total += more.Total
@@ -296,14 +296,14 @@ func (c Count) half() Count { return Count{c.Total / 2, c.Failed / 2} }
 
 func percent(share float64) string { return fmt.Sprintf("%.3g %%", 100*share) }
 
-// Trial is one rollout: what both sides are compared by.
+// Trial holds all comparisons of one rollout's canary analysis.
 type Trial struct {
 	Points []*Points
 	Errors []*Errors
 	steps  float64 // that began
 }
 
-// More says that a step begins, in which the new release has more work.
+// More marks the start of a rollout step in which the canary receives more traffic.
 func (t *Trial) More() {
 	t.steps++
 	for _, p := range t.Points {
@@ -337,7 +337,7 @@ func (t *Trial) metrics(l Limits) ([]metric, float64) {
 	return all, l.FalseAlarms / float64(max(len(all), 1))
 }
 
-// Result is the worst that any metric comes to; inconclusive without one.
+// Result returns the worst result of any metric, or inconclusive if there is none.
 func (t *Trial) Result(l Limits) forestall.Judgement {
 	all, alarm := t.metrics(l)
 	if len(all) == 0 {
@@ -355,7 +355,7 @@ func (t *Trial) Result(l Limits) forestall.Judgement {
 	return worst
 }
 
-// Judge is Result with why, in words.
+// Judge is like Result, but includes an explanation.
 func (t *Trial) Judge(l Limits) forestall.Verdict {
 	all, alarm := t.metrics(l)
 	v := forestall.Verdict{Judgement: t.Result(l)}
@@ -370,7 +370,7 @@ func (t *Trial) Judge(l Limits) forestall.Verdict {
 		v.Why += why
 	}
 	if v.Why == "" {
-		v.Why = "nothing is measured of both sides"
+		v.Why = "no metric has samples from both sides"
 	}
 	return v
 }

@@ -1,8 +1,9 @@
-// Package consolidate makes one Failure Score out of a resource's evidence: the
-// probability, in percent, that the resource fails within the horizon, with the
-// class of its cause and the parts that sum to it. It is a pure function of its
-// input; it refuses to be raised by evidence that is old, from the future, or
-// not a number.
+// Package consolidate combines a resource's evidence into its Failure Score: the
+// probability, in percent, of a failure within the horizon. The score includes a cause
+// class and per-signal contributions that sum to it.
+//
+// Scoring is a pure function. Evidence that is expired, dated in the future or NaN is
+// ignored.
 package consolidate
 
 import (
@@ -17,23 +18,24 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// Skew is how far ahead of ours the clock of an agent may be.
+// Skew is how far an agent's clock may be ahead of the server's.
 const Skew = 2 * time.Second
 
-// Input is all that a score depends on.
+// Input holds everything that a score depends on.
 type Input struct {
 	Resource forestall.ResourceID
 	Kind     forestall.Kind
 	Workload string
-	Horizon  time.Duration // the policy's
+	Horizon  time.Duration // prediction horizon from the group's policy
 	Evidence []forestall.Evidence
-	// Peers are the other members that carry work: what all do together is load.
+	// Peers are the group's other active instances. Symptoms common to all are attributed
+	// to load.
 	Peers []Peer
-	// Load is the rate of requests against the usual one; 0: as the evidence
-	// says (detect.SignalLoad), if it does.
+	// Load is the request rate relative to its baseline. If it is 0, the detect.SignalLoad
+	// evidence is used, if present.
 	Load float64
-	// Learned run beside the kind's own model, the newest last. The one that Promoted
-	// names has a say.
+	// Learned lists the models that run alongside the base model, oldest first. Only the
+	// one named by Promoted contributes to the score.
 	Learned  []*Shadow
 	Promoted string
 	Now      time.Time
@@ -45,18 +47,18 @@ type Peer struct {
 	Values   map[string]float64
 }
 
-// Report is a score, with what the planner and people ask beside it.
+// Report is a score with supporting details for the planner and for display.
 type Report struct {
 	Score   forestall.FailureScore
-	Signals int  // that speak for failure, correlated ones counted too
-	Hard    bool // a hard fault is among them
-	Ignored int  // pieces of evidence that were absurd
-	Fresh   int  // that were used
-	// Unusual are the signals that learned models read, and Learned what each made of
-	// them, in percent, by version.
+	Signals int  // signals that indicate failure, including correlated ones
+	Hard    bool // at least one signal is a hard fault
+	Ignored int  // number of invalid evidence items
+	Fresh   int  // number of evidence items used
+	// Unusual holds the anomaly signals that learned models take as input. Learned holds
+	// each model's result in percent, by version.
 	Unusual []float32
 	Learned map[string]float64
-	// Without is what Score.Percent is without the learned model.
+	// Without is the score, in percent, without the learned model's contribution.
 	Without float64
 }
 
@@ -68,14 +70,14 @@ type part struct {
 	e      forestall.Evidence
 }
 
-// Score consolidates. See Consolidate for what else it finds out.
+// Score is like [Consolidate], but returns only the score.
 func Score(in Input) forestall.FailureScore { return Consolidate(in).Score }
 
-// Consolidate weighs each fresh piece of evidence, takes the strongest of each
-// family (signals of one cause are correlated: memory that grows and a heap
-// that grows are one piece of news), and adds the families' hazards, which is
-// their noisy-or (Pearl 1988, section 4.3.2): P = 1 - prod(1 - p). The parts
-// share the calibrated percentage by hazard.
+// Consolidate computes a Failure Score. It weights each fresh evidence item and keeps
+// the strongest in each family of correlated signals, such as memory growth and heap
+// growth. It combines the families by noisy-OR, P = 1 - prod(1 - p), which adds their
+// hazards (Pearl 1988, section 4.3.2). Contributions divide the calibrated score in
+// proportion to hazard.
 func Consolidate(in Input) Report {
 	m := ModelFor(in.Kind, in.Workload)
 	r := Report{Score: forestall.FailureScore{Resource: in.Resource, Horizon: forestall.Duration(in.Horizon), Model: m.Version}}
@@ -121,7 +123,7 @@ func Consolidate(in Input) Report {
 			p.p, r.Hard = 1, true
 		case class == probeFails && fail > 0 && pass > 0: // it works from elsewhere
 			p.cause, p.p = forestall.CausePath, p.p*m.OneVantage
-			p.e.Reason = fmt.Sprintf("%s; passes from %d of %d vantage points: the path", e.Reason, pass, pass+fail)
+			p.e.Reason = fmt.Sprintf("%s; passes from %d of %d probing nodes, which suggests a network problem", e.Reason, pass, pass+fail)
 		case class == probeFails && fail == 1:
 			p.p *= m.OneVantage
 		case followsLoad(e, class) && p.cause == forestall.CauseHost && in.shared(e):
@@ -188,7 +190,7 @@ func voice(s forestall.FailureScore, others []part) (part, bool) {
 	}
 	p := math.Min(x.Percent/100, 1-well)
 	return part{family: "learned", p: p, cause: forestall.CauseHost, e: forestall.Evidence{
-		Signal: detect.SignalUnusual, Reason: fmt.Sprintf("%s says %.0f %%: %s", x.Model, x.Percent, x.Reason),
+		Signal: detect.SignalUnusual, Reason: fmt.Sprintf("%s predicts %.0f %%: %s", x.Model, x.Percent, x.Reason),
 	}}, p > 0
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/forestall/forestall/scoring/hazard"
 )
 
-// Learned is what was learned offline from labelled series: a file that ships.
-// It is made by `forestall backtest --train`, and must pass Check.
+// Learned is a model trained offline on labelled series by `forestall backtest
+// --train`. It must pass Check before use.
 type Learned struct {
 	Version string   `json:"version"`
 	Experts []Expert `json:"experts"`
@@ -21,35 +21,35 @@ type Learned struct {
 // Expert turns the signals of one sort of resource into the probability that it
 // fails within Horizon seconds.
 type Expert struct {
-	Types   []string `json:"types"` // of resources: vm, service, disk, ...
-	Lone    bool     `json:"lone"`  // of one metric
+	Types   []string `json:"types"` // resource types, such as vm, service or disk
+	Lone    bool     `json:"lone"`  // the series are univariate
 	Horizon int64    `json:"horizon_s"`
-	Step    int64    `json:"step_s"` // between the rows that it was learned from
-	// Watch names what makes the signals: Vector (detect.Vector) or History.
+	Step    int64    `json:"step_s"` // seconds between training rows
+	// Watch names the detector that produces the signals: Vector or History.
 	Watch string `json:"watch"`
-	// Scale is how a History reads the metrics; nil with Vector.
+	// Scale normalizes the metrics for History. It is nil for Vector.
 	Scale *detect.Scale `json:"scale,omitempty"`
-	// Parts were each learned without the series that Trained lists at the same
-	// place, so that a score of a series that was learned from is as honest as one
-	// of a series that was not (cross-fitting, Chernozhukov et al. 2018).
+	// Parts holds one model per fold. Parts[i] was trained without the series in
+	// Trained[i], so that training series can be scored without leakage (cross-fitting;
+	// Chernozhukov et al. 2018).
 	Parts   []Part         `json:"parts"`
-	Trained [][]uint32     `json:"trained"`          // fingerprints
-	Spikes  *Voice         `json:"spikes,omitempty"` // nil: they count for nothing
+	Trained [][]uint32     `json:"trained"`          // fingerprints of each fold's held-out series
+	Spikes  *Voice         `json:"spikes,omitempty"` // contribution of spikes; nil ignores them
 	Novelty *Voice         `json:"novelty,omitempty"`
 	Map     *calibrate.Map `json:"map"`
-	// Ceiling is the highest probability that is said; 0: 1. Where every life that
-	// was learned from ended in a failure, all thresholds find all failures, and the
-	// highest, which is the latest, would look best.
+	// Ceiling caps the reported probability; 0 means no cap. It is needed when every
+	// training series ends in failure. All thresholds then detect all failures, and the
+	// highest one, which warns latest, would appear best.
 	Ceiling float64 `json:"ceiling,omitempty"`
-	Left    *Left   `json:"left,omitempty"` // nil: how long it still lasts was not learned
+	Left    *Left   `json:"left,omitempty"` // optional remaining-lifetime model
 }
 
-// Voice says what a signal counts for by itself (detect.Spike, detect.Novelty): as much as
-// the log odds of Parts that are as rare on resources where nothing was wrong. What is
-// below the first of At says nothing.
+// Voice maps a standalone signal (detect.Spike or detect.Novelty) to log odds. A value
+// maps to the output of Parts that is equally rare on healthy resources. Values below
+// At[0] have no effect.
 type Voice struct {
-	At     []float32 `json:"at"`     // rising
-	Margin []float64 `json:"margin"` // not falling
+	At     []float32 `json:"at"`     // in increasing order
+	Margin []float64 `json:"margin"` // non-decreasing
 }
 
 func (s *Voice) check() error {
@@ -58,7 +58,7 @@ func (s *Voice) check() error {
 	}
 	for i := range s.At {
 		if !finite(float64(s.At[i])) || !finite(s.Margin[i]) || i > 0 && (s.At[i] <= s.At[i-1] || s.Margin[i] < s.Margin[i-1]) {
-			return fmt.Errorf("signal %d (%v, %v) does not rise", i, s.At[i], s.Margin[i])
+			return fmt.Errorf("signal %d (%v, %v) is not in increasing order", i, s.At[i], s.Margin[i])
 		}
 	}
 	return nil
@@ -81,21 +81,21 @@ func (s *Voice) margin(x float32) float64 {
 	return s.Margin[i-1] + (s.Margin[i]-s.Margin[i-1])*float64((x-s.At[i-1])/(s.At[i]-s.At[i-1]))
 }
 
-// Left says how many rows are left before the failure.
+// Left predicts the remaining lifetime, in rows.
 type Left struct {
-	Parts  []hazard.Forest `json:"parts"`  // as Expert.Parts
-	Ranges []Range         `json:"ranges"` // rising
+	Parts  []hazard.Forest `json:"parts"`  // one per fold, like Expert.Parts
+	Ranges []Range         `json:"ranges"` // in increasing order
 }
 
-// Range is how many rows were really left where Parts said up to UpTo: nine times
-// of ten between Least and Most.
+// Range is a 90 % prediction interval, from Least to Most rows, for predictions up to
+// UpTo.
 type Range struct {
 	UpTo  float64 `json:"up_to"`
 	Least float64 `json:"least"`
 	Most  float64 `json:"most"`
 }
 
-// What an Expert may watch by.
+// Values of Expert.Watch.
 const (
 	Vector  = "vector"
 	History = "history"
@@ -115,7 +115,7 @@ func (p Part) Margin(x []float32) float64 {
 	return p.Forest.Margin(x)
 }
 
-// Check reports why l cannot be used; nil when it can.
+// Check returns an error if l is not a valid model.
 func (l *Learned) Check() error {
 	for i, p := range l.Experts {
 		if err := p.check(); err != nil {
@@ -132,22 +132,22 @@ func (p *Expert) check() error {
 	case p.Watch != Vector && p.Watch != History:
 		return fmt.Errorf("watch %q: use %s or %s", p.Watch, Vector, History)
 	case len(p.Parts) == 0 || len(p.Trained) != len(p.Parts):
-		return fmt.Errorf("%d parts, %d lists of what they were not learned from", len(p.Parts), len(p.Trained))
+		return fmt.Errorf("%d parts but %d lists of held-out series", len(p.Parts), len(p.Trained))
 	case p.Horizon > 0 && p.Step <= 0:
-		return fmt.Errorf("rows that are %d s apart", p.Step)
+		return fmt.Errorf("invalid row interval of %d s", p.Step)
 	case p.Map == nil:
 		return errors.New("no calibration")
 	case (p.Watch == History) != (p.Scale != nil):
-		return errors.New("a scale belongs to a history, and a history needs one")
+		return errors.New("a scale is required for the history detector and not allowed otherwise")
 	case (p.Spikes != nil || p.Novelty != nil) && p.Watch != Vector:
-		return errors.New("only a vector tells spikes and what is novel")
+		return errors.New("spike and novelty signals require the vector detector")
 	case !(p.Ceiling >= 0 && p.Ceiling <= 1):
-		return fmt.Errorf("ceiling %v is no probability", p.Ceiling)
+		return fmt.Errorf("ceiling %v is not a probability", p.Ceiling)
 	}
 	for _, q := range p.Parts {
 		switch {
 		case (q.Line == nil) == (q.Forest == nil):
-			return errors.New("a part is a line or a forest")
+			return errors.New("each part must be either a linear model or a forest")
 		case q.Line != nil:
 			if err := q.Line.Check(); err != nil {
 				return err
@@ -162,7 +162,7 @@ func (p *Expert) check() error {
 		}
 	}
 	if p.Watch == Vector && !slices.Equal(p.Parts[0].Names(), detect.Signals()) {
-		return errors.New("it reads other signals than agents give now: learn it anew")
+		return errors.New("the model's signals differ from those that agents report; retrain it")
 	}
 	for _, v := range []*Voice{p.Spikes, p.Novelty} {
 		if v == nil {
@@ -182,14 +182,14 @@ func (p *Expert) check() error {
 	}
 	if p.Left != nil {
 		if len(p.Left.Parts) != len(p.Parts) || len(p.Left.Ranges) == 0 {
-			return fmt.Errorf("%d parts and %d ranges for what is left", len(p.Left.Parts), len(p.Left.Ranges))
+			return fmt.Errorf("the remaining-lifetime model has %d parts and %d ranges", len(p.Left.Parts), len(p.Left.Ranges))
 		}
 		for _, f := range p.Left.Parts {
 			if err := f.Check(); err != nil {
 				return err
 			}
 			if !slices.Equal(f.Names, p.Parts[0].Names()) {
-				return errors.New("what is left is read from other signals")
+				return errors.New("the remaining-lifetime model reads different signals")
 			}
 		}
 	}
@@ -204,8 +204,8 @@ func (p Part) Names() []string {
 	return p.Forest.Names
 }
 
-// Find is the expert for a resource: of its type and number of metrics, and
-// among those the one whose horizon is nearest. nil: there is none.
+// Find returns the expert for a resource type and series shape (univariate if lone)
+// whose horizon is closest, or nil if there is none.
 func (l *Learned) Find(kind string, lone bool, horizon int64) *Expert {
 	var best *Expert
 	off := math.Inf(1)
@@ -221,8 +221,8 @@ func (l *Learned) Find(kind string, lone bool, horizon int64) *Expert {
 	return best
 }
 
-// Fold is the part that was learned without the series of that fingerprint; -1:
-// all were.
+// Fold returns the index of the part that was trained without the given series, or -1
+// if the series was not in the training data.
 func (p *Expert) Fold(fingerprint uint32) int {
 	return slices.IndexFunc(p.Trained, func(t []uint32) bool {
 		_, found := slices.BinarySearch(t, fingerprint)
@@ -230,8 +230,8 @@ func (p *Expert) Fold(fingerprint uint32) int {
 	})
 }
 
-// Raw is the probability for signals x before calibration, by one part, or by all
-// where fold is -1.
+// Raw returns the uncalibrated probability for signals x from the given fold, or from
+// all folds if fold is -1.
 func (p *Expert) Raw(x []float32, fold int) float64 {
 	margin := 0.0
 	if fold >= 0 {
@@ -250,9 +250,9 @@ func (p *Expert) Raw(x []float32, fold int) float64 {
 	return hazard.Probability(margin)
 }
 
-// Probability is the calibrated probability of a failure within the horizon, in
-// [0, 1]. A higher Raw always gives a higher one: a flat stretch of the calibration
-// must not hide which of two resources is worse.
+// Probability returns the calibrated probability of a failure within the horizon. It
+// increases strictly with Raw, so that a flat calibration segment does not hide which
+// of two resources is worse.
 func (p *Expert) Probability(x []float32, fold int) float64 {
 	const tilt = 1e-3
 	raw := p.Raw(x, fold)
@@ -263,8 +263,8 @@ func (p *Expert) Probability(x []float32, fold int) float64 {
 	return said
 }
 
-// Rows is how many rows are left before the failure, and the range that holds
-// nine of ten, for signals x as for Raw.
+// Rows returns the predicted number of rows until failure and its 90 % interval. The
+// arguments are those of [Expert.Raw].
 func (l *Left) Rows(x []float32, fold int) (rows float64, r Range) {
 	if fold >= 0 {
 		rows = l.Parts[fold].Margin(x)

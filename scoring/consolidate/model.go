@@ -16,16 +16,16 @@ const (
 	probeFails = "probe"
 )
 
-// Model is a consolidation model: a value, so that a new one can run beside
-// the one that decides.
+// Model holds the parameters for combining evidence into a score.
 type Model struct {
 	Version string
-	// Weight is the probability of failure within the horizon that a signal of
-	// full strength gives by itself, by class.
+	// Weight is, per signal class, the failure probability that one full-strength signal
+	// implies.
 	Weight map[string]float64
-	// OneVantage is the discount of a probe that fails from one point only.
+	// OneVantage is the discount factor for a probe that fails from only one node.
 	OneVantage float64
-	// HalfLife of evidence older than Report: what is older counts half.
+	// HalfLife is the half-life of evidence's weight once it is older than the Report
+	// interval.
 	HalfLife, Report time.Duration
 	Map              calibrate.Map
 }
@@ -65,7 +65,8 @@ var models = map[Key]Model{
 	{forestall.Service, ""}: baseline,
 }
 
-// ModelFor finds the model of a workload, else of its kind, else the default.
+// ModelFor returns the model for a workload, falling back to its kind and then to the
+// default.
 func ModelFor(kind forestall.Kind, workload string) Model {
 	for _, k := range []Key{{kind, workload}, {kind, ""}} {
 		if m, ok := models[k]; ok {

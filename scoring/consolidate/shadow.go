@@ -13,15 +13,15 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// Shadow is the part of a Learned that runs on a cluster, beside the model that
-// makes the score. Its zero value, and nil, say nothing.
+// Shadow is the part of a [Learned] model that runs in a cluster, alongside the base
+// model. A zero or nil Shadow makes no predictions.
 type Shadow struct {
 	version string
 	expert  *Expert
 }
 
-// Shadow picks the expert for what agents watch: a host together with what runs on it,
-// whatever its kind, in rows of which the horizon has detect.Ahead.
+// Shadow selects the expert that fits agents' data: the metrics of a host and its
+// workload, with a horizon of detect.Ahead rows.
 func (l *Learned) Shadow() *Shadow {
 	s := &Shadow{version: l.Version}
 	if i := slices.IndexFunc(l.Experts, func(p Expert) bool {
@@ -32,13 +32,13 @@ func (l *Learned) Shadow() *Shadow {
 	return s
 }
 
-// Version names the model; empty: there is none.
+// Version returns the model's version, or "" if there is no model.
 func (s *Shadow) Version() string { return s.version }
 
-// Trained says on what it was, in words.
+// Trained describes the training data.
 func (s *Shadow) Trained() string {
 	if s.expert == nil {
-		return "nothing that agents watch"
+		return "no data of the kind that agents collect"
 	}
 	series := 0
 	for _, of := range s.expert.Trained {
@@ -47,7 +47,7 @@ func (s *Shadow) Trained() string {
 	return fmt.Sprintf("%d labelled series of %s", series, strings.Join(s.expert.Types, ", "))
 }
 
-// Parameters are all that s is: Parse reads them.
+// Parameters serializes s for [Parse].
 func (s *Shadow) Parameters() ([]byte, error) {
 	l := Learned{Version: s.version}
 	if s.expert != nil {
@@ -56,7 +56,8 @@ func (s *Shadow) Parameters() ([]byte, error) {
 	return json.Marshal(l)
 }
 
-// Parse reads Parameters; an error says why this release cannot.
+// Parse decodes the output of [Shadow.Parameters]. It fails if this release cannot run
+// the model.
 func Parse(parameters []byte) (*Shadow, error) {
 	l := new(Learned)
 	if err := json.Unmarshal(parameters, l); err != nil {
@@ -68,25 +69,24 @@ func Parse(parameters []byte) (*Shadow, error) {
 	return l.Shadow(), nil
 }
 
-// Offered is the part for clusters of a model that somebody brings, as Write made it,
-// once its content is what its version says.
+// Offered returns the Shadow of a user-supplied model file written by [Learned.Write].
+// It verifies that the content matches the version hash.
 func Offered(file []byte) (*Shadow, error) {
 	l, err := read(bytes.NewReader(file), 16<<20)
 	if err != nil {
 		return nil, err
 	}
 	if is, err := l.Hash(); err != nil || is != l.Version {
-		return nil, fmt.Errorf("the model is called %q, and its content makes it %s: bring the file as forestall backtest --train wrote it", l.Version, is)
+		return nil, fmt.Errorf("the model's version is %q, but its content hashes to %s; use the unmodified file from forestall backtest --train", l.Version, is)
 	}
 	s := l.Shadow()
 	if s.expert == nil {
-		return nil, fmt.Errorf("the model has no part for what agents watch: train it on sets of type %s with several metrics and a horizon of %d rows, as forestall backtest import --horizon 30m makes them", forestall.VM, detect.Ahead)
+		return nil, fmt.Errorf("the model does not cover the data that agents collect; train it on data sets of type %s with several metrics and a horizon of %d rows, as created by forestall backtest import --horizon 30m", forestall.VM, detect.Ahead)
 	}
 	return s, nil
 }
 
-// Readable reports whether a learned model can read the signals of a piece of evidence,
-// or there are none.
+// Readable reports whether signals is empty or is valid input for a learned model.
 func Readable(signals []float32) bool {
 	const most = 1e6 // those of a detect.Vector stay below 100
 	return len(signals) == 0 || len(signals) == detect.Width &&
@@ -114,7 +114,7 @@ func (s *Shadow) score(evidence []forestall.Evidence, now time.Time) (*forestall
 	}
 	p := s.expert.Probability(newest.Signals, -1)
 	if !finite(p) { // weights can be such that two of them make no number
-		out.Reason = "it makes no number of what it reads"
+		out.Reason = "the model returned NaN for these signals"
 		return out, nil
 	}
 	out.Known, out.Percent = true, math.Round(p*100*perPercent)/perPercent

@@ -15,10 +15,10 @@ import (
 //go:embed learned.json.gz
 var shipped []byte
 
-// Shipped is the model that this release comes with.
+// Shipped returns the model embedded in this release.
 func Shipped() (*Learned, error) { return Read(bytes.NewReader(shipped)) }
 
-// Read takes a model as Write made it, and checks it.
+// Read decodes and validates a model written by [Learned.Write].
 func Read(r io.Reader) (*Learned, error) { return read(r, 64<<20) }
 
 // read takes so many bytes of JSON at most.
@@ -37,7 +37,8 @@ func read(r io.Reader, most int64) (*Learned, error) {
 	return l, nil
 }
 
-// Hash is the version that l gets by all that it is: the same rows give the same one.
+// Hash returns a version derived from l's content. The same training data yields the
+// same version.
 func (l *Learned) Hash() (string, error) {
 	nameless := *l
 	nameless.Version = ""

@@ -1,6 +1,6 @@
-// Package cost weighs acting against waiting, in integers: what a move is
-// expected to save, and what a standby costs while it is kept. It knows no
-// currency and refuses floats, so that every server gets the same answer.
+// Package cost compares the expected benefit of a move with the cost of keeping a
+// standby. It is independent of currency and uses only integers, so that every server
+// computes the same result.
 package cost
 
 import (
@@ -11,15 +11,15 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Expected is p x loss x efficacy: what acting is expected to save. p and
-// efficacy are permille, clamped to [0, 1000]; a negative loss saves nothing.
-// It rounds down and never overflows.
+// Expected returns the expected benefit of acting: p × loss × efficacy. p and
+// efficacy are in permille and clamped to [0, 1000]. A negative loss yields 0. The
+// result is rounded down and never overflows.
 func Expected(p int, loss forestall.Money, efficacy int) forestall.Money {
 	return share(max(loss, 0), uint64(clamp(p)*clamp(efficacy)), 1_000_000)
 }
 
-// Keep is the cost of something with the given price per hour, kept for d. It
-// rounds up to the next thousandth, saturates, and is 0 for a negative d.
+// Keep returns the cost of d at an hourly price, rounded up to a thousandth. It
+// saturates on overflow and returns 0 for a negative d.
 func Keep(hourly forestall.Money, d time.Duration) forestall.Money {
 	if hourly <= 0 || d <= 0 {
 		return 0

@@ -1,14 +1,14 @@
-// Package detect holds streaming detectors: a few floats of state per series,
-// O(1) per sample, no allocation, no clock. Each says what it saw and, above
-// all, whether it knows enough to say anything; none decides what it means.
+// Package detect implements streaming anomaly detectors. They use constant memory and
+// time per sample, do not allocate, and have no clock. Each reports its observation
+// and whether it has enough data. Interpretation is left to the caller.
 //
-//	detector  state   per sample  method
-//	Level     56 B    ~5 ns       robust location and scale, frozen beside adaptive
-//	Shift     32 B    ~3 ns       CUSUM of standardised values (Page 1954)
-//	Rate      24 B    ~2 ns       Beta posterior of a share, with forgetting
-//	Load      ~150 B  ~10 ns      request rate against its usual
-//	Vector    0.5 KiB ~250 ns     all metrics of a resource together; a metric
-//	History   64 B    ~120 ns     the whole life of what wears out; a metric
+//	detector  state    per sample  method
+//	Level     56 B     ~5 ns       robust location and scale, frozen and adaptive
+//	Shift     32 B     ~3 ns       CUSUM of standardised values (Page 1954)
+//	Rate      24 B     ~2 ns       Beta posterior of a ratio, with decay
+//	Load      ~150 B   ~10 ns      request rate relative to its baseline
+//	Vector    0.5 KiB  ~250 ns     multivariate anomalies (costs per metric)
+//	History   64 B     ~120 ns     lifetime wear features (costs per metric)
 package detect
 
 import (
@@ -20,17 +20,17 @@ import (
 // warm is how many samples a baseline takes before it is believed.
 const warm = 8
 
-// Level follows location and scale by Huberised exponential averages (Huber
-// 1964; as in Gelper, Fried and Croux 2010), and keeps beside them the ones it
-// first settled on. The frozen pair is the normal: a slow drift moves the
-// adaptive one only, and so is not learned away. The zero value is empty.
+// Level tracks a series' location and scale with Huberised exponential averages (Huber
+// 1964; Gelper, Fried and Croux 2010). It also freezes the values reached after
+// warm-up as a baseline, so that slow drift remains detectable. The zero value is
+// ready to use.
 type Level struct {
 	n                int
 	loc, dev         float64
 	baseLoc, baseDev float64
 }
 
-// Observe takes a finite value.
+// Observe adds a sample, which must be finite.
 func (l *Level) Observe(v float64) {
 	l.n++
 	d := v - l.loc
@@ -60,13 +60,13 @@ func (l *Level) Known() bool { return l.n >= warm }
 // Unseen reports that nothing was observed yet.
 func (l *Level) Unseen() bool { return l.n == 0 }
 
-// Base is the frozen location; 0 before Known.
+// Base returns the baseline location, or 0 until Known is true.
 func (l *Level) Base() float64 { return l.baseLoc }
 
-// Now is the adaptive location.
+// Now returns the adaptive location.
 func (l *Level) Now() float64 { return l.loc }
 
-// Z is how many frozen scales v lies above the frozen location; 0 before Known.
+// Z returns the z-score of v relative to the baseline, or 0 until Known is true.
 func (l *Level) Z(v float64) float64 {
 	if !l.Known() {
 		return 0
@@ -74,20 +74,20 @@ func (l *Level) Z(v float64) float64 {
 	return (v - l.baseLoc) / l.floor(l.baseLoc, l.baseDev)
 }
 
-// Rebase makes what is seen now the normal. Only a cause outside the series
-// justifies it: a restart, a deploy, a lasting change of load.
+// Rebase makes the current estimates the baseline. Call it only for an external cause,
+// such as a restart, a deployment or a lasting change in load.
 func (l *Level) Rebase() { l.baseLoc, l.baseDev = l.loc, l.dev }
 
-// Shift is a two-sided CUSUM of standardised values (Page 1954): slack 0.75,
-// so that shifts of about 1.5 scales are found soonest, alarm at 6.
-// Onset is when the sum that alarms began to rise: the change point.
+// Shift detects level shifts with a two-sided CUSUM of z-scores (Page 1954). Its slack
+// of 0.75 is tuned for shifts of about 1.5 standard deviations, and its threshold is
+// 6. The reported change point is the time at which the sum began to rise.
 type Shift struct {
 	up, down       float64
 	upAt, downAt   float64
 	raised, fallen bool
 }
 
-// Observe takes z at time t (seconds, any origin).
+// Observe adds the z-score for time t, in seconds from any origin.
 func (s *Shift) Observe(t, z float64) {
 	const slack, alarm, cap = 0.75, 6, 60
 	z = math.Max(-6, math.Min(6, z))
@@ -109,11 +109,11 @@ func (s *Shift) Up() (since float64, yes bool) { return s.upAt, s.raised }
 // Down reports a lasting fall, and the time at which it began.
 func (s *Shift) Down() (since float64, yes bool) { return s.downAt, s.fallen }
 
-// Rate is the share of a stream of trials that failed, with the older half
-// forgotten every five seconds.
+// Rate estimates a failure ratio. Observations decay with a half-life of five seconds.
 type Rate struct{ bad, all, at float64 }
 
-// Observe takes bad of all (0 <= bad; all >= bad is made so) at t seconds.
+// Observe adds bad failures out of all attempts at t seconds. bad must not be
+// negative. If all is less than bad, it is raised to bad.
 func (r *Rate) Observe(t, bad, all float64) {
 	const most = 1e12 // per sample: more is no count
 	if !(bad >= 0 && bad <= most) || !(all >= 0 && all <= most) {
@@ -129,9 +129,9 @@ func (r *Rate) Observe(t, bad, all float64) {
 	r.all += math.Max(all, bad)
 }
 
-// Share is the estimate and the lower end of its one-sided 95 % interval, from
-// the Beta posterior with Jeffreys' prior (Brown, Cai and DasGupta 2001): three
-// errors among three requests are worse news than one of one.
+// Share returns the estimated ratio and its one-sided 95 % lower bound, from the Beta
+// posterior with Jeffreys' prior (Brown, Cai and DasGupta 2001). Three failures out of
+// three thus give a higher bound than one out of one.
 func (r *Rate) Share() (estimate, atLeast float64) {
 	if r.all < 1e-6 || r.bad < 1e-3 {
 		return 0, 0

@@ -7,20 +7,20 @@ import (
 	"slices"
 )
 
-// Scale says how to read the metrics of one kind of resource. Where the
-// resource runs under a few distinct conditions (speeds, stages of load), a
-// metric is compared with what is usual under the present one. LearnScale finds
-// all of it in the metrics of many resources; no outcome is needed.
+// Scale normalizes the metrics of one kind of resource. If the resource has distinct
+// operating conditions, such as speeds or load levels, each has its own baseline.
+// [LearnScale] derives a Scale from unlabelled data.
 type Scale struct {
 	Metrics []string    `json:"metrics"`
-	Mark    int         `json:"mark"`           // the metric that tells the condition
-	Cuts    []float32   `json:"cuts,omitempty"` // of Mark, rising, between conditions; none: there is one
-	Counts  []bool      `json:"counts"`         // metrics that span decades: their logarithm is read
+	Mark    int         `json:"mark"`           // index of the metric that identifies the condition
+	Cuts    []float32   `json:"cuts,omitempty"` // increasing boundaries between conditions; empty if there is only one
+	Counts  []bool      `json:"counts"`         // metrics that span orders of magnitude and are log-transformed
 	Mean    [][]float32 `json:"mean"`           // [condition][metric]
-	Dev     [][]float32 `json:"dev"`            // [condition][metric]; 0: the metric never differs
+	Dev     [][]float32 `json:"dev"`            // [condition][metric]; 0 for a constant metric
 }
 
-// LearnScale learns from rows of one value a metric, NaN where missing.
+// LearnScale fits a Scale to rows that hold one value per metric, with NaN for missing
+// values.
 func LearnScale(metrics []string, rows [][]float64) Scale {
 	s := Scale{Metrics: slices.Clone(metrics), Counts: make([]bool, len(metrics))}
 	column := make([]float64, 0, len(rows))
@@ -101,11 +101,11 @@ func conditions(sorted []float64) (cuts []float32) {
 	return cuts
 }
 
-// Check reports why a Scale from a file cannot be used; nil when it can.
+// Check returns an error if s is not valid.
 func (s *Scale) Check() error {
 	n := len(s.Metrics)
 	if n == 0 || s.Mark < 0 || s.Mark >= n || len(s.Counts) != n || len(s.Mean) != len(s.Cuts)+1 || len(s.Dev) != len(s.Mean) {
-		return errors.New("the parts of the scale do not belong together")
+		return errors.New("the scale's dimensions are inconsistent")
 	}
 	for c := range s.Mean {
 		if len(s.Mean[c]) != n || len(s.Dev[c]) != n {
@@ -159,7 +159,8 @@ var traces = [...]string{
 	"stopped", // how unlikely it is that it stands still so long: the log odds, from how often it used to change
 }
 
-// Features names all that a History of s can tell: "METRIC TRACE".
+// Features returns the names of all features that a History can compute, as "METRIC
+// TRACE".
 func (s *Scale) Features() []string {
 	var names []string
 	for _, m := range s.Metrics {
@@ -170,9 +171,9 @@ func (s *Scale) Features() []string {
 	return names
 }
 
-// History is the past of one resource that has no usual level to leave, but a
-// life: a disk's counts of errors, an engine's wear. O(1) a row and 64 bytes a
-// metric. Make it with Scale.Follow.
+// History computes features for a resource that wears out and has no stable baseline,
+// such as a disk with growing error counts. It uses constant time per row and 64 bytes
+// per metric. Create one with [Scale.Follow].
 type History struct {
 	scale *Scale
 	of    []trace
@@ -181,24 +182,25 @@ type History struct {
 	out   []float32
 }
 
-// Follow begins a history that tells these of Features; others are an error.
-// The Scale must have passed Check and not change while it is in use.
+// Follow returns a History that computes the given subset of Features. s must have
+// passed Check and must not change while in use.
 func (s *Scale) Follow(features []string) (*History, error) {
 	names := s.Features()
 	h := &History{scale: s, of: make([]trace, len(s.Metrics)), all: make([]float32, len(names)), out: make([]float32, len(features))}
 	for _, f := range features {
 		i := slices.Index(names, f)
 		if i < 0 {
-			return nil, fmt.Errorf("no history tells %q", f)
+			return nil, fmt.Errorf("unknown history feature %q", f)
 		}
 		h.reads = append(h.reads, i)
 	}
 	return h, nil
 }
 
-// Observe takes the next row, one value a metric, and returns the features; the
-// next call overwrites them. What is missing now keeps its past and has no
-// present; of what was never seen all is NaN. Time counts in rows.
+// Observe adds a row with one value per metric and returns the features, which the
+// next call overwrites. A missing metric keeps its historical features but has no
+// current value. All features of a metric that was never seen are NaN. Time is
+// measured in rows.
 func (h *History) Observe(_ int64, row []float64) []float32 {
 	c := h.scale.condition(row)
 	for m, raw := range row {

@@ -2,19 +2,18 @@ package detect
 
 import "math"
 
-// Elevated is the load, against its usual, from which a rise of something else
-// may be the load's doing.
+// Elevated is the ratio of load to baseline from which load may explain a rise in
+// another metric.
 const Elevated = 1.25
 
-// SignalLoad is the signal whose Measure is the load against its usual. Its
-// Value is always 0: load is no fault.
+// SignalLoad is the signal whose Measure is the load relative to its baseline. Its
+// Value is always 0, because load is not a fault.
 const SignalLoad = "requests.load"
 
-// Load compares the rate of requests with the usual one, and says what else it
-// explains. The usual rate is frozen after warm-up. It moves when the new rate
-// has been steady for two minutes (then that is the usual), or at once when the
-// resource began to carry work (four times as much as ever): what was learned
-// about an idle process says nothing about a busy one.
+// Load compares the request rate with a baseline that is frozen after warm-up. The
+// baseline moves once a new rate has been steady for two minutes. It moves immediately
+// if the rate reaches four times its previous maximum, which indicates that an idle
+// resource became active.
 type Load struct {
 	level         Level
 	recent        [5]float64
@@ -26,8 +25,9 @@ type Load struct {
 	endedAt       float64
 }
 
-// Observe takes the rate (per second, errors included) at t seconds, and
-// reports whether the usual rate moved, so that other baselines must move too.
+// Observe adds the request rate per second, including errors, at t seconds. It reports
+// whether the baseline moved, in which case the caller should reset other baselines
+// too.
 func (l *Load) Observe(t, rate float64) (moved bool) {
 	if l.n < len(l.recent) {
 		l.recent[l.n] = rate
@@ -77,13 +77,13 @@ func (l *Load) now() float64 {
 	return (sum - lo - hi) / float64(l.n-2)
 }
 
-// Now is the present rate, Usual the frozen one, per second.
+// Now returns the current rate per second.
 func (l *Load) Now() float64 { return l.now() }
 
-// Usual is the frozen rate; 0 before it is known.
+// Usual returns the baseline rate, or 0 during warm-up.
 func (l *Load) Usual() float64 { return l.level.Base() }
 
-// Ratio is Now / Usual; 1 while nothing is known or nothing is usual.
+// Ratio returns Now / Usual, or 1 if there is no usable baseline.
 func (l *Load) Ratio() float64 {
 	if !l.level.Known() {
 		return 1
@@ -92,9 +92,9 @@ func (l *Load) Ratio() float64 {
 	return (l.now() + 1) / (l.level.Base() + 1)
 }
 
-// Explains reports whether the load carries a rise that began at since: the
-// load is up (or was until ten seconds ago: queues drain), and the rise did not
-// begin more than five seconds before the load did.
+// Explains reports whether load accounts for a rise that began at since. The load must
+// have been elevated within the last ten seconds, which lets queues drain, and the
+// rise must not precede it by more than five seconds.
 func (l *Load) Explains(t, since float64) bool {
 	switch {
 	case l.raised:

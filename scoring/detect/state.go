@@ -16,19 +16,19 @@ func stateVersion(metrics int) byte {
 	return 2
 }
 
-// Save appends all that v remembers to b: about 0.8 KiB a metric and 8 bytes for each
-// pair of them.
+// Save appends v's state to b. It takes about 0.8 KiB per metric and 8 bytes per pair
+// of metrics.
 func (v *Vector) Save(b []byte) []byte {
 	s := state{b: append(b, stateVersion(len(v.metrics)))}
 	v.visit(&s)
 	return s.b
 }
 
-// ErrVersion is that another release wrote it.
-var ErrVersion = errors.New("what was usual is not kept in version")
+// ErrVersion indicates that a baseline was saved in a different format version.
+var ErrVersion = errors.New("the stored baseline is not in format version")
 
-// LoadVector makes the Vector of so many metrics that Save wrote, and returns what
-// follows it in b. What is damaged or of another version is an error.
+// LoadVector decodes a Vector with the given number of metrics, as written by Save,
+// and returns the rest of b. It fails if the data is damaged or has another version.
 func LoadVector(metrics int, b []byte) (*Vector, []byte, error) {
 	if len(b) == 0 || b[0] != stateVersion(metrics) {
 		return nil, nil, fmt.Errorf("%w %d", ErrVersion, stateVersion(metrics))
@@ -46,7 +46,7 @@ type state struct {
 	err   error
 }
 
-var errState = errors.New("what was usual is damaged")
+var errState = errors.New("the stored baseline is damaged")
 
 func (s *state) word(v uint64, size int) uint64 {
 	var w [8]byte

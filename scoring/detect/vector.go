@@ -14,16 +14,16 @@ const (
 	block = 40
 	// far bounds how much one metric can say, in typical distances.
 	far = 20
-	// Ahead is how many rows the horizon has of which the signals are to say something:
-	// a row a minute for half an hour, as in the series that were learned from.
+	// Ahead is the prediction horizon in rows. It matches the training data: 30 minutes at
+	// one row per minute.
 	Ahead = 30
-	// Enough is from how many rows on each signal has a past to compare with: peak
-	// learns one extreme a block, and a tail says nothing before it has 16.
+	// Enough is the number of rows after which every signal has a baseline. The peak
+	// detector records one extreme per block, and a tail estimate needs 16.
 	Enough = 16 * block
 )
 
-// SignalUnusual is the evidence that brings a Vector's signals to the leader. Its Value
-// is always 0: what it means is for a learned model to say.
+// SignalUnusual names the evidence that carries a Vector's signals to the leader. Its
+// Value is always 0, because only a learned model interprets them.
 const SignalUnusual = "metrics.unusual"
 
 // paces are how fast each signal follows: at once, and in about twenty samples.
@@ -41,17 +41,17 @@ var signals = [...]string{
 }
 
 const (
-	// Width is how many signals there are.
+	// Width is the number of signals.
 	Width = Novelty + 1
-	// Spike and Novelty are the last of them, without a pace: how far the metrics jump, as
-	// log2 of 1 + standard deviations, and how unlike any before the course of a lone metric
-	// is, as log2 of 1 + percent of all that it ever moved. They say little of rows and much
-	// of when to raise an alarm.
+	// Spike and Novelty are the indexes of the last two signals, which are not smoothed.
+	// Spike is the size of a jump, as log2(1 + standard deviations). Novelty is how much a
+	// univariate series' recent shape differs from all earlier ones, as log2(1 + percent
+	// of its range). They mainly improve the timing of predictions.
 	Spike   = len(signals) * len(paces)
 	Novelty = Spike + 1
 )
 
-// Signals names the columns of what Vector.Observe returns.
+// Signals returns the names of the values returned by [Vector.Observe].
 func Signals() []string {
 	var names []string
 	for _, s := range signals {
@@ -62,10 +62,10 @@ func Signals() []string {
 	return append(names, "spike", "novelty")
 }
 
-// Vector watches all metrics of one resource together, without labels: what they
-// usually are, by the hour; what they are together; and how surprising it is what
-// they are now. Half a KiB a metric, and 8 bytes for each pair of them. Not safe
-// for concurrent use.
+// Vector is an unsupervised anomaly detector for all metrics of one resource. It
+// learns hourly baselines and correlations, and scores each row against them. It uses
+// 0.5 KiB per metric and 8 bytes per pair of metrics. It is not safe for concurrent
+// use.
 type Vector struct {
 	metrics     []metric
 	shape       *shape
@@ -81,15 +81,17 @@ type Vector struct {
 	worst       Oddity
 }
 
-// Oddity is the metric that lies furthest from its usual, in typical distances.
+// Oddity describes the metric that deviates most from its baseline, relative to its
+// typical deviation.
 type Oddity struct {
 	Metric       int
 	Value, Usual float64
-	Rises        bool // the metric counts up: both say by how much since the row before
+	Rises        bool // the metric is a counter, so the values are increases per row
 	Distance     float64
 }
 
-// NewVector watches so many metrics, at least one.
+// NewVector returns a detector for the given number of metrics, which must be at least
+// 1.
 func NewVector(metrics int) *Vector {
 	v := &Vector{metrics: make([]metric, metrics), distances: make([]float64, metrics), out: make([]float32, Width)}
 	if metrics == 1 {
@@ -102,9 +104,8 @@ func NewVector(metrics int) *Vector {
 	return v
 }
 
-// Observe takes the values of all metrics at t Unix seconds; what is missing or no
-// number says nothing. It returns the signals, by the order of Signals; they are
-// overwritten by the next call.
+// Observe adds all metrics' values at t Unix seconds, ignoring missing and NaN values.
+// It returns the signals in the order of [Signals]. The next call overwrites them.
 func (v *Vector) Observe(t int64, x []float64) []float32 {
 	var onset, level, drift, spike float64
 	v.worst = Oddity{}
@@ -176,9 +177,9 @@ func (v *Vector) together() (apart, peak float64) {
 	return apart, peak
 }
 
-// Worst is what lies furthest from its usual in the newest row; the zero Oddity where
-// nothing does.
+// Worst returns the most anomalous metric in the last row, or the zero Oddity if there
+// is none.
 func (v *Vector) Worst() Oddity { return v.worst }
 
-// Rows is how many rows were observed; before Enough the signals say little.
+// Rows returns the number of rows observed. The signals are unreliable below [Enough].
 func (v *Vector) Rows() int { return v.n }

@@ -1,23 +1,23 @@
-// Package forecast says when a series reaches a limit, with its uncertainty.
-// A Series keeps a bounded past at five time scales, so that a leak of 25 s and
-// a disk that fills in days are met by the same code and no time constant. It
-// refuses to extrapolate what is not established: a slope within the noise, a
-// rise that is slowing, one that has already stopped, one that came back from
-// the same height before.
+// Package forecast predicts when a series will reach a limit, with uncertainty bounds.
 //
-// Method, per scale: the window is cut by binary segmentation into straight
-// lines, as many as the Bayesian information criterion pays for (Schwarz 1978;
-// Yao 1988), after isolated spikes were clipped (Hampel 1974). The newest line,
-// a local linear trend without drift noise, is carried on: the level at now+h
-// is normal with the regression's own variance, inflated for serially
-// correlated residuals, so the time of first passage has Bernstein's
-// distribution (Ahmad and Sheikh 1984), P(T <= h) = Phi((b h - a) / sd(h)).
-// A slope that falls along the line is damped exponentially (Gardner and
-// McKenzie 1985). The whole is multiplied by the posterior that there is a
-// trend at all (the BIC of a line against a constant, Kass and Raftery 1995)
-// and by the chance that a growth which lasted d goes on for the time tau that
-// is missing, (d/(d+tau))^alpha: the survival of a Pareto lifetime, which has
-// no scale either.
+// A [Series] keeps a bounded history at five time scales, so it handles both a
+// 25-second memory leak and a disk that fills over days without tuning. It does not
+// extrapolate a slope that is within the noise, is flattening, has stopped, or has
+// previously receded from the same level.
+//
+// At each scale, isolated spikes are clipped (Hampel 1974). Binary segmentation then
+// splits the window into linear segments, as many as the Bayesian information
+// criterion (BIC) justifies (Schwarz 1978; Yao 1988). The last segment is extrapolated
+// as a local linear trend. The level at now+h is normally distributed with the
+// regression's variance, inflated for serial correlation. The first-passage time
+// therefore has Bernstein's distribution (Ahmad and Sheikh 1984), P(T <= h) = Phi((b h
+// - a) / sd(h)). A decreasing slope is damped exponentially (Gardner and McKenzie
+// 1985).
+//
+// The result is multiplied by two probabilities. One is that a trend exists, from the
+// BIC of a line against a constant (Kass and Raftery 1995). The other is that growth
+// of duration d continues for the remaining time tau, modelled by the scale-free
+// Pareto survival function (d/(d+tau))^alpha.
 package forecast
 
 import (
@@ -51,8 +51,9 @@ const (
 	least = time.Millisecond
 )
 
-// Series is the bounded past of one series: 1.5 KiB, no pointers, O(1) per
-// sample. The zero value is empty. Not safe for concurrent use.
+// Series holds the bounded history of one metric. It uses 1.5 KiB, contains no
+// pointers and takes constant time per sample. The zero value is ready to use. It is
+// not safe for concurrent use.
 type Series struct {
 	origin     time.Time
 	last, step float64 // seconds since origin of the newest sample; typical spacing
@@ -77,10 +78,9 @@ type ring struct {
 	curT      float32
 }
 
-// Observe takes one sample. It reports false, and changes nothing, for a value
-// that is not a number (or past 1e30), and for a time that is not a millisecond
-// after the newest one; a clock that was set back by more than a minute starts
-// the series anew.
+// Observe adds a sample. It ignores the sample and returns false if v is NaN or
+// exceeds 1e30, or if at is less than a millisecond after the previous sample. If the
+// clock moves back by more than a minute, the series is reset.
 func (s *Series) Observe(at time.Time, v float64) bool {
 	if !(math.Abs(v) <= most) {
 		return false
@@ -199,18 +199,17 @@ func (r *ring) add(t, v, width float64) {
 	r.open, r.index, r.curT, r.curLo, r.curHi = true, i, float32(t), float32(v), float32(v)
 }
 
-// Trend is what a forecast rests on, for the reason in words.
+// Trend describes the growth that a forecast is based on.
 type Trend struct {
 	Slope  float64       // per second
-	Lasted time.Duration // how long it has gone on, as far as is remembered
+	Lasted time.Duration // duration of the trend, limited by the retained history
 	Slows  bool          // the rise is slowing down
 }
 
-// Reach forecasts when the series reaches limit (> 0), and the probability that
-// it does within horizon (> 0). False: nothing speaks for it getting there within
-// a few horizons.
-// The bounds hold given that the growth goes on; Probability counts also that
-// it may not.
+// Reach forecasts when the series will reach limit, and the probability that it does
+// so within horizon. Both must be positive. It returns false if the limit is not
+// expected within a few horizons. The time bounds assume that growth continues, while
+// Probability also accounts for it stopping.
 func (s *Series) Reach(limit float64, horizon time.Duration) (forestall.Forecast, Trend, bool) {
 	h := horizon.Seconds()
 	if s.n == 0 || !(limit > 0 && limit <= most) || !(h > 0) {

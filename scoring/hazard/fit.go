@@ -9,29 +9,30 @@ import (
 	"strconv"
 )
 
-// Table is labelled rows. A missing value is NaN.
+// Table holds labelled training rows. Missing values are NaN.
 type Table struct {
 	X     [][]float32 // [column][row]
 	Y     []float32   // the outcome: 0 or 1, or a number for Squared
-	W     []float32   // weight of each row, >= 0; nil: all 1
-	Names []string    // of the columns
+	W     []float32   // non-negative row weights; nil means 1 for all
+	Names []string    // column names
 }
 
-// Loss is what is made small.
+// Loss selects the loss function to minimize.
 type Loss uint8
 
 const (
 	Logistic Loss = iota // the margin is the log odds that Y is 1
-	Squared              // the mean of Y
+	Squared              // the margin is the expected value of Y
 )
 
-// Options of Fit. Trees, Leaves and Rate are needed; zero leaves the rest out.
+// Options configures [Fit]. Trees, Leaves and Rate are required. Zero disables the
+// others.
 type Options struct {
-	Trees, Leaves int     // how many trees, of at most how many leaves (>= 2)
-	MinRows       int     // in a leaf
-	Rate          float64 // share of each tree's correction that is taken, in (0, 1]
-	L2            float64 // weight of "no correction" in each leaf
-	Columns, Rows float64 // share drawn for each tree; 0: all
+	Trees, Leaves int     // number of trees, and maximum leaves per tree (at least 2)
+	MinRows       int     // minimum rows per leaf
+	Rate          float64 // learning rate, in (0, 1]
+	L2            float64 // L2 regularization of leaf values
+	Columns, Rows float64 // fractions sampled for each tree; 0 uses all
 	Seed          uint64
 	Loss          Loss
 }
@@ -46,7 +47,7 @@ func (t Table) check(o Options) error {
 	case t.W != nil && len(t.W) != n:
 		return fmt.Errorf("%d weights for %d rows", len(t.W), n)
 	case o.Trees < 1 || o.Leaves < 2 || !(o.Rate > 0 && o.Rate <= 1) || !(o.L2 >= 0):
-		return fmt.Errorf("%d trees of %d leaves at rate %v, L2 %v", o.Trees, o.Leaves, o.Rate, o.L2)
+		return fmt.Errorf("invalid options: %d trees, %d leaves, rate %v, L2 %v", o.Trees, o.Leaves, o.Rate, o.L2)
 	}
 	for c, col := range t.X {
 		if len(col) != n {
@@ -68,7 +69,7 @@ func (t Table) check(o Options) error {
 		sum += w * float64(y)
 	}
 	if weight == 0 || o.Loss == Logistic && (sum == 0 || sum == weight) {
-		return errors.New("all weight is on one outcome, or none anywhere")
+		return errors.New("the total weight is zero, or only one outcome has weight")
 	}
 	return nil
 }
@@ -115,7 +116,7 @@ type fitter struct {
 	nodes   []node
 }
 
-// Fit learns a forest from t. It fails where t or o make no sense.
+// Fit trains a forest on t. It returns an error if t or o is invalid.
 func Fit(t Table, o Options) (Forest, error) {
 	if err := t.check(o); err != nil {
 		return Forest{}, fmt.Errorf("fit: %w", err)

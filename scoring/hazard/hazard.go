@@ -1,8 +1,9 @@
-// Package hazard learns from labelled rows how likely a failure is, or how
-// long a life still is, by histogram gradient boosting (Friedman 2001; leaf by
-// leaf on binned columns as Ke et al. 2017). Fit is for offline use; Forest, its
-// result, scores a row without allocating. Nothing here learns while it runs,
-// and the same table and options give the same forest.
+// Package hazard trains models of failure probability and remaining lifetime. It uses
+// gradient boosting (Friedman 2001) with leaf-wise growth on binned columns (Ke et al.
+// 2017).
+//
+// [Fit] runs offline and is deterministic. The resulting [Forest] scores rows without
+// allocating and does not change at run time.
 package hazard
 
 import (
@@ -11,28 +12,27 @@ import (
 	"math"
 )
 
-// Forest is a sum of small trees, safe for concurrent use. What comes from a
-// file must pass Check before anything else. Nodes lie in preorder, tree after
-// tree: the left child of node i is i+1.
+// Forest is an additive ensemble of small trees. It is safe for concurrent use. Call
+// Check before using a Forest read from a file. Each tree's nodes are stored in
+// preorder, so the left child of node i is i+1.
 type Forest struct {
-	Names []string  `json:"names"` // of the columns
+	Names []string  `json:"names"` // column names
 	Bias  float64   `json:"bias"`  // the margin of the average row
 	Roots []int32   `json:"roots"` // first node of each tree
 	Test  []uint16  `json:"test"`  // twice the column, plus 1 where a missing value goes left
 	Split []float32 `json:"split"` // values up to it go left
-	Right []int32   `json:"right"` // how many nodes on the right child is; 0: a leaf
-	Value []float32 `json:"value"` // mean of the leaves below, against the root's
+	Right []int32   `json:"right"` // offset to the right child; 0 for a leaf
+	Value []float32 `json:"value"` // mean of the subtree's leaves, relative to the root's
 }
 
-// Check reports why f cannot be used; nil when it can, with rows of
-// len(f.Names) values.
+// Check returns an error unless f can score rows of len(f.Names) values.
 func (f *Forest) Check() error {
 	n := len(f.Value)
 	switch {
 	case len(f.Test) != n || len(f.Split) != n || len(f.Right) != n:
 		return fmt.Errorf("%d values, %d tests, %d splits, %d branches", n, len(f.Test), len(f.Split), len(f.Right))
 	case !finite(f.Bias):
-		return fmt.Errorf("bias %v is no number", f.Bias)
+		return fmt.Errorf("bias %v is not a finite number", f.Bias)
 	case (len(f.Roots) == 0) != (n == 0) || n > 0 && f.Roots[0] != 0:
 		return errors.New("the trees do not begin at the first node")
 	}
@@ -67,8 +67,8 @@ func (f *Forest) next(i int32, x []float32) int32 {
 	return i + f.Right[i]
 }
 
-// Margin is the log odds of the outcome for row x (one value a column, NaN
-// where missing), or the number itself for Squared.
+// Margin returns the log odds for row x, or the predicted value for a Squared loss. x
+// has one value per column, with NaN for missing values.
 func (f *Forest) Margin(x []float32) float64 {
 	sum := f.Bias
 	for _, i := range f.Roots {

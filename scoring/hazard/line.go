@@ -7,16 +7,16 @@ import (
 	"slices"
 )
 
-// Line is a logistic regression whose weights are at least 0: more of anything
-// never makes a failure less likely, and what is past all that was learned from
-// still counts, which a Forest cannot say. What comes from a file must pass Check.
+// Line is a logistic regression with non-negative weights, so a higher input never
+// lowers the failure probability. Unlike a Forest, it extrapolates beyond the training
+// range. Call Check before using a Line read from a file.
 type Line struct {
 	Names   []string  `json:"names"`
 	Bias    float64   `json:"bias"`
 	Weights []float32 `json:"weights"`
 }
 
-// Check reports why l cannot be used; nil when it can.
+// Check returns an error if l is not a valid model.
 func (l *Line) Check() error {
 	if len(l.Names) != len(l.Weights) || !finite(l.Bias) {
 		return fmt.Errorf("%d weights for %d columns, bias %v", len(l.Weights), len(l.Names), l.Bias)
@@ -40,7 +40,7 @@ func (l *Line) Margin(x []float32) float64 {
 	return sum
 }
 
-// Explain sets into to what each column adds to the margin of x.
+// Explain writes each column's contribution to the margin of x to the slice into.
 func (l *Line) Explain(x []float32, into []float64) {
 	for i, w := range l.Weights {
 		into[i] = 0
@@ -50,10 +50,9 @@ func (l *Line) Explain(x []float32, into []float64) {
 	}
 }
 
-// FitLine learns a Line from t, whose values must be known, by accelerated
-// projected gradient descent (Beck and Teboulle 2009). The steps are few on
-// purpose: stopping early is what keeps the weights of signals that say the same
-// equal (Yao, Rosasco and Caponnetto 2007).
+// FitLine trains a Line by accelerated projected gradient descent (Beck and Teboulle
+// 2009). t must have no missing values. It stops early, which keeps the weights of
+// correlated signals similar (Yao, Rosasco and Caponnetto 2007).
 func FitLine(t Table) (Line, error) {
 	const steps = 400
 	if err := t.check(Options{Trees: 1, Leaves: 2, Rate: 1}); err != nil {
@@ -67,7 +66,7 @@ func FitLine(t Table) (Line, error) {
 	for c, col := range t.X {
 		for i, x := range col {
 			if x != x {
-				return Line{}, errors.New("fit: a line needs all values")
+				return Line{}, errors.New("fit: a linear model does not support missing values")
 			}
 			size[c] += t.w(i) * float64(x) * float64(x)
 		}
