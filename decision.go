@@ -5,52 +5,53 @@ import (
 	"time"
 )
 
-// Decision is the immutable record of what the planner chose for a group, and
-// why. Operation "" is the decision to wait.
+// Decision records what the planner chose for a group, and why. An empty Operation
+// means that it decided to wait.
 type Decision struct {
 	ID          DecisionID    `json:"id"`
 	Group       GroupID       `json:"group"`
 	At          time.Time     `json:"at"`
-	Planner     string        `json:"planner"` // version of Plan
+	Planner     string        `json:"planner"` // planner version
 	Operation   OperationKind `json:"operation,omitempty"`
 	Source      ResourceID    `json:"source,omitempty"`
 	Destination ResourceID    `json:"destination,omitempty"`
-	// Environment, Node and Tier place a new standby (pre-provision).
+	// Environment, Node and Tier give the placement of a new standby.
 	Environment EnvironmentID `json:"environment,omitempty"`
 	Node        NodeID        `json:"node,omitempty"`
 	Tier        Tier          `json:"tier,omitempty"`
-	// BaselineNode is where the copy goes that a rollout's is compared with; empty: there is none.
+	// BaselineNode is the node for a rollout's baseline instance, if it has one.
 	BaselineNode NodeID   `json:"baseline_node,omitempty"`
-	Autonomy     Autonomy `json:"autonomy"`   // that applied
-	Predictive   bool     `json:"predictive"` // drew on the predictive budget
-	Class        string   `json:"class"`      // of the reason, from the list in server/scheduler
-	Reason       string   `json:"reason"`     // in words, with numbers
+	Autonomy     Autonomy `json:"autonomy"`   // autonomy level that applied
+	Predictive   bool     `json:"predictive"` // counts against the predictive budget
+	Class        string   `json:"class"`      // category of the reason, defined in server/scheduler
+	Reason       string   `json:"reason"`     // human-readable explanation
 	Guards       []Guard  `json:"guards,omitempty"`
-	Benefit      Money    `json:"benefit,omitempty"` // expected, of acting
+	Benefit      Money    `json:"benefit,omitempty"` // expected benefit of acting
 	Cost         Money    `json:"cost,omitempty"`
-	Waited       int      `json:"waited,omitempty"` // unchanged decisions since this one was recorded
-	// ForGroup is the group of its unit for whose sake this one is to move.
+	Waited       int      `json:"waited,omitempty"` // number of identical decisions since this one
+	// ForGroup is the dependent group that caused this move, if any.
 	ForGroup GroupID `json:"for_group,omitempty"`
-	// Outcome of a recommendation; that of an operation stands with the operation.
+	// Outcome is the outcome of a recommendation. An operation stores its own outcome.
 	Outcome *Outcome `json:"outcome,omitempty"`
-	// Snapshot is the planner's whole input for the group, canonical JSON:
-	// Plan on it gives this decision again, byte for byte.
+	// Snapshot is the planner's complete input as canonical JSON. Running the same planner
+	// version on it reproduces this decision exactly.
 	Snapshot json.RawMessage `json:"snapshot,omitempty"`
 }
 
-// ClassByHand is the class of a decision on what a person asked for.
+// ClassByHand is the class of decisions about manual operations.
 const ClassByHand = "by-hand"
 
-// Guard is a named predicate that may veto, with what would lift it.
+// Guard is the result of checking one precondition of a decision. Value is what was
+// observed, and Limit is what is required.
 type Guard struct {
 	Name  string `json:"name"`
 	OK    bool   `json:"ok"`
 	Value string `json:"value"`
 	Limit string `json:"limit"`
-	Lifts string `json:"lifts,omitempty"` // the change that would lift a veto
+	Lifts string `json:"lifts,omitempty"` // how to unblock the action
 }
 
-// Vetoed returns the first guard that does not hold, or nil.
+// Vetoed returns the first failing guard, or nil.
 func (d Decision) Vetoed() *Guard {
 	for i := range d.Guards {
 		if !d.Guards[i].OK {
@@ -60,20 +61,20 @@ func (d Decision) Vetoed() *Guard {
 	return nil
 }
 
-// Mode is a human's hold on automation.
+// Mode is a way in which an operator can suspend automation.
 type Mode string
 
-// The modes, by what goes on under each (docs/operate/modes.md has the table).
+// Modes of a Hold. See docs/failover.md for their effects.
 const (
-	Pause       Mode = "pause"       // no new automatic operation; running ones before the point of no return wait
-	Maintenance Mode = "maintenance" // no action, and nothing learned, about what is in it
-	Kill        Mode = "kill"        // as pause, and running ones before the point of no return are undone
+	Pause       Mode = "pause"       // blocks new automatic operations and suspends reversible ones
+	Maintenance Mode = "maintenance" // like Pause, and failures are not recorded
+	Kill        Mode = "kill"        // like Pause, but reversible automatic operations are rolled back
 )
 
-// ScopeKind is how wide a mode or budget reaches.
+// ScopeKind is the type of object to which a hold or budget applies.
 type ScopeKind string
 
-// The scopes, from wide to narrow.
+// Scopes, from widest to narrowest.
 const (
 	ScopeFleet       ScopeKind = "fleet"
 	ScopeEnvironment ScopeKind = "environment" // a failure domain
@@ -82,19 +83,20 @@ const (
 	ScopeResource    ScopeKind = "resource"
 )
 
-// Hold is one mode in force. The FSM owns it.
+// Hold is an active pause, maintenance or kill switch.
 type Hold struct {
 	Mode   Mode      `json:"mode"`
 	Scope  ScopeKind `json:"scope"`
-	Name   string    `json:"name,omitempty"` // of the thing; empty for the fleet
+	Name   string    `json:"name,omitempty"` // ID of the object in scope; empty for the fleet
 	Reason string    `json:"reason"`
 	Actor  string    `json:"actor"`
 	Since  time.Time `json:"since"`
-	Until  time.Time `json:"until,omitzero"` // zero: until lifted
+	Until  time.Time `json:"until,omitzero"` // expiry; zero means none
 	Index  uint64    `json:"index"`
 }
 
-// Storm is a latched stop of the predictive budget in one failure domain.
+// Storm records that an environment is in storm mode, which blocks predictive
+// operations until an operator clears it.
 type Storm struct {
 	Environment EnvironmentID `json:"environment"`
 	Reason      string        `json:"reason"`
@@ -102,109 +104,108 @@ type Storm struct {
 	Index       uint64        `json:"index"`
 }
 
-// Alert is one thing that a human should know. The FSM keeps those that fire
-// and, for a while, those that ended.
+// Alert is a condition that needs an operator's attention. The cluster state holds
+// firing and recently resolved alerts.
 type Alert struct {
-	Name     string    `json:"name"` // such as AgentSilent: docs/operate/alerts.md
+	Name     string    `json:"name"` // such as AgentSilent; see docs/troubleshooting.md
 	Group    GroupID   `json:"group,omitempty"`
 	Node     NodeID    `json:"node,omitempty"`
 	Subject  string    `json:"subject,omitempty"` // operation, node, environment or server
-	Summary  string    `json:"summary"`           // in words, when it began
+	Summary  string    `json:"summary"`           // description at the time the alert fired
 	Severity string    `json:"severity"`          // warning, critical
 	Since    time.Time `json:"since"`
-	Ended    time.Time `json:"ended,omitzero"` // zero: it fires
+	Ended    time.Time `json:"ended,omitzero"` // zero while the alert is firing
 	Index    uint64    `json:"index"`
 }
 
-// Key is what an alert is about: one alert of a key fires at a time.
+// Key identifies the alert. At most one alert per key fires at a time.
 func (a Alert) Key() string { return a.Name + "\x00" + string(a.Group) + "\x00" + a.Subject }
 
 func (a Alert) String() string { return a.Name + ": " + a.Summary }
 
-// Route is a group's weighted endpoints, versioned. A pure value; routing
-// checks and changes it, sinks apply it.
+// Route is a versioned list of a group's weighted endpoints. Package routing validates
+// and modifies routes, and routers apply them.
 type Route struct {
 	Group     GroupID    `json:"group"`
-	Version   uint64     `json:"version"` // rises by one with each change
+	Version   uint64     `json:"version"` // incremented by each change
 	Epoch     uint64     `json:"epoch"`
 	Listen    ListenSpec `json:"listen,omitzero"`
-	Endpoints []Endpoint `json:"endpoints,omitempty"` // by resource id
+	Endpoints []Endpoint `json:"endpoints,omitempty"` // sorted by resource ID
 }
 
 // Endpoint is one target of a route.
 type Endpoint struct {
 	Resource ResourceID `json:"resource"`
 	Address  string     `json:"address"`
-	Weight   int        `json:"weight"` // 0 to 100; 0 gets no new connection
-	// Draining endpoints keep the connections that they have until DrainBy.
+	Weight   int        `json:"weight"` // 0 to 100; 0 means no new connections
+	// Draining lets existing connections continue until DrainBy.
 	Draining bool      `json:"draining,omitempty"`
 	DrainBy  time.Time `json:"drain_by,omitzero"`
-	// Mirror: it gets copies of reads that go to the others, beside its weight.
+	// Mirror sends the endpoint copies of read requests, regardless of its weight.
 	Mirror bool `json:"mirror,omitempty"`
 }
 
-// RouterStatus is what one agent's router says of one route, each report.
+// RouterStatus is the state of one route on one agent's router.
 type RouterStatus struct {
 	Group     GroupID          `json:"group"`
-	Version   uint64           `json:"version"` // applied
-	Waiting   int              `json:"waiting"` // connections held now
+	Version   uint64           `json:"version"` // route version in effect
+	Waiting   int              `json:"waiting"` // number of queued connections
 	Endpoints []EndpointStatus `json:"endpoints,omitempty"`
-	// Error says why this router does not offer the route, such as a listen
-	// address that another process has; empty: it offers it.
+	// Error explains why the router cannot serve the route, for example because the
+	// address is in use. It is empty on success.
 	Error string `json:"error,omitempty"`
-	// Unchecked are places that follow the route beside this router and pass
-	// answers on without asking whether the epoch stands, such as "HAProxy backend
-	// pg". No fence ever counts on them.
+	// Unchecked lists the integrations that also apply the route, such as "HAProxy backend
+	// pg". They do not check epochs and play no part in fencing.
 	Unchecked []string `json:"unchecked,omitempty"`
-	// Asked counts the connections, of protocol http the requests, that clients made of
-	// this router since it started; none that came by Unchecked places.
+	// Asked counts client connections (requests for protocol http) since the router
+	// started. It excludes traffic through integrations.
 	Asked uint64 `json:"asked,omitempty"`
 }
 
-// RouteFault is a route that one node's router does not offer, though it should.
+// RouteFault reports that a node's router cannot serve a route.
 type RouteFault struct {
 	Group GroupID `json:"group"`
 	Node  NodeID  `json:"node"`
-	Error string  `json:"error"` // in words
+	Error string  `json:"error"` // human-readable description
 }
 
-// EndpointStatus counts connections of one endpoint.
+// EndpointStatus holds a router's connection statistics for one endpoint.
 type EndpointStatus struct {
 	Resource ResourceID `json:"resource"`
-	Open     int        `json:"open"` // now, without Held
-	// Held are sessions between two transactions that wait for an endpoint with
-	// weight: this one may be stopped without breaking them. Protocol postgres.
+	Open     int        `json:"open"` // open connections, excluding Held
+	// Held counts PostgreSQL sessions that are paused between transactions. Stopping the
+	// endpoint does not interrupt them.
 	Held   int    `json:"held,omitempty"`
-	Total  uint64 `json:"total"`  // accepted since the router started
-	Failed uint64 `json:"failed"` // could not be connected, or cut by the endpoint before any byte
-	// Errors are those that it did answer, with HTTP's status 500 or more to the first request.
+	Total  uint64 `json:"total"`  // connections since the router started
+	Failed uint64 `json:"failed"` // connections that failed or closed before the first response byte
+	// Errors counts connections whose first response had an HTTP status of 500 or above.
 	Errors uint64 `json:"errors,omitempty"`
-	Bytes  uint64 `json:"bytes"` // both ways
-	// Lost is how much of the weight that the route gives it the endpoint does not get
-	// from this router now, in percent, because it does worse than the others; Why says
-	// what was seen.
+	Bytes  uint64 `json:"bytes"` // bytes transferred in both directions
+	// Lost is the percentage by which adaptive load balancing has reduced the endpoint's
+	// weight. Why gives the reason.
 	Lost float64 `json:"lost,omitempty"`
 	Why  string  `json:"why,omitempty"`
-	// Copies are requests for whose answers nobody waits, in none of the above; nil: none.
+	// Copies describes mirrored requests, which the other counters exclude. It is nil if
+	// there were none.
 	Copies *Copies `json:"copies,omitempty"`
 }
 
-// Copies compares answers to copies of reads with those to the reads themselves.
+// Copies compares mirrored requests with their originals.
 type Copies struct {
-	Total   uint64 `json:"total"`             // since the router started
-	Failed  uint64 `json:"failed,omitempty"`  // copies without an answer, or with status 500 or more
-	Without uint64 `json:"without,omitempty"` // the same of the reads that were copied
-	// Took is how long the newest took, in seconds, the last one last; Reads, the same of
-	// the reads, one for each.
+	Total   uint64 `json:"total"`             // mirrored requests since the router started
+	Failed  uint64 `json:"failed,omitempty"`  // mirrored requests with no response or a 5xx status
+	Without uint64 `json:"without,omitempty"` // original requests with no response or a 5xx status
+	// Took holds the latencies of recent mirrored requests in seconds, oldest first. Reads
+	// holds the latencies of the corresponding originals.
 	Took  []float64 `json:"took,omitempty"`
 	Reads []float64 `json:"reads,omitempty"`
 }
 
-// Event is one change that people or programs may follow. Index and Seq order
-// all events; a watch resumes after them.
+// Event describes one change of the cluster state. Events are ordered by Index and
+// then Seq, and a watch can resume from that position.
 type Event struct {
-	Index    uint64          `json:"index"` // Raft index: the revision
-	Seq      int             `json:"seq"`   // within the index
+	Index    uint64          `json:"index"` // revision of the change
+	Seq      int             `json:"seq"`   // position among the events of that revision
 	At       time.Time       `json:"at"`
 	Type     string          `json:"type"` // such as resource.health, operation.step, route.changed
 	Group    GroupID         `json:"group,omitempty"`
@@ -212,32 +213,34 @@ type Event struct {
 	Node     NodeID          `json:"node,omitempty"`
 	Op       OperationID     `json:"operation,omitempty"`
 	Actor    string          `json:"actor,omitempty"`
-	Message  string          `json:"message"`          // in words
+	Message  string          `json:"message"`          // human-readable description
 	Severity string          `json:"severity"`         // info, warning, critical
 	Object   json.RawMessage `json:"object,omitempty"` // the record after the change
 }
 
-// Accesses are what people may do, from least to most; each includes those before.
+// Accesses lists the user roles in order of increasing privilege. Each includes the
+// earlier ones.
 var Accesses = []string{"viewer", "operator", "approver", "admin"}
 
 const (
-	// FirstAdmin is the name of who made the cluster: the one person without a token.
+	// FirstAdmin is the name of the built-in administrator, the only user without a token.
 	FirstAdmin = "admin"
-	// Revoked is the role of a token whose person may do nothing any more.
+	// Revoked is the role of a token whose user has been revoked.
 	Revoked = "revoked"
 )
 
-// JoinToken admits one agent, server or person, once. Only its hash is kept.
+// JoinToken is a single-use credential that enrolls an agent, server or user. Only the
+// hash of its secret is stored.
 type JoinToken struct {
-	ID          string        `json:"id"`   // of a person: the name
+	ID          string        `json:"id"`   // for a user token, the user's name
 	Hash        []byte        `json:"hash"` // SHA-256 of the secret
-	Role        string        `json:"role"` // agent, server, or what a person may do: one of Accesses; Revoked
+	Role        string        `json:"role"` // agent, server, one of Accesses, or Revoked
 	Environment EnvironmentID `json:"environment,omitempty"`
 	CreatedBy   string        `json:"created_by"`
 	CreatedAt   time.Time     `json:"created_at"`
 	ExpiresAt   time.Time     `json:"expires_at"`
-	UsedBy      string        `json:"used_by,omitempty"` // who, and by which key; it admits nobody else
-	Former      string        `json:"former,omitempty"`  // whom the revoked token of that name admitted before
+	UsedBy      string        `json:"used_by,omitempty"` // name and key of the token's only user
+	Former      string        `json:"former,omitempty"`  // UsedBy of an earlier, revoked token with this name
 	Index       uint64        `json:"index"`
 	// Grant is set for API tokens, sign-in codes and sessions.
 	Grant *Grant `json:"grant,omitempty"`

@@ -1,10 +1,13 @@
-// Package forestall is the vocabulary of the control plane: groups, resources,
-// environments, evidence, scores, decisions, operations and routes, with the
-// names of docs/architecture.md. It holds values and pure functions of them,
-// imports only the standard library and refuses to act: nothing here reads a
-// clock, a file or a socket.
+// Package forestall defines the types shared by Forestall's servers, agents and
+// clients. See docs/concepts.md for the terms and the numbered safety rules.
 //
-// Every exported record has a JSON form whose names are those of the public
-// API (api/proto/forestall/v1) and of the files users write, so that one value
-// has one spelling everywhere.
+// A user declares a workload in a [GroupSpec]. Each instance of it is a [Resource]
+// that runs on a [Node] in an [Environment]. Agents report [Evidence], from which the
+// leader computes a [FailureScore]. The planner records a [Decision], which may start
+// an [Operation]. The operation sends each [Task] to an agent and updates the group's
+// [Route].
+//
+// The package contains only values and pure functions, and imports only the standard
+// library. JSON field names are the same in spec files, the API and the Raft log, so
+// they must not change.
 package forestall

@@ -2,49 +2,49 @@ package forestall
 
 import "time"
 
-// CauseClass says what carries a risk, and so whether moving helps.
+// CauseClass is the origin of a risk. It determines whether a move would help.
 type CauseClass string
 
 // The cause classes.
 const (
-	CauseHost     CauseClass = "host"     // moving helps
-	CauseWorkload CauseClass = "workload" // moving spreads it: shed or scale
-	CausePath     CauseClass = "path"     // the way there, seen from one vantage point
-	CauseSensor   CauseClass = "sensor"   // the telemetry itself
+	CauseHost     CauseClass = "host"     // the host; a move helps
+	CauseWorkload CauseClass = "workload" // the workload or its load; a move does not help
+	CausePath     CauseClass = "path"     // the network path from one probing node
+	CauseSensor   CauseClass = "sensor"   // faulty telemetry
 )
 
-// Evidence is one detector's or probe's newest word about one resource. It is
-// what travels from agents to the leader; raw samples stay on the host.
+// Evidence is the latest result of one detector or probe for one resource. Agents send
+// evidence to the leader and keep the raw samples.
 type Evidence struct {
 	Resource ResourceID `json:"resource"`
 	Signal   string     `json:"signal"`  // such as memory.forecast, probe.work, latency.level
-	Vantage  NodeID     `json:"vantage"` // the node that saw it; set by the server from the certificate
-	Value    float64    `json:"value"`   // in [0, 1]: how much this speaks for failure
+	Vantage  NodeID     `json:"vantage"` // observing node; the server sets it from the certificate
+	Value    float64    `json:"value"`   // strength of the indication of failure, from 0 to 1
 	Cause    CauseClass `json:"cause,omitempty"`
-	Reason   string     `json:"reason,omitempty"` // in words, with numbers and units
-	// Hard is a fact, not an inference: the whole process set is gone.
+	Reason   string     `json:"reason,omitempty"` // human-readable explanation
+	// Hard marks a certain failure: all of the resource's processes have exited.
 	Hard bool `json:"hard,omitempty"`
-	// Measure, Limit and Unit are the raw figure behind Value; Limit 0 = none.
+	// Measure, Limit and Unit describe the measurement behind Value. A Limit of 0 means
+	// none.
 	Measure float64 `json:"measure,omitempty"`
 	Limit   float64 `json:"limit,omitempty"`
 	Unit    string  `json:"unit,omitempty"`
 	// ToLimit is the forecast of the time until Measure reaches Limit.
 	ToLimit *Forecast `json:"to_limit,omitempty"`
-	// Signals are what learned models read, in the order of detect.Signals; nil: there
-	// are none, or too little is known.
+	// Signals holds the inputs of learned models, in the order of detect.Signals. It is
+	// nil if they are unavailable.
 	Signals []float32 `json:"signals,omitempty"`
-	At      time.Time `json:"at"`  // observed, UTC
-	TTL     Duration  `json:"ttl"` // after At + TTL it says nothing
+	At      time.Time `json:"at"`  // time of observation, in UTC
+	TTL     Duration  `json:"ttl"` // the evidence expires at At + TTL
 }
 
-// Fresh reports whether e may still be used: not run out, and not from the
-// future by more than skew.
+// Fresh reports whether e has not expired and is at most skew in the future.
 func (e Evidence) Fresh(now time.Time, skew time.Duration) bool {
 	return !e.At.After(now.Add(skew)) && now.Sub(e.At) <= e.TTL.D()
 }
 
-// Forecast is the time until something happens, with its uncertainty: Lower and
-// Upper bound the central 80 %. Probability is P(it happens within the horizon).
+// Forecast estimates the time until an event. Lower and Upper bound the central 80%
+// interval. Probability is the chance that the event occurs within Horizon.
 type Forecast struct {
 	Median      Duration `json:"median"`
 	Lower       Duration `json:"lower"`
@@ -58,42 +58,42 @@ type Forecast struct {
 type FailureScore struct {
 	Resource   ResourceID     `json:"resource"`
 	Percent    float64        `json:"percent"` // in [0, 100]
-	Horizon    Duration       `json:"horizon"` // how far ahead Percent looks; > 0
+	Horizon    Duration       `json:"horizon"` // prediction period; always positive
 	Cause      CauseClass     `json:"cause,omitempty"`
 	Confidence float64        `json:"confidence"` // in [0, 1]: share of the expected evidence that is fresh
 	Model      string         `json:"model"`      // name and version
-	At         time.Time      `json:"at"`         // of the newest evidence used, UTC
+	At         time.Time      `json:"at"`         // time of the newest evidence used, in UTC
 	Why        []Contribution `json:"why"`        // largest first; they sum to Percent
-	// Shadow is what a learned model makes of the same resource, to be compared with
-	// what comes true (docs/adr/0220). nil: none has a word on it.
+	// Shadow is a learned model's score for the same resource, or nil.
 	Shadow *ShadowScore `json:"shadow,omitempty"`
-	// ToFailure is the nearest forecast among the host-borne ones; nil when none.
+	// ToFailure is the earliest forecast of a host-caused failure, or nil.
 	ToFailure *Forecast `json:"to_failure,omitempty"`
-	// Stale: the resource's own agent does not report, so the score says how it
-	// was, not how it is. Age is since it reported last, by the leader's clock. Both
-	// are the leader's, at the moment when it is asked.
+	// Stale is true if the resource's agent is not reporting, so the score is outdated.
+	// Age is the time since its last report. The leader sets both when the score is read.
 	Stale bool     `json:"stale,omitempty"`
 	Age   Duration `json:"age,omitempty"`
 }
 
-// ShadowScore is the probability, in percent, by a learned model alone.
+// ShadowScore is the failure probability, in percent, according to a learned model
+// alone.
 type ShadowScore struct {
 	Model   string  `json:"model"`
-	Known   bool    `json:"known"`   // false: too little was seen yet, and Reason says for how long still
+	Known   bool    `json:"known"`   // false during warm-up; Reason then gives the time remaining
 	Percent float64 `json:"percent"` // in [0, 100]
-	Reason  string  `json:"reason"`  // in words, with numbers and units
-	// Promoted: it has a say in the score beside it (docs/adr/0291), else none.
+	Reason  string  `json:"reason"`  // human-readable explanation
+	// Promoted is true if the model contributes to the Failure Score.
 	Promoted bool `json:"promoted,omitempty"`
 }
 
-// NeedlessMoves is how often the scores of a group called for a move that no failure
-// followed, by threshold, rising. At is empty where nobody watched.
+// NeedlessMoves counts how often a group's score called for a switchover and no
+// failure followed. At is sorted by threshold, and is empty if the group has not been
+// observed.
 type NeedlessMoves struct {
 	Watched Duration         `json:"watched"`
 	At      []ThresholdMoves `json:"at,omitempty"`
 }
 
-// ThresholdMoves are the needless moves at one threshold.
+// ThresholdMoves is the number of false-positive switchovers at one threshold.
 type ThresholdMoves struct {
 	Percent int `json:"percent"`
 	Moves   int `json:"moves"`
@@ -102,30 +102,31 @@ type ThresholdMoves struct {
 // Contribution is one signal's part of a score.
 type Contribution struct {
 	Signal  string     `json:"signal"`
-	Percent float64    `json:"percent"` // of the score; the parts sum to it
+	Percent float64    `json:"percent"` // points contributed to the score
 	Cause   CauseClass `json:"cause,omitempty"`
-	Reason  string     `json:"reason"` // in words, with numbers and units
+	Reason  string     `json:"reason"` // human-readable explanation
 }
 
-// Observed is what the owning agent sees of a resource right now: facts, not
-// inference. The leader keeps the newest in memory; none of it enters Raft.
+// Observed is the status of a resource as reported by its own agent. The leader keeps
+// the latest one in memory; it is not replicated.
 type Observed struct {
 	Resource ResourceID `json:"resource"`
-	Running  string     `json:"running"` // yes, no (whole process set seen gone), unknown
+	Running  string     `json:"running"` // yes, no (all processes have exited) or unknown
 	PIDs     int        `json:"pids"`
 	Address  string     `json:"address,omitempty"`
-	Epoch    uint64     `json:"epoch"` // highest the agent has stored for the group
-	Ready    bool       `json:"ready"` // the readiness request passed just now
+	Epoch    uint64     `json:"epoch"` // highest epoch that the agent has stored for the group
+	Ready    bool       `json:"ready"` // the readiness check passed
 	ReadyWhy string     `json:"ready_why,omitempty"`
-	Version  string     `json:"version,omitempty"` // of the workload, when it tells
-	Data     *DataState `json:"data,omitempty"`    // of a resource that holds data
-	// Commits: a commit of its agent's, on a connection that it keeps, ended on the
-	// writer's disk within this look.
+	Version  string     `json:"version,omitempty"` // workload version, if known
+	Data     *DataState `json:"data,omitempty"`    // replication state; nil if the resource holds no data
+	// Commits is true if the agent committed a write on its existing connection during
+	// this status check.
 	Commits bool `json:"commits,omitempty"`
-	// CPU is how many processors it uses, of CPUs that it may; 0 of 0: not known.
+	// CPU is the number of cores in use, and CPUs the number available. Both are 0 if
+	// unknown.
 	CPU  float64 `json:"cpu,omitempty"`
 	CPUs float64 `json:"cpus,omitempty"`
-	// Glass says that it writes because a person broke glass for it; nil: it does not.
+	// Glass is set if the resource is the writer because of a break-glass promotion.
 	Glass *BrokenGlass `json:"glass,omitempty"`
 	// Config reports whether the group spec is in effect. It is nil until the agent has checked.
 	Config *ConfigState `json:"config,omitempty"`

@@ -7,24 +7,23 @@ import (
 	"strings"
 )
 
-// Variables are what ${name} stands for in the commands of a group file.
+// Variables maps names to the values that replace ${name} in a group spec's commands.
 type Variables map[string]string
 
-// ProcessVariables are those of process.command and process.env, without values;
-// the driver knows these.
+// ProcessVariables returns the variables allowed in process.command and process.env,
+// with empty values.
 func ProcessVariables() Variables {
 	return Variables{"address": "", "artifact": "", "data": "", "group": "", "host": "", "port": "", "resource": "", "source": ""}
 }
 
-// ProbeVariables are those of a probe's command, without values; the agent knows
-// these.
+// ProbeVariables returns the variables allowed in a probe's command, with empty
+// values.
 func ProbeVariables() Variables {
 	return Variables{"address": "", "group": "", "host": "", "port": "", "resource": ""}
 }
 
-// Expand replaces each ${name} in s. A name that v does not have, or a brace that
-// does not close, is an error that says what there is. What is put in is not
-// expanded again.
+// Expand replaces each ${name} in s. It returns an error for an unknown name or a
+// missing closing brace. Substituted values are not expanded again.
 func (v Variables) Expand(s string) (string, error) {
 	var b strings.Builder
 	for {
@@ -46,7 +45,7 @@ func (v Variables) Expand(s string) (string, error) {
 	}
 }
 
-// ExpandAll expands each of all.
+// ExpandAll applies Expand to each string.
 func (v Variables) ExpandAll(all []string) ([]string, error) {
 	out := make([]string, len(all))
 	for i, s := range all {

@@ -11,22 +11,22 @@ import (
 	"time"
 )
 
-// Expectation is what must hold of a probe's answer: what it is about, an
-// operator, and the value that it is compared with, as in `json:$.queue < 100`.
+// Expectation is a condition on a probe's response. It has a subject, an operator and
+// a value, as in `json:$.queue < 100`.
 type Expectation struct {
 	Subject  string // such as took, value, header:Server
 	Operator string // one of Operators
 	Value    string
 }
 
-// Operators are those of an Expectation. Text is compared by == and !=, searched
-// by contains and by the regular expression (RE2) of matches; numbers and
-// durations are compared by the rest, and by == where both sides are some.
+// Operators returns the operators of an Expectation. == and != compare numerically if
+// both sides are numeric, and otherwise as text. contains searches for a substring,
+// and matches for an RE2 expression. The others compare numerically.
 func Operators() []string {
 	return []string{"==", "!=", "<", "<=", ">", ">=", "contains", "matches"}
 }
 
-// ParseExpectation reads "SUBJECT OPERATOR VALUE".
+// ParseExpectation parses "SUBJECT OPERATOR VALUE".
 func ParseExpectation(s string) (Expectation, error) {
 	for at := range s { // a subject may hold spaces: the first operator that stands alone ends it
 		if s[at] != ' ' {
@@ -41,13 +41,13 @@ func ParseExpectation(s string) (Expectation, error) {
 		_, err := regexp.Compile(e.Value)
 		switch {
 		case e.Operator == "matches" && err != nil:
-			return e, fmt.Errorf("%w: %q is no regular expression: %w", ErrInvalid, e.Value, err)
+			return e, fmt.Errorf("%w: %q is not a valid regular expression: %w", ErrInvalid, e.Value, err)
 		case e.Operator[0] == '<' && !numeric, e.Operator[0] == '>' && !numeric:
-			return e, fmt.Errorf("%w: %q is neither a number nor a duration, which %s compares", ErrInvalid, e.Value, e.Operator)
+			return e, fmt.Errorf("%w: %q is not a number, duration or size, which operator %s requires", ErrInvalid, e.Value, e.Operator)
 		}
 		return e, nil
 	}
-	return Expectation{}, fmt.Errorf("%w: %q is not what, one of %s, and a value", ErrInvalid, s, strings.Join(Operators(), " "))
+	return Expectation{}, fmt.Errorf("%w: %q must have the form SUBJECT OPERATOR VALUE, with one of the operators %s", ErrInvalid, s, strings.Join(Operators(), " "))
 }
 
 func (e Expectation) String() string { return e.Subject + " " + e.Operator + " " + e.Value }
@@ -65,7 +65,8 @@ func Number(s string) (float64, bool) {
 	return time.Duration(d).Seconds(), err == nil
 }
 
-// Holds says why got is not what is expected, or nothing.
+// Holds returns nil if got satisfies e, and otherwise an error that describes the
+// mismatch.
 func (e Expectation) Holds(got string) error {
 	want, both := Number(e.Value)
 	v, numeric := Number(got)
@@ -94,8 +95,7 @@ func (e Expectation) Holds(got string) error {
 	return fmt.Errorf("%s is %q, expected %s %s", e.Subject, got[:min(len(got), 120)], e.Operator, e.Value)
 }
 
-// Limit is the number that e's subject must stay below; ok is false where e sets
-// none.
+// Limit returns the upper bound that e sets. ok is false if it sets none.
 func (e Expectation) Limit() (limit float64, ok bool) {
 	limit, ok = Number(e.Value)
 	return limit, ok && e.Operator[0] == '<'
@@ -110,7 +110,7 @@ const maxJSONPath = 32
 
 var jsonStep = regexp.MustCompile(`^(?:\.([A-Za-z_][A-Za-z0-9_]*)|\['([^'\\]*)'\]|\["([^"\\]*)"\]|\[(-?[0-9]{1,9})\])`)
 
-// ParseJSONPath reads a path such as $.queue.depth, $.disks[0] or $['a b'].
+// ParseJSONPath parses a path such as $.queue.depth, $.disks[0] or $['a b'].
 func ParseJSONPath(s string) (JSONPath, error) {
 	rest, ok := strings.CutPrefix(s, "$")
 	p := JSONPath{}
@@ -127,13 +127,14 @@ func ParseJSONPath(s string) (JSONPath, error) {
 		}
 	}
 	if !ok || rest != "" {
-		return nil, fmt.Errorf("%w: %q is no path of at most %d names and indexes, such as $.queue.depth or $.disks[0]", ErrInvalid, s, maxJSONPath)
+		return nil, fmt.Errorf("%w: %q is not a JSON path of at most %d names and indexes, such as $.queue.depth or $.disks[0]", ErrInvalid, s, maxJSONPath)
 	}
 	return p, nil
 }
 
-// Select is the value at p in doc, as text: a string as it is, anything else as
-// JSON. The doc is what json.Decoder.Decode put into an any, by UseNumber.
+// Select returns the value at p in doc and reports whether it exists. Strings are
+// returned unquoted, and other values as JSON. doc must have been decoded with
+// json.Decoder.UseNumber.
 func (p JSONPath) Select(doc any) (string, bool) {
 	for _, part := range p {
 		switch at := part.(type) {

@@ -5,20 +5,19 @@ import (
 	"time"
 )
 
-// BrokenGlass records that a person made a resource its group's writer while no
-// server answered, without the proof that no other writes (docs/adr/0115). The
-// resource's own node keeps it, until a person has decided what becomes of what
-// was written there. The zero value: none was broken.
+// BrokenGlass records a break-glass promotion: an operator made a resource the writer
+// without servers and without fencing (docs/adr/0115). The resource's node keeps the
+// record until an operator decides which writes to keep. The zero value means none.
 type BrokenGlass struct {
-	ID       string     `json:"id"` // random: who names it knows of it
+	ID       string     `json:"id"` // random; tasks must include it to affect the group
 	Resource ResourceID `json:"resource"`
-	Epoch    uint64     `json:"epoch"` // by which it writes: one above all that the node had seen
+	Epoch    uint64     `json:"epoch"` // one above the highest epoch that the node had seen
 	By       string     `json:"by"`
 	Reason   string     `json:"reason"`
 	At       time.Time  `json:"at"`
 }
 
-// String says who did it, when and why.
+// String describes who performed the promotion, when and why.
 func (b BrokenGlass) String() string {
-	return fmt.Sprintf("%s made %s the writer at %s without any server: %s", b.By, b.Resource, b.At.UTC().Format(time.DateTime), b.Reason)
+	return fmt.Sprintf("%s promoted %s at %s by break-glass, without a server: %s", b.By, b.Resource, b.At.UTC().Format(time.DateTime), b.Reason)
 }

@@ -7,77 +7,116 @@ import (
 	"time"
 )
 
-// SchemaGroup is the version of the group document that this release writes.
-// A file with a newer one is refused by name rather than half understood.
+// SchemaGroup is the schema version of group specs. Documents with any other version
+// are rejected.
 const SchemaGroup = "forestall.group/v1"
 
 // SchemaEnvironment is the version of the environment document.
 const SchemaEnvironment = "forestall.environment/v1"
 
-// WriterPolicy says how many resources of a group may write at a time.
+// WriterPolicy determines how many resources of a group may write at a time.
 type WriterPolicy string
 
 // The writer policies.
 const (
-	Single WriterPolicy = "single" // one epoch holder writes: rules 1 to 3
-	Multi  WriterPolicy = "multi"  // all may write; the workload merges
+	Single WriterPolicy = "single" // one fenced writer (safety rules 1 to 3)
+	Multi  WriterPolicy = "multi"  // all active instances may write; the workload resolves conflicts
 )
 
-// Autonomy says how far Forestall may go by itself.
+// Autonomy determines how much Forestall does without an operator.
 type Autonomy string
 
 // The levels of autonomy, from least to most.
 const (
-	Observe   Autonomy = "observe"   // score and decide, change nothing, propose nothing
-	Recommend Autonomy = "recommend" // say what it would do (default)
-	Approve   Autonomy = "approve"   // prepare the operation, wait for a person
-	Auto      Autonomy = "auto"      // act
+	Observe   Autonomy = "observe"   // only record scores and decisions
+	Recommend Autonomy = "recommend" // recommend operations (default)
+	Approve   Autonomy = "approve"   // create operations that wait for approval
+	Auto      Autonomy = "auto"      // run operations automatically
 )
 
-// GroupSpec is what a user declares: the document of `forestall group apply`.
+// GroupSpec declares an availability group. It is the input of `forestall group
+// apply`. The configuration reference is generated from the comments on its fields.
 type GroupSpec struct {
-	Schema       string        `json:"schema"` // SchemaGroup
-	ID           GroupID       `json:"id"`
-	Kind         Kind          `json:"kind"`
-	Workload     string        `json:"workload,omitempty"` // names the model; defaults to the driver
-	Driver       string        `json:"driver"`
-	WriterPolicy WriterPolicy  `json:"writer_policy,omitempty"` // default single
-	Home         EnvironmentID `json:"home"`                    // where it lives when all is well
-	Instances    int           `json:"instances,omitempty"`     // that carry the work, at home; default 1; more with writer_policy multi only
-	DependsOn    []GroupID     `json:"depends_on,omitempty"`    // groups without which it is of no use: they move as a unit, and before it
-	// CallerTimeout is the time limit of those who call the workload: past it an
-	// answer is worth nothing. Latency is forecast against it.
-	CallerTimeout Duration      `json:"caller_timeout,omitempty"`
-	Process       *ProcessSpec  `json:"process,omitempty"`  // for driver process
-	Postgres      *PostgresSpec `json:"postgres,omitempty"` // for driver postgres
-	Redis         *RedisSpec    `json:"redis,omitempty"`    // for driver redis
-	Metrics       MetricsSpec   `json:"metrics,omitzero"`
-	Probes        []ProbeSpec   `json:"probes,omitempty"`
-	Listen        *ListenSpec   `json:"listen,omitempty"` // where the agents' routers offer the service
-	Standbys      []StandbyRule `json:"standbys,omitempty"`
-	Policy        Policy        `json:"policy,omitzero"`
+	// Schema is the document type, forestall.group/v1. Required.
+	Schema string `json:"schema"`
+	// ID is the group's name: up to 63 lowercase letters, digits, hyphens and dots.
+	// Required.
+	ID GroupID `json:"id"`
+	// Kind is the type of workload: service, database or network. It must suit the driver.
+	// Required.
+	Kind Kind `json:"kind"`
+	// Workload selects the scoring model, together with the kind. Default: the driver's
+	// name.
+	Workload string `json:"workload,omitempty"`
+	// Driver is the driver that runs the workload: process, postgres or redis. Required.
+	Driver string `json:"driver"`
+	// WriterPolicy is either single (one fenced primary) or multi (several active
+	// instances). Default: single.
+	WriterPolicy WriterPolicy `json:"writer_policy,omitempty"`
+	// Home is the environment in which the group normally runs. Required.
+	Home EnvironmentID `json:"home"`
+	// Instances is the number of active instances. More than one requires writer_policy
+	// multi. Default: 1.
+	Instances int `json:"instances,omitempty"`
+	// DependsOn lists the groups that must run in the same environment. They move first,
+	// and this group follows.
+	DependsOn []GroupID `json:"depends_on,omitempty"`
+	// CallerTimeout is the request timeout of the workload's clients. Latency is forecast
+	// against it. Default: 1s.
+	CallerTimeout Duration `json:"caller_timeout,omitempty"`
+	// Process configures the process driver.
+	Process *ProcessSpec `json:"process,omitempty"`
+	// Postgres configures the postgres driver.
+	Postgres *PostgresSpec `json:"postgres,omitempty"`
+	// Redis configures the redis driver.
+	Redis *RedisSpec `json:"redis,omitempty"`
+	// Metrics selects the workload's own Prometheus metrics that feed the Failure Score.
+	Metrics MetricsSpec `json:"metrics,omitzero"`
+	// Probes lists the health checks. Without any, the driver's built-in probe is used.
+	Probes []ProbeSpec `json:"probes,omitempty"`
+	// Listen configures the address at which the agents' routers serve the group.
+	Listen *ListenSpec `json:"listen,omitempty"`
+	// Standbys lists the rules for when and where to provision standbys. The first
+	// suitable rule is used.
+	Standbys []StandbyRule `json:"standbys,omitempty"`
+	// Policy controls when and how the group moves.
+	Policy Policy `json:"policy,omitzero"`
 }
 
-// ProcessSpec tells driver process how to run one instance. In Command, Env and
-// Seed the words ${address}, ${host}, ${port}, ${data}, ${group}, ${resource}, ${artifact}
-// and ${source} (the address of the resource to copy from; empty for the first)
-// are replaced. No shell is involved.
+// ProcessSpec configures the process driver. In Command and Env, the driver expands
+// ${address}, ${host}, ${port}, ${data}, ${group}, ${resource}, ${artifact} and
+// ${source}. The last is the address of the instance to copy from, and is empty for
+// the first instance.
 type ProcessSpec struct {
+	// Command is the program and its arguments. It runs without a shell. Variables such as
+	// ${address}, ${port} and ${data} are expanded. Required.
 	Command []string `json:"command"`
-	// Artifact is what ${artifact} stands for: which release is placed from now on, such
-	// as /opt/shop/1.4. What runs keeps its own: a rollout replaces it.
-	Artifact  string            `json:"artifact,omitempty"`
-	Env       map[string]string `json:"env,omitempty"`
-	Port      int               `json:"port,omitempty"`  // 0: the agent chooses a free one
-	Limits    Limits            `json:"limits,omitzero"` // enforced by cgroup where allowed, else rlimit
-	Log       string            `json:"log,omitempty"`   // file below ${data} whose error lines are counted; default: its stderr
-	StopGrace Duration          `json:"stop_grace,omitempty"`
-	// DataSubdir is the part of ${data} whose size counts against Limits.Disk; default all.
+	// Artifact is the value of ${artifact} for new instances, such as /opt/shop/1.4.
+	// Running instances keep their release until a rollout replaces them.
+	Artifact string `json:"artifact,omitempty"`
+	// Env holds additional environment variables. Their values are expanded like the
+	// command.
+	Env map[string]string `json:"env,omitempty"`
+	// Port is the port on which each instance listens. Default: a free port.
+	Port int `json:"port,omitempty"`
+	// Limits sets the resource limits of each instance. They are also the limits for
+	// forecasts.
+	Limits Limits `json:"limits,omitzero"`
+	// Log is the file in which error lines are counted, relative to ${data}. Default:
+	// standard error.
+	Log string `json:"log,omitempty"`
+	// StopGrace is the time between SIGTERM and SIGKILL. Default: 5s.
+	StopGrace Duration `json:"stop_grace,omitempty"`
+	// DataSubdir is the subdirectory of ${data} that counts against the disk limit.
+	// Default: all of ${data}.
 	DataSubdir string `json:"data_subdir,omitempty"`
-	// Ready, Drain and Verify are requests to the instance itself.
-	Ready *HTTPCheck `json:"ready,omitempty"` // 200 only when it can take over (data caught up)
-	Drain *HTTPCheck `json:"drain,omitempty"` // asks it to finish and take no new work
-	Serve *HTTPCheck `json:"serve,omitempty"` // asks a standby to serve; default: it already does
+	// Ready is a request that must succeed only when the instance has caught up and can
+	// take over.
+	Ready *HTTPCheck `json:"ready,omitempty"`
+	// Drain is a request that tells the instance to finish its work and accept no more.
+	Drain *HTTPCheck `json:"drain,omitempty"`
+	// Serve is a request that tells a standby to become active.
+	Serve *HTTPCheck `json:"serve,omitempty"`
 	// OSUser is the operating system user that runs the command, with that user's
 	// groups. The agent must run as root to switch users. Default: the agent's user.
 	OSUser string `json:"os_user,omitempty"`
@@ -86,95 +125,124 @@ type ProcessSpec struct {
 	LogMaxSize Bytes `json:"log_max_size,omitempty"`
 }
 
-// Limits bound one instance; 0 is no limit. The driver passes them on in
-// FORESTALL_LIMIT_MEMORY_BYTES, _DISK_BYTES, _OPEN_FILES, so that a process can
-// hold itself to those the host cannot enforce without privilege (disk).
+// Limits holds the resource limits of one instance. The process receives them as
+// FORESTALL_LIMIT_MEMORY_BYTES, FORESTALL_LIMIT_DISK_BYTES and
+// FORESTALL_LIMIT_OPEN_FILES.
 type Limits struct {
-	Memory    Bytes `json:"memory,omitempty"`
-	Disk      Bytes `json:"disk,omitempty"`
-	OpenFiles int   `json:"open_files,omitempty"`
+	// Memory is the memory limit. It is enforced by a cgroup if the agent has one, and
+	// otherwise by RLIMIT_DATA. Default: unlimited.
+	Memory Bytes `json:"memory,omitempty"`
+	// Disk is the size limit of the data directory. It is forecast and passed to the
+	// process, but not enforced. Default: unlimited.
+	Disk Bytes `json:"disk,omitempty"`
+	// OpenFiles is the maximum number of open file descriptors. Default: inherited from
+	// the agent.
+	OpenFiles int `json:"open_files,omitempty"`
 }
 
-// HTTPCheck is one request with a deadline and what counts as success.
+// HTTPCheck describes an HTTP request and the expected response.
 type HTTPCheck struct {
-	Method  string   `json:"method,omitempty"` // default GET
-	Path    string   `json:"path"`
-	Status  int      `json:"status,omitempty"`  // default 200
-	Body    string   `json:"body,omitempty"`    // must be contained in the answer: the proof of work
-	Timeout Duration `json:"timeout,omitempty"` // default 1s
+	// Method is the HTTP method. Default: GET.
+	Method string `json:"method,omitempty"`
+	// Path is the request path, starting with a slash. Required.
+	Path string `json:"path"`
+	// Status is the expected status code. Default: 200.
+	Status int `json:"status,omitempty"`
+	// Body is text that the response body must contain.
+	Body string `json:"body,omitempty"`
+	// Timeout is the request timeout. Default: 1s.
+	Timeout Duration `json:"timeout,omitempty"`
 }
 
-// MetricsSpec names, in the workload's own Prometheus metrics, the series that
-// mean what every service has. What is not named is not read: it has no limit
-// and no direction, so nothing could be concluded from it.
+// MetricsSpec selects series from the workload's Prometheus endpoint. Other series are
+// not collected.
 type MetricsSpec struct {
-	Path     string        `json:"path,omitempty"`     // such as /metrics; empty: none
-	Requests string        `json:"requests,omitempty"` // counter of completed requests
-	Errors   string        `json:"errors,omitempty"`   // counter of failed requests
-	Latency  string        `json:"latency,omitempty"`  // histogram, seconds
-	Limits   []MetricLimit `json:"limits,omitempty"`   // series that must not reach a limit
+	// Path is the HTTP path to scrape, such as /metrics. Nothing is scraped without it.
+	Path string `json:"path,omitempty"`
+	// Requests is the name of a counter of completed requests.
+	Requests string `json:"requests,omitempty"`
+	// Errors is the name of a counter of failed requests.
+	Errors string `json:"errors,omitempty"`
+	// Latency is the name of a histogram of request latency in seconds.
+	Latency string `json:"latency,omitempty"`
+	// Limits lists gauges that must stay below a limit.
+	Limits []MetricLimit `json:"limits,omitempty"`
 }
 
 // MetricLimit is a gauge that means failure when it reaches Limit.
 type MetricLimit struct {
-	Metric string  `json:"metric"`
-	Limit  float64 `json:"limit"`
+	// Metric is the name of the gauge. Required.
+	Metric string `json:"metric"`
+	// Limit is the positive value at which the workload fails. Required.
+	Limit float64 `json:"limit"`
 }
 
-// ProbeSpec is an active check that proves a completed unit of work, each time
-// on a fresh connection and with a deadline.
+// ProbeSpec describes an active health check. Each run uses a new connection and has a
+// deadline.
 type ProbeSpec struct {
-	Name     string     `json:"name"`
-	Type     string     `json:"type"` // one of ProbeTypes
-	HTTP     *HTTPCheck `json:"http,omitempty"`
-	Command  []string   `json:"command,omitempty"`  // exec: Nagios plugin contract; ${address} and friends are replaced
-	Interval Duration   `json:"interval,omitempty"` // default 1s
-	Timeout  Duration   `json:"timeout,omitempty"`  // default 1s, at most Interval x 5
-	Vantage  string     `json:"vantage,omitempty"`  // own, peers or all (default): which agents ask
-	// Options say what to ask for, by type; Expect what must hold of the answer,
-	// each an Expectation. See ProbeTypes.
+	// Name is the probe's name, unique within the group. Required.
+	Name string `json:"name"`
+	// Type is one of http, grpc, tls, tcp, dns, icmp, postgres, redis, mysql, smtp, snmp
+	// and exec. Required.
+	Type string `json:"type"`
+	// HTTP is the request of an http probe.
+	HTTP *HTTPCheck `json:"http,omitempty"`
+	// Command is the program and arguments of an exec probe, which follows the Nagios
+	// plugin conventions. Variables such as ${address} are expanded.
+	Command []string `json:"command,omitempty"`
+	// Interval is the time between runs. Default: 1s.
+	Interval Duration `json:"interval,omitempty"`
+	// Timeout is the deadline of each run, at most five intervals. Default: 1s.
+	Timeout Duration `json:"timeout,omitempty"`
+	// Vantage selects the nodes that run the probe: own (the resource's node), peers or
+	// all. Default: all.
+	Vantage string `json:"vantage,omitempty"`
+	// Options holds the settings that are specific to the probe type.
 	Options map[string]string `json:"options,omitempty"`
-	Expect  []string          `json:"expect,omitempty"`
+	// Expect lists conditions on the response, such as "took < 200ms".
+	Expect []string `json:"expect,omitempty"`
 }
 
-// ListenSpec is the address at which every agent's router offers the group.
+// ListenSpec configures how the agents' routers serve a group.
 type ListenSpec struct {
-	Address string   `json:"address"`         // host:port, on each node with a router
-	Nodes   []NodeID `json:"nodes,omitempty"` // which nodes route; default all
-	// HoldFor is how long a new connection waits for an endpoint instead of
-	// being refused; HoldMax how many may wait.
+	// Address is the host:port on which each router listens. Required.
+	Address string `json:"address"`
+	// Nodes lists the nodes that route for this group. Default: all nodes.
+	Nodes []NodeID `json:"nodes,omitempty"`
+	// HoldFor is how long a connection or request is queued while no endpoint is
+	// available. Default: 2s.
 	HoldFor Duration `json:"hold_for,omitempty"`
-	HoldMax int      `json:"hold_max,omitempty"`
-	// Protocol is tcp (default): bytes are not looked at; http: each request is balanced
-	// by itself, of a group with many writers; or postgres: a session is held between two
-	// transactions while its writer moves, for HoldFor too.
+	// HoldMax is the maximum number of queued connections per router. Default: 1024.
+	HoldMax int `json:"hold_max,omitempty"`
+	// Protocol is one of tcp (forward bytes), http (balance each request; requires
+	// writer_policy multi) and postgres (pause sessions between transactions during a
+	// move). Default: tcp.
 	Protocol string `json:"protocol,omitempty"`
-	// TLS says what a client that asks for encryption gets, protocol postgres
-	// only: refuse (default), so that its transactions can be seen; or pass, end
-	// to end with the server, and then it is cut when its writer moves.
+	// TLS is the response to a PostgreSQL client that requests encryption: refuse, or pass
+	// it through end to end. Encrypted sessions cannot be migrated. Only for protocol
+	// postgres. Default: refuse.
 	TLS string `json:"tls,omitempty"`
-	// PassFile is the path, on each node, of a file in the format of libpq's
-	// ~/.pgpass. A session of a user in it is carried over to the next writer;
-	// any other is ended between two transactions. Protocol postgres only.
+	// PassFile is the path, on each node, of a password file in libpq's .pgpass format.
+	// Sessions of its users are migrated to a new primary; others are closed between
+	// transactions. Only for protocol postgres.
 	PassFile string `json:"pass_file,omitempty"`
-	// Balance is adaptive (default): of many writers one that does worse than the others
-	// gets less than the route says, until it is well; or fixed: each gets what the route
-	// says. A single writer's route is always fixed.
+	// Balance is either adaptive (reduce the weight of slow or failing endpoints) or
+	// fixed. Single-writer routes are always fixed. Default: adaptive.
 	Balance string `json:"balance,omitempty"`
-	// AnswerWithin is how long a request may take until its answer begins, waiting for
-	// an endpoint and another try included; after that its client is told that there is
-	// none. 0: as long as the client waits. Protocol http only.
+	// AnswerWithin is the timeout for the start of a response, including queueing and
+	// retries. The client then gets status 504. Only for protocol http. Default: no
+	// timeout.
 	AnswerWithin Duration `json:"answer_within,omitempty"`
-	// HedgeAfter is after how long without an answer a request that changes nothing is sent
-	// to another endpoint as well; the first answer counts. At most one request in five is
-	// sent again, for this or because it failed. 0: never. Protocol http only.
+	// HedgeAfter is the delay after which a read-only request is also sent to a second
+	// endpoint. At most one request in five is hedged or retried. Only for protocol http.
+	// Default: no hedging.
 	HedgeAfter Duration `json:"hedge_after,omitempty"`
-	// StartRate is how many new connections a second, of protocol http requests, a router
-	// gives to an endpoint in the first minute of its work; others get the rest, or it waits
-	// its turn for HoldFor at most (docs/adr/0269). 0: no limit.
+	// StartRate limits the new connections (or HTTP requests) per second that each router
+	// sends to an endpoint in its first active minute. The excess goes to other endpoints
+	// or is queued. Default: unlimited.
 	StartRate int `json:"start_rate,omitempty"`
-	// Prefer is near: of many writers a router gives its callers to those in its own
-	// environment, as far as their weights allow; empty: to all, wherever they are.
+	// Prefer enables locality-aware routing if set to near: routers prefer endpoints in
+	// their own environment, as far as the weights allow. It requires writer_policy multi.
 	Prefer string `json:"prefer,omitempty"`
 	// TrustedProxies lists the IP addresses or CIDR ranges of proxies in front of the
 	// router. Their Forwarded, X-Forwarded-For, X-Forwarded-Host and X-Forwarded-Proto
@@ -183,8 +251,7 @@ type ListenSpec struct {
 	TrustedProxies []string `json:"trusted_proxies,omitempty"`
 }
 
-// The protocols that a router knows, what it does with encryption, and how it shares
-// out work.
+// Values of the Protocol, TLS, Balance and Prefer fields of ListenSpec.
 const (
 	ProtocolTCP      = "tcp"
 	ProtocolPostgres = "postgres"
@@ -196,8 +263,8 @@ const (
 	PreferNear       = "near"
 )
 
-// StandbyCost is the price of a standby in e for an hour: of the first rule that names
-// one, else the environment's.
+// StandbyCost returns the hourly cost of a standby in e. It uses the first rule for e
+// that sets a cost, and otherwise the environment's cost.
 func (s GroupSpec) StandbyCost(e Environment) Money {
 	for _, r := range s.Standbys {
 		if r.Environment == e.ID && r.HourlyCost > 0 {
@@ -207,127 +274,205 @@ func (s GroupSpec) StandbyCost(e Environment) Money {
 	return e.HourlyCost
 }
 
-// StandbyRule is one pre-provisioning rule: when, where, what, how many, and
-// what it may cost. The first rule that fits decides.
+// StandbyRule describes when and where to provision standbys.
 type StandbyRule struct {
-	When        StandbyWhen    `json:"when,omitzero"`
-	Environment EnvironmentID  `json:"environment"`
-	Tier        Tier           `json:"tier,omitempty"` // default hot
-	Size        string         `json:"size,omitempty"` // driver's word for capacity; default as the source. No driver of this release has sizes: refused
-	Count       int            `json:"count,omitempty"`
-	Minimum     StandbyMinimum `json:"minimum,omitzero"`
-	HourlyCost  Money          `json:"hourly_cost,omitempty"` // of one such standby; default the environment's
+	// When is the condition under which the rule provisions standbys.
+	When StandbyWhen `json:"when,omitzero"`
+	// Environment is where to place the standbys. It must differ from home. Required.
+	Environment EnvironmentID `json:"environment"`
+	// Tier is one of hot (running), warm (stopped or frozen, with data) and cold (capacity
+	// reserved). Default: hot.
+	Tier Tier `json:"tier,omitempty"`
+	// Size is reserved. Setting it is an error, because no driver has instance sizes.
+	Size string `json:"size,omitempty"`
+	// Count is the number of standbys. Default: 1.
+	Count int `json:"count,omitempty"`
+	// Minimum is the service level that a standby must meet for a predictive move. A
+	// failover only prefers standbys that meet it.
+	Minimum StandbyMinimum `json:"minimum,omitzero"`
+	// HourlyCost is the cost of one standby per hour. Default: the environment's
+	// hourly_cost.
+	HourlyCost Money `json:"hourly_cost,omitempty"`
 }
 
-// StandbyWhen is the trigger of a rule: a score, a kind, or always (a floor).
+// StandbyWhen is the condition that triggers a StandbyRule.
 type StandbyWhen struct {
-	Score  int  `json:"score,omitempty"`  // percent; default the policy's preprovision
-	Kind   Kind `json:"kind,omitempty"`   // default any
-	Always bool `json:"always,omitempty"` // keep Count at all times: the standby floor
+	// Score is the Failure Score at which the standbys are provisioned. Default:
+	// policy.preprovision.
+	Score int `json:"score,omitempty"`
+	// Kind restricts the rule to groups of this kind. Default: any kind.
+	Kind Kind `json:"kind,omitempty"`
+	// Always keeps the standbys at all times, regardless of the score.
+	Always bool `json:"always,omitempty"`
 }
 
-// StandbyMinimum is the service level below which no predictive move goes to a
-// standby, and a failover only where nothing better is left.
+// StandbyMinimum is the service level required of the destination of a predictive
+// move.
 type StandbyMinimum struct {
-	RequestsPerSecond int     `json:"requests_per_second,omitempty"` // refused: nothing measures it before a standby serves
-	Availability      float64 `json:"availability,omitempty"`        // percent of probes passed since it was ready, 0 to 100; needs probes
+	// RequestsPerSecond is reserved. Setting it is an error, because a standby's capacity
+	// is not measured.
+	RequestsPerSecond int `json:"requests_per_second,omitempty"`
+	// Availability is the percentage of probes that must have passed since the standby
+	// became ready. It requires declared probes.
+	Availability float64 `json:"availability,omitempty"`
 }
 
-// Policy says when and how a group may be moved.
+// Policy controls when and how a group moves.
 type Policy struct {
-	// Prediction "off" leaves only the reactive path. Default "on".
-	Prediction string   `json:"prediction,omitempty"`
-	Autonomy   Autonomy `json:"autonomy,omitempty"`
-	// AutonomyFor overrides Autonomy for a kind of operation.
-	AutonomyFor  map[OperationKind]Autonomy `json:"autonomy_for,omitempty"`
-	Horizon      Duration                   `json:"horizon,omitempty"`      // how far ahead the score looks
-	PreProvision int                        `json:"preprovision,omitempty"` // percent
-	Activate     int                        `json:"activate,omitempty"`     // percent
-	Clear        int                        `json:"clear,omitempty"`        // percent; below it for HoldDown is well again
-	Suspicion    Suspicion                  `json:"suspicion,omitzero"`
-	HoldDown     Duration                   `json:"hold_down,omitempty"`
-	CoolDown     Duration                   `json:"cool_down,omitempty"`
-	Margin       int                        `json:"margin,omitempty"` // percent by which the destination must be healthier
-	OnFailure    OnFailure                  `json:"on_failure,omitzero"`
-	// OnControlLoss: failsafe, fence or keep_writing (rule 9); for single writers.
-	OnControlLoss string         `json:"on_control_loss,omitempty"`
-	Canary        Canary         `json:"canary,omitzero"`
-	Ramp          Ramp           `json:"ramp,omitzero"`
-	DrainTimeout  Duration       `json:"drain_timeout,omitempty"`
-	MinKeep       Duration       `json:"min_keep,omitempty"`    // of a standby, before scale-down
-	SpendLimit    Money          `json:"spend_limit,omitempty"` // per hour for all standbys; 0 = none
-	Failback      FailbackPolicy `json:"failback,omitzero"`
-	DrillAge      *Duration      `json:"drill_age,omitempty"` // auto needs a passed drill this recent; "0s": not asked; default 30d
-	Benefit       Benefit        `json:"benefit,omitzero"`
-	Windows       []Window       `json:"windows,omitempty"` // when predictive moves are allowed; empty = always
-	// Maintenance is when the group is under maintenance each week by itself.
+	// Prediction is either on or off. When it is off, the group moves automatically only
+	// after a failure. Default: on.
+	Prediction string `json:"prediction,omitempty"`
+	// Autonomy is how much Forestall does without an operator: observe, recommend, approve
+	// or auto. Default: recommend.
+	Autonomy Autonomy `json:"autonomy,omitempty"`
+	// AutonomyFor overrides the autonomy per operation kind, such as restart,
+	// pre-provision, switchover, failover or drill. Setting failover to auto also accepts
+	// data loss under asynchronous replication.
+	AutonomyFor map[OperationKind]Autonomy `json:"autonomy_for,omitempty"`
+	// Horizon is how far ahead the Failure Score predicts. Default: 10m.
+	Horizon Duration `json:"horizon,omitempty"`
+	// PreProvision is the Failure Score at which a standby is provisioned. Default: 40.
+	PreProvision int `json:"preprovision,omitempty"`
+	// Activate is the Failure Score at which the group switches over. Default: 80.
+	Activate int `json:"activate,omitempty"`
+	// Clear is the Failure Score below which a degraded resource recovers, after
+	// hold_down. Default: 20.
+	Clear int `json:"clear,omitempty"`
+	// Suspicion defines how long a score must stay at a threshold to count.
+	Suspicion Suspicion `json:"suspicion,omitzero"`
+	// HoldDown is how long a resource must stay healthy before it counts as recovered. It
+	// grows if the resource flaps. Default: 1m.
+	HoldDown Duration `json:"hold_down,omitempty"`
+	// CoolDown is the minimum time from a move to the next predictive move or failback.
+	// Default: 1h.
+	CoolDown Duration `json:"cool_down,omitempty"`
+	// Margin is the number of points by which the destination's score must be below the
+	// source's. Default: 20.
+	Margin int `json:"margin,omitempty"`
+	// OnFailure configures failure detection and the response to a failure.
+	OnFailure OnFailure `json:"on_failure,omitzero"`
+	// OnControlLoss is what a primary does when its agent cannot reach a leader: failsafe
+	// (continue while all other members agree), fence (stop) or keep_writing. Default:
+	// failsafe.
+	OnControlLoss string `json:"on_control_loss,omitempty"`
+	// Canary configures the first traffic step of a multi-writer switchover.
+	Canary Canary `json:"canary,omitzero"`
+	// Ramp configures the traffic steps after the canary step.
+	Ramp Ramp `json:"ramp,omitzero"`
+	// DrainTimeout is how long a move waits for the source's connections to finish.
+	// Default: 30s.
+	DrainTimeout Duration `json:"drain_timeout,omitempty"`
+	// MinKeep is how long an unneeded standby or a replaced instance is kept before
+	// removal. Default: 30m.
+	MinKeep Duration `json:"min_keep,omitempty"`
+	// SpendLimit is the maximum hourly cost of all of the group's standbys. Default:
+	// unlimited.
+	SpendLimit Money `json:"spend_limit,omitempty"`
+	// Failback controls the return to the home environment.
+	Failback FailbackPolicy `json:"failback,omitzero"`
+	// DrillAge is the maximum age of the last passed drill for an automatic predictive
+	// move. 0s disables drills and this requirement. Default: 30d.
+	DrillAge *Duration `json:"drill_age,omitempty"`
+	// Benefit holds the costs that decide whether a predictive move is worthwhile:
+	// probability × outage_cost × efficacy must exceed move_cost.
+	Benefit Benefit `json:"benefit,omitzero"`
+	// Windows lists the weekly periods in which predictive moves and failbacks may start.
+	// Without any, there is no restriction.
+	Windows []Window `json:"windows,omitempty"`
+	// Maintenance lists the weekly periods in which the group is under maintenance.
 	Maintenance []Window `json:"maintenance,omitempty"`
 }
 
-// Suspicion is k of the last m scores, one a second.
+// Suspicion filters out brief spikes: K of the last M scores must reach a threshold.
 type Suspicion struct {
+	// K is how many of the last m scores must reach the threshold. Default: 3.
 	K int `json:"k,omitempty"`
+	// M is the number of recent scores considered, one per second. Default: 5.
 	M int `json:"m,omitempty"`
 }
 
-// OnFailure is the reactive policy: restart in place (Restarts times within a
-// cool-down), then move; or move at once.
+// OnFailure configures failure detection and the response to a failure.
 type OnFailure struct {
-	Action    string   `json:"action,omitempty"` // restart or move
-	Restarts  int      `json:"restarts,omitempty"`
-	Observers int      `json:"observers,omitempty"` // vantage points that must agree, unless the fault is hard
-	Grace     Duration `json:"grace,omitempty"`     // before silence or failing probes count as failed
+	// Action is either restart (in place, then fail over) or move (fail over at once).
+	// Default: restart.
+	Action string `json:"action,omitempty"`
+	// Restarts is the number of restarts in place per cool-down before a failover.
+	// Default: 2.
+	Restarts int `json:"restarts,omitempty"`
+	// Observers is the number of observers (probing nodes and the leader) that must agree
+	// on a failure. A process exit seen by the local agent needs no confirmation. Default:
+	// 2.
+	Observers int `json:"observers,omitempty"`
+	// Grace is how long probes must fail before the resource counts as failed. Default:
+	// 3s.
+	Grace Duration `json:"grace,omitempty"`
 }
 
-// Canary is the share that the destination gets before the ramp.
+// Canary configures the first traffic step of a multi-writer switchover.
 type Canary struct {
-	// WarmUp is for how long the destination gets copies of reads before that, so that
-	// its caches are no longer empty; 0: none. With listen.protocol http only.
+	// WarmUp is how long the destination first receives mirrored reads to fill its caches.
+	// It requires listen.protocol http.
 	WarmUp Duration `json:"warm_up,omitempty"`
-	Weight int      `json:"weight,omitempty"` // percent, 1 to 50
-	Soak   Duration `json:"soak,omitempty"`
-}
-
-// Ramp is the rest of the way.
-type Ramp struct {
-	Steps []int    `json:"steps,omitempty"` // percent, rising, the last is 100
-	Soak  Duration `json:"soak,omitempty"`  // at each step
-	// MaxErrors is the share of the router's new connections to the destination,
-	// in percent, past which the ramp is undone.
-	MaxErrors float64 `json:"max_errors,omitempty"`
-	// MaxLatency is how many times as long as at the source answers may take at the
-	// destination; where they surely take longer, the ramp is undone. Many writers only.
-	MaxLatency float64 `json:"max_latency,omitempty"`
-}
-
-// FailbackPolicy is the way home: never, manual, scheduled or auto, after Soak.
-type FailbackPolicy struct {
-	Mode string   `json:"mode,omitempty"`
+	// Weight is the percentage of traffic, from 1 to 50. Default: 10.
+	Weight int `json:"weight,omitempty"`
+	// Soak is the duration of the canary step. Default: 1m.
 	Soak Duration `json:"soak,omitempty"`
 }
 
-// Benefit weighs a move: p x OutageCost x Efficacy > MoveCost.
+// Ramp configures the traffic steps that follow the canary step.
+type Ramp struct {
+	// Steps lists increasing traffic percentages, ending with 100. Default: [25, 50, 100].
+	Steps []int `json:"steps,omitempty"`
+	// Soak is the duration of each step. Default: 30s.
+	Soak Duration `json:"soak,omitempty"`
+	// MaxErrors is the percentage of failed connections to the destination above which the
+	// move is rolled back. Default: 1.
+	MaxErrors float64 `json:"max_errors,omitempty"`
+	// MaxLatency is the ratio of destination to source latency above which the move is
+	// rolled back. Default: 2.
+	MaxLatency float64 `json:"max_latency,omitempty"`
+}
+
+// FailbackPolicy controls a group's return to its home environment.
+type FailbackPolicy struct {
+	// Mode is one of never, manual, scheduled (within policy.windows) and auto. Default:
+	// manual.
+	Mode string `json:"mode,omitempty"`
+	// Soak is the minimum time after a move before an automatic failback. Default: 1h.
+	Soak Duration `json:"soak,omitempty"`
+}
+
+// Benefit is the cost model for predictive moves. A move is worthwhile if the failure
+// probability × OutageCost × Efficacy exceeds MoveCost.
 type Benefit struct {
-	OutageCost Money   `json:"outage_cost,omitempty"` // of one failure that users feel
-	MoveCost   Money   `json:"move_cost,omitempty"`   // of one move, with its risk
-	Efficacy   float64 `json:"efficacy,omitempty"`    // chance that moving averts a host-borne failure, 0 to 1
+	// OutageCost is the cost of one outage. Default: 100.
+	OutageCost Money `json:"outage_cost,omitempty"`
+	// MoveCost is the cost of one move, including its risk. Default: 1.
+	MoveCost Money `json:"move_cost,omitempty"`
+	// Efficacy is the probability, from 0 to 1, that a move averts a host failure.
+	// Default: 0.8.
+	Efficacy float64 `json:"efficacy,omitempty"`
 }
 
-// Window is a time of each week, in UTC.
+// Window is a weekly recurring period, in UTC.
 type Window struct {
-	Days  []string `json:"days,omitempty"` // mon ... sun; empty = every day
-	Start string   `json:"start"`          // 15:04
-	End   string   `json:"end"`            // 15:04; not after Start means past midnight
+	// Days lists the days on which the window starts, from mon to sun. Default: every day.
+	Days []string `json:"days,omitempty"`
+	// Start is the start time in UTC, such as "22:30". Required.
+	Start string `json:"start"`
+	// End is the end time in UTC. If it is not after the start, the window ends on the
+	// next day. Required.
+	End string `json:"end"`
 }
 
-// String is such as "sat,sun 22:30-02:00".
+// String returns a description such as "sat,sun 22:30-02:00".
 func (w Window) String() string {
 	return strings.TrimSpace(strings.Join(w.Days, ",") + " " + w.Start + "-" + w.End)
 }
 
-// Open gives the bounds of the occurrence of w that has begun at now and not
-// ended. One past midnight belongs to the day on which it began; one that cannot
-// be read is never open.
+// Open reports whether now is within w, and returns the bounds of that occurrence. A
+// window that crosses midnight belongs to the day on which it starts. An invalid
+// window is never open.
 func (w Window) Open(now time.Time) (from, until time.Time, open bool) {
 	start, err1 := time.Parse("15:04", w.Start)
 	end, err2 := time.Parse("15:04", w.End)
@@ -350,13 +495,13 @@ func (w Window) Open(now time.Time) (from, until time.Time, open bool) {
 	return time.Time{}, time.Time{}, false
 }
 
-// NamesArtifact reports whether another release would be another command.
+// NamesArtifact reports whether Command or Env refers to ${artifact}.
 func (p ProcessSpec) NamesArtifact() bool {
 	named := func(s string) bool { return strings.Contains(s, "${artifact}") }
 	return slices.ContainsFunc(p.Command, named) || slices.ContainsFunc(slices.Collect(maps.Values(p.Env)), named)
 }
 
-// For is s as it holds for r, which is of the release that it was placed with.
+// For returns s with the artifact that r was created with.
 func (s GroupSpec) For(r Resource) GroupSpec {
 	if s.Process != nil && r.Artifact != "" {
 		p := *s.Process
@@ -366,67 +511,70 @@ func (s GroupSpec) For(r Resource) GroupSpec {
 	return s
 }
 
-// Group is a spec with what the cluster knows about it. The FSM owns it.
+// Group is a group's spec together with its replicated status.
 type Group struct {
 	Spec          GroupSpec   `json:"spec"`
-	Epoch         uint64      `json:"epoch"`               // fencing number; every order bears it
-	Taken         uint64      `json:"taken,omitempty"`     // the highest that a node has seen which no server issued, as far as is known
-	Operation     OperationID `json:"operation,omitempty"` // the one that runs
-	MovedAt       time.Time   `json:"moved_at,omitzero"`   // completion of the last automatic hop
+	Epoch         uint64      `json:"epoch"`               // fencing token, included in every task
+	Taken         uint64      `json:"taken,omitempty"`     // highest known epoch that a node used but this cluster state did not issue
+	Operation     OperationID `json:"operation,omitempty"` // current operation, if any
+	MovedAt       time.Time   `json:"moved_at,omitzero"`   // when the last automatic move completed
 	CoolDownUntil time.Time   `json:"cool_down_until,omitzero"`
 	DrilledAt     time.Time   `json:"drilled_at,omitzero"` // last passed drill
 	Route         Route       `json:"route,omitzero"`
-	UnitMove      *UnitMove   `json:"unit_move,omitempty"` // where its unit is to meet; nil: it has met, or there is none
+	UnitMove      *UnitMove   `json:"unit_move,omitempty"` // unfinished move of dependent groups, if any
 	LastDecision  DecisionID  `json:"last_decision,omitempty"`
 	CreatedAt     time.Time   `json:"created_at,omitzero"`
-	Sync          SyncState   `json:"sync,omitzero"`      // for whom its writer waits, and who may take over without loss
-	Deleting      bool        `json:"deleting,omitempty"` // its resources are being stopped, or handed back; it goes with the last one
+	Sync          SyncState   `json:"sync,omitzero"`      // synchronous standby set
+	Deleting      bool        `json:"deleting,omitempty"` // the group is deleted once its last resource is stopped or released
 	ControlLoss   ControlLoss `json:"control_loss,omitzero"`
-	Recovery      *Recovery   `json:"recovery,omitempty"` // nil: this state is the newest that there was
-	Index         uint64      `json:"index"`              // Raft index of the last change of the spec: the etag
+	Recovery      *Recovery   `json:"recovery,omitempty"` // set from a restore until the group is accepted
+	Index         uint64      `json:"index"`              // Raft index of the last spec change, used as the etag
 }
 
-// What a single writer does when no server answers (rule 9).
+// Values of Policy.OnControlLoss (safety rule 9).
 const (
-	Failsafe    = "failsafe"     // goes on while every other member promises not to take over
-	Fence       = "fence"        // is stopped when its lease ends
-	KeepWriting = "keep_writing" // goes on, and nobody takes over because its lease ended
+	Failsafe    = "failsafe"     // the writer continues while all other members grant it a lease
+	Fence       = "fence"        // the writer stops when its lease expires
+	KeepWriting = "keep_writing" // the writer continues, so lease expiry does not count as fencing
 )
 
-// NextEpoch is the next one to be issued: above all that anybody has seen (DESIGN
-// rule 12, docs/adr/0115).
+// NextEpoch returns the next epoch to issue. It exceeds every known epoch, including
+// those from break-glass promotions and lost cluster states (safety rule 12).
 func (g Group) NextEpoch() uint64 { return max(g.Epoch, g.Taken) + 1 }
 
-// Outlasting is how long another host waits until a lease of ttl is over for certain:
-// over it two monotonic clocks may differ by one part in twenty (DESIGN 12).
+// Outlasting returns how long another host must wait to be sure that a lease of length
+// ttl has expired. It allows for 5% clock drift.
 func Outlasting(ttl time.Duration) time.Duration { return ttl + ttl/20 }
 
-// ControlLoss is what the writer of Epoch may do when no server answers, as far
-// as it may have been told. A writer of another epoch was told nothing: Fence.
+// ControlLoss records what the writer of Epoch may do without servers, based on the
+// renewals that it may have received (docs/adr/0090). For any other epoch, the policy
+// is Fence.
 type ControlLoss struct {
 	Epoch uint64 `json:"epoch"`
-	// Policy is the one that lets it do most, of those that it may go by.
+	// Policy is the most permissive policy that the writer may be using.
 	Policy string `json:"policy"`
-	// Confirmed is a Raft index: it knows the members as they were then or later.
+	// Confirmed is a Raft index. The writer's member list is at least that recent.
 	Confirmed uint64 `json:"confirmed"`
 }
 
-// Disposition is what becomes of the resources of a group that is deleted.
+// Disposition determines what happens to the resources of a deleted group.
 type Disposition string
 
 // The dispositions.
 const (
-	Refuse  Disposition = "refuse"  // while there are any: no deletion
-	Stop    Disposition = "stop"    // each is drained, fenced and removed; the group goes with the last one
-	Release Disposition = "release" // they run on as they are, in nobody's care: it is forgotten at once
-	// Each is handed back to its owner as it runs; the group goes with the last one.
+	Refuse  Disposition = "refuse"  // reject the deletion if the group has resources
+	Stop    Disposition = "stop"    // drain, fence and remove each resource, then delete the group
+	Release Disposition = "release" // delete the group at once and leave its resources as they are
+	// HandBack reverts Forestall's changes to each running resource, then deletes the
+	// group.
 	HandBack Disposition = "hand-back"
-	// The same of what carries the work, once the standbys are stopped and removed.
+	// HandBackAlone is like HandBack, but first stops and removes the standbys.
 	HandBackAlone Disposition = "hand-back-alone"
 )
 
-// WithDefaults returns s with every field that the user left out set to the
-// default (docs/architecture.md, "Defaults"); it never changes what was given.
+// WithDefaults returns a copy of s with defaults for unset fields. Some fields stay
+// unset for compatibility with older servers, and get their default where they are
+// used.
 func (s GroupSpec) WithDefaults() GroupSpec {
 	def(&s.Schema, SchemaGroup)
 	def(&s.Workload, s.Driver)

@@ -5,8 +5,7 @@ import (
 	"regexp"
 )
 
-// The identifiers of the things Forestall knows. They are types of their own
-// so that the compiler refuses to swap them.
+// Identifier types. They are distinct so that the compiler catches mix-ups.
 type (
 	// EnvironmentID names a place where resources run, such as "east".
 	EnvironmentID string
@@ -16,11 +15,11 @@ type (
 	GroupID string
 	// ResourceID names one instance of a group's workload on one node.
 	ResourceID string
-	// OperationID names a saga; it is also the claim it holds.
+	// OperationID identifies an operation and its claims on resources.
 	OperationID string
 	// DecisionID names an immutable record of what the planner chose.
 	DecisionID string
-	// TaskID names one order to an agent: operation, step and attempt.
+	// TaskID identifies a task by operation, step and attempt.
 	TaskID string
 	// ServerID names a member of the Raft cluster.
 	ServerID string
@@ -28,17 +27,16 @@ type (
 
 var name = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$`)
 
-// CheckName returns an error unless s may name a thing: 1 to 63 characters of
-// a-z, 0-9, '-' and '.', beginning and ending with a letter or digit (the host
-// name rule of RFC 1123, lower case). Field is the path that the error names.
+// CheckName returns a *FieldError for field unless s is a valid name: 1 to 63
+// characters from a-z, 0-9, '-' and '.', starting and ending with a letter or digit.
 func CheckName(field, s string) error {
 	if name.MatchString(s) {
 		return nil
 	}
-	return &FieldError{Field: field, Value: s, Remedy: "use 1 to 63 of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit"}
+	return &FieldError{Field: field, Value: s, Remedy: "use 1 to 63 characters from a-z, 0-9, '-' and '.', starting and ending with a letter or digit"}
 }
 
-// FieldError is one fault of one field in something a user gave us.
+// FieldError is a validation error in one field of a user's input.
 type FieldError struct {
 	Field  string // path, such as groups[3].policy.activate
 	Value  string // as the user wrote it; empty when missing
@@ -57,7 +55,7 @@ func (e *FieldError) Error() string {
 	return fmt.Sprintf("%s%s: %s: %s", at, e.Field, e.Value, e.Remedy)
 }
 
-// FieldErrors is every fault of one document, in the document's order.
+// FieldErrors lists all validation errors of a document, in document order.
 type FieldErrors []*FieldError
 
 func (e FieldErrors) Error() string {
@@ -71,7 +69,7 @@ func (e FieldErrors) Error() string {
 	return s
 }
 
-// Unwrap lets errors.As find each fault.
+// Unwrap returns the individual errors, for errors.As.
 func (e FieldErrors) Unwrap() []error {
 	out := make([]error, len(e))
 	for i, f := range e {

@@ -5,78 +5,80 @@ import (
 	"time"
 )
 
-// Standing is what a model has to say in the Failure Score.
+// Standing is a model's role in computing the Failure Score.
 type Standing string
 
-// The standings.
+// Values of Standing.
 const (
-	Acts     Standing = "acts"     // it makes the score
-	InShadow Standing = "shadow"   // its score is shown, and nothing acts by it
-	Promoted Standing = "promoted" // it is one voice in the score
+	Acts     Standing = "acts"     // computes the score
+	InShadow Standing = "shadow"   // is shown but affects no decision
+	Promoted Standing = "promoted" // contributes to the score
 )
 
-// Model is what the cluster knows of one that says how likely failures are.
+// Model is a failure prediction model that is registered in the cluster.
 type Model struct {
-	Version  string    `json:"version"` // of a learned one: with a hash of all that it is
+	Version  string    `json:"version"` // includes a content hash for a learned model
 	Standing Standing  `json:"standing"`
-	Trained  string    `json:"trained,omitempty"` // on what, in words; empty: it was not learned
-	Origin   string    `json:"origin"`            // what brought it, such as a release
-	Since    time.Time `json:"since"`             // it is known here
-	// Actor promoted or demoted it last, at Changed; empty: nobody did.
+	Trained  string    `json:"trained,omitempty"` // description of the training data; empty if not learned
+	Origin   string    `json:"origin"`            // where the model came from, such as a release
+	Since    time.Time `json:"since"`             // time of registration
+	// Actor, Reason and Changed describe the last promotion or demotion, if any.
 	Actor   string     `json:"actor,omitempty"`
 	Reason  string     `json:"reason,omitempty"`
 	Changed time.Time  `json:"changed,omitzero"`
-	Merit   *Promotion `json:"merit,omitempty"` // of a promoted one
-	// Parameters are all of a learned model that servers need (scoring/consolidate).
+	Merit   *Promotion `json:"merit,omitempty"` // statistics that justified the promotion
+	// Parameters is the encoded learned model; see package scoring/consolidate.
 	Parameters []byte `json:"parameters,omitempty"`
 	Index      uint64 `json:"index"`
 }
 
-// Called reports whether m is what a person means by name: the version, or what follows
-// its slash.
+// Called reports whether name is m's version or the part of it after the slash.
 func (m Model) Called(name string) bool {
 	_, hash, _ := strings.Cut(m.Version, "/")
 	return name == m.Version || name == hash && name != ""
 }
 
-// Promotion is why a model got a say. Precisions are permille.
+// Promotion holds the statistics on which a model was promoted. Precisions are in
+// thousandths.
 type Promotion struct {
-	Known int `json:"known"` // of its alarms it is known whether they were true
-	Least int `json:"least"` // its precision, at the lower end of the interval
-	Bar   int `json:"bar"`   // that of the score that acts; if it falls below that it is demoted
+	Known int `json:"known"` // number of alarms with a known outcome
+	Least int `json:"least"` // lower confidence bound of the model's precision
+	Bar   int `json:"bar"`   // precision of the default model; the model is demoted below it
 }
 
-// Alarm is that models called for something to be done about a resource, or that it
-// failed and none had. Models are judged by what became of them (docs/adr/0290).
+// Alarm records a positive prediction by one or more models, or a failure that no
+// model predicted. Models are evaluated by the outcomes of their alarms. An Alarm is
+// not an Alert.
 type Alarm struct {
 	ID       string     `json:"id"`
 	Group    GroupID    `json:"group"`
 	Resource ResourceID `json:"resource"`
-	At       time.Time  `json:"at"`           // the first of them called, or it failed
-	By       []string   `json:"by,omitempty"` // versions of models; none: nobody foretold it
-	Reason   string     `json:"reason"`       // what they said, in words
+	At       time.Time  `json:"at"`           // time of the first prediction, or of the unpredicted failure
+	By       []string   `json:"by,omitempty"` // versions of the predicting models; empty for a missed failure
+	Reason   string     `json:"reason"`       // human-readable explanation
 	Outcome  *Outcome   `json:"outcome,omitempty"`
 	Index    uint64     `json:"index"`
 }
 
-// Tally is how the alarms of one model did, by what became of them.
+// Tally summarizes the outcomes of one model's alarms.
 type Tally struct {
 	Alarms int `json:"alarms"`
 	True   int `json:"true"`
 	False  int `json:"false"`
-	Open   int `json:"open"` // it is not known yet; the rest are censored
-	// Precision is the share of true ones, with a 95 % interval; all in [0, 1].
+	Open   int `json:"open"` // outcome pending; any remaining alarms are censored
+	// Precision is the fraction of alarms that were true. Least and Most bound its 95%
+	// confidence interval.
 	Precision float64 `json:"precision"`
 	Least     float64 `json:"least"`
 	Most      float64 `json:"most"`
-	Failures  int     `json:"failures"` // all that are known, whoever foretold them
-	Foretold  int     `json:"foretold"` // by this model
+	Failures  int     `json:"failures"` // all recorded failures
+	Foretold  int     `json:"foretold"` // failures that this model predicted
 }
 
-// EnoughAlarms is of how many alarms it must be known whether they were true before
-// anybody relies on a model's precision: with fewer its interval can be wider than 40
-// points, and tells no good model from a coin.
+// EnoughAlarms is the number of known outcomes required to rely on a model's
+// precision. With fewer, the confidence interval can be wider than 40 percentage
+// points.
 const EnoughAlarms = 20
 
-// Known is of how many alarms it is known whether they were true.
+// Known returns the number of alarms with a known outcome.
 func (t Tally) Known() int { return t.True + t.False }

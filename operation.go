@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// OperationKind is what a saga does.
+// OperationKind is the type of an operation.
 type OperationKind string
 
-// The kinds of operation. Restart is the reactive repair in place (ADR 0009).
+// Operation kinds. Restart restarts a failed resource in place.
 const (
 	PreProvision OperationKind = "pre-provision"
-	Switchover   OperationKind = "switchover" // the source cooperates
-	Failover     OperationKind = "failover"   // the source is absent
+	Switchover   OperationKind = "switchover" // planned move from a working source
+	Failover     OperationKind = "failover"   // move from a failed source
 	Failback     OperationKind = "failback"
 	Deprovision  OperationKind = "deprovision"
 	Redirect     OperationKind = "redirect"
@@ -24,18 +24,18 @@ const (
 	RollingRestart OperationKind = "rolling-restart"
 )
 
-// OperationState is how far a saga is.
+// OperationState is the lifecycle state of an operation.
 type OperationState string
 
 // The states of an operation. The last four are final.
 const (
 	AwaitingApproval OperationState = "awaiting_approval"
 	Running          OperationState = "running"
-	Undoing          OperationState = "undoing" // rule 4, towards Undone
+	Undoing          OperationState = "undoing" // rolling back; ends as Undone
 	Succeeded        OperationState = "succeeded"
 	FailedOperation  OperationState = "failed"
 	Undone           OperationState = "undone"
-	Cancelled        OperationState = "cancelled" // before it began
+	Cancelled        OperationState = "cancelled" // ended before it started
 )
 
 // Final reports whether the operation has ended.
@@ -43,8 +43,8 @@ func (s OperationState) Final() bool {
 	return s == Succeeded || s == FailedOperation || s == Undone || s == Cancelled
 }
 
-// Operation is a resumable saga that carries out a decision. The FSM owns it;
-// whoever leads continues it from Step.
+// Operation is a multi-step change that executes a decision. It is replicated, so a
+// new leader resumes it at Step.
 type Operation struct {
 	ID          OperationID   `json:"id"`
 	Kind        OperationKind `json:"kind"`
@@ -52,66 +52,68 @@ type Operation struct {
 	Decision    DecisionID    `json:"decision,omitempty"`
 	Source      ResourceID    `json:"source,omitempty"`
 	Destination ResourceID    `json:"destination,omitempty"` // claimed for this operation
-	// Environment, Node and Tier place a new standby (pre-provision); Weights
-	// are those of a redirect by hand, percent by resource.
+	// Environment, Node and Tier give the placement of a new standby. Weights gives the
+	// percentages of a manual redirect.
 	Environment EnvironmentID      `json:"environment,omitempty"`
 	Node        NodeID             `json:"node,omitempty"`
 	Tier        Tier               `json:"tier,omitempty"`
 	Weights     map[ResourceID]int `json:"weights,omitempty"`
 	State       OperationState     `json:"state"`
-	Step        string             `json:"step"` // the one that runs
+	Step        string             `json:"step"` // current step
 	StepSince   time.Time          `json:"step_since,omitzero"`
-	Steps       []StepRecord       `json:"steps,omitempty"` // in order, the running one last
-	Epoch       uint64             `json:"epoch"`           // that its orders bear
-	NoReturn    bool               `json:"no_return"`       // past the point of no return: forward only
-	// Final is where the data of the writer ends that this operation stopped: who
-	// takes over must have replayed it (rule 3). Zero: not known, or no data.
+	Steps       []StepRecord       `json:"steps,omitempty"` // in order, ending with the current step
+	Epoch       uint64             `json:"epoch"`           // epoch of the operation's tasks
+	NoReturn    bool               `json:"no_return"`       // the operation can no longer be rolled back
+	// Final is the last replication position of the writer that the operation stopped. The
+	// new writer must have replayed it (safety rule 3). It is zero if unknown or not
+	// applicable.
 	Final      Position `json:"final,omitzero"`
-	Predictive bool     `json:"predictive"` // which budget it draws on
-	// ForGroup is the group of its unit for whose sake this one moves: nothing was
-	// foretold about its own source. Alone leaves the rest of the unit where it is.
+	Predictive bool     `json:"predictive"` // counts against the predictive budget
+	// ForGroup is the dependent group that caused this move, if any. Alone moves this
+	// group without its dependent groups.
 	ForGroup    GroupID   `json:"for_group,omitempty"`
 	Alone       bool      `json:"alone,omitempty"`
 	Escalated   bool      `json:"escalated,omitempty"`
-	Restore     *Route    `json:"restore,omitempty"` // the route to restore when undone
-	Weight      int       `json:"weight,omitempty"`  // percent that the destination has by now
+	Restore     *Route    `json:"restore,omitempty"` // route to restore on rollback
+	Weight      int       `json:"weight,omitempty"`  // the destination's current percentage of traffic
 	RequestedBy string    `json:"requested_by"`      // planner or an operator's identity
 	ApprovedBy  string    `json:"approved_by,omitempty"`
-	Reason      string    `json:"reason"` // in words
+	Reason      string    `json:"reason"` // human-readable explanation
 	Error       string    `json:"error,omitempty"`
 	CreatedAt   time.Time `json:"created_at"`
 	EndedAt     time.Time `json:"ended_at,omitzero"`
 	Outcome     *Outcome  `json:"outcome,omitempty"`
-	// GaveWayTo ended this one by beginning: nobody said no to it.
+	// GaveWayTo is the operation that preempted this one, if any.
 	GaveWayTo OperationID `json:"gave_way_to,omitempty"`
-	// Sequence rises with each operation that begins; clocks may be turned back.
+	// Sequence orders operations by their start. Timestamps cannot, because clocks can go
+	// backward.
 	Sequence uint64 `json:"sequence,omitempty"`
 	// Manual is set for a failover that an operator requested.
 	Manual *ManualFailover `json:"manual,omitempty"`
-	// Rollout is what one brings; nil for the other kinds.
+	// Rollout holds the parameters of a rollout. It is nil for other kinds.
 	Rollout *RolloutSpec `json:"rollout,omitempty"`
-	// Baseline is the copy of the old release that a rollout's is compared with, and
-	// BaselineNode where it goes; empty: the one that has the work.
+	// Baseline is a rollout's fresh instance of the old release, and BaselineNode is its
+	// node. If they are empty, the new release is compared with the active instances.
 	Baseline     ResourceID `json:"baseline,omitempty"`
 	BaselineNode NodeID     `json:"baseline_node,omitempty"`
 	Index        uint64     `json:"index"`
 }
 
-// RolloutSpec is a new release of a workload, and how it gets the work of an old one.
+// RolloutSpec describes a new release and how traffic shifts to it.
 type RolloutSpec struct {
 	Artifact string   `json:"artifact"`          // as in ProcessSpec
-	Steps    []int    `json:"steps"`             // rising percentages of the old one's work, the last of them 100
-	Soak     Duration `json:"soak"`              // of each step, at least
-	Approve  []int    `json:"approve,omitempty"` // steps that a person lets begin
-	Windows  []Window `json:"windows,omitempty"` // when steps after the first begin by themselves; empty = always
-	Mirror   Duration `json:"mirror,omitempty"`  // before the first step: so long it gets copies of reads, and nobody waits for its answers; 0 = none
-	Gate     string   `json:"gate,omitempty"`    // URL that lets steps after the first begin, by an answer of success; empty = none
-	// Baseline has a new copy of the old release begin beside that of the new one, with as
-	// much work up to 50 percent: the two are compared, not the new one with the old copy.
+	Steps    []int    `json:"steps"`             // increasing percentages of the old instance's traffic, ending with 100
+	Soak     Duration `json:"soak"`              // minimum duration of each step
+	Approve  []int    `json:"approve,omitempty"` // steps that need an operator's approval
+	Windows  []Window `json:"windows,omitempty"` // when steps after the first may start; empty means always
+	Mirror   Duration `json:"mirror,omitempty"`  // how long to mirror reads before the first step
+	Gate     string   `json:"gate,omitempty"`    // optional URL that must return 2xx before each step after the first
+	// Baseline starts a fresh instance of the old release for comparison. It gets the same
+	// traffic as the new release, up to 50 percent.
 	Baseline bool `json:"baseline,omitempty"`
 }
 
-// Judgement is what a new release comes to beside the old one.
+// Judgement is the result of canary analysis.
 type Judgement string
 
 // The judgements, worst first. Missing data is inconclusive.
@@ -121,47 +123,48 @@ const (
 	Pass         Judgement = "pass"
 )
 
-// Verdict is a judgement and, for people, why.
+// Verdict is a Judgement with a human-readable reason.
 type Verdict struct {
 	Judgement Judgement
 	Why       string
 }
 
-// Foretold reports whether o began because its source was to fail; that it failed on
-// the way does not change that.
+// Foretold reports whether o started because its own source was predicted to fail. It
+// stays true if the operation later became a failover.
 func (o Operation) Foretold() bool { return (o.Predictive || o.Escalated) && o.ForGroup == "" }
 
-// StepRecord is one step of an operation as it went, with all attempts at it.
+// StepRecord is the history of one step of an operation, including its retries.
 type StepRecord struct {
 	Name     string    `json:"name"`
-	Began    time.Time `json:"began"` // the first attempt
+	Began    time.Time `json:"began"` // start of the first attempt
 	Ended    time.Time `json:"ended,omitzero"`
-	Message  string    `json:"message,omitempty"`  // what was seen when it, or the attempt before, ended
-	Attempts int       `json:"attempts,omitempty"` // with the running one; 0 is 1
+	Message  string    `json:"message,omitempty"`  // result of the last finished attempt
+	Attempts int       `json:"attempts,omitempty"` // including the current attempt; 0 means 1
 }
 
-// OutcomeLabel says what became known of the prediction behind an operation.
+// OutcomeLabel classifies whether a prediction came true.
 type OutcomeLabel string
 
-// The labels; the one that acts hides the truth unless the source is watched on.
+// Outcome labels. After a move, the outcome is known only if the source is still
+// monitored.
 const (
-	Verified OutcomeLabel = "verified" // the source failed as foretold
-	Refuted  OutcomeLabel = "refuted"  // it was watched past the horizon and did not
-	Censored OutcomeLabel = "censored" // nobody can know
+	Verified OutcomeLabel = "verified" // the source failed as predicted
+	Refuted  OutcomeLabel = "refuted"  // the source survived past the horizon
+	Censored OutcomeLabel = "censored" // the outcome could not be observed
 )
 
-// Outcome is the label of an operation, for people and for training.
+// Outcome records whether a prediction came true. It is used for reports and training.
 type Outcome struct {
 	Label    OutcomeLabel `json:"label"`
 	Reason   string       `json:"reason"`
-	LeadTime Duration     `json:"lead_time,omitempty"` // activation complete until the source failed
+	LeadTime Duration     `json:"lead_time,omitempty"` // time from the completed activation to the source's failure
 	At       time.Time    `json:"at"`
 }
 
-// TaskVerb is what an agent is asked to do through a driver.
+// TaskVerb is the action that a task requests from an agent.
 type TaskVerb string
 
-// The verbs of the driver contract (drivers/README.md).
+// Task actions. Most correspond to driver methods; see drivers/README.md.
 const (
 	VerbProvision   TaskVerb = "provision"
 	VerbActivate    TaskVerb = "activate"
@@ -171,58 +174,59 @@ const (
 	VerbRestart     TaskVerb = "restart"
 	VerbDeprovision TaskVerb = "deprovision"
 	VerbDrill       TaskVerb = "drill"
-	VerbSynchronize TaskVerb = "synchronize" // have the writer wait for Task.Sync
+	VerbSynchronize TaskVerb = "synchronize" // set the writer's synchronous standbys to Task.Sync
 	VerbRelease     TaskVerb = "release"
 	// VerbReconfigure stops a running resource and starts it with the current spec, in
 	// the same role. If that fails, the agent starts it with the previous spec.
 	VerbReconfigure TaskVerb = "reconfigure"
-	// VerbWithhold is for the agent itself: it promises the group's writer no more
-	// that it may go on without servers, and is done when its last promise is over.
+	// VerbWithhold makes the agent stop granting peer leases to the group's writer. It
+	// completes when the last grant has expired.
 	VerbWithhold TaskVerb = "withhold"
-	// VerbAsk is for the agent itself: it asks Task.Ask, and is done well by an answer
-	// of success. Nothing is done to the resource.
+	// VerbAsk makes the agent request the URL in Task.Ask. It succeeds on a 2xx response
+	// and does not affect the resource.
 	VerbAsk TaskVerb = "ask"
-	// VerbBreakGlass is given by a person on the node itself, and by no server: activate
-	// in the epoch for which glass was broken, without a lease.
+	// VerbBreakGlass activates a resource without a lease. Only an operator on the node
+	// issues it, never a server.
 	VerbBreakGlass TaskVerb = "break-glass"
 )
 
-// Task is one order to one agent. Its ID makes it idempotent: an agent that
-// has the result of ID answers with that result, whoever asks again.
+// Task is an instruction to one agent. Tasks are idempotent: an agent that already has
+// a result for the ID returns it again.
 type Task struct {
 	ID       TaskID          `json:"id"`
 	Node     NodeID          `json:"node"`
 	Verb     TaskVerb        `json:"verb"`
 	Group    GroupID         `json:"group"`
 	Resource ResourceID      `json:"resource"`
-	Epoch    uint64          `json:"epoch"` // refused below the agent's stored one
-	Spec     json.RawMessage `json:"spec"`  // the GroupSpec, so that an order stands alone
+	Epoch    uint64          `json:"epoch"` // rejected if below the agent's stored epoch
+	Spec     json.RawMessage `json:"spec"`  // the GroupSpec, which makes the task self-contained
 	Tier     Tier            `json:"tier,omitempty"`
-	Source   string          `json:"source,omitempty"` // address to copy from, and to follow
-	From     string          `json:"from,omitempty"`   // address of a standby that has the data too, and spares the source
-	Role     Role            `json:"role,omitempty"`   // after the verb
-	How      How             `json:"how,omitempty"`    // of a fence; default graceful
-	// MinPosition must have been replayed before an activation (rule 3).
+	Source   string          `json:"source,omitempty"` // address to copy and replicate from
+	From     string          `json:"from,omitempty"`   // address of a standby to copy from, to spare the source
+	Role     Role            `json:"role,omitempty"`   // the resource's role after the task
+	How      How             `json:"how,omitempty"`    // fencing method; graceful by default
+	// MinPosition must have been replayed before an activation (safety rule 3).
 	MinPosition Position `json:"min_position,omitzero"`
-	// Sync is what a writer is to wait for (synchronize), or a standby once it is one
-	// (provision); nil: nothing is said.
+	// Sync is the synchronous standby set for a writer (VerbSynchronize), or for a standby
+	// to use once promoted (VerbProvision). Nil leaves it unchanged.
 	Sync *Synchrony `json:"sync,omitempty"`
-	// Glass names the BrokenGlass about whose writer a person has decided this.
+	// Glass is the ID of the break-glass promotion that this task resolves.
 	Glass   string   `json:"glass,omitempty"`
-	Ask     string   `json:"ask,omitempty"` // URL
-	Timeout Duration `json:"timeout"`       // then: look, do not guess
+	Ask     string   `json:"ask,omitempty"` // URL for VerbAsk
+	Timeout Duration `json:"timeout"`       // on timeout, the agent reports the resource's observed state
 }
 
-// TaskResult is what came of a task. Done false means still at it.
+// TaskResult is the result of a task, or its progress while Done is false.
 type TaskResult struct {
 	ID      TaskID `json:"id"`
 	Done    bool   `json:"done"`
 	OK      bool   `json:"ok"`
-	Message string `json:"message,omitempty"` // progress or what went wrong, in words
-	Address string `json:"address,omitempty"` // where the resource is now reached
-	Empty   bool   `json:"empty,omitempty"`   // the whole process set was seen gone: rule 1 (d)
-	Refused bool   `json:"refused,omitempty"` // it was not tried: Message says what forbids it
-	// Position is the final one after a fence, else the replayed one; zero: unknown.
+	Message string `json:"message,omitempty"` // progress or error message
+	Address string `json:"address,omitempty"` // the resource's current address
+	Empty   bool   `json:"empty,omitempty"`   // all processes were confirmed stopped, which proves fencing
+	Refused bool   `json:"refused,omitempty"` // the task was rejected without an attempt; Message gives the reason
+	// Position is the final position after a fence, and otherwise the replayed position.
+	// It is zero if unknown.
 	Position Position `json:"position,omitzero"`
 	Took     Duration `json:"took,omitempty"`
 	Progress int      `json:"progress,omitempty"` // percent

@@ -5,24 +5,24 @@ import (
 	"fmt"
 )
 
-// Position is how far a resource's data goes: an offset in its log, on a
-// timeline that rises by one with each writer that took over. The zero value
-// is "unknown", and less than every other. For PostgreSQL: timeline and LSN.
+// Position is a replication position: a log offset on a timeline. The timeline
+// increases with each promotion. For PostgreSQL, the offset is the LSN. The zero value
+// means unknown and sorts first.
 type Position struct {
 	Timeline uint32 `json:"timeline"`
 	Offset   uint64 `json:"offset"` // bytes
 }
 
-// Known reports whether p says anything.
+// Known reports whether p is not the zero value.
 func (p Position) Known() bool { return p != Position{} }
 
-// Less orders by timeline, then by offset. It says nothing of lineage: two
-// timelines may have parted before either offset.
+// Less orders by timeline and then by offset. It does not imply that q contains p,
+// because the timelines may have diverged earlier.
 func (p Position) Less(q Position) bool {
 	return cmp.Or(cmp.Compare(p.Timeline, q.Timeline), cmp.Compare(p.Offset, q.Offset)) < 0
 }
 
-// String is timeline and offset as PostgreSQL writes them, such as "3/0/16B3748".
+// String returns the timeline and the offset in LSN notation, such as "3/0/16B3748".
 func (p Position) String() string {
 	if !p.Known() {
 		return "unknown"
@@ -30,36 +30,36 @@ func (p Position) String() string {
 	return fmt.Sprintf("%d/%X/%X", p.Timeline, p.Offset>>32, uint32(p.Offset))
 }
 
-// DataState is what a resource that holds data says of it.
+// DataState is the replication state of a resource.
 type DataState struct {
-	Role Role `json:"role,omitempty"` // writer or standby; empty: not known
-	// Received is on this host's disk, Replayed can be read. A writer's are the same.
+	Role Role `json:"role,omitempty"` // writer or standby; empty if unknown
+	// Received is the position flushed to disk, and Replayed is the position visible to
+	// queries. They are equal on a writer.
 	Received Position `json:"received,omitzero"`
 	Replayed Position `json:"replayed,omitzero"`
-	// LagBytes and Lag are behind what the source last said it had; 0 on a
-	// writer. They are only an estimate: the source may have more by now.
+	// LagBytes and Lag estimate the replication lag from the source's last reported
+	// position. They are 0 on a writer.
 	LagBytes Bytes    `json:"lag_bytes,omitempty"`
 	Lag      Duration `json:"lag,omitempty"`
-	Source   string   `json:"source,omitempty"` // host:port it receives from now; empty: from nowhere
-	// Waits is what this writer's commits wait for, as the running server has it;
-	// nil: a standby, or not known. Synchronous are those of them that count now:
-	// they are connected, and the server knows of each how far its disk has it.
+	Source   string   `json:"source,omitempty"` // host:port of the current upstream; empty if disconnected
+	// Waits is the synchronous standby set in effect on a writer. It is nil on a standby
+	// or if unknown. Synchronous lists its members that are connected and report a flush
+	// position.
 	Waits       *Synchrony   `json:"waits,omitempty"`
 	Synchronous []ResourceID `json:"synchronous,omitempty"`
-	// Unsynchronous says, each in words, which commits do not wait as Waits says:
-	// roles, databases or a server with a weaker synchronous_commit. What a session
-	// sets for itself can be seen by nobody else, and is not in it.
+	// Unsynchronous describes the roles, databases or server settings that weaken
+	// synchronous_commit. Per-session settings cannot be detected.
 	Unsynchronous []string `json:"unsynchronous,omitempty"`
-	// Unfenceable names the piece without which this writer could be started
-	// again behind our back (rule 1); empty: nothing is missing.
+	// Unfenceable explains why this writer could be restarted as a writer outside
+	// Forestall (safety rule 1). It is empty if that is prevented.
 	Unfenceable string `json:"unfenceable,omitempty"`
 }
 
-// How says how a resource is to be fenced.
+// How is a method of fencing a resource.
 type How string
 
-// The ways. Both end with the whole process set seen empty.
+// Fencing methods. Both finish only when all processes are confirmed stopped.
 const (
-	Gracefully How = "graceful"  // finish, hand all data to those who follow, say the final position; bounded, then as AtOnce
-	AtOnce     How = "immediate" // kill: the final position is unknown
+	Gracefully How = "graceful"  // shut down cleanly and report the final position; falls back to AtOnce on timeout
+	AtOnce     How = "immediate" // kill the processes; the final position is unknown
 )

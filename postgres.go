@@ -9,49 +9,68 @@ import (
 	"time"
 )
 
-// PostgresSpec tells driver postgres how to run one PostgreSQL server. Secrets
-// are never in it: it names the file or the command that has them.
+// PostgresSpec configures the postgres driver. It refers to the password by file or
+// command and never contains it.
 type PostgresSpec struct {
-	BinDir string `json:"bin_dir,omitempty"` // of initdb, postgres and the others; default Debian's of version 15
-	// OSUser runs the server, which refuses root. Default: postgres where the
-	// agent is root, else the agent's own user.
+	// BinDir is the directory of the PostgreSQL programs, which selects the major version.
+	// Default: /usr/lib/postgresql/15/bin.
+	BinDir string `json:"bin_dir,omitempty"`
+	// OSUser is the operating system user that runs the server. It cannot be root.
+	// Default: postgres if the agent is root, otherwise the agent's user.
 	OSUser string `json:"os_user,omitempty"`
-	Port   int    `json:"port,omitempty"` // 0: the agent chooses a free one
-	// User is the role by which Forestall replicates, watches and writes its
-	// epoch: no superuser (drivers/postgres/DESIGN.md lists its rights).
-	User            string   `json:"user,omitempty"`
-	PasswordFile    string   `json:"password_file,omitempty"`    // of User, on each node: one line
-	PasswordCommand []string `json:"password_command,omitempty"` // prints it instead; program and arguments, no shell
-	SSLMode         string   `json:"sslmode,omitempty"`          // between the servers, as libpq's; default prefer
-	// Settings are lines of postgresql.conf and HBA lines of pg_hba.conf; what
-	// Forestall itself must decide is refused in the former.
+	// Port is the port of the servers that Forestall creates. Default: a free port.
+	Port int `json:"port,omitempty"`
+	// User is the database role that Forestall uses for replication and monitoring. It
+	// must not be a superuser. Default: forestall.
+	User string `json:"user,omitempty"`
+	// PasswordFile is the path, on each node, of a one-line file with that role's
+	// password. Set either this or password_command.
+	PasswordFile string `json:"password_file,omitempty"`
+	// PasswordCommand is a program, with arguments, that prints the password. It runs
+	// without a shell.
+	PasswordCommand []string `json:"password_command,omitempty"`
+	// SSLMode is libpq's sslmode for connections between nodes. Default: prefer.
+	SSLMode string `json:"sslmode,omitempty"`
+	// Settings holds postgresql.conf settings. Those that Forestall manages, such as
+	// primary_conninfo, are rejected.
 	Settings map[string]string `json:"settings,omitempty"`
-	HBA      []string          `json:"hba,omitempty"`       // default: every host, by scram-sha-256
-	CopyRate Bytes             `json:"copy_rate,omitempty"` // bytes per second of a base backup, 32KiB to 1GiB; default 64MiB
-	// BackupHook restores a base backup into ${data} instead of copying from
-	// the source; ${source}, ${group} and ${resource} are replaced too.
+	// HBA lists pg_hba.conf lines for clients. Default: [host all all all scram-sha-256].
+	HBA []string `json:"hba,omitempty"`
+	// CopyRate limits a base backup in bytes per second, from 32KiB to 1GiB. Default:
+	// 64MiB.
+	CopyRate Bytes `json:"copy_rate,omitempty"`
+	// BackupHook is a program, with arguments, that restores a base backup into ${data},
+	// instead of copying from a running server. ${source}, ${group} and ${resource} are
+	// also expanded.
 	BackupHook []string `json:"backup_hook,omitempty"`
-	MaxLag     Bytes    `json:"max_lag,omitempty"` // of a standby that counts as ready; default 16MiB
-	// MaxSlotWAL bounds the WAL that a source keeps for a standby that is away.
-	MaxSlotWAL Bytes  `json:"max_slot_wal,omitempty"` // default 4GiB
-	ReadyQuery string `json:"ready_query,omitempty"`  // must succeed on a ready server, in database postgres; default SELECT 1
-	// LongTransactions says what a drain does with transactions that are open
-	// when it begins: wait for them (default), postpone the move at once, or
-	// terminate them. It waits DrainFor, then postpones or terminates.
-	LongTransactions string   `json:"long_transactions,omitempty"`
-	DrainFor         Duration `json:"drain_for,omitempty"`  // default 10s
-	StopGrace        Duration `json:"stop_grace,omitempty"` // of a graceful stop before SIGKILL; default 30s
-	// Sync is how many standbys must have a commit on disk before the writer
-	// acknowledges it; 0, the default: none. SyncPolicy says what happens while
-	// there are fewer: strict (default): the writer acknowledges nothing; or
-	// "degrade_after 30s": past that time it waits for those that there are.
-	Sync       int    `json:"sync,omitempty"`
+	// MaxLag is the replication lag up to which a standby counts as ready. Default: 16MiB.
+	MaxLag Bytes `json:"max_lag,omitempty"`
+	// MaxSlotWAL limits the WAL retained for a disconnected standby. Default: 4GiB.
+	MaxSlotWAL Bytes `json:"max_slot_wal,omitempty"`
+	// ReadyQuery is a query that must succeed in the database postgres for a server to be
+	// ready. Default: SELECT 1.
+	ReadyQuery string `json:"ready_query,omitempty"`
+	// LongTransactions is how a switchover treats open transactions: wait (for drain_for,
+	// then postpone the move), postpone (at once) or terminate (after drain_for). Default:
+	// wait.
+	LongTransactions string `json:"long_transactions,omitempty"`
+	// DrainFor is how long a switchover waits for open transactions. Default: 10s.
+	DrainFor Duration `json:"drain_for,omitempty"`
+	// StopGrace is the time allowed for a clean shutdown before SIGKILL. Default: 30s.
+	StopGrace Duration `json:"stop_grace,omitempty"`
+	// Sync is the number of standbys that must flush a commit before it is acknowledged.
+	// Default: 0 (asynchronous).
+	Sync int `json:"sync,omitempty"`
+	// SyncPolicy applies while too few synchronous standbys are available. With strict,
+	// commits block. With "degrade_after 30s", they block for that long and then wait only
+	// for the available standbys. Default: strict.
 	SyncPolicy string `json:"sync_policy,omitempty"`
-	// Veto is asked before each planned move, on the writer's node as OSUser, with
-	// ${group} and ${resource} replaced: program and arguments, no shell. Exit 0 is no
-	// objection; anything else, or no end within 10s, is one, with its last words.
-	Veto  []string   `json:"veto,omitempty"`
-	Adopt *AdoptSpec `json:"adopt,omitempty"` // take over a running server instead of making one
+	// Veto is a program, with arguments, that runs on the primary's node as os_user before
+	// each planned move. It blocks the move unless it exits with 0 within 10s. ${group}
+	// and ${resource} are expanded.
+	Veto []string `json:"veto,omitempty"`
+	// Adopt names a running primary to take over instead of creating a new database.
+	Adopt *AdoptSpec `json:"adopt,omitempty"`
 	// AdoptReplicas lists running streaming replicas of the adopted primary that
 	// become standbys without being copied again. It requires Adopt. Default: none.
 	AdoptReplicas []AdoptSpec `json:"adopt_replicas,omitempty"`
@@ -61,26 +80,30 @@ type PostgresSpec struct {
 	AdoptAsync bool `json:"adopt_async,omitempty"`
 }
 
-// AdoptSpec names a PostgreSQL server that runs already and becomes the first
-// writer of its group. Its data, configuration and port stay where they are.
+// AdoptSpec identifies a running PostgreSQL server to adopt. The server keeps its data
+// directory, configuration and port.
 type AdoptSpec struct {
-	Node    NodeID `json:"node"`           // on which it runs
-	DataDir string `json:"data_dir"`       // its data_directory
-	Port    int    `json:"port,omitempty"` // default 5432
+	// Node is the node on which the server runs. Required.
+	Node NodeID `json:"node"`
+	// DataDir is the server's data_directory. Required.
+	DataDir string `json:"data_dir"`
+	// Port is the server's port. Default: 5432.
+	Port int `json:"port,omitempty"`
 }
 
-// What a drain may do with open transactions.
+// Values of PostgresSpec.LongTransactions.
 const (
 	WaitForTransactions   = "wait"
 	PostponeTheMove       = "postpone"
 	TerminateTransactions = "terminate"
 )
 
-// StrictSync is the sync_policy under which a writer never waits for fewer.
+// StrictSync is the sync_policy under which commits block until enough standbys are
+// available.
 const StrictSync = "strict"
 
-// DegradeAfter is how long a writer acknowledges nothing for lack of standbys
-// before it may wait for fewer; false: for ever, or nothing is waited for.
+// DegradeAfter returns how long commits block before the writer may wait for fewer
+// standbys. It returns false if the policy is not degrade_after.
 func (p *PostgresSpec) DegradeAfter() (time.Duration, bool) {
 	text, ok := strings.CutPrefix(p.SyncPolicy, "degrade_after ")
 	d, err := ParseDuration(strings.TrimSpace(text))
@@ -132,20 +155,20 @@ func (s GroupSpec) validatePostgres(f *faults) {
 		return
 	}
 	if s.WriterPolicy != Single {
-		f.add("writer_policy", s.WriterPolicy, "use single: one PostgreSQL server writes, the others follow it")
+		f.add("writer_policy", s.WriterPolicy, "use single: a PostgreSQL group has one primary")
 	}
 	if !strings.HasPrefix(p.BinDir, "/") {
 		f.add("postgres.bin_dir", p.BinDir, "use an absolute path")
 	}
 	f.within("postgres.port", p.Port, 0, 65535)
 	if p.User == "postgres" || !PlainRole(p.User) {
-		f.add("postgres.user", p.User, "use a role of its own, of a-z, 0-9 and '_': it is no superuser")
+		f.add("postgres.user", p.User, "use a dedicated non-superuser role whose name contains only a-z, 0-9 and '_'")
 	}
 	switch {
 	case p.PasswordFile == "" && len(p.PasswordCommand) == 0:
-		f.missing("postgres.password_file", "name a file, or postgres.password_command, that has the password of "+p.User)
+		f.missing("postgres.password_file", "set this or postgres.password_command to supply the password of role "+p.User)
 	case p.PasswordFile != "" && len(p.PasswordCommand) > 0:
-		f.add("postgres.password_file", p.PasswordFile, "give it or postgres.password_command, not both")
+		f.add("postgres.password_file", p.PasswordFile, "set either this or postgres.password_command, not both")
 	case p.PasswordFile != "" && !strings.HasPrefix(p.PasswordFile, "/"):
 		f.add("postgres.password_file", p.PasswordFile, "use an absolute path")
 	}
@@ -158,12 +181,12 @@ func (s GroupSpec) validatePostgres(f *faults) {
 	})
 	for i, line := range p.HBA {
 		if strings.ContainsAny(line, "\n\r\x00") || strings.HasPrefix(strings.TrimSpace(line), "@") {
-			f.add(fmt.Sprintf("postgres.hba[%d]", i), "...", "use one line of pg_hba.conf each")
+			f.add(fmt.Sprintf("postgres.hba[%d]", i), "...", "use exactly one pg_hba.conf line per entry")
 		}
 	}
 	for i, r := range s.Standbys {
 		if r.Tier == Cold {
-			f.add(fmt.Sprintf("standbys[%d].tier", i), r.Tier, "use warm or hot: a cold standby has no data, and there may be no source left when it is needed")
+			f.add(fmt.Sprintf("standbys[%d].tier", i), r.Tier, "use warm or hot: a cold standby has no data, so it cannot replace a lost primary")
 		}
 	}
 	f.amount("postgres.copy_rate", p.CopyRate, 32<<10, 1<<30)
@@ -189,9 +212,9 @@ func (s GroupSpec) validatePostgres(f *faults) {
 func (s GroupSpec) section(f *faults, name string, there bool) bool {
 	switch uses := s.Driver == name; {
 	case uses && !there:
-		f.missing(name, "driver "+name+" needs it: at least "+name+".password_file")
+		f.missing(name, "driver "+name+" requires this section, with at least "+name+".password_file")
 	case there && !uses:
-		f.add("driver", s.Driver, "use "+name+", or leave the section "+name+" out")
+		f.add("driver", s.Driver, "use "+name+", or remove the "+name+" section")
 	}
 	return there && s.Driver == name
 }
@@ -204,11 +227,11 @@ func (f *faults) settings(at string, settings map[string]string, own []string, s
 		value, letters := settings[name], strange(name)
 		switch {
 		case slices.Contains(own, strings.ToLower(name)):
-			f.add(at+name, value, "leave it out: Forestall decides it")
+			f.add(at+name, value, "remove this setting: Forestall manages it")
 		case letters != "":
-			f.add(at+name, value, "use a setting's name, of "+letters)
+			f.add(at+name, value, "use a setting name that contains only "+letters)
 		case strings.ContainsAny(value, "\n\r\x00"):
-			f.add(at+name, "...", "use a value of one line")
+			f.add(at+name, "...", "use a single-line value")
 		}
 	}
 }
@@ -218,7 +241,7 @@ func (s GroupSpec) validateSync(f *faults, p *PostgresSpec) {
 	f.within("postgres.sync", p.Sync, 0, 8)
 	if p.Sync == 0 {
 		if p.SyncPolicy != "" {
-			f.add("postgres.sync_policy", p.SyncPolicy, "leave it out, or say with postgres.sync for how many standbys the writer waits")
+			f.add("postgres.sync_policy", p.SyncPolicy, "remove this field, or set postgres.sync to the number of synchronous standbys")
 		}
 		return
 	}
@@ -232,11 +255,11 @@ func (s GroupSpec) validateSync(f *faults, p *PostgresSpec) {
 		}
 	}
 	if kept < p.Sync {
-		f.add("postgres.sync", p.Sync, fmt.Sprintf("use at most the number of hot standbys that are there at all times (%d), or keep more: standbys with when.always", kept))
+		f.add("postgres.sync", p.Sync, fmt.Sprintf("exceeds the number of permanent hot standbys (%d); lower it, or add standbys with when.always", kept))
 	}
 	for name, value := range p.Settings { // names may differ in case
 		if strings.EqualFold(name, "synchronous_commit") && !slices.Contains([]string{"on", "remote_apply"}, value) {
-			f.add("postgres.settings."+name, value, "use on or remote_apply: else no commit waits for a standby's disk, whatever postgres.sync says")
+			f.add("postgres.settings."+name, value, "use on or remote_apply; weaker values defeat postgres.sync")
 		}
 	}
 }
@@ -247,7 +270,7 @@ func (f *faults) amount(field string, v, lo, hi Bytes) {
 	}
 }
 
-// PlainRole reports whether a role's name needs no quotes anywhere.
+// PlainRole reports whether s is a role name that never needs quoting.
 func PlainRole(s string) bool {
 	ok := s != "" && len(s) < 64 && (s[0] < '0' || s[0] > '9')
 	for _, r := range s {

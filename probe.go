@@ -10,13 +10,12 @@ import (
 	"time"
 )
 
-// ProbeType is what a type of probe can be told and asked. It stands here, apart
-// from the code that probes, because servers refuse a wrong group file and have
-// no probes (docs/adr/0240).
+// ProbeType describes the options and expectations that a type of probe supports.
+// Servers use it to validate specs without importing the probe implementations.
 type ProbeType struct {
 	Options map[string]ProbeOption
-	// Subjects are what can be expected something of, besides took. One that ends
-	// in a colon goes on with a name: header:Server.
+	// Subjects lists the subjects that expectations can use in addition to took. A subject
+	// that ends in a colon takes a name, as in header:Server.
 	Subjects []string
 }
 
@@ -24,18 +23,18 @@ type ProbeType struct {
 type ProbeOption struct {
 	Needed bool
 	Form   string // a regular expression for the whole value
-	Remedy string // what to use instead of a value without that form
+	Remedy string // advice shown when the value is missing or invalid
 }
 
-// ProbeTypes are all types of probes. Each has a package below probes/ and a line
-// in cmd/agent/probes.go.
+// ProbeTypes returns all probe types by name. Each is implemented in a package under
+// probes/ and registered in cmd/agent/probes.go.
 func ProbeTypes() map[string]ProbeType {
 	var (
-		port   = ProbeOption{Form: `[1-9][0-9]{0,4}`, Remedy: "use a port, such as 8443; without it the resource's own is asked"}
-		file   = ProbeOption{Form: `/.+`, Remedy: "use the absolute path of a file on the nodes that probe"}
-		text   = ProbeOption{Form: `.+`, Remedy: "give a text, or leave it out"}
-		secure = ProbeOption{Form: `verify|any`, Remedy: "use verify, or any for whatever certificate; without it nothing is encrypted"}
-		name   = ProbeOption{Form: `[A-Za-z0-9_.:-]+`, Remedy: "use the name that the certificate is to have; without it that is the resource's host"}
+		port   = ProbeOption{Form: `[1-9][0-9]{0,4}`, Remedy: "use a port number, such as 8443; the default is the resource's port"}
+		file   = ProbeOption{Form: `/.+`, Remedy: "use the absolute path of a file on the probing nodes"}
+		text   = ProbeOption{Form: `.+`, Remedy: "use a non-empty string"}
+		secure = ProbeOption{Form: `verify|any`, Remedy: "use verify to check the certificate, or any to accept any certificate"}
+		name   = ProbeOption{Form: `[A-Za-z0-9_.:-]+`, Remedy: "use the name expected in the certificate; the default is the resource's host"}
 	)
 	needed := func(o ProbeOption, remedy string) ProbeOption {
 		o.Needed, o.Remedy = true, remedy
@@ -56,7 +55,7 @@ func ProbeTypes() map[string]ProbeType {
 		"tls":  {Options: encrypted(nil)},
 		"dns": {Options: map[string]ProbeOption{
 			"port": port,
-			"name": needed(text, "give the name to ask for, such as shop.example.org"),
+			"name": needed(text, "give the name to resolve, such as shop.example.org"),
 			"type": {Form: `A|AAAA|CNAME|MX|NS|PTR|SOA|SRV|TXT`, Remedy: "use A (default), AAAA, CNAME, MX, NS, PTR, SOA, SRV or TXT"},
 		}, Subjects: []string{"answer", "ttl"}},
 		"icmp": {},
@@ -65,11 +64,11 @@ func ProbeTypes() map[string]ProbeType {
 		}), Subjects: []string{"result"}},
 		"smtp": {Options: encrypted(map[string]ProbeOption{
 			"from": {Form: `[^\s<>]+@[^\s<>]+`, Remedy: "use an address, such as probe@example.org"},
-			"to":   {Needed: true, Form: `[^\s<>]+@[^\s<>]+`, Remedy: "give an address that it accepts mail for, such as postmaster@example.org; none is sent"},
+			"to":   {Needed: true, Form: `[^\s<>]+@[^\s<>]+`, Remedy: "give a recipient that the server accepts, such as postmaster@example.org; no mail is sent"},
 		})},
 		"snmp": {Options: map[string]ProbeOption{
 			"port":             port,
-			"oid":              {Needed: true, Form: `\.?[0-9]+(\.[0-9]+){1,127}`, Remedy: "give the number of the object, such as 1.3.6.1.2.1.1.3.0 (uptime)"},
+			"oid":              {Needed: true, Form: `\.?[0-9]+(\.[0-9]+){1,127}`, Remedy: "give a numeric OID, such as 1.3.6.1.2.1.1.3.0 (uptime)"},
 			"community_file":   file,
 			"user":             text,
 			"auth_file":        file,
@@ -82,7 +81,7 @@ func ProbeTypes() map[string]ProbeType {
 	}
 }
 
-// MaxExpectations bounds those of one probe.
+// MaxExpectations is the maximum number of expectations per probe.
 const MaxExpectations = 16
 
 func (s GroupSpec) validateProbes(f *faults) {
@@ -93,7 +92,7 @@ func (s GroupSpec) validateProbes(f *faults) {
 	for i, p := range s.Probes {
 		at := func(field string) string { return fmt.Sprintf("probes[%d].%s", i, field) }
 		if CheckName("", p.Name) != nil || names[p.Name] {
-			f.add(at("name"), p.Name, "give each probe a name of its own, of a-z, 0-9, '-' and '.'")
+			f.add(at("name"), p.Name, "give each probe a unique name, using a-z, 0-9, '-' and '.'")
 		}
 		names[p.Name] = true
 		kind, known := types[p.Type]
@@ -101,13 +100,13 @@ func (s GroupSpec) validateProbes(f *faults) {
 			f.add(at("type"), p.Type, "use one of "+strings.Join(slices.Sorted(maps.Keys(types)), ", "))
 		}
 		if p.Type == "postgres" && s.Postgres == nil {
-			f.add(at("type"), p.Type, "use it in a group of driver postgres, whose section says as whom to connect")
+			f.add(at("type"), p.Type, "this probe type requires driver postgres, which supplies the credentials")
 		}
 		if p.Type == "redis" && s.Redis == nil {
-			f.add(at("type"), p.Type, "use it in a group of driver redis, whose section says as whom to connect")
+			f.add(at("type"), p.Type, "this probe type requires driver redis, which supplies the credentials")
 		}
 		if p.Type == "http" && (p.HTTP == nil || !strings.HasPrefix(p.HTTP.Path, "/")) {
-			f.missing(at("http.path"), "give the path to ask for, beginning with /")
+			f.missing(at("http.path"), "give the request path, starting with /")
 		}
 		if p.Type == "exec" && len(p.Command) == 0 {
 			f.missing(at("command"), "give the program and its arguments as a list")
@@ -134,9 +133,9 @@ func (k ProbeType) validate(f *faults, at func(string) string, p ProbeSpec) {
 		value := p.Options[name]
 		switch o, known := k.Options[name]; {
 		case !known && len(k.Options) == 0:
-			f.add(at("options."+name), value, "leave it out: a probe of type "+p.Type+" has no options")
+			f.add(at("options."+name), value, "remove this option: probe type "+p.Type+" has no options")
 		case !known:
-			f.add(at("options."+name), value, "leave it out: type "+p.Type+" knows "+strings.Join(slices.Sorted(maps.Keys(k.Options)), ", "))
+			f.add(at("options."+name), value, "unknown option: probe type "+p.Type+" supports "+strings.Join(slices.Sorted(maps.Keys(k.Options)), ", "))
 		case o.Needed && value == "": // told above
 		case !regexp.MustCompile(`^(?:` + o.Form + `)$`).MatchString(value), name == "port" && !isPort(value):
 			f.add(at("options."+name), value, o.Remedy)
@@ -149,7 +148,7 @@ func (k ProbeType) validate(f *faults, at func(string) string, p ProbeSpec) {
 		field := at(fmt.Sprintf("expect[%d]", i))
 		e, err := ParseExpectation(text)
 		if err != nil {
-			f.add(field, text, "use what, operator and value, such as took < 200ms; operators: "+strings.Join(Operators(), " ")+"; those with < and > compare numbers and durations")
+			f.add(field, text, "use the form SUBJECT OPERATOR VALUE, such as took < 200ms; operators: "+strings.Join(Operators(), " ")+"; < and > need a number, duration or size")
 			continue
 		}
 		subjects := append([]string{"took"}, k.Subjects...)
@@ -159,7 +158,7 @@ func (k ProbeType) validate(f *faults, at func(string) string, p ProbeSpec) {
 			}
 			return e.Subject == s
 		}) {
-			f.add(field, text, "begin with one of "+strings.Join(subjects, ", ")+" (after a colon comes a name)")
+			f.add(field, text, "begin with one of "+strings.Join(subjects, ", ")+" (a colon must be followed by a name)")
 		}
 		if path, ok := strings.CutPrefix(e.Subject, "json:"); ok {
 			if _, err := ParseJSONPath(path); err != nil {

@@ -2,43 +2,44 @@ package forestall
 
 import "time"
 
-// Recovery is what a group is in since servers took up an older state (DESIGN rule 12,
-// docs/adr/0150): what runs goes on, nothing is begun and nobody is granted an epoch,
-// until every node has said what it has, and a person accepted what that comes to.
+// Recovery marks a group after a snapshot restore or quorum recovery (safety rule 12,
+// docs/adr/0150). Its resources keep running. No operation starts and no epoch is
+// issued until every node has reported its inventory and an operator has accepted the
+// group.
 type Recovery struct {
-	Cause string    `json:"cause"` // which state was taken up, and by whom
+	Cause string    `json:"cause"` // which state was restored, and by whom
 	Since time.Time `json:"since"`
-	Found []Found   `json:"found,omitempty"` // by resource
+	Found []Found   `json:"found,omitempty"` // sorted by resource ID
 }
 
-// Found is a resource as its own node knows it.
+// Found is a resource as reported in its node's inventory.
 type Found struct {
-	Resource Resource `json:"resource"` // as servers described it to its agent last
-	// Writes is the epoch by which its guardian let it write when it was asked; 0: it
-	// did not.
+	Resource Resource `json:"resource"` // as last assigned to the agent
+	// Writes is the epoch for which the resource held a lease at the time of the report,
+	// or 0.
 	Writes uint64 `json:"writes,omitempty"`
-	// OnControlLoss is what its group's writer may have been told to do without servers.
+	// OnControlLoss is the on_control_loss policy that the group's writer may be using.
 	OnControlLoss string `json:"on_control_loss,omitempty"`
 }
 
-// NodeRecovery is what is known of a node since servers took up an older state. Empty:
-// it has said what it has.
+// NodeRecovery is a node's status during recovery. It is empty once the node has
+// reported its inventory.
 type NodeRecovery string
 
-// The others.
+// Statuses of a node that has not reported.
 const (
-	Awaited NodeRecovery = "awaited" // it has not, and nothing is granted before it does
-	Waived  NodeRecovery = "waived"  // it has not, and a person said that nobody needs to wait
+	Awaited NodeRecovery = "awaited" // recovery is waiting for the node
+	Waived  NodeRecovery = "waived"  // an operator excluded the node from recovery
 )
 
-// Snapshot is what is in the file of one: what was agreed on, and who saved it when.
+// Snapshot summarizes the contents and origin of a snapshot file.
 type Snapshot struct {
 	Cluster      string          `json:"cluster"`
 	Index        uint64          `json:"index"` // revision
 	Term         uint64          `json:"term"`
-	At           time.Time       `json:"at"` // it was saved
+	At           time.Time       `json:"at"` // when the snapshot was saved
 	Server       ServerID        `json:"server"`
-	Version      string          `json:"version"` // of that server
+	Version      string          `json:"version"` // software version of Server
 	Environments int             `json:"environments"`
 	Nodes        int             `json:"nodes"`
 	Resources    int             `json:"resources"`
@@ -50,15 +51,15 @@ type Snapshot struct {
 type SnapshotGroup struct {
 	ID        GroupID  `json:"id"`
 	Epoch     uint64   `json:"epoch"`
-	Carriers  []string `json:"carriers,omitempty"` // what did its work, each with its node
+	Carriers  []string `json:"carriers,omitempty"` // active resources, each with its node
 	Resources int      `json:"resources"`
 }
 
-// Finding is what is known of a resource after an older state was taken up, in words.
+// Finding describes, for operators, how recovery treats one resource.
 type Finding struct {
 	Resource  ResourceID `json:"resource"`
 	Node      NodeID     `json:"node"`
-	Recovered string     `json:"recovered"` // what it was in that state
-	Found     string     `json:"found"`     // what its node says
-	Becomes   string     `json:"becomes"`   // what it is once its group is accepted
+	Recovered string     `json:"recovered"` // according to the restored state
+	Found     string     `json:"found"`     // according to its node
+	Becomes   string     `json:"becomes"`   // after the group is accepted
 }

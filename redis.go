@@ -7,32 +7,41 @@ import (
 	"time"
 )
 
-// RedisSpec tells driver redis how to run one Redis server. Secrets are never
-// in it: it names the files that have them.
+// RedisSpec configures the redis driver. It refers to passwords by file and never
+// contains them.
 type RedisSpec struct {
-	Server string `json:"server,omitempty"` // the program; default /usr/bin/redis-server
-	// OSUser runs the server. Default: redis where the agent is root, else the
-	// agent's own user.
+	// Server is the path of the Redis or Valkey server program. Default:
+	// /usr/bin/redis-server.
+	Server string `json:"server,omitempty"`
+	// OSUser is the operating system user that runs the server. Default: redis if the
+	// agent is root, otherwise the agent's user.
 	OSUser string `json:"os_user,omitempty"`
-	Port   int    `json:"port,omitempty"` // 0: the agent chooses a free one
-	// PasswordFile has the password of user forestall, by which Forestall moves,
-	// watches and replicates; ClientPasswordFile that of the applications, which
-	// are user default and may do all but what changes roles. On each node: one line.
-	PasswordFile       string `json:"password_file,omitempty"`
+	// Port is the server's port. Default: a free port.
+	Port int `json:"port,omitempty"`
+	// PasswordFile is the path, on each node, of a one-line file with the password of the
+	// Redis user forestall, which is used for management and replication. Required.
+	PasswordFile string `json:"password_file,omitempty"`
+	// ClientPasswordFile is the path, on each node, of a one-line file with the password
+	// of the Redis user default, for applications. That user cannot run administrative
+	// commands.
 	ClientPasswordFile string `json:"client_password_file,omitempty"`
-	// Settings are lines of redis.conf; what Forestall itself must decide is refused.
-	Settings  map[string]string `json:"settings,omitempty"`
-	MaxLag    Bytes             `json:"max_lag,omitempty"`    // of a standby that counts as ready; default 1MiB
-	StopGrace Duration          `json:"stop_grace,omitempty"` // of a graceful stop before SIGKILL; default 10s
-	// RequireSync is refused: Redis cannot keep it (drivers/redis/DESIGN.md).
+	// Settings holds redis.conf settings. Those that Forestall manages, such as replicaof,
+	// are rejected.
+	Settings map[string]string `json:"settings,omitempty"`
+	// MaxLag is the replication lag up to which a standby counts as ready. Default: 1MiB.
+	MaxLag Bytes `json:"max_lag,omitempty"`
+	// StopGrace is the time allowed for a clean shutdown before SIGKILL. Default: 10s.
+	StopGrace Duration `json:"stop_grace,omitempty"`
+	// RequireSync is reserved. Setting it is an error, because Redis has no synchronous
+	// replication.
 	RequireSync bool `json:"require_sync,omitempty"`
 	// Users are ACL users for applications. They are created on every server of the
 	// group, so they survive a move. Default: none.
 	Users []RedisUser `json:"users,omitempty"`
 }
 
-// RedisNoSync is why.
-const RedisNoSync = "leave it out: Redis acknowledges a write before any replica has it, and WAIT only counts afterwards who got it, so a failover can lose an acknowledged write"
+// RedisNoSync is the validation message for RedisSpec.RequireSync.
+const RedisNoSync = "remove this field: Redis replicates asynchronously, even with WAIT, so a failover can lose an acknowledged write"
 
 func (r *RedisSpec) withDefaults() *RedisSpec {
 	if r == nil {
@@ -59,7 +68,7 @@ func (s GroupSpec) validateRedis(f *faults) {
 		return
 	}
 	if s.WriterPolicy != Single {
-		f.add("writer_policy", s.WriterPolicy, "use single: one Redis server writes, the others follow it")
+		f.add("writer_policy", s.WriterPolicy, "use single: a Redis group has one primary")
 	}
 	if r.RequireSync {
 		f.add("redis.require_sync", r.RequireSync, RedisNoSync)
@@ -69,10 +78,10 @@ func (s GroupSpec) validateRedis(f *faults) {
 		f.add("redis.server", r.Server, "use an absolute path")
 	}
 	if !strings.HasPrefix(r.PasswordFile, "/") {
-		f.add("redis.password_file", r.PasswordFile, "name the file, by its absolute path, that has the password of user forestall")
+		f.add("redis.password_file", r.PasswordFile, "give the absolute path of a file with the password of the Redis user forestall")
 	}
 	if r.ClientPasswordFile != "" && (!strings.HasPrefix(r.ClientPasswordFile, "/") || r.ClientPasswordFile == r.PasswordFile) {
-		f.add("redis.client_password_file", r.ClientPasswordFile, "use an absolute path, of another file than redis.password_file")
+		f.add("redis.client_password_file", r.ClientPasswordFile, "use the absolute path of a file other than redis.password_file")
 	}
 	r.validateUsers(f)
 	f.settings("redis.settings.", r.Settings, redisOwn, func(name string) string {
@@ -83,7 +92,7 @@ func (s GroupSpec) validateRedis(f *faults) {
 	})
 	for i, rule := range s.Standbys {
 		if rule.Tier != Hot {
-			f.add(fmt.Sprintf("standbys[%d].tier", i), rule.Tier, "use hot: a Redis replica that is stopped falls behind, and must be copied anew")
+			f.add(fmt.Sprintf("standbys[%d].tier", i), rule.Tier, "use hot: a stopped Redis replica needs a full resynchronization")
 		}
 	}
 	f.amount("redis.max_lag", r.MaxLag, 1, math.MaxInt64)

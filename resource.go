@@ -2,10 +2,10 @@ package forestall
 
 import "time"
 
-// Kind is the sort of thing a resource is; it chooses default models and probes.
+// Kind is the type of a workload. It selects the default scoring model.
 type Kind string
 
-// The kinds of DESIGN section 2.
+// Workload kinds.
 const (
 	VM       Kind = "vm"
 	Database Kind = "database"
@@ -16,7 +16,8 @@ const (
 // Role is what a resource may do.
 type Role string
 
-// The roles, from least to most.
+// Roles. An active resource is RoleWriter in a single-writer group and RoleServing
+// otherwise.
 const (
 	RoleNone    Role = "none"
 	RoleStandby Role = "standby"
@@ -24,18 +25,19 @@ const (
 	RoleWriter  Role = "writer"
 )
 
-// Health is what is known of a resource. Unknown is neither good nor bad news.
+// Health is the assessed condition of a resource. Unknown means that there is no fresh
+// evidence, and never triggers an action.
 type Health string
 
-// The four healths.
+// Values of Health.
 const (
 	Healthy Health = "healthy"
-	Unwell  Health = "degraded" // Degraded names the public state
-	Broken  Health = "failed"   // Failed names the public state
+	Unwell  Health = "degraded" // shown as the State Degraded
+	Broken  Health = "failed"   // shown as the State Failed
 	Unknown Health = "unknown"
 )
 
-// Phase is what is being done with a resource now.
+// Phase is the lifecycle stage of a resource.
 type Phase string
 
 // The phases.
@@ -47,36 +49,36 @@ const (
 	Fencing      Phase = "fencing"
 	Quarantine   Phase = "quarantine"
 	Retiring     Phase = "retiring"
-	// Baseline is a new copy of the old release beside that of a new one: it has work for
-	// as long as a rollout compares the two, and is the group's for nothing else.
+	// Baseline is the phase of a rollout's fresh instance of the old release. It receives
+	// traffic only for the comparison and is never a standby.
 	Baseline Phase = "baseline"
 )
 
-// Tier is how warm a standby is kept.
+// Tier is the readiness level at which a standby is kept.
 type Tier string
 
-// The tiers, from cheapest to readiest.
+// Tiers, from cheapest to fastest to activate.
 const (
 	Cold Tier = "cold" // capacity reserved
-	Warm Tier = "warm" // stopped or paused, data near
+	Warm Tier = "warm" // stopped or frozen, with a copy of the data
 	Hot  Tier = "hot"  // running, in sync
 )
 
-// State is the public projection of (role, health, phase).
+// State summarizes a resource's role, health and phase for display.
 type State string
 
-// The four states of the concept; every phase but Steady is also a State.
+// Values of State. Every Phase except Steady is also a State.
 const (
 	Active   State = "Active"
 	Standby  State = "Standby"
 	Degraded State = "Degraded"
 	Failed   State = "Failed"
-	Idle     State = "Idle" // role none, steady: known, but used for nothing
+	Idle     State = "Idle" // steady, with no role
 )
 
-// Project is the total function from the three orthogonal fields to the one
-// state that people see: trouble first, then what is being done, then the role.
-// A fenced or quarantined resource is never shown as Active.
+// Project returns the State for a role, health and phase. Failure takes precedence,
+// then the phase, then degraded health, then the role. A fenced or quarantined
+// resource is never Active.
 func Project(role Role, health Health, phase Phase) State {
 	switch {
 	case health == Broken:
@@ -94,7 +96,8 @@ func Project(role Role, health Health, phase Phase) State {
 	}
 }
 
-// Resource is one instance of a group's workload on one node. The FSM owns it.
+// Resource is one instance of a group's workload on one node. It is part of the
+// replicated state.
 type Resource struct {
 	ID          ResourceID    `json:"id"`
 	Group       GroupID       `json:"group"`
@@ -103,42 +106,42 @@ type Resource struct {
 	Role        Role          `json:"role"`
 	Health      Health        `json:"health"`
 	Phase       Phase         `json:"phase"`
-	Tier        Tier          `json:"tier,omitempty"`    // of a standby; empty otherwise
+	Tier        Tier          `json:"tier,omitempty"`    // empty unless the resource is a standby
 	Address     string        `json:"address,omitempty"` // host:port where it serves; empty until provisioned
-	Epoch       uint64        `json:"epoch"`             // of the last order about it
-	Claim       OperationID   `json:"claim,omitempty"`   // the one operation that may use it
-	ReadyAt     time.Time     `json:"ready_at,omitzero"` // when readiness was last proven and committed
+	Epoch       uint64        `json:"epoch"`             // epoch of its last task
+	Claim       OperationID   `json:"claim,omitempty"`   // operation that has reserved the resource
+	ReadyAt     time.Time     `json:"ready_at,omitzero"` // when readiness was last recorded
 	HealthSince time.Time     `json:"health_since,omitzero"`
 	PhaseSince  time.Time     `json:"phase_since,omitzero"`
-	// HoldDownUntil is when a recovered resource becomes eligible again; it
-	// grows with Flaps (rule 6), and survives a leader change.
+	// HoldDownUntil is when a recovered resource becomes eligible as a destination again.
+	// The delay grows with Flaps (safety rule 6).
 	HoldDownUntil time.Time `json:"hold_down_until,omitzero"`
 	Flaps         int       `json:"flaps,omitempty"`
 	Restarts      int       `json:"restarts,omitempty"` // restarts in place since the last cool-down ended
-	Reason        string    `json:"reason,omitempty"`   // why health or phase last changed, in words
-	// Fenceable says what stops this writer at the end of its lease, whatever
-	// becomes of its agent (rule 1 b); empty: nothing is known to.
+	Reason        string    `json:"reason,omitempty"`   // why health or phase last changed
+	// Fenceable names the mechanism that stops this writer when its lease expires, even
+	// without its agent (safety rule 1). It is empty if none is known.
 	Fenceable string `json:"fenceable,omitempty"`
-	// Joined is the Raft index at which it came to its group, where the writer had
-	// been told before whom to ask when no server answers; 0: it was there by then.
+	// Joined is the Raft index at which the resource was added, if the writer had already
+	// received a member list for peer lease grants. Otherwise it is 0.
 	Joined uint64 `json:"joined,omitempty"`
-	// Artifact is the release that it was placed with, and is for its whole life;
-	// empty: its group names none.
+	// Artifact is the release with which the resource was created. It never changes, and
+	// is empty if the spec names none.
 	Artifact string `json:"artifact,omitempty"`
-	// StaleSince is when another began to write, until this standby has been ready for
-	// that one: it may lack what was acknowledged since. Zero: it has been.
+	// StaleSince is when the writer changed, if this standby has not yet replicated from
+	// the new one. It may lack all writes since then. The value is zero otherwise.
 	StaleSince time.Time `json:"stale_since,omitzero"`
-	Index      uint64    `json:"index"` // Raft index of the last change: the etag
+	Index      uint64    `json:"index"` // Raft index of the last change, used as the etag
 }
 
-// State is the public projection of r.
+// State returns the display state of r.
 func (r Resource) State() State { return Project(r.Role, r.Health, r.Phase) }
 
-// Carries reports whether r does the group's work now.
+// Carries reports whether r is active: serving or the writer.
 func (r Resource) Carries() bool { return r.Role == RoleServing || r.Role == RoleWriter }
 
-// ShouldRun reports whether r is to be seen running while no order is at it: it
-// carries work, is a hot standby or the baseline of a rollout.
+// ShouldRun reports whether r's processes are expected to be running: r is active, a
+// hot standby or a rollout baseline, and is not being started or stopped.
 func (r Resource) ShouldRun() bool {
 	switch r.Phase {
 	case Provisioning, Activating, Fencing, Retiring:
@@ -150,24 +153,25 @@ func (r Resource) ShouldRun() bool {
 // Environment is a place where resources run.
 type Environment struct {
 	ID            EnvironmentID `json:"id"`
-	FailureDomain []string      `json:"failure_domain"`        // path from large to small: region, site, rack
-	Capacity      int           `json:"capacity"`              // resources it may hold; 0 = as many as its nodes say
-	HourlyCost    Money         `json:"hourly_cost,omitempty"` // of one resource
+	FailureDomain []string      `json:"failure_domain"`        // from largest to smallest, such as region, site, rack
+	Capacity      int           `json:"capacity"`              // maximum number of resources; 0 means the sum of its nodes' slots
+	HourlyCost    Money         `json:"hourly_cost,omitempty"` // cost of one resource per hour
 	Index         uint64        `json:"index"`
 }
 
-// Node is a host with an agent on it, as admitted by a join token.
+// Node is a host whose agent has joined the cluster.
 type Node struct {
 	ID          NodeID        `json:"id"`
 	Environment EnvironmentID `json:"environment"`
-	Address     string        `json:"address"`            // host where its resources and agents are reached
-	Slots       int           `json:"slots"`              // resources it may hold; > 0
-	Serial      string        `json:"serial"`             // of the certificate in force, hexadecimal
-	InstanceID  string        `json:"instance_id"`        // random, made with the data directory: tells a stranger with the same name
-	Version     string        `json:"version,omitempty"`  // of the agent
+	Address     string        `json:"address"`            // host name or IP address of the node
+	Slots       int           `json:"slots"`              // maximum number of resources; always positive
+	Serial      string        `json:"serial"`             // certificate serial number, in hexadecimal
+	InstanceID  string        `json:"instance_id"`        // random ID of the data directory; distinguishes hosts with the same name
+	Version     string        `json:"version,omitempty"`  // agent version
 	JoinedAt    time.Time     `json:"joined_at,omitzero"` // UTC
-	Key         string        `json:"key,omitempty"`      // SHA-256, hexadecimal, of the public key that it joined with; empty: joined before this was kept
-	// Peer is the host:port at which other agents ask this one; empty: they cannot.
+	Key         string        `json:"key,omitempty"`      // hexadecimal SHA-256 of the node's public key; empty for nodes enrolled by early releases
+	// Peer is the host:port for requests from other agents. It is empty if the agent
+	// accepts none.
 	Peer     string       `json:"peer,omitempty"`
 	Recovery NodeRecovery `json:"recovery,omitempty"`
 	Index    uint64       `json:"index"`

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// Synchrony is what a writer waits for before it acknowledges a commit: that any
-// K of the Members have it on disk. Said of commits that were acknowledged, it is
-// a claim: K of the Members have each of them. The zero value: nobody.
+// Synchrony is a synchronous standby set: any K of Members must flush a commit before
+// it is acknowledged. It also expresses the resulting guarantee, that K of Members
+// have each acknowledged commit. The zero value means asynchronous replication.
 type Synchrony struct {
 	K       int          `json:"k,omitempty"`
 	Members []ResourceID `json:"members,omitempty"` // sorted
 }
 
-// String is such as "any 1 of a, b".
+// String returns a description such as "any 1 of a, b".
 func (s Synchrony) String() string {
 	if s.K == 0 {
 		return "nobody"
@@ -27,11 +27,11 @@ func (s Synchrony) String() string {
 	return fmt.Sprintf("any %d of %s", s.K, strings.Join(names, ", "))
 }
 
-// Equal reports whether both are the same.
+// Equal reports whether s and o have the same K and members.
 func (s Synchrony) Equal(o Synchrony) bool { return s.K == o.K && slices.Equal(s.Members, o.Members) }
 
-// Quorum is how many of the Members must be compared, so that the one which is
-// furthest has every commit of which s is true; 0: no comparison can tell.
+// Quorum returns how many members must be compared to guarantee that the most advanced
+// one has every acknowledged commit. It returns 0 if s guarantees nothing.
 func (s Synchrony) Quorum() int {
 	if s.K == 0 {
 		return 0
@@ -39,9 +39,9 @@ func (s Synchrony) Quorum() int {
 	return len(s.Members) - s.K + 1
 }
 
-// Either is true of each commit of which s or o is: what is known while nobody
-// can say for which of the two the writer waited. Of all that are, it is the one
-// with the smallest quorum.
+// Either returns a guarantee that holds for commits acknowledged under either s or o.
+// It applies while the writer changes from one set to the other. Of the possible
+// results, it returns the one with the smallest quorum.
 func (s Synchrony) Either(o Synchrony) Synchrony {
 	var both, all []ResourceID
 	for _, m := range s.Members {
@@ -71,18 +71,18 @@ func (s Synchrony) surely(among []ResourceID) int {
 	return max(n, 0)
 }
 
-// SyncState is what the cluster has agreed on about the commits of a group's
-// writer (docs/adr/0110). The FSM owns it.
+// SyncState is the replicated record of a group's synchronous standby set
+// (docs/adr/0110).
 type SyncState struct {
 	Writer ResourceID `json:"writer,omitempty"`
-	// Held is true of every commit that the writer ever acknowledged. It is rule 3's
-	// promotable set: of so many of its members that one must have each commit
-	// (Quorum), the one that is furthest may take over without loss.
+	// Held is the guarantee that covers every commit that Writer has acknowledged. The
+	// most advanced of Held.Quorum() members can be promoted without data loss (safety
+	// rule 3).
 	Held Synchrony `json:"held,omitzero"`
-	// Ordered is what the writer was told last to wait for. Until that is Settled it
-	// waits so, or still as before.
+	// Ordered is the set most recently sent to the writer. Until Settled is true, the
+	// writer may still be using the previous set.
 	Ordered Synchrony `json:"ordered,omitzero"`
 	Settled bool      `json:"settled,omitempty"`
-	Since   time.Time `json:"since,omitzero"`  // when it was ordered
-	Index   uint64    `json:"index,omitempty"` // Raft index of the order; 0: there was none
+	Since   time.Time `json:"since,omitzero"`  // when Ordered was set
+	Index   uint64    `json:"index,omitempty"` // Raft index at which Ordered was set, or 0
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Duration is a time.Duration that is written "10s", "500ms" or "1h30m" in
-// files and, as protobuf's JSON wants it, in seconds ("0.5s") on the API.
+// Duration is a time.Duration that is written as "10s", "500ms" or "1h30m" in files.
+// The API uses seconds ("0.5s"), as protobuf JSON requires.
 type Duration time.Duration
 
 // D converts to the standard type.
@@ -18,7 +18,7 @@ func (d Duration) D() time.Duration { return time.Duration(d) }
 
 func (d Duration) String() string { return time.Duration(d).String() }
 
-// Short is d as people write it in files: 30d, 1h, 1m30s.
+// Short formats d compactly, such as 30d, 1h or 1m30s.
 func (d Duration) Short() string {
 	if day := Duration(24 * time.Hour); d >= 2*day && d%day == 0 {
 		return fmt.Sprintf("%dd", d/day)
@@ -46,11 +46,11 @@ func (d Duration) MarshalJSON() ([]byte, error) {
 	return json.Marshal(s + "s")
 }
 
-// UnmarshalJSON reads what time.ParseDuration reads, and days ("30d").
+// UnmarshalJSON accepts a string in the format of ParseDuration.
 func (d *Duration) UnmarshalJSON(b []byte) error {
 	var s string
 	if err := json.Unmarshal(b, &s); err != nil {
-		return fmt.Errorf("a duration is text with a unit, such as \"10s\" or \"500ms\"")
+		return fmt.Errorf("a duration needs a unit, such as \"10s\" or \"500ms\"")
 	}
 	v, err := ParseDuration(s)
 	*d = v
@@ -117,8 +117,8 @@ func (b *Bytes) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// Money is thousandths of the currency unit that the operator counts in
-// (Forestall never converts). In files and on the API: a decimal such as 0.12.
+// Money is an amount in thousandths of the operator's chosen currency. Files and the
+// API use a decimal, such as 0.12.
 type Money int64
 
 // MarshalJSON writes units with up to three decimals.

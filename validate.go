@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Limits of a group document.
+// Size limits of a group spec.
 const (
 	MaxInstances = 64
 	MaxProbes    = 16
@@ -65,17 +65,17 @@ func (f *faults) err() error {
 	return f.list
 }
 
-// Validate returns every fault that s shows by itself as FieldErrors, or nil.
-// Defaults need not be filled in. What only the cluster knows (environments,
-// ports of other groups) the FSM checks.
+// Validate returns all validation errors of s as FieldErrors, or nil. It applies
+// defaults first. Checks that need the cluster state, such as whether environments
+// exist, are left to the state machine.
 func (s GroupSpec) Validate() error {
 	s = s.WithDefaults()
 	f := &faults{}
 	if s.Schema != SchemaGroup {
-		f.add("schema", s.Schema, "this release reads "+SchemaGroup+"; upgrade Forestall for a newer document")
+		f.add("schema", s.Schema, "this release supports "+SchemaGroup+"; upgrade Forestall for a newer document")
 	}
 	if CheckName("id", string(s.ID)) != nil {
-		f.add("id", s.ID, "use 1 to 63 of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit")
+		f.add("id", s.ID, "use 1 to 63 characters from a-z, 0-9, '-' and '.', starting and ending with a letter or digit")
 	}
 	oneOf(f, "kind", s.Kind, VM, Database, Network, Service)
 	if s.Driver == "" {
@@ -83,11 +83,11 @@ func (s GroupSpec) Validate() error {
 	}
 	oneOf(f, "writer_policy", s.WriterPolicy, Single, Multi)
 	if s.Home == "" {
-		f.missing("home", "name the environment where the group lives")
+		f.missing("home", "name the environment in which the group normally runs")
 	}
 	f.within("instances", s.Instances, 1, MaxInstances)
 	if s.Instances > 1 && s.WriterPolicy == Single {
-		f.add("instances", s.Instances, "use 1, or writer_policy multi: a single writer is one instance")
+		f.add("instances", s.Instances, "use 1, or set writer_policy: multi to run several active instances")
 	}
 	s.validateUnit(f)
 	f.span("caller_timeout", s.CallerTimeout, time.Millisecond, time.Hour)
@@ -98,9 +98,9 @@ func (s GroupSpec) Validate() error {
 	case m.Path != "" && !strings.HasPrefix(m.Path, "/"):
 		f.add("metrics.path", m.Path, "use a path beginning with /, such as /metrics")
 	case m.Path == "" && !reflect.DeepEqual(m, MetricsSpec{}):
-		f.missing("metrics.path", "give the path of the workload's metrics, such as /metrics; without it none are read")
+		f.missing("metrics.path", "give the path of the workload's metrics endpoint, such as /metrics")
 	case m.Path != "" && reflect.DeepEqual(m, MetricsSpec{Path: m.Path}):
-		f.missing("metrics", "name at least one of requests, errors, latency and limits: only what is named is read")
+		f.missing("metrics", "set at least one of requests, errors, latency and limits; other metrics are not collected")
 	}
 	for i, l := range s.Metrics.Limits {
 		if l.Metric == "" || !(l.Limit > 0) {
@@ -116,7 +116,7 @@ func (s GroupSpec) Validate() error {
 		f.within("listen.hold_max", s.Listen.HoldMax, 1, 100_000)
 		oneOf(f, "listen.protocol", cmp.Or(s.Listen.Protocol, ProtocolTCP), ProtocolTCP, ProtocolHTTP, ProtocolPostgres)
 		if s.Listen.Protocol == ProtocolHTTP && s.WriterPolicy == Single {
-			f.add("listen.protocol", s.Listen.Protocol, "use tcp: by http nobody asks whether a single writer may still answer; or use writer_policy: multi")
+			f.add("listen.protocol", s.Listen.Protocol, "use tcp or set writer_policy: multi; the HTTP router does not support single-writer groups")
 		}
 		oneOf(f, "listen.tls", cmp.Or(s.Listen.TLS, TLSRefuse), TLSRefuse, TLSPass)
 		if s.Listen.PassFile != "" && !strings.HasPrefix(s.Listen.PassFile, "/") {
@@ -124,12 +124,12 @@ func (s GroupSpec) Validate() error {
 		}
 		oneOf(f, "listen.balance", cmp.Or(s.Listen.Balance, BalanceAdaptive), BalanceAdaptive, BalanceFixed)
 		if s.Listen.Balance == BalanceAdaptive && s.WriterPolicy == Single {
-			f.add("listen.balance", s.Listen.Balance, "leave it out: the route of a single writer leads to that one; or use writer_policy: multi")
+			f.add("listen.balance", s.Listen.Balance, "remove this field or set writer_policy: multi; a single-writer group has only one active endpoint")
 		}
 		if s.Listen.Prefer != "" {
 			oneOf(f, "listen.prefer", s.Listen.Prefer, PreferNear)
 			if s.WriterPolicy == Single {
-				f.add("listen.prefer", s.Listen.Prefer, "leave it out: the route of a single writer leads to that one; or use writer_policy: multi")
+				f.add("listen.prefer", s.Listen.Prefer, "remove this field or set writer_policy: multi; a single-writer group has only one active endpoint")
 			}
 		}
 		s.Listen.validateTrustedProxies(f)
@@ -152,7 +152,7 @@ func (s GroupSpec) Validate() error {
 		}
 	}
 	if s.Policy.Canary.WarmUp != 0 && (s.Listen == nil || s.Listen.Protocol != ProtocolHTTP) {
-		f.add("policy.canary.warm_up", s.Policy.Canary.WarmUp, "use listen.protocol: http, whose reads can be copied, or leave it out")
+		f.add("policy.canary.warm_up", s.Policy.Canary.WarmUp, "remove this field or set listen.protocol: http; only HTTP requests can be mirrored")
 	}
 	if len(s.Standbys) > MaxStandbys {
 		f.add("standbys", len(s.Standbys), fmt.Sprintf("use at most %d rules", MaxStandbys))
@@ -160,10 +160,10 @@ func (s GroupSpec) Validate() error {
 	for i, r := range s.Standbys {
 		at := func(field string) string { return fmt.Sprintf("standbys[%d].%s", i, field) }
 		if r.Environment == "" {
-			f.missing(at("environment"), "name the environment where the standby goes")
+			f.missing(at("environment"), "name the environment in which to place the standby")
 		}
 		if r.Environment == s.Home && s.Home != "" {
-			f.add(at("environment"), r.Environment, "use another environment than home: a standby shares no failure domain with what it stands by for")
+			f.add(at("environment"), r.Environment, "use an environment other than home; a standby must be in a different failure domain")
 		}
 		oneOf(f, at("tier"), r.Tier, Cold, Warm, Hot)
 		f.within(at("count"), r.Count, 1, MaxInstances)
@@ -172,13 +172,13 @@ func (s GroupSpec) Validate() error {
 			oneOf(f, at("when.kind"), r.When.Kind, VM, Database, Network, Service)
 		}
 		if r.Size != "" {
-			f.add(at("size"), r.Size, "leave it out: driver "+s.Driver+" has no sizes, a standby is as its source")
+			f.add(at("size"), r.Size, "remove this field: driver "+s.Driver+" does not support instance sizes")
 		}
 		if r.Minimum.RequestsPerSecond != 0 {
-			f.add(at("minimum.requests_per_second"), r.Minimum.RequestsPerSecond, "leave it out: what a standby can carry is not known before it does")
+			f.add(at("minimum.requests_per_second"), r.Minimum.RequestsPerSecond, "remove this field: it is not supported, because a standby's capacity is not measured")
 		}
 		if r.Minimum.Availability > 0 && len(s.Probes) == 0 {
-			f.add(at("minimum.availability"), r.Minimum.Availability, "declare probes, whose passes it counts, or leave it out")
+			f.add(at("minimum.availability"), r.Minimum.Availability, "declare probes or remove this field; availability is measured by probes")
 		}
 		if r.Minimum.Availability < 0 || r.Minimum.Availability > 100 {
 			f.add(at("minimum.availability"), r.Minimum.Availability, "use a percentage in [0, 100]")
@@ -209,11 +209,11 @@ func (s GroupSpec) validateProcess(f *faults) {
 	switch {
 	case s.Driver != "process":
 		if p != nil {
-			f.add("driver", s.Driver, "use process, or leave the section process out")
+			f.add("driver", s.Driver, "use driver process, or remove the process section")
 		}
 		return
 	case p == nil:
-		f.missing("process", "driver process needs it: at least process.command")
+		f.missing("process", "driver process requires this section, with at least process.command")
 		return
 	}
 	if len(p.Command) == 0 {
@@ -264,20 +264,20 @@ const (
 	MaxSoak  = Duration(24 * time.Hour)
 )
 
-// Validate returns every fault of r as FieldErrors, or nil.
+// Validate returns all validation errors of r as FieldErrors, or nil.
 func (r RolloutSpec) Validate() error {
 	var f faults
 	if r.Artifact == "" {
-		f.missing("rollout.artifact", "say which release, as process.artifact would")
+		f.missing("rollout.artifact", "give the release to roll out, in the same form as process.artifact")
 	}
 	rising := slices.IsSortedFunc(r.Steps, func(a, b int) int { return cmp.Or(cmp.Compare(a, b), -1) })
 	if n := len(r.Steps); n == 0 || n > MaxSteps || !rising || r.Steps[0] < 1 || r.Steps[0] > 50 && n > 1 || r.Steps[n-1] != 100 {
-		f.add("rollout.steps", fmt.Sprint(r.Steps), fmt.Sprintf("use at most %d rising percentages, the first at most 50, so that there is somebody to compare with, and the last 100, such as 1,5,25,50,100; or 100 alone, which compares nothing", MaxSteps))
+		f.add("rollout.steps", fmt.Sprint(r.Steps), fmt.Sprintf("use at most %d increasing percentages that start at 50 or less and end with 100, such as 1,5,25,50,100; or use 100 alone to skip canary analysis", MaxSteps))
 	}
 	f.span("rollout.soak", r.Soak, time.Second, MaxSoak.D())
 	for _, s := range r.Approve {
 		if !slices.Contains(r.Steps, s) || s == r.Steps[0] {
-			f.add("rollout.approve", s, "name steps after the first: who starts a rollout approves that")
+			f.add("rollout.approve", s, "use values from rollout.steps other than the first, which starts without approval")
 		}
 	}
 	f.windows("rollout.windows", r.Windows)
@@ -285,18 +285,18 @@ func (r RolloutSpec) Validate() error {
 		f.span("rollout.mirror", r.Mirror, time.Second, MaxSoak.D())
 	}
 	if r.Baseline && len(r.Steps) == 1 {
-		f.add("rollout.baseline", r.Baseline, "use more than one step: 100 alone compares nothing")
+		f.add("rollout.baseline", r.Baseline, "use more than one step; a single step skips canary analysis")
 	}
 	if r.Baseline && r.Mirror != 0 {
-		f.add("rollout.baseline", r.Baseline, "leave out rollout.mirror: copies of reads would warm the new release alone")
+		f.add("rollout.baseline", r.Baseline, "cannot be combined with rollout.mirror, which would warm up only the new release")
 	}
 	if r.Gate != "" {
 		u, err := url.Parse(r.Gate)
 		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil {
-			f.add("rollout.gate", r.Gate, "use a URL that begins with http:// or https://, without a name and password")
+			f.add("rollout.gate", r.Gate, "use an http:// or https:// URL without a user name or password")
 		}
 		if len(r.Steps) == 1 {
-			f.add("rollout.gate", r.Gate, "use more than one step: those after the first wait for the gate")
+			f.add("rollout.gate", r.Gate, "use more than one step; the gate applies only to steps after the first")
 		}
 	}
 	return f.err()
@@ -334,7 +334,7 @@ func (p Policy) validate(f *faults) {
 	f.span("policy.canary.soak", p.Canary.Soak, time.Millisecond, 24*time.Hour)
 	for i, w := range p.Ramp.Steps {
 		if i > 0 && w <= p.Ramp.Steps[i-1] || w < 1 || w > 100 || i == len(p.Ramp.Steps)-1 && w != 100 {
-			f.add(fmt.Sprintf("policy.ramp.steps[%d]", i), w, "use rising percentages, the last of them 100")
+			f.add(fmt.Sprintf("policy.ramp.steps[%d]", i), w, "use increasing percentages that end with 100")
 			break
 		}
 	}
@@ -343,12 +343,12 @@ func (p Policy) validate(f *faults) {
 		f.add("policy.ramp.max_errors", p.Ramp.MaxErrors, "use a percentage in [0, 100]")
 	}
 	if m := p.Ramp.MaxLatency; m != 0 && !(m >= 1 && m <= 1000) {
-		f.add("policy.ramp.max_latency", m, "say how many times as long as now answers may take, 1 to 1000")
+		f.add("policy.ramp.max_latency", m, "use a ratio of destination to source latency from 1 to 1000")
 	}
 	f.span("policy.drain_timeout", p.DrainTimeout, time.Millisecond, 24*time.Hour)
 	f.span("policy.min_keep", p.MinKeep, time.Second, 365*24*time.Hour)
 	if p.SpendLimit < 0 {
-		f.add("policy.spend_limit", p.SpendLimit, "use 0 (none) or more")
+		f.add("policy.spend_limit", p.SpendLimit, "use 0 (unlimited) or more")
 	}
 	oneOf(f, "policy.failback.mode", p.Failback.Mode, "never", "manual", "scheduled", "auto")
 	f.span("policy.failback.soak", p.Failback.Soak, time.Second, 365*24*time.Hour)
@@ -374,14 +374,14 @@ func (f *faults) windows(field string, all []Window) {
 	}
 }
 
-// Validate returns every fault of e as FieldErrors, or nil.
+// Validate returns all validation errors of e as FieldErrors, or nil.
 func (e Environment) Validate() error {
 	f := &faults{}
 	if CheckName("id", string(e.ID)) != nil {
-		f.add("id", e.ID, "use 1 to 63 of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit")
+		f.add("id", e.ID, "use 1 to 63 characters from a-z, 0-9, '-' and '.', starting and ending with a letter or digit")
 	}
 	if len(e.FailureDomain) == 0 {
-		f.missing("failure_domain", "give the path from large to small, such as [eu-west, zone-a]")
+		f.missing("failure_domain", "list the failure domains from largest to smallest, such as [eu-west, zone-a]")
 	}
 	for i, d := range e.FailureDomain {
 		if d == "" || strings.Contains(d, "/") {

@@ -121,7 +121,7 @@ func TestTheDriverKeepsTheContract(t *testing.T) {
 func TestRequireSyncIsRefusedWithTheReason(t *testing.T) {
 	spec := forestall.GroupSpec{Driver: "redis", Redis: &forestall.RedisSpec{PasswordFile: "/etc/secret", RequireSync: true}}.WithDefaults()
 	var faults forestall.FieldErrors
-	if err := New(Config{}).Check(spec); !errors.As(err, &faults) || !strings.Contains(err.Error(), "WAIT only counts") {
+	if err := New(Config{}).Check(spec); !errors.As(err, &faults) || !strings.Contains(err.Error(), "even with WAIT") {
 		t.Error(err)
 	}
 	if err := spec.Validate(); err == nil || !strings.Contains(err.Error(), "redis.require_sync") {
