@@ -14,7 +14,7 @@ func TestAHostWithASilentAgentIsThereWhileOthersSeeItsResources(t *testing.T) {
 	seen := func(at time.Time, passing ...forestall.NodeID) scheduler.View {
 		return scheduler.View{Seen: map[forestall.ResourceID]scheduler.Seen{"shop-1": {Running: "unknown", PassingFrom: passing, At: at}}}
 	}
-	weight := "shop-1 gets 100% of the work of shop"
+	weight := "shop-1 receives 100% of the traffic of shop"
 	for _, tt := range []struct {
 		name string
 		view scheduler.View

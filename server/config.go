@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -20,8 +21,10 @@ const SchemaConfig = "forestall.server/v1"
 
 // Config is a server's configuration. Unknown keys in the file are rejected.
 type Config struct {
-	Schema string             `json:"schema"`
-	ID     forestall.ServerID `json:"id"`
+	// Schema is the file format version: forestall.server/v1.
+	Schema string `json:"schema"`
+	// ID is the server's unique name. It must match its certificate. Required.
+	ID forestall.ServerID `json:"id"`
 	// DataDir is the directory for the Raft log and snapshots. Each server needs its own.
 	// Required.
 	DataDir string `json:"data_dir"`
@@ -30,10 +33,14 @@ type Config struct {
 	// in data_dir.
 	TLSDir string `json:"tls_dir,omitempty"`
 	// Listen is the host:port for Raft, gRPC and REST. Required.
-	Listen    string `json:"listen"`
+	Listen string `json:"listen"`
+	// Advertise is the host:port at which others reach this server. The default is the
+	// listen address.
 	Advertise string `json:"advertise,omitempty"`
 	// Gossip is the host:port for gossip, over TCP and UDP. Required.
-	Gossip          string `json:"gossip"`
+	Gossip string `json:"gossip"`
+	// GossipAdvertise is the gossip host:port that others use. The default is the gossip
+	// address.
 	GossipAdvertise string `json:"gossip_advertise,omitempty"`
 	// Join lists gossip addresses of other servers.
 	Join []string `json:"join,omitempty"`
@@ -42,8 +49,9 @@ type Config struct {
 	BootstrapExpect int `json:"bootstrap_expect,omitempty"`
 	// JoinToken is a single-use token for joining a running cluster through the addresses
 	// in servers.
-	JoinToken string   `json:"join_token,omitempty"`
-	Servers   []string `json:"servers,omitempty"`
+	JoinToken string `json:"join_token,omitempty"`
+	// Servers lists the API addresses of existing servers. Required with join_token.
+	Servers []string `json:"servers,omitempty"`
 	// Storage is the Raft log backend: bolt (default) or wal (experimental).
 	Storage string `json:"storage,omitempty"`
 	// Profile selects the Raft election timeout: lan (1 s, the default) or fast (500 ms).
@@ -59,7 +67,7 @@ type Config struct {
 
 // Webhook is one receiver of alerts.
 type Webhook struct {
-	URL     string             `json:"url"`
+	URL     string             `json:"url"`               // http or https URL; required
 	Timeout forestall.Duration `json:"timeout,omitempty"` // timeout per request; default 5s
 }
 
@@ -196,7 +204,7 @@ func claimDataDir(dir string, id forestall.ServerID, cluster string) error {
 	case err != nil:
 		return fmt.Errorf("data_dir: %w", err)
 	case string(have) != want:
-		return fmt.Errorf("%s: data_dir belongs to %sthis is %sgive this server a directory of its own", path, have, want)
+		return fmt.Errorf("%s: data_dir belongs to %s, but this is %s; give this server a directory of its own", path, strings.TrimSpace(string(have)), strings.TrimSpace(want))
 	}
 	return nil
 }

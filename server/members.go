@@ -106,7 +106,7 @@ func (s *Server) bootstrap(ctx context.Context) error {
 		}
 		if list := s.agreed.Load(); list != nil {
 			if why = s.disagrees(ctx, *list); why == "" {
-				s.log.Info("bootstraps", "reason", fmt.Sprintf("all %d servers agree", len(*list)))
+				s.log.Info("bootstrapping the cluster", "reason", fmt.Sprintf("all %d servers agree", len(*list)))
 				return s.node.Bootstrap(*list)
 			}
 		}

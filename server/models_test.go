@@ -91,7 +91,7 @@ func TestAPersonPromotesAModelOnceItWasRightMoreOften(t *testing.T) {
 		raise(3, forestall.Verified, acting, learned)
 		raise(1, forestall.Refuted, acting)
 		raise(9, forestall.Verified, learned)
-		if _, err := b.PromoteModel(t.Context(), ann, hash); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "the end of 12 of its alarms is known") {
+		if _, err := b.PromoteModel(t.Context(), ann, hash); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "12 of its predictions have a known outcome") {
 			t.Errorf("after 12 alarms: %v", err)
 		}
 		raise(9, forestall.Verified, learned)
@@ -140,7 +140,7 @@ func TestAModelThatSomebodyBringsRunsInShadow(t *testing.T) {
 			t.Errorf("a part of it: %v", err)
 		}
 		m, err := b.AddModel(t.Context(), ann, file.Bytes())
-		if err != nil || m.Version != l.Version || m.Standing != forestall.InShadow || m.Origin != "ann: learned from last year" || !strings.Contains(m.Lacks, "it takes 20") {
+		if err != nil || m.Version != l.Version || m.Standing != forestall.InShadow || m.Origin != "ann: learned from last year" || !strings.Contains(m.Lacks, "promotion requires 20") {
 			t.Errorf("it is %+v: %v", m, err)
 		}
 		if _, err := b.AddModel(t.Context(), ann, file.Bytes()); !errors.Is(err, forestall.ErrExists) {

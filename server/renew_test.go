@@ -94,7 +94,7 @@ func TestALeaderThatReachesNobodyRenewsNoLease(t *testing.T) {
 				_, err := backend{&Server{node: n}}.Renew(ctx, "e1", &forestallpb.RenewRequest{Group: "pg", Resource: "pg-1", Epoch: 7})
 				return err
 			}
-			const read = "its node is not known yet" // who says so has read the state
+			const read = "its node is not registered yet" // who says so has read the state
 			if err := ask(); err == nil || !strings.Contains(err.Error(), read) {
 				t.Errorf("while it leads: %v", err)
 			}

@@ -276,7 +276,7 @@ func (s *Server) lead(ctx context.Context, term uint64) error {
 }
 
 func (s *Server) leadOn(ctx context.Context, term uint64) error {
-	s.log.Info("leads", "term", term)
+	s.log.Info("became leader", "term", term)
 	if s.node.State().ClusterID() == "" {
 		init := fsm.InitCluster{ID: s.identity.Identity().Cluster, LeaseTTL: s.cfg.LeaseTTL.D(), Rules: fsm.Newest}
 		if res, err := s.node.Propose(ctx, fsm.Request{ID: "init-cluster", Actor: "leader", Commands: []fsm.Command{init}}); errors.Join(err, res.Err) != nil {

@@ -1,8 +1,7 @@
-// Package archtest holds the table of who may import whom and checks the module
-// against it. It also checks what an import table cannot say: that pure packages
-// read no clock, draw no random number, start no goroutine and keep no state, and
-// that every package says what it is for. It has no exceptions but its rows: to
-// allow something, change the table and give the reason there.
+// Package archtest enforces the module's import rules, which are listed in table.go.
+// It also checks that pure packages use no clock, global randomness, goroutines or
+// mutable package state, and that every package has a doc comment. To allow a new
+// import, change the table and give the reason there.
 package archtest
 
 import (

@@ -39,7 +39,7 @@ func impurities(fset *token.FileSet, files []*ast.File) []string {
 		for _, s := range f.Imports {
 			imp, _ := strconv.Unquote(s.Path.Value) // the parser has checked it
 			if touchesTheWorld(imp) {
-				fault(s, "imports %s: a pure package neither reads nor changes the world; let its caller do it and pass the result", imp)
+				fault(s, "imports %s: a pure package must not do I/O; let its caller do it and pass the result", imp)
 			}
 			names[importName(s, imp)] = imp
 		}
@@ -48,15 +48,15 @@ func impurities(fset *token.FileSet, files []*ast.File) []string {
 			case *ast.SelectorExpr:
 				switch imp := importOf(n.X, names); {
 				case imp == "time" && slices.Contains(clock, n.Sel.Name):
-					fault(n, "uses time.%s: a pure package is given the time and returns what to wait for", n.Sel.Name)
+					fault(n, "uses time.%s: a pure package must take the time as an argument", n.Sel.Name)
 				case strings.HasPrefix(imp, "math/rand") && slices.Contains(dice, n.Sel.Name):
-					fault(n, "uses %s.%s: a pure package draws only from a generator it is given", imp, n.Sel.Name)
+					fault(n, "uses %s.%s: a pure package must take its random generator as an argument", imp, n.Sel.Name)
 				}
 			case *ast.GoStmt:
-				fault(n, "starts a goroutine: a pure package returns before anything else happens")
+				fault(n, "starts a goroutine: a pure package must be synchronous")
 			case *ast.FuncDecl:
 				if n.Recv == nil && n.Name.Name == "init" {
-					fault(n, "has a func init: nothing happens before someone asks for it")
+					fault(n, "has a func init: importing a package must have no side effects")
 				}
 			case *ast.AssignStmt:
 				for _, to := range n.Lhs {
@@ -161,7 +161,7 @@ func mapRanges(fset *token.FileSet, files []*ast.File, info *types.Info) []strin
 		ast.Inspect(f, func(n ast.Node) bool {
 			loop, ok := n.(*ast.RangeStmt)
 			if ok && unordered(loop.X, info) {
-				faults = append(faults, fmt.Sprintf("%s: loops over a map, in another order on every server: loop over slices.Sorted(maps.Keys(m))", fset.Position(n.Pos())))
+				faults = append(faults, fmt.Sprintf("%s: loops over a map, whose order differs between servers; use slices.Sorted(maps.Keys(m))", fset.Position(n.Pos())))
 			}
 			return true
 		})

@@ -25,13 +25,13 @@ var table = []row{
 	// The vocabulary and the pure packages, which know it and nothing that acts.
 	{
 		from: ".",
-		why:  "every package speaks the vocabulary, so whatever it imported, all would",
+		why:  "every package imports the root package and would inherit its dependencies",
 	},
 	{
 		from:  "scoring/consolidate",
 		may:   []string{".", "scoring/detect", "scoring/calibrate", "scoring/hazard"},
 		third: []string{"gonum.org/v1/gonum"},
-		why:   "pure maths, and the one place where the methods meet: detected before, calibrated after",
+		why:   "pure maths that combines the detectors and calibration",
 	},
 	{
 		from:  "scoring/*",
@@ -42,23 +42,23 @@ var table = []row{
 	{
 		from:  "server/fsm/wire",
 		third: []string{"google.golang.org/protobuf"},
-		why:   "the bytes of the log must not change with anything but the .proto",
+		why:   "the log encoding must depend only on the .proto file",
 	},
 	{
 		from:  "server/fsm",
 		may:   []string{".", "server/fsm/wire"},
 		third: []string{"github.com/hashicorp/go-immutable-radix/v2", "google.golang.org/protobuf"},
-		why:   "same log, same State, on every server: it may know neither raft nor anything that acts (docs/adr/0003)",
+		why:   "the state machine must be deterministic and independent of Raft and I/O",
 	},
 	{
 		from: "server/scheduler",
 		may:  []string{".", "server/fsm", "scoring/cost"},
-		why:  "plan, simulate, explain and backtest run the same pure function, so nothing that acts may hide in it",
+		why:  "plan, simulate, explain and backtest share this pure function, so it must have no side effects",
 	},
 	{
 		from: "server/operation",
 		may:  []string{".", "server/fsm", "routing"},
-		why:  "drivers run on agents: the server says what is to be done and never does it",
+		why:  "drivers run on agents; the server only sends tasks",
 	},
 	{
 		from: "routing",
@@ -71,24 +71,24 @@ var table = []row{
 		from:  "probes",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},
-		why:   "the interface and its cadence; a probe knows nothing of who runs it",
+		why:   "the probe interface and scheduling, independent of callers",
 	},
 	{
 		from:  "probes/*",
 		may:   []string{".", "probes", "internal/..."},
 		third: []string{anyone},
-		why:   "one package per technology, which knows neither its neighbours nor who runs it",
+		why:   "one package per technology, independent of other probes and of callers",
 	},
 	{
 		from:  "drivers",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},
-		why:   "the interface; a driver knows nothing of who runs it",
+		why:   "the driver interface, independent of callers",
 	},
 	{
 		from: "drivers/owned",
 		may:  []string{".", "drivers", "internal/..."},
-		why:  "what drivers know of any server they run, so it knows no technology and no client of one",
+		why:  "code shared by drivers, independent of any one technology",
 	},
 	{
 		from:  "drivers/process",
@@ -100,23 +100,23 @@ var table = []row{
 		from:  "drivers/*",
 		may:   []string{".", "drivers", "drivers/owned", "internal/..."},
 		third: []string{anyone},
-		why:   "one package per technology, which knows neither its neighbours nor who runs it; what all do with servers of their own is in owned",
+		why:   "one package per technology, independent of other drivers and of callers; shared code is in drivers/owned",
 	},
 	{
 		from: "routing/follow",
 		may:  []string{".", "routing"},
-		why:  "what all that others own has in common when it follows a route, so it knows no technology",
+		why:  "code shared by routing integrations, independent of any one technology",
 	},
 	{
 		from: "routing/balance",
 		may:  []string{"."},
-		why:  "how work is shared out is a pure function, tried on recorded and made-up traffic",
+		why:  "load balancing is a pure function, tested on recorded and synthetic traffic",
 	},
 	{
 		from:  "routing/proxy",
 		may:   []string{".", "routing", "routing/balance", "internal/..."},
 		third: []string{anyone},
-		why:   "the agent's own router: it decides nothing but which endpoint does worse than the others (docs/adr/0200)",
+		why:   "the agent's router applies routes and decides only on load balancing",
 	},
 	{
 		from:  "routing/*",
@@ -128,7 +128,7 @@ var table = []row{
 		from:  "integrate/*",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},
-		why:   "one package per foreign system, which knows neither its neighbours nor the server",
+		why:   "one package per external system, independent of the others and of the server",
 	},
 
 	// The API: what agents, servers and people say to each other.
@@ -144,7 +144,7 @@ var table = []row{
 		from:  "api/*",
 		may:   []string{".", "api/forestallpb", "api/convert", "api/openapi", "internal/..."},
 		third: []string{anyone},
-		why:   "adapters between the API and interfaces they declare: they know neither server nor agent",
+		why:   "API adapters depend on their own interfaces, not on the server or agent",
 	},
 
 	// The two that wire. Neither imports the other: they meet in the API.
@@ -166,24 +166,24 @@ var table = []row{
 		from:  "server/port",
 		may:   []string{"internal/..."},
 		third: []string{anyone},
-		why:   "hands connections to whoever asked for them and reads none",
+		why:   "routes connections without reading their content",
 	},
 	{
 		from:  "server/consensus",
 		may:   []string{".", "server/fsm", "internal/..."},
 		third: []string{anyone},
-		why:   "carries commands to the state machine and decides none",
+		why:   "replicates commands without interpreting them",
 	},
 	{
 		from:  "server/evidence",
 		may:   []string{".", "server/fsm", "server/scheduler", "scoring/consolidate", "internal/..."},
 		third: []string{anyone},
-		why:   "keeps what agents said last and shows it to the scheduler as one consolidated view; it decides nothing",
+		why:   "stores agents' reports for the scheduler and makes no decisions",
 	},
 	{
 		from: "server/reconcile",
 		may:  []string{".", "server/fsm", "server/scheduler", "server/operation", "server/evidence", "server/lease", "routing", "scoring/canary", "scoring/calibrate", "scoring/consolidate"},
-		why:  "the simulator runs what leads as it is, so it may know no network, disk or clock (docs/adr/0130)",
+		why:  "the simulator runs the leader loop unchanged, so it must use no network, disk or clock",
 	},
 	{
 		from:  "server",
@@ -209,7 +209,7 @@ var table = []row{
 		from:  "cmd/forestall/...",
 		may:   []string{".", "cmd/forestall/...", "api/client", "api/convert", "api/forestallpb", "internal/...", "sim/...", "scoring/...", "server/scheduler", "server/fsm", "drivers", "drivers/postgres", "agent/collect"},
 		third: []string{anyone},
-		why:   "the CLI speaks only the API; its verbs dev, simulate and backtest run simulator, scoring and planner in place, dev records what agents measure, snapshot reads a file without a cluster, and preflight looks at the host it runs on",
+		why:   "the CLI uses the API, except for local subcommands: dev, simulate, backtest, snapshot inspect and preflight",
 	},
 	{
 		from: "sim/...",
@@ -228,13 +228,13 @@ var table = []row{
 		from:  "examples/ledger",
 		may:   []string{"examples/...", "internal/version", "test/faults", "test/history"},
 		third: []string{anyone},
-		why:   "its callers, their check and its faults are those of the bench; of what Forestall runs it has nothing inside",
+		why:   "shares clients, checks and faults with the benchmarks, but no product code",
 	},
 	{
 		from:  "examples/...",
 		may:   []string{"examples/...", "internal/version"},
 		third: []string{anyone},
-		why:   "an example stands for a user's own program, which has nothing of ours inside",
+		why:   "examples represent users' programs, which do not import Forestall",
 	},
 	{
 		from:  "test/...",
@@ -269,13 +269,13 @@ var table = []row{
 		from:  "internal/conf",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},
-		why:   "decodes the files of users, which are values of the vocabulary",
+		why:   "decodes users' files into the root package's types",
 	},
 	{
 		from:  "internal/...",
 		may:   []string{"internal/..."},
 		third: []string{anyone},
-		why:   "leaves without knowledge of the domain, so that anyone may use them",
+		why:   "leaf packages have no domain dependencies, so any package may use them",
 	},
 }
 

@@ -1,5 +1,5 @@
-// Package bitrot flips bits in files that are kept, for tests: whoever reads them
-// must say so, or have read the same as before.
+// Package bitrot tests corruption detection by flipping bits in stored files. A reader
+// must either report the damage or return the original content.
 package bitrot
 
 import (
@@ -49,8 +49,8 @@ func tell(t *testing.T, kind string, o outcome) {
 	t.Logf("%-40s %6d found %6d without effect", kind, o.found, o.harmless)
 }
 
-// Each flips each bit of data, which is all that the file called name has: read has
-// to refuse it every time.
+// Each flips every bit of data, the content of the named file, in turn. read must fail
+// each time.
 func Each(t *testing.T, name string, data []byte, read func(data []byte) error) {
 	t.Helper()
 	if err := read(data); err != nil {
@@ -59,17 +59,16 @@ func Each(t *testing.T, name string, data []byte, read func(data []byte) error) 
 	for bit := range 8 * len(data) {
 		data[bit/8] ^= 1 << (bit % 8)
 		if read(data) == nil {
-			t.Fatalf("bit %d of %s: nobody noticed", bit, name)
+			t.Fatalf("bit %d of %s: corruption was not detected", bit, name)
 		}
 		data[bit/8] ^= 1 << (bit % 8)
 	}
 	tell(t, name, outcome{found: 8 * len(data)})
 }
 
-// Flip flips one bit after the other, in turn in each file that is in dir, each
-// time in a fresh copy, and has read look at that. What read returns is all that
-// the files say, to be compared. FORESTALL_FLIPS says how many bits, else few;
-// FORESTALL_SEED which ones.
+// Flip flips single bits in fresh copies of the files in dir and calls read on each
+// copy. read returns the decoded content for comparison. FORESTALL_FLIPS sets the
+// number of flips, which is small by default, and FORESTALL_SEED selects the bits.
 func Flip(t *testing.T, dir string, read func(dir string) (string, error)) {
 	t.Helper()
 	files := all(t, dir)
@@ -123,13 +122,13 @@ func Flip(t *testing.T, dir string, read func(dir string) (string, error)) {
 		o := sum[kind]
 		switch got, err := look(name, bit); {
 		case err != nil && !strings.Contains(err.Error(), filepath.Base(name)) && !strings.Contains(err.Error(), "/"+filepath.Dir(name)):
-			t.Errorf("seed %d: bit %d of %s: nobody can tell from %q which file it is", seed, bit, name, err)
+			t.Errorf("seed %d: bit %d of %s: error %q does not name the file", seed, bit, name, err)
 		case err != nil:
 			o.found++
 		case got == want:
 			o.harmless++
 		default:
-			t.Errorf("seed %d: bit %d of %s: nobody noticed, and what is read is another", seed, bit, name)
+			t.Errorf("seed %d: bit %d of %s: undetected corruption changed the content", seed, bit, name)
 		}
 		sum[kind] = o
 	}
@@ -139,12 +138,12 @@ func Flip(t *testing.T, dir string, read func(dir string) (string, error)) {
 		tell(t, kind, o)
 	}
 	if found == 0 {
-		t.Error("no flip was found: the test flips nothing that counts")
+		t.Error("no flip was detected, so the test is ineffective")
 	}
 }
 
-// Mend does as Flip with files that others read and we only write: before they are
-// read again, write has to put back what was there.
+// Mend is like Flip, for files that Forestall writes for other programs. write must
+// restore their original content.
 func Mend(t *testing.T, dir string, write func() error) {
 	t.Helper()
 	want := all(t, dir)
@@ -152,7 +151,7 @@ func Mend(t *testing.T, dir string, write func() error) {
 		var damaged error
 		for name, data := range all(t, at) {
 			if !bytes.Equal(data, want[name]) {
-				damaged = fmt.Errorf("%s was mended", name)
+				damaged = fmt.Errorf("%s was repaired", name)
 			}
 			if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
 				t.Fatal(err)

@@ -139,7 +139,7 @@ func TestDocumentedGroupsAreValid(t *testing.T) {
 
 func TestATabIsNamedWhereItKeepsAFileFromBeingRead(t *testing.T) {
 	_, err := Documents("shop.yaml", []byte("schema: forestall.group/v1\nprocess:\n\tcommand: [a]\n"))
-	if err == nil || !strings.Contains(err.Error(), "line 3: it begins with a tab: use spaces") {
+	if err == nil || !strings.Contains(err.Error(), "line 3: indented with a tab: use spaces") {
 		t.Errorf("got %v", err)
 	}
 }

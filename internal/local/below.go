@@ -17,25 +17,25 @@ const (
 	group    = "FORESTALL_GROUP"
 )
 
-// Below lists the processes whose mark is dir or a folder in it: those that a
-// Process with its log there started, and what they started, however orphaned.
-// Who merely reads a file in dir, stands in it, or names it, is not among them.
+// Below returns the PIDs of every [Process] whose log is under dir and of its
+// descendants, including orphans. They are identified by an environment marker, not by
+// their open files, working directory or arguments.
 func Below(dir string) []int {
 	return matching(func(env []string) bool { return below(env, dir) })
 }
 
-// Workloads lists the processes that agents below dir run for a group, but for
-// the helper that a driver runs before it becomes the workload.
+// Workloads returns the PIDs of a group's processes started by agents under dir,
+// excluding the driver's launch helper.
 func Workloads(dir, of string) []int {
 	return slices.DeleteFunc(matching(func(env []string) bool { return worksFor(env, dir, of) }), func(pid int) bool {
 		return strings.Contains(Command(pid), "exec-with-limits")
 	})
 }
 
-// Sweep kills all that is Below dir.
+// Sweep kills the processes that [Below] returns.
 func Sweep(dir string) { kill(func(env []string) bool { return below(env, dir) }) }
 
-// SweepWorkloads kills those of a group.
+// SweepWorkloads kills a group's processes under dir.
 func SweepWorkloads(dir, of string) { kill(func(env []string) bool { return worksFor(env, dir, of) }) }
 
 func below(env []string, dir string) bool {

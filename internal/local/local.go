@@ -1,7 +1,7 @@
-// Package local runs programs as separate processes on loopback and takes down
-// what they leave behind: for `forestall dev`, the smoke tests and bench. It
-// kills nothing that it cannot prove to descend from what it started: a name on
-// a command line, or a file that somebody holds open, proves nothing.
+// Package local runs programs on loopback and cleans up their processes, for
+// `forestall dev`, the smoke tests and the benchmarks. It kills only verified
+// descendants of the processes that it started, and never matches by command line or
+// open file.
 package local
 
 import (
@@ -18,16 +18,15 @@ import (
 	"time"
 )
 
-// Process is one child, with all that it says in a file. Its environment, which
-// its descendants inherit, is marked with the folder of that file: see Below.
+// Process is a child process whose output goes to a log file. Its environment, which
+// descendants inherit, is marked with the log's directory. See [Below].
 type Process struct {
 	Name string
 	Args []string
-	Dir  string   // where it runs; empty: here
-	Env  []string // nil: ours
-	Log  string   // absolute path of what takes stdout and stderr, added to at each start
-	// On calls what it is given where the process is to be, such as in other name
-	// spaces; nil: here.
+	Dir  string   // working directory; defaults to the caller's
+	Env  []string // environment; nil inherits the caller's
+	Log  string   // absolute path of the file that stdout and stderr are appended to
+	// On, if not nil, wraps the start of the process, for example to enter a namespace.
 	On func(start func() error) error
 
 	cmd  *exec.Cmd
@@ -61,13 +60,13 @@ func (p *Process) Start() error {
 	return nil
 }
 
-// PID is that of the newest start.
+// PID returns the process ID from the most recent Start.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
 // Signal sends sig.
 func (p *Process) Signal(sig syscall.Signal) error { return p.cmd.Process.Signal(sig) }
 
-// Running reports whether it was started and has not ended.
+// Running reports whether p has started and not yet exited.
 func (p *Process) Running() bool {
 	if p.done == nil {
 		return false
@@ -80,7 +79,7 @@ func (p *Process) Running() bool {
 	}
 }
 
-// Kill ends it as a lost host would, and waits until it is gone.
+// Kill kills p without warning and waits for it to exit.
 func (p *Process) Kill() {
 	if p.Running() {
 		_ = p.cmd.Process.Kill()
@@ -88,7 +87,7 @@ func (p *Process) Kill() {
 	}
 }
 
-// Stop asks it to end, and kills it after grace.
+// Stop asks p to terminate, and kills it after the grace period.
 func (p *Process) Stop(grace time.Duration) {
 	if !p.Running() {
 		return
@@ -101,7 +100,7 @@ func (p *Process) Stop(grace time.Duration) {
 	}
 }
 
-// Wait returns the exit code once it has ended by itself.
+// Wait waits up to limit for p to exit and returns its exit code.
 func (p *Process) Wait(limit time.Duration) (int, error) {
 	select {
 	case <-p.done:
@@ -111,7 +110,7 @@ func (p *Process) Wait(limit time.Duration) (int, error) {
 	}
 }
 
-// Said is all that it printed.
+// Said returns p's output so far.
 func (p *Process) Said() string {
 	data, err := os.ReadFile(p.Log)
 	if err != nil {
@@ -120,8 +119,8 @@ func (p *Process) Said() string {
 	return string(data)
 }
 
-// Until polls f every 50 ms until it is true. The error of a limit that passed
-// holds f's last, which says what was missing.
+// Until polls f every 50 ms until it returns true. On timeout, the error includes f's
+// last error.
 func Until(ctx context.Context, limit time.Duration, what string, f func(context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -144,9 +143,9 @@ func Until(ctx context.Context, limit time.Duration, what string, f func(context
 	}
 }
 
-// Ports returns n addresses on loopback that nobody has, for TCP and UDP. They
-// lie below the ranges from which the kernel (connections) and agents (resources)
-// take theirs, so that none is gone between now and its use.
+// Ports returns n loopback addresses that are free for TCP and UDP. The ports are
+// below the kernel's ephemeral range and the agents' range, so neither takes them in
+// the meantime.
 func Ports(n int) ([]string, error) {
 	var out []string
 	for try := 0; len(out) < n; try++ {

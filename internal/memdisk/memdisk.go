@@ -1,7 +1,6 @@
-// Package memdisk is a disk in memory for Raft's log, vote and snapshots, as a file
-// system that keeps its promises would hold them: a write that returned is there after
-// a crash, one that did not is there whole or not at all. It can be slow, and hang. It
-// is for tests and simulation, and knows nothing of what it holds.
+// Package memdisk simulates a disk for Raft's log, vote and snapshots. Completed
+// writes survive a crash, and interrupted ones are atomic. Tests can make the disk
+// slow or make it hang.
 package memdisk
 
 import (
@@ -17,7 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Disk is that of one host. Its methods may be called concurrently.
+// Disk is one host's simulated disk. It is safe for concurrent use.
 type Disk struct {
 	mu      sync.Mutex // guards all below, volumes too
 	volumes map[string]*Volume
@@ -26,7 +25,7 @@ type Disk struct {
 	pending []*write      // begun, in order
 }
 
-// Volume is what one server keeps: a raft.LogStore and a raft.StableStore.
+// Volume is one server's storage. It implements raft.LogStore and raft.StableStore.
 type Volume struct {
 	disk      *Disk
 	name      string
@@ -45,7 +44,7 @@ type write struct {
 // New returns an empty disk.
 func New() *Disk { return &Disk{volumes: map[string]*Volume{}} }
 
-// Volume is the one of that name, made at first use.
+// Volume returns the named volume, creating it if needed.
 func (d *Disk) Volume(name string) *Volume {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -68,7 +67,7 @@ func (d *Disk) Entries(f func(volume string, l *raft.Log)) {
 	}
 }
 
-// Hang has writes wait until the function that it returns is called.
+// Hang blocks writes until the returned function is called.
 func (d *Disk) Hang() (answer func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -94,15 +93,15 @@ func (d *Disk) answer() {
 	}
 }
 
-// Slow has each write take that long.
+// Slow sets the latency of each write.
 func (d *Disk) Slow(by time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.slow = by
 }
 
-// Crash returns what the next life finds. What was being written is there if kept; what
-// the last life still writes, as it does not know that it is dead, is not.
+// Crash returns the disk as a restarted process would find it. Writes in progress are
+// included if kept is true. Later writes to d do not affect the result.
 func (d *Disk) Crash(kept bool) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -217,7 +216,7 @@ func (v *Volume) Get(key []byte) ([]byte, error) {
 }
 
 // errNumbers is why there are none: server/consensus keeps term and vote in one record.
-var errNumbers = errors.New("the disk keeps no numbers")
+var errNumbers = errors.New("memdisk does not support integer values")
 
 // SetUint64 implements raft.StableStore.
 func (v *Volume) SetUint64([]byte, uint64) error { return errNumbers }
@@ -225,7 +224,7 @@ func (v *Volume) SetUint64([]byte, uint64) error { return errNumbers }
 // GetUint64 implements raft.StableStore.
 func (v *Volume) GetUint64([]byte) (uint64, error) { return 0, errNumbers }
 
-// Snapshots is the part of a volume that holds them.
+// Snapshots returns the volume's snapshot store.
 func (v *Volume) Snapshots() raft.SnapshotStore { return snapshots{v} }
 
 type snapshots struct{ *Volume }
@@ -236,7 +235,8 @@ type snapshot struct {
 	on   *Volume
 }
 
-// Create implements raft.SnapshotStore. The snapshot counts when it is closed.
+// Create implements raft.SnapshotStore. The snapshot becomes visible when it is
+// closed.
 func (s snapshots) Create(version raft.SnapshotVersion, index, term uint64, members raft.Configuration, membersAt uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	return &snapshot{on: s.Volume, meta: raft.SnapshotMeta{
 		Version: version, ID: fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixNano()), Index: index, Term: term, Configuration: members, ConfigurationIndex: membersAt,
@@ -274,7 +274,7 @@ func (x *snapshot) ID() string { return x.meta.ID }
 // Cancel implements raft.SnapshotSink.
 func (x *snapshot) Cancel() error { return nil }
 
-// Close puts the snapshot before the others, of which the newest is kept.
+// Close publishes the snapshot and retains the previous one.
 func (x *snapshot) Close() error {
 	x.meta.Size = int64(x.data.Len())
 	x.on.write(func(v *Volume) {

@@ -37,8 +37,8 @@ func pipe(a, b *Host, la, lb Addr) (*conn, *conn) {
 
 func (c *conn) Read(p []byte) (int, error) { return c.in.read(p) }
 
-// Write fails for a peer that closed only once that is known here: before, what
-// is written is lost on its way.
+// Write sends p. If the peer has closed, data is silently lost until the close arrives
+// here.
 func (c *conn) Write(p []byte) (int, error) {
 	n, err := c.out.write(p)
 	if errors.Is(err, syscall.EPIPE) && !c.in.over() {
@@ -50,11 +50,11 @@ func (c *conn) Write(p []byte) (int, error) {
 func (c *conn) LocalAddr() net.Addr  { return c.local }
 func (c *conn) RemoteAddr() net.Addr { return c.remote }
 
-// Close sends what was written, then the end. The peer's writes fail once it
-// knows.
+// Close delivers pending data and then EOF. The peer's writes fail once the close
+// arrives.
 func (c *conn) Close() error { return c.close(io.EOF) }
 
-// CloseWrite ends our direction only.
+// CloseWrite closes only the sending direction.
 func (c *conn) CloseWrite() error { c.out.finish(io.EOF); return nil }
 
 // abort closes with a reset.

@@ -8,9 +8,8 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Gossip carries memberlist over the network: packets and streams of one port.
-// memberlist's own mock cannot be used so: it sends on an unbuffered channel,
-// and a stopped peer wedges its senders.
+// Gossip is a memberlist transport on the simulated network. memberlist's own mock is
+// unsuitable because a stopped peer blocks its senders.
 type Gossip struct {
 	host    *Host
 	packets *PacketConn
@@ -75,7 +74,7 @@ func (g *Gossip) accept() {
 	}
 }
 
-// FinalAdvertiseAddr is the host's own number: memberlist wants one.
+// FinalAdvertiseAddr returns the host's IP address and the port.
 func (g *Gossip) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return g.host.ip, g.packets.addr.Port, nil
 }
@@ -95,7 +94,7 @@ func (g *Gossip) WriteToAddress(b []byte, a memberlist.Address) (time.Time, erro
 	return g.WriteTo(b, a.Addr)
 }
 
-// PacketCh yields what arrives.
+// PacketCh returns the channel of incoming packets.
 func (g *Gossip) PacketCh() <-chan *memberlist.Packet { return g.in }
 
 // DialTimeout opens a stream.
@@ -108,7 +107,7 @@ func (g *Gossip) DialAddressTimeout(a memberlist.Address, timeout time.Duration)
 	return g.host.Dial(a.Addr, timeout)
 }
 
-// StreamCh yields streams that others opened.
+// StreamCh returns the channel of incoming streams.
 func (g *Gossip) StreamCh() <-chan net.Conn { return g.conns }
 
 // Shutdown closes the port and waits for its goroutines.

@@ -27,10 +27,10 @@ type Host struct {
 	dead      bool // another has its name
 }
 
-// Name is what the network calls it.
+// Name returns the host's name.
 func (h *Host) Name() string { return h.name }
 
-// IP is its number, for those who cannot use a name.
+// IP returns the host's IP address.
 func (h *Host) IP() net.IP { return h.ip }
 
 // Listen opens a stream listener; port 0 takes a free one.
@@ -95,7 +95,7 @@ func (h *Host) DialContext(ctx context.Context, _, addr string) (net.Conn, error
 	if h.gone() { // it may have died after the connection was made, and then it is closed already
 		here.abort()
 		there.abort()
-		return nil, fmt.Errorf("memnet: dial %s from %s, which is no more: %w", addr, h.name, syscall.ENETDOWN)
+		return nil, fmt.Errorf("memnet: dial %s from %s, which has restarted: %w", addr, h.name, syscall.ENETDOWN)
 	}
 	to.mu.Lock()
 	l := to.listeners[port]
@@ -130,8 +130,8 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Crash is what a killed process leaves: every socket of the host is closed and
-// its peers see a reset. New sockets may be opened at once.
+// Crash simulates a killed process. It closes all the host's sockets, and peers see a
+// reset. New sockets may be opened immediately.
 func (h *Host) Crash() {
 	h.mu.Lock()
 	listeners, packets, conns := h.listeners, h.packets, h.conns
@@ -148,9 +148,8 @@ func (h *Host) Crash() {
 	}
 }
 
-// Reborn is the host after a crash, for the next life of what runs on it: whatever
-// of the last one still goes on, as it cannot be killed, reaches nobody and is not
-// reached any more.
+// Reborn returns a new Host for a restart after a crash. The old Host is disconnected,
+// which isolates any goroutines that still use it.
 func (h *Host) Reborn() *Host {
 	h.mu.Lock()
 	h.dead = true

@@ -1,13 +1,11 @@
-// Package memnet is a network in memory: hosts with stream and packet sockets
-// whose links have delay, jitter, loss and cuts, each in one direction. It is
-// for tests and simulation: all waiting is on channels, conditions and timers,
-// so it runs inside a testing/synctest bubble. It knows nothing of what the
-// bytes mean and opens no real socket.
+// Package memnet simulates a network for tests. Hosts have stream and packet sockets,
+// and each direction of a link has its own delay, jitter, loss and partition state. It
+// opens no real sockets and works inside a testing/synctest bubble.
 //
-// Streams behave like TCP: nothing is lost or reordered; loss becomes a
-// retransmission delay, and a cut link holds the bytes until it is healed.
-// Packets behave like UDP: they are lost, reordered by jitter, and dropped when
-// a receiver's queue is full.
+// Streams behave like TCP: data is never lost or reordered, loss causes a
+// retransmission delay, and a partition holds data until it is healed. Packets behave
+// like UDP: they can be lost or reordered, and are dropped when the receiver's queue
+// is full.
 package memnet
 
 import (
@@ -19,13 +17,12 @@ import (
 	"time"
 )
 
-// Link says how traffic from one host to another fares. The zero value is
-// perfect and immediate.
+// Link describes one direction between two hosts. The zero value has no delay or loss.
 type Link struct {
 	Delay  time.Duration // one way, >= 0
 	Jitter time.Duration // added, uniform in [0, Jitter)
-	Loss   float64       // probability in [0, 1] per packet; per write, a stream waits retransmit
-	Twice  float64       // probability in [0, 1] that a packet arrives twice; a stream drops what it has
+	Loss   float64       // probability that a packet is lost, or that a stream write is delayed
+	Twice  float64       // probability that a packet is duplicated; streams are unaffected
 	Cut    bool          // nothing arrives
 }
 
@@ -54,8 +51,8 @@ func New(seed uint64) *Network {
 	}
 }
 
-// Host returns the host of that name, made at first use. It also answers to an
-// address of its own, 10.0.x.y, for those who want numbers.
+// Host returns the named host, creating it if needed. Each host also has an address of
+// the form 10.0.x.y.
 func (n *Network) Host(name string) *Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -80,10 +77,10 @@ func (n *Network) Set(from, to string, l Link) {
 	n.change(func() { n.links[[2]string{n.key(from), n.key(to)}] = l })
 }
 
-// SetAll sets every link that has not been set by itself.
+// SetAll sets the default for links that were not set individually.
 func (n *Network) SetAll(l Link) { n.change(func() { n.base = l }) }
 
-// Shape sets every link between two hosts as f says, all at once.
+// Shape atomically sets every link to the value returned by f.
 func (n *Network) Shape(f func(from, to string) Link) {
 	names := n.names()
 	n.change(func() {
@@ -100,7 +97,7 @@ func (n *Network) Shape(f func(from, to string) Link) {
 // Cut stops traffic from one host to another, in that direction only.
 func (n *Network) Cut(from, to string) { n.cut(from, to, true) }
 
-// Heal undoes Cut; held bytes flow on.
+// Heal reverses Cut and delivers the held data.
 func (n *Network) Heal(from, to string) { n.cut(from, to, false) }
 
 // Isolate cuts every link of a host both ways.

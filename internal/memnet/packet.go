@@ -68,7 +68,7 @@ func (p *PacketConn) ReadFrom(b []byte) (int, net.Addr, error) {
 	}
 }
 
-// WriteTo sends a packet; that it got lost is no error.
+// WriteTo sends a packet. Packet loss is not reported as an error.
 func (p *PacketConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	select {
 	case <-p.closed:
@@ -134,7 +134,7 @@ func (p *PacketConn) LocalAddr() net.Addr { return p.addr }
 // SetDeadline is SetReadDeadline: writes never wait.
 func (p *PacketConn) SetDeadline(t time.Time) error { return p.SetReadDeadline(t) }
 
-// SetReadDeadline holds for reads that begin after it.
+// SetReadDeadline sets the deadline for future reads.
 func (p *PacketConn) SetReadDeadline(t time.Time) error {
 	p.mu.Lock()
 	p.readBy = t

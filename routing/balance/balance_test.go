@@ -135,7 +135,7 @@ func TestTheSickOneOfFiveLosesItsWorkInASecondAndSaysWhy(t *testing.T) {
 		most float64 // of its weight that it may keep
 		why  string
 	}{
-		"slow":    {slow, 0.05, "its answers took longer than 33ms"},
+		"slow":    {slow, 0.05, "its responses took longer than 33ms"},
 		"errs":    {errs, 0.2, "of its requests failed"},
 		"refuses": {Seen{Failures: 100}, 0.05, "of its requests failed"},
 		"score":   {Seen{Answers: 100, Took: time.Second, Score: 84}, 0.2, "its Failure Score is 84 %, the others' 0 %"},
@@ -172,7 +172,7 @@ func TestANewEndpointBeginsWithATenth(t *testing.T) {
 	want := map[int]float64{1: 0.19, 5: 0.55, 10: 1}
 	for second := 1; second <= 10; second++ {
 		after(b, 1, well, well)
-		if p, why := b.Ends[1].Part(); want[second] > 0 && math.Abs(p-want[second]) > 1e-9 || p < 1 && why != "it is new" {
+		if p, why := b.Ends[1].Part(); want[second] > 0 && math.Abs(p-want[second]) > 1e-9 || p < 1 && why != "new endpoint in slow start" {
 			t.Errorf("after %d s it gets %v: %q", second, p, why)
 		}
 	}

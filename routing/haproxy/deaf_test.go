@@ -42,7 +42,7 @@ func TestAnHAProxyThatHangsIsWaitedForOnce(t *testing.T) {
 			t.Errorf("three routes waited %s", took)
 		}
 		for _, st := range s.Status() { // as in force, with its fault: the leader waits for no such router
-			if st.Version == 0 || !strings.Contains(st.Error, "does not answer") {
+			if st.Version == 0 || !strings.Contains(st.Error, "is not responding") {
 				t.Errorf("got %+v", st)
 			}
 		}

@@ -126,8 +126,8 @@ func TestAProgramIsGivenTheOrderAndItsStatusCounts(t *testing.T) {
 	}
 	for script, want := range map[string]string{
 		"echo no such pool >&2; exit 3":  "apply: exit status 3: no such pool",
-		`echo '{"epoch":9,"version":1}'`: "it has a newer one",
-		`echo '{"epoch":7,"version":1}'`: "version 1 of epoch 7 is in force there",
+		`echo '{"epoch":9,"version":1}'`: "has a newer route",
+		`echo '{"epoch":7,"version":1}'`: "the receiver has version 1 of epoch 7",
 		"echo done":                      "",
 	} {
 		p := New(Config{Group: "db", Command: []string{"/bin/sh", "-c", script}, Log: quiet(t)})
@@ -136,7 +136,7 @@ func TestAProgramIsGivenTheOrderAndItsStatusCounts(t *testing.T) {
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: got %v, want %q", script, err, want)
 		}
-		if name := p.Status()[0].Unchecked[0]; strings.Contains(name, "(acknowledges nothing)") != (want == "") {
+		if name := p.Status()[0].Unchecked[0]; strings.Contains(name, "(no acknowledgement)") != (want == "") {
 			t.Errorf("%s: it is shown as %s", script, name)
 		}
 	}

@@ -96,9 +96,9 @@ func TestANameOfBINDFollowsTheNewestRoute(t *testing.T) {
 		{"the first", one, route(1, 1, "10.0.0.1"), "10.0.0.1", ""},
 		{"another agent, the same", two, route(1, 1, "10.0.0.1"), "10.0.0.1", ""},
 		{"both families, sorted", one, route(1, 2, "10.0.0.2", "[2001:db8::1]", "10.0.0.1"), "10.0.0.1 10.0.0.2 2001:db8::1", ""},
-		{"who has heard nothing since", two, route(1, 1, "10.0.0.1"), "10.0.0.1 10.0.0.2 2001:db8::1", "a newer one"},
+		{"who has heard nothing since", two, route(1, 1, "10.0.0.1"), "10.0.0.1 10.0.0.2 2001:db8::1", "a newer route"},
 		{"nobody may be led to", two, held, "10.0.0.1 10.0.0.2 2001:db8::1", ""},
-		{"of an epoch before", one, route(1, 9, "10.0.0.1"), "10.0.0.1 10.0.0.2 2001:db8::1", "a newer one"},
+		{"of an epoch before", one, route(1, 9, "10.0.0.1"), "10.0.0.1 10.0.0.2 2001:db8::1", "a newer route"},
 		{"the next writer", one, route(2, 2, "10.0.0.3"), "10.0.0.3", ""},
 	} {
 		step.by.next = time.Time{}
@@ -120,7 +120,7 @@ func TestANameOfBINDFollowsTheNewestRoute(t *testing.T) {
 	}
 	byHand()
 	two.next = time.Time{}
-	if _, err := two.Fit(t.Context(), now); err == nil || !strings.Contains(err.Error(), "others had it lead to 10.9.9.9, not to 10.0.0.3") {
+	if _, err := two.Fit(t.Context(), now); err == nil || !strings.Contains(err.Error(), "changed externally to point to 10.9.9.9 instead of 10.0.0.3") {
 		t.Errorf("a change of others: %v", err)
 	}
 	if _, err := strict.Fit(t.Context(), now); err != nil || has() != "10.0.0.3" {
@@ -164,7 +164,7 @@ func TestWhatBINDRefusesIsSaid(t *testing.T) {
 		{"another zone", "does not serve example.org.", func(c *Config) { c.Zone, c.Name = "example.org.", "shop.example.org." }},
 		{"an alias", "is a CNAME", func(c *Config) { c.Name = "alias.example.com." }},
 		{"no key", "not a key", func(c *Config) { c.KeyFile = os.Args[0] }},
-		{"nobody there", "does not answer", func(c *Config) { c.Server = must(local.Ports(1))[0] }},
+		{"nobody there", "is not responding", func(c *Config) { c.Server = must(local.Ports(1))[0] }},
 	} {
 		p := &name{Config: Config{Group: "shop", Server: server, Zone: "example.com.", Name: "shop.example.com.", TTL: time.Second, KeyFile: keyFile}}
 		test.change(&p.Config)

@@ -209,7 +209,7 @@ func TestNeighboursFindTheAddressWhereTheRouteLeads(t *testing.T) {
 	a.must(func() error {
 		return errors.Join(ip("address", "del", "10.0.0.100/32", "dev", "lan0"), ip("address", "del", "fd00::100/128", "dev", "lan0"))
 	})
-	until(t, "one is reported", func() bool { return strings.Contains(status(agents[0]), "others took it") })
+	until(t, "one is reported", func() bool { return strings.Contains(status(agents[0]), "removed externally") })
 	until(t, "the other is put back", func() bool { return client.call("fd00::100", time.Second) == "1" })
 	if got := client.call("10.0.0.100", time.Second); got != "" {
 		t.Errorf("what is only reported was changed: %q answers", got)
@@ -220,7 +220,7 @@ func TestNeighboursFindTheAddressWhereTheRouteLeads(t *testing.T) {
 		t.Errorf("after the next route: %s", got)
 	}
 	b.must(func() error { return ip("address", "add", "10.0.0.100/32", "dev", "lan0") })
-	until(t, "it is reported", func() bool { return strings.Contains(status(agents[1]), "others gave it") })
+	until(t, "it is reported", func() bool { return strings.Contains(status(agents[1]), "added externally") })
 
 	for _, v := range both {
 		if err := agents[0].Remove(t.Context(), v.Group); err != nil {

@@ -68,15 +68,15 @@ func TestWhatAModelLacks(t *testing.T) {
 		alarms []forestall.Alarm
 		lacks  string
 	}{
-		"alarms": {raised(0, 19, forestall.Verified, "new"), "the end of 19 of its alarms is known, and it takes 20"},
+		"alarms": {raised(0, 19, forestall.Verified, "new"), "19 of its predictions have a known outcome; promotion requires 20"},
 		"alarms whose end is known": {
-			join(raised(0, 19, forestall.Verified, "new"), raised(19, 9, forestall.Censored, "new"), raised(28, 9, "", "new")), "of 19 of its alarms",
+			join(raised(0, 19, forestall.Verified, "new"), raised(19, 9, forestall.Censored, "new"), raised(28, 9, "", "new")), "19 of its predictions",
 		},
 		"being right": {
 			join(raised(0, 12, forestall.Verified, "new"), raised(12, 10, forestall.Refuted, "new")), "its precision is 55 % (12 of 22), and surely above 35 % only; it must be right more often than not",
 		},
 		"being better than what acts": {
-			join(raised(0, 20, forestall.Verified, "new"), raised(20, 9, forestall.Verified, "old"), raised(29, 1, forestall.Refuted, "old")), "surely above 84 % only; the score that acts has 90 % (9 of 10)",
+			join(raised(0, 20, forestall.Verified, "new"), raised(20, 9, forestall.Verified, "old"), raised(29, 1, forestall.Refuted, "old")), "lower confidence bound of only 84 %; the base model has 90 % (9 of 10)",
 		},
 		"being right lately": {
 			join(raised(0, 200, forestall.Verified, "new"), raised(200, 11, forestall.Refuted, "new")), "of its newest 20 alarms 9 were true",

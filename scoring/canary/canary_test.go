@@ -194,7 +194,7 @@ func TestAVerdictSaysWhyInTheUsersUnits(t *testing.T) {
 		{"the old one is silent", Metric{Name: "an answer takes", Least: 30}, nil, many(99, 1), [2]Count{{99, 0}, {99, 0}}, forestall.Inconclusive, "30 of each are needed"},
 		{"the same", Metric{"an answer takes", "seconds", false, 30, 0, 0}, many(99, 0.02), many(99, 0.02), [2]Count{{99, 0}, {99, 0}}, forestall.Pass, "an answer takes 20.04ms, 20.04ms at the old release"},
 		{"slower by what nobody notices", Metric{"an answer takes", "seconds", false, 30, 0.001, 0}, many(99, 0.0002), many(99, 0.0008), [2]Count{{99, 0}, {99, 0}}, forestall.Pass, "an answer takes 800µs"},
-		{"slower", Metric{"an answer takes", "seconds", false, 30, 0, 0}, many(99, 0.02), many(99, 0.03), [2]Count{{99, 0}, {99, 0}}, forestall.Fail, "worse in 100 % of comparisons; by chance that happens in less than 1 of 200 cases"},
+		{"slower", Metric{"an answer takes", "seconds", false, 30, 0, 0}, many(99, 0.02), many(99, 0.03), [2]Count{{99, 0}, {99, 0}}, forestall.Fail, "worse in 100 % of comparisons; the probability of this by chance is below 1 in 200"},
 		{"errors beyond doubt, of few requests", Metric{Name: "an answer takes"}, nil, nil, [2]Count{{400, 0}, {20, 9}}, forestall.Fail, "45 % of 20 requests fail, 0 % of 400 at the old release"},
 		{"as good, after few points", Metric{"an answer takes", "seconds", false, 30, 0, 0}, many(20, 0.02), many(20, 0.02), [2]Count{{99, 0}, {99, 0}}, forestall.Inconclusive, "30 of each are needed"},
 		{"less throughput", Metric{"throughput", "rows/s", true, 30, 0, 0}, many(99, 900), many(99, 300), [2]Count{{99, 0}, {99, 0}}, forestall.Fail, "throughput 300.6 rows/s, 901.8 rows/s at the old release"},

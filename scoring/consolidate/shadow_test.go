@@ -170,15 +170,15 @@ func TestAModelIsCheckedBeforeAClusterTakesIt(t *testing.T) {
 		"ours":             {whole, ""},
 		"no model":         {[]byte("tree\nversion=v4\n"), "read a model"},
 		"a part of one":    {whole[:len(whole)/2], "read a model: unexpected EOF"},
-		"another's name":   {file(as, func(l *Learned) { l.Version = "learned/00000000" }), "its content makes it learned/"},
-		"changed by hand":  {file(as, func(l *Learned) { l.Experts[1].Ceiling = 0.5 }), "its content makes it learned/"},
+		"another's name":   {file(as, func(l *Learned) { l.Version = "learned/00000000" }), "its content hashes to learned/"},
+		"changed by hand":  {file(as, func(l *Learned) { l.Experts[1].Ceiling = 0.5 }), "its content hashes to learned/"},
 		"of other signals": {file(func(l *Learned) { l.Experts[1].Parts[0].Line.Names[0] = "x" }, as), "its parts read different signals"},
-		"for disks alone":  {file(func(l *Learned) { l.Experts = l.Experts[5:6] }, as), "no part for what agents watch"},
+		"for disks alone":  {file(func(l *Learned) { l.Experts = l.Experts[5:6] }, as), "does not cover the data that agents collect"},
 		"of hosts, by their lives": {file(func(l *Learned) {
 			l.Experts = l.Experts[5:6]
 			p := &l.Experts[0]
 			p.Types, p.Lone, p.Horizon = []string{string(forestall.VM)}, false, detect.Ahead*p.Step
-		}, as), "no part for what agents watch"},
+		}, as), "does not cover the data that agents collect"},
 		"a fault in its maps": {file(func(l *Learned) { l.Experts[1].Map.Y[0] = 2 }, as), "is outside [0, 1]"},
 	} {
 		t.Run(name, func(t *testing.T) {

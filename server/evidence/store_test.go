@@ -124,14 +124,14 @@ func TestWhatAnAgentMayNotSayIsRefusedWithTheReason(t *testing.T) {
 		from             forestall.NodeID
 		e                forestall.Evidence
 	}{
-		{"about another node's resource", "owner", "it is on east-1", "west-1", leak(noon, 1)},
-		{"a hard fact about another node's resource", "owner", "only its own node", "west-1", with(func(e *forestall.Evidence) { e.Signal, e.Hard = "probe.work", true })},
+		{"about another node's resource", "owner", "the resource is on east-1", "west-1", leak(noon, 1)},
+		{"a hard fact about another node's resource", "owner", "only the resource's own node", "west-1", with(func(e *forestall.Evidence) { e.Signal, e.Hard = "probe.work", true })},
 		{"about nothing known", "unknown", "no such resource", "east-1", with(func(e *forestall.Evidence) { e.Resource = "ghost" })},
 		{"from the future", "future", "3s ahead", "east-1", leak(at(3), 1)},
 		{"not a number", "absurd", "NaN", "east-1", leak(noon, math.NaN())},
 		{"over one", "absurd", "outside", "east-1", leak(noon, 1.01)},
 		{"an infinite measure", "absurd", "not a number", "east-1", with(func(e *forestall.Evidence) { e.Measure = math.Inf(1) })},
-		{"without a time to live", "absurd", "time to live", "east-1", with(func(e *forestall.Evidence) { e.TTL = 0 })},
+		{"without a time to live", "absurd", "missing TTL", "east-1", with(func(e *forestall.Evidence) { e.TTL = 0 })},
 		{"an endless reason", "absurd", "too long", "east-1", with(func(e *forestall.Evidence) { e.Reason = strings.Repeat("x", 5000) })},
 	} {
 		t.Run(c.name, func(t *testing.T) {

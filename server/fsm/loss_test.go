@@ -60,7 +60,7 @@ func TestTheEndOfALeaseProvesNothingWhileTheWriterMayGoOnByPromises(t *testing.T
 			r.health("db-1", T7)
 			r.must(StartOperation{operation("op", forestall.Failover, "db", "db-1", "db-2")}, r.order("db-1", T13))
 			if s.Index() == before.Index() {
-				r.refused(t, "came to db after", r.isOver("db-3"))
+				r.refused(t, "joined db after", r.isOver("db-3"))
 			}
 			r.refused(t, "is not among the members", r.isOver("db-4"))
 		}

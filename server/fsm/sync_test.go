@@ -97,7 +97,7 @@ func TestAFailoverTakesOnlyWhoIsKnownToHaveEachAcknowledgedCommit(t *testing.T) 
 		compared []Reached
 		want     string
 	}{
-		"nobody has each":             {waits(0), []Reached{{"db-2", at(70)}}, "no standby of db is known"},
+		"nobody has each":             {waits(0), []Reached{{"db-2", at(70)}}, "no standby of db is confirmed"},
 		"another was waited for":      {waits(1, "db-3"), []Reached{{"db-2", at(70)}, {"db-3", at(60)}}, "db-2 is not confirmed"},
 		"one of two was compared":     {waits(1, "db-2", "db-3"), []Reached{{"db-2", at(70)}}, "1 members were compared, but 2"},
 		"the same one was seen twice": {waits(1, "db-2", "db-3"), []Reached{{"db-2", at(70)}, {"db-2", at(70)}}, "1 members were compared, but 2"},

@@ -140,7 +140,7 @@ func TestAUnitMovesInOrderAndReturnsInReverse(t *testing.T) {
 	}
 	last := func() forestall.OperationID { return forestall.OperationID(fmt.Sprintf("op-%d", n)) }
 
-	try("web", "west", "db goes to west before web")
+	try("web", "west", "db must move to west before web")
 	try("db", "west", "")
 	running := last()
 	try("api", "west", "one at a time")
@@ -149,7 +149,7 @@ func TestAUnitMovesInOrderAndReturnsInReverse(t *testing.T) {
 		t.Fatalf("the others are not told to follow: %+v", m)
 	}
 	r.s = thawedBy(t, r.s) // a leader that was not there knows it, too
-	try("web", "west", "api goes to west before web")
+	try("web", "west", "api must move to west before web")
 	try("api", "west", "")
 	r.carryOut(last(), true)
 	try("web", "west", "")
@@ -157,7 +157,7 @@ func TestAUnitMovesInOrderAndReturnsInReverse(t *testing.T) {
 	if m := r.group("db").UnitMove; m == nil || !m.Back || m.To != "east" || !strings.Contains(m.Reason, "web could not follow") {
 		t.Fatalf("those that moved are not told to return: %+v", m)
 	}
-	try("db", "east", "api goes to east before db")
+	try("db", "east", "api must move to east before db")
 	try("api", "east", "")
 	r.carryOut(last(), true)
 	try("db", "east", "")

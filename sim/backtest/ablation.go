@@ -12,22 +12,21 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// Share is what one part of the model adds on one set: how much worse the rest is
-// that was learned without it. Low and High hold the difference in 95 of 100 draws of
-// as many series from the set (Efron 1979); it adds nothing that can be shown where
-// they hold 0.
+// Share is the contribution of one model component on one data set: how much worse the
+// model is when trained without it. Low and High bound a 95 % bootstrap interval over
+// series (Efron 1979). The contribution is not significant if the interval contains 0.
 type Share struct {
 	Set     string  `json:"set"`
 	Part    string  `json:"part"`
 	Measure string  `json:"measure"` // AUC-PR, the mean over series; or Brier skill
-	Whole   float64 `json:"whole"`   // of the model with all its parts
+	Whole   float64 `json:"whole"`   // result of the complete model
 	Adds    float64 `json:"adds"`
 	Low     float64 `json:"low"`
 	High    float64 `json:"high"`
 }
 
-// Ablate learns from the labelled sets in dirs again and again, each time without one
-// part of the model. Each series is judged by what had not seen it.
+// Ablate retrains on the labelled data sets in dirs, omitting one model component at a
+// time. Each series is evaluated by a fold that was not trained on it.
 func Ablate(dirs []string, say func(string)) (all []Share, err error) {
 	groups, wearing, err := sorted(dirs)
 	if err != nil {
@@ -73,7 +72,7 @@ func partsOf(names []string) (parts []part) {
 	}
 	for _, n := range names {
 		if _, pace, ok := strings.Cut(n, "/"); ok {
-			add("pace "+pace, n)
+			add("smoothing "+pace, n)
 		}
 	}
 	return parts

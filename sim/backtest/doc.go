@@ -1,4 +1,4 @@
-// Package backtest runs the detectors of the agent and the consolidation of the
-// server over recorded series, in the order of their time and without a look ahead,
-// and learns from labelled ones. It reads and writes files; what scores is in scoring.
+// Package backtest replays recorded series through the agent's detectors and the
+// server's scoring, in time order and without look-ahead. It also trains models on
+// labelled series. The algorithms themselves are in the scoring packages.
 package backtest

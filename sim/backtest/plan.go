@@ -12,36 +12,37 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// Case is a group whose work is taken to have run on the recorded resource.
+// Case describes a group that is assumed to have run on the recorded resource.
 type Case struct {
 	Spec         forestall.GroupSpec
-	Environments []forestall.Environment // that Spec names; one that is missing costs nothing
-	Ready        time.Duration           // from the order for a standby until it is ready
+	Environments []forestall.Environment // environments used by Spec; missing ones have no cost
+	Ready        time.Duration           // time to provision a standby
 }
 
-// Tally is what the planner would have done with the scores of some series.
+// Tally summarizes what the planner would have done with recorded scores.
 //
-// The work is away for a horizon after a move, and until trouble that began by then is
-// over; from then on the record is that of whoever carries the work. A move, or a
-// standby that the score called for, is needless when no trouble began meanwhile or was on.
+// After a move, the group is assumed to run elsewhere for one horizon and until any
+// incident that began in that time ends. The recording then stands for the new active
+// instance. A move or a predictive standby is a false positive if no incident overlaps
+// that period.
 type Tally struct {
-	Activate         int                `json:"activate"`  // percent: the score to move at
-	Weeks            float64            `json:"weeks"`     // that resources were watched, all together
-	Troubles         int                `json:"troubles"`  // that came, by the labels
-	Averted          int                `json:"averted"`   // the work was away when they began
-	Late             int                `json:"late"`      // it moved while they were on
-	Lead             forestall.Duration `json:"lead_time"` // from the move to the trouble: the median of those averted
+	Activate         int                `json:"activate"`  // score threshold for a move, in percent
+	Weeks            float64            `json:"weeks"`     // total observed time across resources
+	Troubles         int                `json:"troubles"`  // number of labelled incidents
+	Averted          int                `json:"averted"`   // incidents that began after the group had moved away
+	Late             int                `json:"late"`      // incidents during which the group moved
+	Lead             forestall.Duration `json:"lead_time"` // median time from a move to the incident that it averted
 	Moves            int                `json:"moves"`
 	NeedlessMoves    int                `json:"needless_moves"`
-	Standbys         int                `json:"standbys"` // bought, floors included
+	Standbys         int                `json:"standbys"` // standbys provisioned, including permanent ones
 	NeedlessStandbys int                `json:"needless_standbys"`
-	Cost             forestall.Money    `json:"cost"`         // of standbys, moves, and outages that came all the same
-	Idle             forestall.Money    `json:"cost_of_idle"` // of all outages, had nobody acted
-	Vetoes           map[string]int     `json:"vetoes"`       // guards that kept a move back, by how often they began to
+	Cost             forestall.Money    `json:"cost"`         // cost of standbys, moves and remaining outages
+	Idle             forestall.Money    `json:"cost_of_idle"` // cost of all outages if no action were taken
+	Vetoes           map[string]int     `json:"vetoes"`       // how often each guard started to block a move
 	leads            []time.Duration
 }
 
-// PerWeek is n events as so many a week and resource.
+// PerWeek converts n events to a rate per resource per week.
 func (t Tally) PerWeek(n int) float64 {
 	if t.Weeks == 0 {
 		return 0
@@ -49,7 +50,7 @@ func (t Tally) PerWeek(n int) float64 {
 	return float64(n) / t.Weeks
 }
 
-// Add counts what other says too.
+// Add adds other to t.
 func (t *Tally) Add(other Tally) {
 	t.Activate = other.Activate
 	t.Weeks += other.Weeks
@@ -69,20 +70,21 @@ func (t *Tally) Add(other Tally) {
 	}
 }
 
-// Check reports why the planner could do nothing for c whatever the scores.
+// Check returns an error if no score could ever make the planner act on c.
 func (c Case) Check() error {
 	switch {
 	case len(c.Spec.Standbys) == 0:
-		return fmt.Errorf("group %s has no standbys: say where one may be, as in standbys: [{environment: west}]", c.Spec.ID)
+		return fmt.Errorf("group %s has no standbys; add a rule such as standbys: [{environment: west}]", c.Spec.ID)
 	case c.Spec.WithDefaults().Policy.Prediction == "off":
-		return fmt.Errorf("group %s has policy.prediction off: no score moves it", c.Spec.ID)
+		return fmt.Errorf("group %s has policy.prediction off, so scores never trigger a move", c.Spec.ID)
 	case c.Ready <= 0:
-		return fmt.Errorf("a standby is ready after %s: use a time above 0", c.Ready)
+		return fmt.Errorf("standby provisioning time %s: use a time above 0", c.Ready)
 	}
 	return nil
 }
 
-// At is c with another score to move at. Lower thresholds keep out of its way.
+// At returns c with a different activation threshold. The lower thresholds are reduced
+// as needed to stay below it.
 func (c Case) At(activate int) Case {
 	spec := c.Spec.WithDefaults()
 	p := &spec.Policy
@@ -179,8 +181,8 @@ func (r *replay) member(id forestall.ResourceID) *scheduler.Member {
 	return &r.in.Members[slices.IndexFunc(r.in.Members, func(m scheduler.Member) bool { return m.Resource.ID == id })]
 }
 
-// Replay asks the server's own planner what it would have done for c, had s been the
-// scores of the resource that carries its work, and compares with what came.
+// Replay runs the server's planner on c, using s as the active instance's scores, and
+// compares its decisions with the ground truth.
 func (c Case) Replay(set Set, truth Truth, s Scores) Tally { return c.begin().run(set, truth, s) }
 
 func (r *replay) run(set Set, truth Truth, s Scores) Tally {

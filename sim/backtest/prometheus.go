@@ -25,15 +25,15 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// Recording says what of a Prometheus is to become a Set.
+// Recording selects the Prometheus data to import as a [Set].
 type Recording struct {
-	From         string   // http(s):// of a server, or the folder of its data, as its --storage.tsdb.path
+	From         string   // URL of a Prometheus server, or its data directory (--storage.tsdb.path)
 	Match        []string // series selectors, such as {job="node"}
-	By           string   // the label that tells resources apart
-	Type         string   // of them, as in SeriesInfo
+	By           string   // label that identifies a resource
+	Type         string   // resource type, as in SeriesInfo
 	Since, Until time.Time
 	Step         time.Duration
-	Horizon      time.Duration // ahead that scores are to look
+	Horizon      time.Duration // prediction horizon
 }
 
 const (
@@ -47,13 +47,13 @@ const (
 	page = 10_000
 )
 
-// Check reports what of r cannot be used.
+// Check returns an error if r is invalid.
 func (r Recording) Check() error {
 	switch steps := r.Until.Sub(r.Since) / max(r.Step, 1); {
 	case r.From == "":
-		return errors.New("from: name the URL of a Prometheus server, or the folder of its data")
+		return errors.New("from: specify the URL or data directory of a Prometheus server")
 	case len(r.Match) == 0 || slices.Contains(r.Match, ""):
-		return errors.New(`match: say which series, such as {job="node"}`)
+		return errors.New(`match: specify a series selector, such as {job="node"}`)
 	case r.Step < time.Second || r.Step%time.Second != 0:
 		return fmt.Errorf("step %s: use whole seconds, such as 1m", r.Step)
 	case r.Horizon < r.Step:
@@ -61,20 +61,20 @@ func (r Recording) Check() error {
 	case steps < 2:
 		return fmt.Errorf("%s to %s is less than two steps of %s", r.Since.Format(time.RFC3339), r.Until.Format(time.RFC3339), r.Step)
 	case steps > mostRows:
-		return fmt.Errorf("%d steps of %s: the most is %d, so use a longer step or less time", steps, r.Step, mostRows)
+		return fmt.Errorf("%d steps of %s exceeds the limit of %d; use a longer step or a shorter time range", steps, r.Step, mostRows)
 	}
 	return nil
 }
 
-// Write reads r and makes the set dir of it, in which nothing is labelled yet. It
-// returns the number of resources. What only counts, by the name that Prometheus
-// gives such metrics, is recorded as so many a second.
+// Write imports r as an unlabelled data set in dir and returns the number of
+// resources. Counters, recognized by Prometheus naming conventions, are converted to
+// per-second rates.
 func (r Recording) Write(ctx context.Context, dir string) (int, error) {
 	if err := r.Check(); err != nil {
 		return 0, err
 	}
 	if _, err := os.Stat(filepath.Join(dir, "labels.json")); err == nil {
-		return 0, fmt.Errorf("%s is a set already: name another folder", dir)
+		return 0, fmt.Errorf("%s already contains a data set; choose another directory", dir)
 	}
 	r.Since = r.Since.Truncate(r.Step)
 	g := &grid{Recording: r, rows: int(r.Until.Sub(r.Since)/r.Step) + 1, all: map[string]map[string][]float64{}}
@@ -162,9 +162,9 @@ func (g *grid) ask(ctx context.Context, match string, from, until time.Time) (mo
 	case answer.Error != "":
 		return nil, errors.New(answer.Error)
 	case r.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("it answers %s: is this a Prometheus server?", r.Status)
+		return nil, fmt.Errorf("unexpected response %s: is this a Prometheus server?", r.Status)
 	case err != nil:
-		return nil, fmt.Errorf("its answer is no matrix: %w", err)
+		return nil, fmt.Errorf("the response is not a matrix: %w", err)
 	}
 	return answer.Data.Result, nil
 }
@@ -174,7 +174,7 @@ func (g *grid) at(row int) time.Time { return g.Since.Add(time.Duration(row) * g
 // folder has promtool read the blocks and the log of a server's data.
 func (g *grid) folder(ctx context.Context, match string) error {
 	if _, err := os.Stat(filepath.Join(g.From, "meta.json")); err == nil {
-		return fmt.Errorf("this is one block: name the folder that holds it, %s", filepath.Dir(filepath.Clean(g.From)))
+		return fmt.Errorf("this is a single TSDB block; specify its parent directory, %s", filepath.Dir(filepath.Clean(g.From)))
 	}
 	if _, err := os.Stat(g.From); err != nil {
 		return err
@@ -190,7 +190,7 @@ func (g *grid) folder(ctx context.Context, match string) error {
 		return err
 	}
 	if err := c.Start(); err != nil {
-		return fmt.Errorf("%w: promtool comes with Prometheus, and reads its files", err)
+		return fmt.Errorf("%w: reading a data directory requires promtool, which comes with Prometheus", err)
 	}
 	bad := g.dump(out)
 	if bad != nil {
@@ -313,7 +313,7 @@ func (g *grid) write(dir string) (int, error) {
 		case n == 0:
 			delete(g.all, id)
 		case n > mostMetrics:
-			return 0, fmt.Errorf("%s has %d metrics that change, and the most is %d: match fewer, such as {__name__=~\"node_(load1|memory_MemAvailable_bytes|disk_io_time_seconds_total)\"}", id, n, mostMetrics)
+			return 0, fmt.Errorf("%s has %d non-constant metrics; the limit is %d: match fewer, such as {__name__=~\"node_(load1|memory_MemAvailable_bytes|disk_io_time_seconds_total)\"}", id, n, mostMetrics)
 		}
 	}
 	if len(g.all) == 0 {

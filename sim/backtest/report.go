@@ -12,7 +12,7 @@ import (
 // mostDrawn is how many series of a set a Report draws: those with the highest scores.
 const mostDrawn = 60
 
-// Report draws scores against what came, as one HTML page without scripts.
+// Report plots scores against labelled incidents on a static HTML page.
 type Report struct {
 	sets []drawn
 }
@@ -32,12 +32,12 @@ type curve struct {
 	y        [800]float64
 }
 
-// Begin opens the part for a set.
+// Begin starts the section for a data set.
 func (r *Report) Begin(set Set, truth Truth) {
 	r.sets = append(r.sets, drawn{set: set, truth: truth})
 }
 
-// Add draws a series of the set that was begun last.
+// Add plots a series in the current section.
 func (r *Report) Add(s Scores) {
 	d := &r.sets[len(r.sets)-1]
 	if len(s.T) < 2 {
@@ -77,7 +77,7 @@ func (r *Report) Write(name string) error {
 	fmt.Fprint(w, `<!doctype html><meta charset="utf-8"><title>Failure Scores, as recorded</title>
 <style>body{font:14px system-ui;margin:2em;max-width:60em}svg{display:block;background:#f6f6f4}path{fill:none;stroke:#234;stroke-width:1}rect{fill:#e66;opacity:.35}p{margin:.6em 0 0}</style>
 <h1>Failure Scores, as recorded</h1>
-<p>How likely a failure within the horizon was, from 0 to 100 % upwards; red: what then came. Highest first.`)
+<p>Each chart shows the probability of failure within the horizon, from 0 to 100 %. Labelled incidents are red. The highest scores come first.`)
 	for _, d := range r.sets {
 		fmt.Fprintf(w, "<h2>%s</h2>\n", html.EscapeString(d.set.Name))
 		for _, c := range d.curves {

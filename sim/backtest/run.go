@@ -43,14 +43,14 @@ func (s Series) fingerprint() uint32 {
 	return h.Sum32()
 }
 
-// Scores are what was said of one series, a value a row.
+// Scores holds a model's output for one series, one value per row.
 type Scores struct {
 	SeriesInfo
 	T []int64
 	P []float64 // probability of a failure within the horizon
 
-	Left  []float64           // rows until the failure; nil: the model does not say
-	Range []consolidate.Range // of Left
+	Left  []float64           // predicted rows until failure; nil if the model does not predict it
+	Range []consolidate.Range // prediction intervals for Left
 }
 
 // expert is what l has for a series of set, and what makes the signals for it. A
@@ -58,7 +58,7 @@ type Scores struct {
 func expert(l *consolidate.Learned, set Set, s Series) (*consolidate.Expert, watcher, error) {
 	p := l.Find(s.Type, len(s.Metrics) == 1, set.Horizon)
 	if p == nil {
-		return nil, nil, fmt.Errorf("the model knows no resources of type %q with %d metrics", s.Type, len(s.Metrics))
+		return nil, nil, fmt.Errorf("the model does not support resources of type %q with %d metrics", s.Type, len(s.Metrics))
 	}
 	w, err := watch(p, s.Metrics)
 	return p, w, err
@@ -89,8 +89,8 @@ func Score(l *consolidate.Learned, set Set, s Series) (Scores, error) {
 	return out, nil
 }
 
-// Writer writes scores as shared judges read them: DIR/SET/SERIES.csv, or one file
-// for the whole set where its series are packed.
+// Writer writes scores for external evaluation tools: to DIR/SET/SERIES.csv, or to a
+// single file if the set is packed.
 type Writer struct {
 	dir    string
 	packed bool
@@ -98,7 +98,7 @@ type Writer struct {
 	out    *bufio.Writer
 }
 
-// NewWriter makes the folder of a set below dir.
+// NewWriter creates the set's output directory under dir.
 func NewWriter(dir string, set Set) (*Writer, error) {
 	w := &Writer{dir: filepath.Join(dir, set.Name), packed: set.Packed}
 	return w, os.MkdirAll(w.dir, 0o755)
@@ -143,7 +143,7 @@ func (w *Writer) Write(s Scores) error {
 	return nil
 }
 
-// Close ends the file that is open.
+// Close closes the current file.
 func (w *Writer) Close() error {
 	if w.file == nil {
 		return nil

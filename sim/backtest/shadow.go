@@ -17,8 +17,8 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// Shadow is a model that LightGBM or XGBoost learned from a table of Signals. It is
-// compared with ours, and never decides anything. Not safe for concurrent use.
+// Shadow is a LightGBM or XGBoost model trained on the output of [WriteSignals]. It is
+// used only for comparison. It is not safe for concurrent use.
 type Shadow struct {
 	trees  *leaves.Ensemble
 	row    []float64
@@ -61,10 +61,10 @@ func readShadow(b []byte) (s *Shadow, err error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("no model of LightGBM or XGBoost: %w", err)
+		return nil, fmt.Errorf("not a LightGBM or XGBoost model: %w", err)
 	}
 	if trees.NOutputGroups() != 1 {
-		return nil, fmt.Errorf("it tells %d classes apart: learn a binary one", trees.NOutputGroups())
+		return nil, fmt.Errorf("the model has %d classes; train a binary classifier", trees.NOutputGroups())
 	}
 	return &Shadow{trees: trees}, nil
 }
@@ -79,13 +79,13 @@ func boosted(b []byte) ([]byte, error) {
 	}
 	base, features := float64(math.Float32frombits(binary.LittleEndian.Uint32(b))), binary.LittleEndian.Uint32(b[4:])
 	if features == 0 || features > 10_000 {
-		return nil, fmt.Errorf("it would read %d columns", features)
+		return nil, fmt.Errorf("invalid feature count %d", features)
 	}
 	if binary.LittleEndian.Uint32(b[release:]) == 0 {
 		return b, nil
 	}
 	if !(base > 0 && base < 1) {
-		return nil, fmt.Errorf("base score %v", base)
+		return nil, fmt.Errorf("invalid base score %v", base)
 	}
 	binary.LittleEndian.PutUint32(b, math.Float32bits(float32(math.Log(base/(1-base)))))
 	trees := b[params:]
@@ -105,7 +105,7 @@ func boosted(b []byte) ([]byte, error) {
 // distrust turns a panic into an error: the library trusts the files that it reads.
 func distrust(err *error) {
 	if r := recover(); r != nil {
-		*err = fmt.Errorf("no model of LightGBM or XGBoost: %v", r)
+		*err = fmt.Errorf("not a LightGBM or XGBoost model: %v", r)
 	}
 }
 
@@ -113,7 +113,7 @@ func distrust(err *error) {
 func (s *Shadow) probability(x []float32) (p float64, err error) {
 	defer distrust(&err)
 	if n := s.trees.NFeatures(); n > len(x) {
-		return 0, fmt.Errorf("it reads %d columns, and there are %d signals: learn from what `forestall backtest signals` writes, without its first four columns", n, len(x))
+		return 0, fmt.Errorf("the model reads %d columns, but there are %d signals; train on the output of `forestall backtest signals`, without its first four columns", n, len(x))
 	}
 	s.row = s.row[:0]
 	for _, v := range x {
@@ -123,7 +123,7 @@ func (s *Shadow) probability(x []float32) (p float64, err error) {
 		return 0, err
 	}
 	if p = s.answer[0]; !(p >= 0 && p <= 1) {
-		return 0, fmt.Errorf("it says %v, which is no probability: learn with the objective binary", p)
+		return 0, fmt.Errorf("the model returned %v, which is not a probability; train with a binary objective", p)
 	}
 	return p, nil
 }
@@ -152,9 +152,9 @@ func signals(l *consolidate.Learned, set Set, s Series, visit func(i int, p *con
 	return nil
 }
 
-// Compare says how much better s tells what comes than l does: by Brier skill, with
-// the range of 95 in 100 draws of as many series. Whole is that of s. l is judged on
-// series that it has not seen; who learned s must see to that himself.
+// Compare returns the difference in Brier skill between s and l, with a 95 % bootstrap
+// interval. Whole is the skill of s. l is evaluated out of fold. The caller must
+// ensure that s was not trained on this set.
 func Compare(l *consolidate.Learned, s *Shadow, set Set, truth Truth) (Share, error) {
 	type tally struct{ ours, theirs, failed, well float64 }
 	var all []tally
@@ -193,9 +193,9 @@ func Compare(l *consolidate.Learned, s *Shadow, set Set, truth Truth) (Share, er
 	return share(set.Name, "shadow", "Brier skill", of), nil
 }
 
-// WriteSignals writes what a Shadow may learn from, as CSV: set, series, timestamp, and
-// whether trouble followed within the horizon (1 or 0), then the signals. Rows of which
-// nobody can say that are left out.
+// WriteSignals writes training data for a Shadow as CSV. The columns are set, series,
+// timestamp, whether an incident followed within the horizon (1 or 0), and the
+// signals. Rows with an unknown outcome are omitted.
 func WriteSignals(w io.Writer, l *consolidate.Learned, set Set, truth Truth) error {
 	c := csv.NewWriter(w)
 	var names []string

@@ -38,8 +38,8 @@ const (
 	ill
 )
 
-// Train learns an expert for each sort of resource from the labelled sets in dirs.
-// say is told how far it is.
+// Train trains an expert for each resource type on the labelled data sets in dirs. It
+// reports progress through say.
 func Train(dirs []string, say func(string)) (*consolidate.Learned, error) {
 	groups, wearing, err := sorted(dirs)
 	if err != nil {
@@ -58,11 +58,11 @@ func Train(dirs []string, say func(string)) (*consolidate.Learned, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", set.Name, err)
 		}
-		say(fmt.Sprintf("%s: %d lives", set.Name, len(set.Series)))
+		say(fmt.Sprintf("%s: %d lifetime series", set.Name, len(set.Series)))
 		l.Experts = append(l.Experts, p)
 	}
 	if len(l.Experts) == 0 {
-		return nil, errors.New("nothing to learn from")
+		return nil, errors.New("no training data")
 	}
 	version, err := l.Hash()
 	if err != nil {

@@ -282,7 +282,7 @@ func opened[T any](part T, err error) T {
 // noticed learns from the server's own log whether it leads.
 func (s *Server) noticed(message string, attrs map[string]slog.Value) {
 	switch message {
-	case "leads":
+	case "became leader":
 		term := attrs["term"].Uint64()
 		s.term.Store(term)
 		s.c.mu.Lock()
@@ -292,7 +292,7 @@ func (s *Server) noticed(message string, attrs map[string]slog.Value) {
 		if known && first != s.ID {
 			s.c.Fault("%s and %s both led term %d", first, s.ID, term)
 		}
-	case "leads no more":
+	case "no longer the leader":
 		s.term.Store(0)
 	}
 }

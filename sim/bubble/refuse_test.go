@@ -146,7 +146,7 @@ func TestAnAgentDoesNotStartWithAnotherNodesDirectoryNorJoinWithAnotherClustersT
 		if _, ok := c.State().Node("west-8"); ok {
 			t.Error("it joined with a token of another cluster")
 		}
-		if log := c.log.String(); !strings.Contains(log, "the token is of another cluster") {
+		if log := c.log.String(); !strings.Contains(log, "the token is from another cluster") {
 			t.Error("its log does not say what is wrong")
 		}
 		if err := lost.Stop(); err == nil {

@@ -72,7 +72,7 @@ func TestTwoServersWithDamagedLogsWaitAndDestroyNothing(t *testing.T) {
 				t.Errorf("%s takes part", s.ID)
 			}
 		}
-		if !strings.Contains(c.log.String(), "docs/operate/servers.md") {
+		if !strings.Contains(c.log.String(), "docs/operations.md") {
 			t.Error("nobody says what to do")
 		}
 	})

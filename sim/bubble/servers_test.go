@@ -84,7 +84,7 @@ func TestServersThatSeeDifferentOthersMakeNoClusterUntilTheyAgree(t *testing.T) 
 				t.Errorf("%s is in a cluster", s.ID)
 			}
 		}
-		if said := c.log.String(); !strings.Contains(said, "4 servers were found and bootstrap_expect is 3: stop those that are not meant") {
+		if said := c.log.String(); !strings.Contains(said, "4 servers were found and bootstrap_expect is 3; stop the extra servers") {
 			t.Error("nobody is told what is wrong")
 		}
 

@@ -336,7 +336,7 @@ func (l lines) Handle(_ context.Context, r slog.Record) error {
 	b.WriteString(r.Message)
 	add := func(a slog.Attr) bool {
 		fmt.Fprintf(&b, " %s=%v", a.Key, a.Value.Resolve())
-		if r.Message == "leads" && a.Key == "term" {
+		if r.Message == "became leader" && a.Key == "term" {
 			l.n.lead(a.Value.Uint64())
 		}
 		return true
@@ -345,7 +345,7 @@ func (l lines) Handle(_ context.Context, r slog.Record) error {
 		add(a)
 	}
 	r.Attrs(add)
-	if r.Message == "leads no more" {
+	if r.Message == "no longer the leader" {
 		l.n.mu.Lock()
 		l.n.leads = false
 		l.n.mu.Unlock()

@@ -1,7 +1,7 @@
-// Package corpus keeps, for ever, the bytes that each build of Forestall writes for
-// others to read: commands, snapshots, what agents say, guard files. The tests of each
-// format check that all of them are still read and mean what they meant; this package
-// only sees to it that what is written now is among them. `make wire-corpus` adds it.
+// Package corpus maintains a permanent archive of encoded commands, snapshots, agent
+// messages and epoch files. Each format's tests check that all archived samples still
+// decode to the same values. This package checks that the current encoding is
+// archived. `make wire-corpus` adds it.
 package corpus
 
 import (
@@ -16,10 +16,10 @@ import (
 	"testing"
 )
 
-var write = flag.Bool("write-corpus", false, "add what is written now to testdata/corpus; nothing in it is ever changed")
+var write = flag.Bool("write-corpus", false, "add the current encodings to testdata/corpus; existing files are never changed")
 
-// Keep checks that one of the files NAME.bin, NAME.2.bin ... in dir is b. Where b is
-// new, it is added as the next one, or the test fails and says what to think of.
+// Keep checks that b equals one of NAME.bin, NAME.2.bin and so on in dir. Otherwise it
+// fails the test or, with -write-corpus, adds b as the next file.
 func Keep(t testing.TB, dir, name string, b []byte) {
 	t.Helper()
 	for n := 1; ; n++ {
@@ -36,7 +36,7 @@ func Keep(t testing.TB, dir, name string, b []byte) {
 		case !errors.Is(err, fs.ErrNotExist):
 			t.Fatal(err)
 		case !*write:
-			t.Errorf("no build before wrote a %s like this. Does one of the last release read it (docs/adr/0176)? Then run: make wire-corpus", name)
+			t.Errorf("the encoding of %s is not in the corpus. Check that the last release can read it (docs/adr/0176), then run: make wire-corpus", name)
 			return
 		}
 		if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // test data
@@ -49,7 +49,7 @@ func Keep(t testing.TB, dir, name string, b []byte) {
 	}
 }
 
-// Files are all that was ever kept under dir.
+// Files returns the paths of all samples in dir.
 func Files(t testing.TB, dir string) []string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "*.bin"))
@@ -72,15 +72,15 @@ func bare(text string) string {
 	return out.String()
 }
 
-// Means checks that a file of the corpus still means what it meant, in indented JSON or
-// other words, or writes down what a new one does.
+// Means checks that a sample's decoded form, usually indented JSON, matches the
+// recorded one. With -write-corpus it records the form of a new sample.
 func Means(t testing.TB, file, meaning string) {
 	t.Helper()
 	path := file[:len(file)-len("bin")] + "meaning"
 	had, err := os.ReadFile(path) //nolint:gosec // beside a file of the corpus
 	switch {
 	case err == nil && bare(string(had)) != bare(meaning):
-		t.Errorf("%s does not mean what it did: now\n%s", file, meaning)
+		t.Errorf("%s now decodes differently:\n%s", file, meaning)
 	case errors.Is(err, fs.ErrNotExist) && *write:
 		err = os.WriteFile(path, []byte(meaning), 0o644) //nolint:gosec // test data
 	}

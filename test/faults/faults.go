@@ -1,6 +1,5 @@
-// Package faults strikes processes of this machine, for benches, demos and tests:
-// a process with all that descends from it is killed, stopped, or resumed. It
-// knows no program and starts none.
+// Package faults injects faults into local processes for benchmarks, demos and tests.
+// It kills, stops and resumes process trees, and delays or fails their disk syncs.
 package faults
 
 import (
@@ -13,11 +12,11 @@ import (
 	"syscall"
 )
 
-// Processes are handles, not numbers: a number may be somebody else's by the time
-// that a signal is sent (package os uses pidfds).
+// Processes is a set of process handles. Package os backs them with pidfds, so PID
+// reuse is harmless.
 type Processes []*os.Process
 
-// Tree is a process and all that descends from it.
+// Tree returns a process and all its descendants.
 func Tree(pid int) (Processes, error) {
 	root, err := os.FindProcess(pid)
 	if err != nil {
@@ -45,7 +44,7 @@ func Tree(pid int) (Processes, error) {
 	return all, nil
 }
 
-// Parent is that of a process; 0 for one that is gone.
+// Parent returns the parent PID of a process, or 0 if the process has exited.
 func Parent(pid int) int {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -60,7 +59,7 @@ func Parent(pid int) int {
 	return n
 }
 
-// Signal sends s to each; one that is gone is no error.
+// Signal sends s to each process, ignoring those that have exited.
 func (p Processes) Signal(s syscall.Signal) error {
 	var errs []error
 	for _, one := range p {
@@ -71,8 +70,8 @@ func (p Processes) Signal(s syscall.Signal) error {
 	return errors.Join(errs...)
 }
 
-// Stop stops a tree: its root first, which then forks no more, so that
-// the second look misses none of a server's children.
+// Stop suspends a process tree. It stops the root first, so that no new children are
+// missed.
 func Stop(pid int) (Processes, error) {
 	p, err := Tree(pid)
 	if err != nil {

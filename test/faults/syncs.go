@@ -20,14 +20,14 @@ import (
 // lets it go on when its time has come (seccomp_unotify(2)). The files
 // are real, and so are their syncs: they begin later.
 
-// HangSyncs, for SlowSyncs, lets none of them go on.
+// HangSyncs makes SlowSyncs block all syncs indefinitely.
 const HangSyncs = time.Duration(1<<63 - 1)
 
-// SlowSyncs makes each sync below ExecSlowable take d longer from now on, those
-// that wait already too. file is the one it was given.
+// SlowSyncs delays by d each sync of the program that ExecSlowable started with file,
+// including syncs that are already waiting.
 func SlowSyncs(file string, d time.Duration) error { return tellSyncs(file, d.String()) }
 
-// FailSyncs makes each of them fail by I/O error, before it is tried.
+// FailSyncs makes each sync fail with an I/O error without running it.
 func FailSyncs(file string) error { return tellSyncs(file, failed) }
 
 const failed = "EIO"
@@ -40,7 +40,7 @@ func tellSyncs(file, what string) error {
 	return os.Rename(next, file)
 }
 
-// SyncsTake is how much longer each sync takes now.
+// SyncsTake returns the current sync delay.
 func SyncsTake(file string) (time.Duration, error) {
 	d, _, err := readSyncs(file)
 	return d, err
@@ -60,10 +60,11 @@ func readSyncs(file string) (d time.Duration, fail bool, err error) {
 	return d, false, err
 }
 
-// ExecSlowable replaces the calling process by a program, whose syncs follow file
-// from then on. keeper is the command line of a process that calls KeepSyncs; it
-// ends with the last of those it keeps, and must not end before: the kernel fails
-// their syncs by ENOSYS then. It returns only on failure.
+// ExecSlowable replaces the calling process with program, whose syncs are then
+// controlled through file. It returns only on failure.
+//
+// keeper is the command line of a supervisor that calls KeepSyncs. If the supervisor
+// exits before the program, the program's syncs fail with ENOSYS.
 func ExecSlowable(file string, keeper, program []string) error {
 	path, err := exec.LookPath(program[0])
 	if err != nil {
@@ -140,8 +141,8 @@ type verdict struct {
 	Flags uint32
 }
 
-// KeepSyncs does what ExecSlowable says, for the process that this one was started
-// by, until the last of those whose syncs it keeps has ended.
+// KeepSyncs supervises the syncs of the program started by ExecSlowable, until all its
+// processes have exited.
 func KeepSyncs(file string) error {
 	listener, err := takeListener(3)
 	if err != nil {
@@ -208,7 +209,7 @@ func takeListener(fd int) (int, error) {
 		return 0, err
 	}
 	if len(messages) != 1 {
-		return 0, errors.New("whose syncs were to be kept ended before")
+		return 0, errors.New("the supervised process exited during setup")
 	}
 	fds, err := unix.ParseUnixRights(&messages[0])
 	if err != nil {

@@ -8,36 +8,36 @@ import (
 	"time"
 )
 
-// The rules that Check knows.
+// Rules verified by [Check].
 const (
-	RuleLost       = "lost"        // an acknowledged write is not there at the end
-	RuleGhost      = "ghost"       // a write that was refused, or never made, is there
-	RuleTwoWriters = "two writers" // two servers acknowledged in one term
-	RuleStale      = "stale"       // an older term acknowledged after a newer one had
-	RuleAbandoned  = "abandoned"   // the survivor is older than a term that acknowledged
-	RuleMalformed  = "malformed"   // the history itself cannot be: nothing follows from it
+	RuleLost       = "lost"        // an acknowledged write is missing from the final read
+	RuleGhost      = "ghost"       // a rejected or unsent write is present
+	RuleTwoWriters = "two writers" // two servers acknowledged writes in the same term
+	RuleStale      = "stale"       // an older term acknowledged a write after a newer term did
+	RuleAbandoned  = "abandoned"   // the final writer's term is older than one that acknowledged writes
+	RuleMalformed  = "malformed"   // the history is inconsistent and proves nothing
 )
 
 // Violation is one rule broken, perhaps many times.
 type Violation struct {
 	Rule   string `json:"rule"`
 	Times  int    `json:"times"`
-	Detail string `json:"detail"` // of the first
+	Detail string `json:"detail"` // describes the first occurrence
 }
 
-// Report is what a history proves. No violation means that the history shows
-// none, not that there can be none.
+// Report is the result of checking a history. It covers only the behaviour that was
+// recorded.
 type Report struct {
 	Acknowledged int            `json:"acknowledged"`
-	Failed       int            `json:"failed"`  // certainly not done
-	Unknown      int            `json:"unknown"` // of these some may be done
+	Failed       int            `json:"failed"`  // writes that definitely did not happen
+	Unknown      int            `json:"unknown"` // writes that may have happened
 	Kinds        map[string]int `json:"kinds,omitempty"`
-	Lost         []Write        `json:"-"` // acknowledged and gone, in the order of the acknowledgements
+	Lost         []Write        `json:"-"` // acknowledged but missing writes, in acknowledgement order
 	Violations   []Violation    `json:"violations,omitempty"`
 }
 
-// Check looks for every broken rule in h. It is a function of h alone and needs
-// n log n steps for n writes.
+// Check finds all rule violations in h. It is a pure function and takes O(n log n)
+// time for n writes.
 func Check(h History) Report {
 	r := Report{Kinds: map[string]int{}}
 	made := make(map[ID]Outcome, len(h.Writes))
@@ -79,9 +79,9 @@ func (r *Report) survivors(f *Final, made map[ID]Outcome, acks []Write) {
 		there[id] = true
 		switch outcome, ok := made[id]; {
 		case !ok:
-			r.broke(RuleGhost, "write %v is there and was never made", id)
+			r.broke(RuleGhost, "write %v is present but was never sent", id)
 		case outcome == Fail:
-			r.broke(RuleGhost, "write %v is there and had been refused", id)
+			r.broke(RuleGhost, "write %v is present but was rejected", id)
 		}
 	}
 	for _, w := range acks {
@@ -102,7 +102,7 @@ func (r *Report) terms(f *Final, acks []Write) {
 		case !ok:
 			first[w.Writer.Term] = w.Writer.Node
 		case node != w.Writer.Node:
-			r.broke(RuleTwoWriters, "%s acknowledged in term %d, which was that of %s", w.Writer.Node, w.Writer.Term, node)
+			r.broke(RuleTwoWriters, "%s acknowledged a write in term %d, which belongs to %s", w.Writer.Node, w.Writer.Term, node)
 		}
 		if n := len(newest); n > 0 && newest[n-1].Writer.Term >= w.Writer.Term {
 			newest = append(newest, newest[n-1])
@@ -138,18 +138,17 @@ func (r *Report) broke(rule, format string, args ...any) {
 	r.Violations = append(r.Violations, Violation{Rule: rule, Times: 1, Detail: fmt.Sprintf(format, args...)})
 }
 
-// Gap is a time without an acknowledgement.
+// Gap is a period in which no write was acknowledged.
 type Gap struct {
 	From, To time.Duration
-	Open     bool // it had not ended by To
+	Open     bool // the gap was still ongoing at To
 }
 
-// Length is how long it lasted.
+// Length returns the gap's duration.
 func (g Gap) Length() time.Duration { return g.To - g.From }
 
-// Gap is the longest time without an acknowledgement, among writes that of
-// selects, that was not over at from and had begun by to. One that lay before
-// from in part counts whole: a pause is what callers felt.
+// Gap returns the longest gap that overlaps the interval [from, to], among the writes
+// selected by of. A gap that began before from counts in full.
 func (h History) Gap(from, to time.Duration, of func(Write) bool) Gap {
 	var longest Gap
 	last, began := time.Duration(0), false
@@ -171,11 +170,10 @@ func (h History) Gap(from, to time.Duration, of func(Write) bool) Gap {
 // Every selects all writes, for Gap.
 func Every(Write) bool { return true }
 
-// Fresh selects those on connections of their own: what new callers feel.
+// Fresh selects writes that used a new connection.
 func Fresh(w Write) bool { return w.Fresh }
 
-// Quantile is the nearest-rank quantile of some durations: percent of them are
-// no longer than it. It is 0 for none.
+// Quantile returns the nearest-rank percentile of d, or 0 if d is empty.
 func Quantile(d []time.Duration, percent int) time.Duration {
 	if len(d) == 0 {
 		return 0

@@ -18,18 +18,18 @@ const who = `host(inet_server_addr()) || ':' || inet_server_port(),
 	('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint,
 	(extract(epoch from pg_postmaster_start_time()) * 1000000)::bigint`
 
-// Client writes at a steady rate whatever becomes of its writes, as callers do
-// who do not know each other: what waits is at most Rate x Timeout writes.
+// Client is an open-loop load generator: it writes at a fixed rate regardless of
+// responses. At most Rate × Timeout writes are outstanding.
 type Client struct {
 	ID      int
 	Run     string
 	DSN     string
 	Rate    float64       // writes begun per second
-	Timeout time.Duration // of one write, with all that it waits for
-	// Connections is how many it keeps, at most; 0: each write has one of its
-	// own, which shows what a server that keeps old connections alive hides.
+	Timeout time.Duration // total timeout per write
+	// Connections is the pool size. With 0, each write opens a new connection, which
+	// reveals outages that existing connections would hide.
 	Connections int
-	Dial        pgconn.DialFunc // nil: the network
+	Dial        pgconn.DialFunc // optional custom dialer
 	To          *Recorder
 }
 
@@ -74,9 +74,9 @@ const (
 	poolSize = 4
 )
 
-// Crowd starts callers of every kind, all as in c but for ID, Rate and
-// Connections: together they write at c.Rate, 20 a second at least. stop, which may
-// be called again, returns when their last write has its outcome.
+// Crowd starts a mix of pooled and unpooled clients based on c. Their combined rate is
+// c.Rate, which should be at least 20 per second. stop waits for outstanding writes
+// and may be called more than once.
 func Crowd(ctx context.Context, c Client) (stop func(), err error) {
 	if _, err := pgx.ParseConfig(c.DSN); err != nil {
 		return nil, fmt.Errorf("clients: %w", err)
@@ -247,12 +247,12 @@ func (p *pool) close() {
 	p.gone.Wait()
 }
 
-// Role is that of the clients. It is no superuser, so that it cannot take the
-// connections that PostgreSQL keeps free for whoever manages it.
+// Role is the clients' database role. It is not a superuser, so it cannot use
+// PostgreSQL's reserved connections.
 const Role = "history"
 
-// Prepare makes the table that clients write into, and their role; dsn is of a
-// superuser, and dial as Client has it. It may be called again.
+// Prepare creates the clients' table and role. dsn must connect as a superuser, and
+// dial may be nil. It is idempotent.
 func Prepare(ctx context.Context, dsn string, dial pgconn.DialFunc) error {
 	c, err := connect(ctx, dsn, dial)
 	if err != nil {
@@ -282,7 +282,7 @@ func connect(ctx context.Context, dsn string, dial pgconn.DialFunc) (*pgx.Conn, 
 	return pgx.ConnectConfig(ctx, cfg)
 }
 
-// ReadBack reads what the writer behind dsn holds of a run.
+// ReadBack returns the writes of a run that are present in the database at dsn.
 func ReadBack(ctx context.Context, dsn string, dial pgconn.DialFunc, run string) (Final, error) {
 	var f Final
 	c, err := connect(ctx, dsn, dial)

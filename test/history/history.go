@@ -1,9 +1,9 @@
-// Package history records what clients of a database were told while somebody
-// killed, stopped and moved it, and checks afterwards that the database kept its
-// word: a single writer at a time, and no acknowledged write lost. It knows no
-// manager of databases, so that the same clients and the same check measure
-// Forestall and others. It starts and stops nothing. Why there is no general
-// linearizability checker: docs/adr/0045-one-client-for-all-contenders.md.
+// Package history records database clients' writes during fault injection. It then
+// checks that there was only one writer at a time and that no acknowledged write was
+// lost.
+//
+// It is independent of the failover manager, so the same clients and checks can
+// measure Forestall and other systems.
 package history
 
 import (
@@ -17,37 +17,37 @@ import (
 	"time"
 )
 
-// Outcome is what a client knows of its write.
+// Outcome is the result of a write as seen by the client.
 type Outcome string
 
-// The outcomes.
+// Write outcomes.
 const (
 	OK      Outcome = "ok"      // acknowledged: it must never be lost
-	Fail    Outcome = "fail"    // certainly not done: it must never appear
-	Unknown Outcome = "unknown" // may be done: may appear
+	Fail    Outcome = "fail"    // definitely not applied: it must never appear
+	Unknown Outcome = "unknown" // possibly applied: it may appear
 )
 
-// ID names one write. No two writes of a run have the same.
+// ID identifies a write uniquely within a run.
 type ID struct {
 	Client int   `json:"client"`
 	Seq    int64 `json:"seq"` // counts from 1
 }
 
-// Writer is the server that answered, as it said itself in its answer.
+// Writer identifies the server that handled a write, as reported in its response.
 type Writer struct {
-	Node string `json:"node,omitempty"` // host:port of the server itself, not of what stands before it
+	Node string `json:"node,omitempty"` // host:port of the database server, not of a proxy
 	Term uint64 `json:"term,omitempty"` // timeline: every promotion begins a new one
-	Life int64  `json:"life,omitempty"` // when that server was started, in microseconds since 1970: tells a restart
+	Life int64  `json:"life,omitempty"` // server start time in Unix microseconds, for detecting restarts
 }
 
 // Write is one write. Times are since the history began, on one monotonic clock.
 type Write struct {
 	ID
-	Fresh   bool          `json:"fresh,omitempty"` // on a connection of its own
+	Fresh   bool          `json:"fresh,omitempty"` // the write used a new connection
 	Invoked time.Duration `json:"invoked_ns"`
 	Ended   time.Duration `json:"ended_ns"`
 	Outcome Outcome       `json:"outcome"`
-	Kind    string        `json:"kind,omitempty"` // of what went wrong; empty when it is OK
+	Kind    string        `json:"kind,omitempty"` // kind of error; empty on success
 	Writer  Writer        `json:"writer,omitzero"`
 }
 
@@ -57,7 +57,7 @@ type Mark struct {
 	What string        `json:"what"`
 }
 
-// Final is what the surviving writer holds once all is quiet.
+// Final is the surviving writer's data after the run.
 type Final struct {
 	Writer Writer `json:"writer"`
 	IDs    []ID   `json:"ids"`
@@ -65,7 +65,7 @@ type Final struct {
 
 // History is one run. The order of Writes is that in which they ended.
 type History struct {
-	Run    string // unique: rows of several runs lie in one table
+	Run    string // unique name, since several runs share a table
 	Writes []Write
 	Marks  []Mark
 	Final  *Final // nil until read
@@ -100,7 +100,7 @@ func NewRecorder(w io.Writer, run string) *Recorder {
 // Now is the time since the history began.
 func (r *Recorder) Now() time.Duration { return time.Since(r.began) }
 
-// Mark notes what the tester does now.
+// Mark records a test action at the current time.
 func (r *Recorder) Mark(what string) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -110,8 +110,7 @@ func (r *Recorder) Mark(what string) time.Duration {
 	return m.At
 }
 
-// Finish notes what the surviving writer holds, and returns the whole history
-// once it is written down.
+// Finish records the final read, flushes the output and returns the complete history.
 func (r *Recorder) Finish(f Final) (History, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -147,8 +146,8 @@ func (r *Recorder) put(l line) {
 	}
 }
 
-// Read reads what a Recorder wrote. A file that was cut off is an error: its
-// missing lines might be the lost write.
+// Read parses a Recorder's output. A truncated file is an error, because the missing
+// lines could hide a lost write.
 func Read(in io.Reader) (History, error) {
 	var h History
 	d := json.NewDecoder(in)
@@ -165,7 +164,7 @@ func Read(in io.Reader) (History, error) {
 		}
 		switch {
 		case (n == 1) != (l.Run != ""):
-			return h, fmt.Errorf("history: entry %d: the name of the run stands first, and only there", n)
+			return h, fmt.Errorf("history: entry %d: the run name must appear once, as the first entry", n)
 		case h.Final != nil:
 			return h, fmt.Errorf("history: entry %d: after the final read", n)
 		case l.Run != "":

@@ -14,9 +14,9 @@ import (
 // deciding are the packages whose every condition is changed by Generated.
 var deciding = []string{"server/fsm", "server/scheduler", "server/operation", "server/lease", "agent/lease", "agent/guardian"}
 
-// Generated are the bugs that nobody had to think of, in the packages that decide:
-// each condition is turned round, each check is dropped, each part of a condition is
-// left out, and so is each guard of a list.
+// Generated returns automatically derived mutants of the decision-making packages.
+// Each one negates a condition, or removes a check, a subcondition or a guard from a
+// list.
 func Generated(root string) ([]Mutant, error) {
 	var all []Mutant
 	for _, pkg := range deciding {

@@ -1,13 +1,13 @@
-// Command mutants plants bugs in what decides and says which tests see each: a rule
-// whose breach nobody sees is kept by no test. The bugs are data (planted) or made
-// from the source (generate.go), and get into a test's program alone, by an overlay:
-// no file of the product has any of them (docs/adr/0160).
+// Command mutants runs mutation tests on the decision-making code and reports which
+// test detects each mutant. A surviving mutant indicates an untested rule. Mutants
+// come from the planted directory or are generated from the source. They are applied
+// through a build overlay, so the source files are never modified.
 //
-//	go run ./test/mutants                       the planted ones
-//	go run ./test/mutants -generated -for 10m   as many of the others as there is time for
-//	go run ./test/mutants -generated -list      all of the others
+//	go run ./test/mutants                      run the predefined mutants
+//	go run ./test/mutants -generated -for 10m  run generated mutants for 10 minutes
+//	go run ./test/mutants -generated -list     list all generated mutants
 //
-// What is known is kept in bin/_mutants for as long as the sources stay the same.
+// Results are cached in bin/_mutants until the sources change.
 package main
 
 import (
@@ -32,12 +32,12 @@ type options struct {
 
 func main() {
 	var o options
-	flag.BoolVar(&o.generated, "generated", false, "those made from the source, in place of the planted ones")
-	flag.BoolVar(&o.list, "list", false, "only name them")
-	flag.BoolVar(&o.json, "json", false, "print one line of JSON for each, at the end")
-	flag.DurationVar(&o.budget, "for", 0, "stop after so long, and go on from there next time; 0: when all are tried")
-	flag.Uint64Var(&o.seed, "seed", 1, "of the order in which generated ones are tried")
-	flag.StringVar(&o.only, "only", "", "those whose name matches this regular expression")
+	flag.BoolVar(&o.generated, "generated", false, "use generated mutants instead of the predefined ones")
+	flag.BoolVar(&o.list, "list", false, "list the mutants without running them")
+	flag.BoolVar(&o.json, "json", false, "print one JSON line per mutant at the end")
+	flag.DurationVar(&o.budget, "for", 0, "time limit, after which the next run resumes; 0 means no limit")
+	flag.Uint64Var(&o.seed, "seed", 1, "seed for the order of generated mutants")
+	flag.StringVar(&o.only, "only", "", "run only mutants whose name matches this regular expression")
 	flag.StringVar(&o.doc, "doc", "", "write the table to this file, in Markdown")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)

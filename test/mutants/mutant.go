@@ -11,14 +11,13 @@ import (
 	"strings"
 )
 
-// Mutant is one bug: a text of a source file and what stands there instead. No
-// file of the product has any of it.
+// Mutant is a deliberate bug, defined as a text replacement in a source file.
 type Mutant struct {
-	ID     string // of a planted one FILE/NAME; of a generated one where it is, and what was done
-	Says   string // what goes wrong
-	Safety bool   // two writers, a lost write, or servers that disagree may come of it
+	ID     string // FILE/NAME if predefined; the location and mutation if generated
+	Says   string // description of the resulting bug
+	Safety bool   // the bug can cause split brain, lost writes or diverging servers
 
-	File     string // below the module's root
+	File     string // path relative to the module root
 	from, to int    // bytes of File that are replaced
 	text     string // by this
 	around   string // the function or variable in which that is
@@ -47,7 +46,7 @@ func around(src []byte, from, to int) string {
 //go:embed planted/*.diff
 var planted embed.FS
 
-// Planted reads all of them, and finds each in the sources below root.
+// Planted returns the predefined mutants, located in the sources under root.
 func Planted(root string) ([]Mutant, error) {
 	files, err := fs.Glob(planted, "planted/*.diff")
 	if err != nil {
@@ -76,7 +75,7 @@ func parse(root, rule, text string) (Mutant, error) {
 	lines := strings.Split(text, "\n")
 	head := strings.Fields(lines[0])
 	if len(head) < 2 || len(head) > 3 || len(head) == 3 && head[2] != "safety" || len(lines) < 3 {
-		return Mutant{}, fmt.Errorf("%q: begin with NAME FILE, or NAME FILE safety, then say what goes wrong, then how", lines[0])
+		return Mutant{}, fmt.Errorf("%q: expected NAME FILE or NAME FILE safety, then a description line, then a diff", lines[0])
 	}
 	m := Mutant{ID: rule + "/" + head[0], Says: lines[1], Safety: len(head) == 3, File: head[1]}
 	var was, is strings.Builder
@@ -98,7 +97,7 @@ func parse(root, rule, text string) (Mutant, error) {
 	}
 	old := []byte(was.String())
 	if n := bytes.Count(src, old); n != 1 || was.String() == is.String() {
-		return m, fmt.Errorf("%s: its text is %d times in %s, not once, or stays as it is: plant it anew where the rule is now\n%s", m.ID, n, m.File, old)
+		return m, fmt.Errorf("%s: the diff must match once and change something, but it matches %d times in %s; update it for the current code\n%s", m.ID, n, m.File, old)
 	}
 	m.from = bytes.Index(src, old)
 	m.to, m.text = m.from+len(old), is.String()

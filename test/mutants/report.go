@@ -108,11 +108,11 @@ func report(o options, rows []row, of int) error {
 		fmt.Fprintf(&b, "| %s | %d | %.1f s |\n", s, len(by[s]), median(by[s]))
 	}
 	if caught < len(rows) {
-		b.WriteString("\n| survives | why that may be |\n|---|---|\n")
+		b.WriteString("\n| surviving mutant | justification |\n|---|---|\n")
 	}
 	for _, r := range rows {
 		if r.Suite == "" {
-			fmt.Fprintf(&b, "| %s | %s |\n", strings.ReplaceAll(r.ID, "|", "\\|"), cmp.Or(r.Argued, "**nobody has said**"))
+			fmt.Fprintf(&b, "| %s | %s |\n", strings.ReplaceAll(r.ID, "|", "\\|"), cmp.Or(r.Argued, "**none given**"))
 		}
 	}
 	fmt.Print(b.String())

@@ -50,12 +50,12 @@ var suites = []suite{
 	{pkg: "sim/bubble"},
 }
 
-// Result is what became of a mutant in one suite.
+// Result is the outcome of running one test suite against a mutant.
 type Result struct {
-	Key     string  `json:"key"`              // of all that it depends on
-	Caught  string  `json:"caught,omitempty"` // by that test; empty: by none
-	Seconds float64 `json:"seconds"`          // that the suite took until then
-	Hours   float64 `json:"hours,omitempty"`  // that passed in its simulated world
+	Key     string  `json:"key"`              // cache key covering all inputs
+	Caught  string  `json:"caught,omitempty"` // name of the test that failed; empty if the mutant survived
+	Seconds float64 `json:"seconds"`          // running time of the suite
+	Hours   float64 `json:"hours,omitempty"`  // simulated time covered
 }
 
 // results are kept from one run to the next: by mutant and suite.
@@ -282,7 +282,7 @@ func (r *runner) sound(ctx context.Context, s suite, path, test string) error {
 	}
 	res, err := r.run(ctx, s, path, 0, test)
 	if err == nil && res.Caught != "" {
-		err = fmt.Errorf("%s of %s fails without any mutant: mend that first", test, s.pkg)
+		err = fmt.Errorf("%s of %s fails without any mutant; fix that first", test, s.pkg)
 	}
 	r.passes[s.pkg+test] = true
 	return err
@@ -301,14 +301,14 @@ func (r *runner) compiled(ctx context.Context, s suite) (string, error) {
 	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-overlay", r.overlay, "-o", path, "./"+s.pkg)
 	cmd.Dir = r.root
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("compile the tests of %s with all mutants asleep: %w\n%s", s.pkg, err, out)
+		return "", fmt.Errorf("compile the tests of %s with all mutants disabled: %w\n%s", s.pkg, err, out)
 	}
 	r.binaries[s.pkg] = path
 	return path, nil
 }
 
 // hung is who catches what brings a whole test program down.
-const hung = "(a panic, or no end)"
+const hung = "(panic or timeout)"
 
 var (
 	failed = regexp.MustCompile(`(?m)^\s*--- FAIL: ([^\s/]+)`)

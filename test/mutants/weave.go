@@ -36,10 +36,9 @@ func orMutant[T any](is T, n int, other T) T {
 var _ = orMutant[int]
 `
 
-// Weave writes, below dir, sources that have every mutant asleep, and the overlay by
-// which the go command takes them for ours: so a test is compiled once for all of
-// them. The one at index i wakes where the variable is i+1. A function with mutants
-// gets a copy with each, and goes there first.
+// Weave writes sources that contain all mutants, and a build overlay for them, under
+// dir. Tests are thus compiled only once. Setting an environment variable to i+1
+// enables mutant i: the affected function then dispatches to a mutated copy of itself.
 func Weave(root, dir string, all []Mutant) (overlay string, err error) {
 	replace := map[string]string{}
 	put := func(name, text string) error {
@@ -116,7 +115,7 @@ func weave(name string, src []byte, some map[int]Mutant) (pkg, text string, err 
 		m := some[n]
 		i := slices.IndexFunc(file.Decls, func(d ast.Decl) bool { return within(d, m) })
 		if i < 0 {
-			return "", "", fmt.Errorf("%s: it is in no function and no variable", m.ID)
+			return "", "", fmt.Errorf("%s: the mutant is not inside a function or variable", m.ID)
 		}
 		switch d := file.Decls[i].(type) {
 		case *ast.FuncDecl:
@@ -139,7 +138,7 @@ func weave(name string, src []byte, some map[int]Mutant) (pkg, text string, err 
 				done = true
 			}
 			if !done {
-				return "", "", fmt.Errorf("%s: it is in a constant or a type: plant it where that is used", m.ID)
+				return "", "", fmt.Errorf("%s: constants and types cannot be mutated; mutate a use instead", m.ID)
 			}
 		}
 	}

@@ -69,7 +69,7 @@ func TestFullDisk(t *testing.T) {
 	}); err != nil {
 		t.Fatalf("%v; the last write: %v", err, last)
 	}
-	t.Logf("s2 led for the last time %.1f s after its disk was full, %d leaderships later", time.Since(began).Seconds(), strings.Count(c.Server("s2").Said(), "msg=leads ")-1)
+	t.Logf("s2 led for the last time %.1f s after its disk was full, %d leaderships later", time.Since(began).Seconds(), strings.Count(c.Server("s2").Said(), `msg="became leader"`)-1)
 	for range 200 {
 		if err := write(t.Context()); err != nil {
 			t.Fatalf("the others do not go on: %v", err)

@@ -1,8 +1,7 @@
-// Package smoke runs the built programs from outside, as their users do: real
-// processes, files, ports, certificates and signals on one machine. Its tests
-// need the build tag smoke and the binaries that `make build` puts into bin/; on
-// purpose they import nothing of what they test but the API.
+// Package smoke contains end-to-end tests that run the built programs with real
+// processes, files, ports, certificates and signals on one machine. The tests use only
+// public interfaces. They need the build tag smoke and the binaries from `make build`.
 //
-// FORESTALL_SMOKE_LONG=1 lengthens the outage of all servers from 15 s to 60 s, and
-// has databases go without any for 10 minutes.
+// FORESTALL_SMOKE_LONG=1 extends the control plane outage from 15 s to 60 s, and to 10
+// minutes for databases.
 package smoke

@@ -272,8 +272,8 @@ func (r *reader) validates(t *testing.T) {
 // reloads sends SIGHUP after a good and after a bad change of the file.
 func (r *reader) reloads(t *testing.T) {
 	for _, d := range []struct{ host, file, gossip, good, bad string }{
-		{"s1", "server.yaml", "10.0.0.1:7500", "configuration read again", "configuration not read again"},
-		{"e1", "agent.yaml", "10.0.1.1:7500", "configuration read again", "configuration not read again"},
+		{"s1", "server.yaml", "10.0.0.1:7500", "log level reloaded", "failed to reload the configuration"},
+		{"e1", "agent.yaml", "10.0.1.1:7500", "log level reloaded", "failed to reload the configuration"},
 	} {
 		said := func(what string) {
 			t.Helper()

@@ -66,7 +66,7 @@ func TestRollout(t *testing.T) {
 	}
 	before := route(t, c)
 
-	if said, err := start("1.2", "--baseline"); err == nil || !strings.Contains(said, "at 5 %: fail: ") || !strings.Contains(said, "at the old release") || !strings.Contains(said, "; compared with shop-3-base") {
+	if said, err := start("1.2", "--baseline"); err == nil || !strings.Contains(said, "at 5 %: fail: ") || !strings.Contains(said, "on the old release") || !strings.Contains(said, "; compared with shop-3-base") {
 		t.Error("a release that answers 20 ms later than a new copy of the old one was not taken back at 5 % for that")
 	}
 	if after := route(t, c); after != before {

@@ -1,5 +1,5 @@
-// Package forge makes messages of gossip that no member sends, as anybody can
-// who holds the key: for tests of what becomes of them.
+// Package forge builds forged gossip messages for tests, as any holder of the gossip
+// key could.
 package forge
 
 import (
@@ -8,8 +8,8 @@ import (
 	"fmt"
 )
 
-// Suspicion is a packet by which a member of cluster takes the one named whom,
-// of at most 31 characters, for suspect at the highest incarnation there is.
+// Suspicion returns a packet that marks a member as suspect at the highest possible
+// incarnation. The member's name, whom, must have at most 31 characters.
 func Suspicion(key []byte, cluster, whom string) ([]byte, error) {
 	block, err := aes.NewCipher(key)
 	if err != nil {

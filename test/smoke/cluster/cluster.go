@@ -1,6 +1,6 @@
-// Package cluster is three servers and some agents of Forestall's own programs, on
-// loopback or each on a host of its own, for the smoke tests, for bench and for
-// jepsen-style-tests. It asks them only what the API tells.
+// Package cluster starts three servers and any number of agents from the built
+// binaries, on loopback or on separate simulated hosts. The smoke tests, benchmarks
+// and jepsen-style tests use it. It observes the cluster only through the API.
 package cluster
 
 import (
@@ -28,29 +28,30 @@ import (
 	"github.com/forestall/forestall/internal/tlsx"
 )
 
-// Config says what Up starts.
+// Config describes the cluster that [Up] starts.
 type Config struct {
 	Bin      string            // folder of the built programs
-	Dir      string            // of all state; must exist, and be ours alone
-	Agents   map[string]string // node to environment
-	More     map[string]string // node to lines that its agent's file has besides
-	Storage  string            // of the servers' logs; empty: the default
-	Profile  string            // of the servers' timers; empty: the default
-	LeaseTTL string            // of writers; empty: the default
-	DataDirs map[string]string // of single servers; default Dir/ID
-	// On is the host of a process, by its name; nil: all are here, on loopback.
+	Dir      string            // existing, dedicated directory for all state
+	Agents   map[string]string // environment of each node
+	More     map[string]string // extra agent configuration lines, by node
+	Storage  string            // optional Raft storage backend
+	Profile  string            // optional Raft timeout profile
+	LeaseTTL string            // optional writer lease duration
+	DataDirs map[string]string // data directories by server ID; default Dir/ID
+	// On returns the host for the named process. If it is nil, all processes run on
+	// loopback.
 	On func(name string) Host
 }
 
-// Host is where a process runs, when that is not here.
+// Host is a simulated host, such as a network namespace.
 type Host interface {
-	Address() string                // IP
-	Command(args []string) []string // how a program is started there
-	Start(start func() error) error // calls start, so that the process is there
+	Address() string                // returns the host's IP address
+	Command(args []string) []string // wraps a command line to run on the host
+	Start(start func() error) error // calls start so that the new process runs on the host
 	Dial(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Operator is the name by which Config.On is asked where we call servers from.
+// Operator is the name passed to Config.On for the API client's host.
 const Operator = "operator"
 
 // Cluster is three servers and some agents.
@@ -58,7 +59,7 @@ type Cluster struct {
 	*client.Client
 	Dir       string
 	Bin       string
-	Addresses []string // of the servers' API
+	Addresses []string // the servers' API addresses
 	Servers   []*local.Process
 	Agents    map[string]*local.Process
 
@@ -117,7 +118,7 @@ func Up(ctx context.Context, cfg Config) (*Cluster, error) {
 	return c, c.UntilConnected(ctx, 20*time.Second, len(cfg.Agents))
 }
 
-// Dial makes a client of the operator for some of the servers.
+// Dial returns a client for the given servers that uses the admin certificate.
 func (c *Cluster) Dial(addresses ...string) (*client.Client, error) {
 	keys, err := tlsx.Load(c.path("trust", "operator"), slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -147,7 +148,7 @@ func (c *Cluster) ports(n int, names ...string) ([]string, error) {
 	return out, nil
 }
 
-// StartServer starts one more server with that file.
+// StartServer starts another server with the given configuration text.
 func (c *Cluster) StartServer(id, config string) (*local.Process, error) {
 	p, err := c.run(id, "forestall-server", config)
 	if p != nil {
@@ -171,7 +172,7 @@ func (c *Cluster) StartAgent(ctx context.Context, node, environment string) erro
 	return err
 }
 
-// AgentConfig is the file of an agent that joins by secret.
+// AgentConfig returns the configuration of an agent that joins with the given token.
 func (c *Cluster) AgentConfig(node, environment, secret string) (string, error) {
 	ports, err := c.ports(2, node)
 	if err != nil {
@@ -202,7 +203,8 @@ func (c *Cluster) run(name, program, config string) (*local.Process, error) {
 	return p, p.Start()
 }
 
-// Command is a program of ours with the operator's address and certificate.
+// Command returns a command that runs a Forestall binary with the cluster's addresses
+// and admin certificate.
 func (c *Cluster) Command(program string, args ...string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(c.Bin, program), args...)
 	cmd.Env = append(os.Environ(), "FORESTALL_ADDR="+strings.Join(c.Addresses, ","),
@@ -210,7 +212,7 @@ func (c *Cluster) Command(program string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// Server is the process of that id.
+// Server returns the process of the server with the given ID, or nil.
 func (c *Cluster) Server(id string) *local.Process {
 	for _, p := range c.Servers {
 		if p.Name == id {
@@ -220,7 +222,7 @@ func (c *Cluster) Server(id string) *local.Process {
 	return nil
 }
 
-// UntilLeader waits for one.
+// UntilLeader waits until the cluster has a leader.
 func (c *Cluster) UntilLeader(ctx context.Context, limit time.Duration) error {
 	return local.Until(ctx, limit, "leader", func(ctx context.Context) (bool, error) {
 		s, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{})
@@ -228,7 +230,7 @@ func (c *Cluster) UntilLeader(ctx context.Context, limit time.Duration) error {
 	})
 }
 
-// Leader is the id of the one that leads now, other than not.
+// Leader waits for a leader whose ID differs from the argument, and returns its ID.
 func (c *Cluster) Leader(ctx context.Context, not string) (string, error) {
 	var leader string
 	err := local.Until(ctx, 20*time.Second, "leader", func(ctx context.Context) (bool, error) {
@@ -250,8 +252,8 @@ func (c *Cluster) UntilConnected(ctx context.Context, limit time.Duration, n int
 	})
 }
 
-// Apply declares the group of a YAML document and waits until it serves; it
-// returns the resource that does.
+// Apply applies a YAML group spec, waits until the group is serving, and returns its
+// active resource.
 func (c *Cluster) Apply(ctx context.Context, text string) (*forestallpb.Resource, error) {
 	spec, err := conf.DecodeGroup("group", []byte(text))
 	if err != nil {
@@ -267,8 +269,8 @@ func (c *Cluster) Apply(ctx context.Context, text string) (*forestallpb.Resource
 	return c.UntilServing(ctx, 30*time.Second, m.GetId())
 }
 
-// UntilServing waits until one resource carries the group's work with nothing
-// under way, and a route leads to it.
+// UntilServing waits until the group has an active resource, a route and no running
+// operation.
 func (c *Cluster) UntilServing(ctx context.Context, limit time.Duration, group string) (active *forestallpb.Resource, err error) {
 	err = local.Until(ctx, limit, "serving "+group, func(ctx context.Context) (bool, error) {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
@@ -286,7 +288,8 @@ func (c *Cluster) UntilServing(ctx context.Context, limit time.Duration, group s
 	return active, err
 }
 
-// Down stops everything: agents, servers, and what outlives them by design.
+// Down stops the agents, the servers, and the guardians and workloads that would
+// outlive them.
 func (c *Cluster) Down() {
 	var wg sync.WaitGroup
 	for _, p := range c.Servers {
