@@ -1,4 +1,4 @@
-# line 8: listen.balance: adaptive: leave it out: the route of a single writer leads to that one; or use writer_policy: multi
+# line 8: listen.balance: adaptive: remove this field or set writer_policy: multi; a single-writer group has only one active endpoint
 schema: forestall.group/v1
 id: shop
 kind: service

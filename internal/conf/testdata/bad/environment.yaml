@@ -1,4 +1,4 @@
-# failure_domain: give the path from large to small, such as [eu-west, zone-a]
+# failure_domain: list the failure domains from largest to smallest, such as [eu-west, zone-a]
 # line 5: capacity: -1: use a number in [0, 1000000]
 schema: forestall.environment/v1
 id: east

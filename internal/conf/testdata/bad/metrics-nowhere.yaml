@@ -1,4 +1,4 @@
-# line 8: metrics.path: give the path of the workload's metrics, such as /metrics; without it none are read
+# line 8: metrics.path: give the path of the workload's metrics endpoint, such as /metrics
 schema: forestall.group/v1
 id: shop
 kind: service

@@ -1,4 +1,4 @@
-# line 8: metrics: name at least one of requests, errors, latency and limits: only what is named is read
+# line 8: metrics: set at least one of requests, errors, latency and limits; other metrics are not collected
 schema: forestall.group/v1
 id: shop
 kind: service

@@ -1,4 +1,4 @@
-# line 8: listen.protocol: http: use tcp: by http nobody asks whether a single writer may still answer; or use writer_policy: multi
+# line 8: listen.protocol: http: use tcp or set writer_policy: multi; the HTTP router does not support single-writer groups
 schema: forestall.group/v1
 id: shop
 kind: service

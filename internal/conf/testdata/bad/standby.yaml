@@ -1,10 +1,10 @@
-# line 13: instances: 2: use 1, or writer_policy multi: a single writer is one instance
-# line 16: standbys[0].environment: east: use another environment than home: a standby shares no failure domain with what it stands by for
+# line 13: instances: 2: use 1, or set writer_policy: multi to run several active instances
+# line 16: standbys[0].environment: east: use an environment other than home; a standby must be in a different failure domain
 # line 17: standbys[0].tier: tepid: use one of cold, warm, hot
 # line 18: standbys[0].count: -1: use a number in [1, 64]
-# line 20: standbys[0].size: large: leave it out: driver process has no sizes, a standby is as its source
-# line 21: standbys[0].minimum.requests_per_second: 200: leave it out: what a standby can carry is not known before it does
-# line 21: standbys[0].minimum.availability: 99: declare probes, whose passes it counts, or leave it out
+# line 20: standbys[0].size: large: remove this field: driver process does not support instance sizes
+# line 21: standbys[0].minimum.requests_per_second: 200: remove this field: it is not supported, because a standby's capacity is not measured
+# line 21: standbys[0].minimum.availability: 99: declare probes or remove this field; availability is measured by probes
 schema: forestall.group/v1
 id: shop
 kind: service

@@ -1,6 +1,6 @@
-# line 10: depends_on[1]: shop: name each other group once
-# line 10: depends_on[2]: orders: name each other group once
-# line 10: depends_on: [orders shop orders]: leave it out, or use instances: 1: several are moved one by one, and so are no part of a unit
+# line 10: depends_on[1]: shop: use the valid name of another group, without duplicates
+# line 10: depends_on[2]: orders: use the valid name of another group, without duplicates
+# line 10: depends_on: [orders shop orders]: remove depends_on or use instances: 1; groups with several instances cannot have dependencies
 schema: forestall.group/v1
 id: shop
 kind: service
