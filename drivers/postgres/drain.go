@@ -96,7 +96,7 @@ const aheadFor = 5 * time.Second
 // else what is in memory goes to disk while writes go on, so that the server has
 // little left to do when it stops.
 func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
@@ -104,6 +104,7 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	if vetoes := d.vetoes(ctx, ref, p, r); len(vetoes) > 0 {
 		return drivers.Result{}, ref.Wrap("prepare", inTheWay(vetoes))
 	}
+	warning := d.checkArchiver(ctx, ref, p)
 	began := time.Now()
 	soon, cancel := context.WithTimeout(ctx, aheadFor)
 	defer cancel()
@@ -113,7 +114,7 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	}); err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
-	return drivers.Result{Address: r.Address(ref.Host), Message: fmt.Sprintf("checkpoint in %v", time.Since(began).Round(time.Millisecond))}, nil
+	return drivers.Result{Address: r.Address(ref.Host), Message: fmt.Sprintf("checkpoint in %v", time.Since(began).Round(time.Millisecond)) + warning}, nil
 }
 
 func inTheWay(vetoes []string) error {
@@ -127,7 +128,7 @@ const openQuery = `FROM pg_stat_activity WHERE backend_type = 'client backend' A
 // open now have ended. New work is the routers' to hold: a server cannot refuse
 // it without failing it. What must not be cut off is named, and refuses the drain.
 func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("drain", err)
 	}

@@ -1,227 +1,217 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"os"
-	"path"
-	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
+	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/pglogin"
-	"github.com/forestall/forestall/internal/procset"
 )
 
-// Drill implements drivers.Driver: a copy of the resource's own data, which
-// nobody but us can reach and which reaches nobody, is promoted, writes, and is
-// removed. So the data can be recovered and promoted, by this version, here.
+// errNewTablespace means that the copy would replay a CREATE TABLESPACE. The record
+// holds an absolute path, so the copy would write to the real tablespace.
+var errNewTablespace = errors.New("a tablespace was created after the last checkpoint; repeat the drill after the next one")
+
+// isolation returns the settings that keep a scratch server from affecting anything
+// outside its data directory. They go on the command line to override ALTER SYSTEM.
+func isolation() [][2]string {
+	return [][2]string{
+		// No clients and no replication.
+		{"listen_addresses", ""},
+		{"primary_conninfo", ""},
+		{"primary_slot_name", ""},
+		{"synchronous_standby_names", ""},
+		// No access to the WAL archive.
+		{"archive_mode", "off"},
+		{"restore_command", ""},
+		{"archive_cleanup_command", ""},
+		// No subscriptions, job schedulers or other background workers. Only a server
+		// without hot standby may have fewer workers than its primary.
+		{"hot_standby", "off"},
+		{"max_worker_processes", "0"},
+		{"max_logical_replication_workers", "0"},
+		{"autovacuum", "off"},
+		// No shared files.
+		{"external_pid_file", "external.pid"},
+		{"logging_collector", "off"},
+		{"log_destination", "stderr"},
+		{"log_min_messages", "warning"},
+		{"log_line_prefix", ""},
+		{"log_error_verbosity", "default"},
+		{"lc_messages", "C"},
+		// Little of the memory that the real server needs.
+		{"shared_buffers", "128MB"},
+		{"huge_pages", "off"},
+	}
+}
+
+// Drill implements drivers.Driver. It copies the resource's data, promotes the copy in
+// isolation, commits a write and removes the copy. This proves that the data can be
+// recovered and promoted on this node.
 func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("drill", err)
 	}
-	p := placeOf(ref)
-	clear := func(ctx context.Context) error {
-		return errors.Join(Stop(ctx, p.Drill().String()), os.RemoveAll(p.Drill().String()))
+	p, began := placeOf(ref), time.Now()
+	outcome, err := d.rehearse(ctx, ref, p, r)
+	if errors.Is(err, errNewTablespace) && replayCheckpoint(ctx, ref, p, r) == nil {
+		outcome, err = d.rehearse(ctx, ref, p, r)
 	}
-	if err := clear(ctx); err != nil { // of one that was cut short
-		return drivers.Result{}, ref.Wrap("drill", err)
-	}
-	began := time.Now()
-	said, err := d.rehearse(ctx, ref, p, r)
-	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-	defer cancel()
-	err = errors.Join(err, clear(after))
+	err = errors.Join(err, p.clearDrill(ctx))
+	d.launched.delete(place{p.Drill()})
 	return drivers.Result{
 		Address: r.Address(ref.Host),
-		Message: fmt.Sprintf("%s; all removed after %v", said, time.Since(began).Round(time.Millisecond)),
+		Message: fmt.Sprintf("%s; copy removed after %v", outcome, time.Since(began).Round(time.Millisecond)),
 	}, ref.Wrap("drill", err)
 }
 
-func (d *Driver) rehearse(ctx context.Context, ref drivers.Ref, p place, r record) (string, error) {
-	if !p.exists() || r.Rewinding {
-		return "", fmt.Errorf("there is no whole data in %s: %w", p.Data(), forestall.ErrRefused)
+// clearDrill stops and removes the scratch server, even if ctx has ended.
+func (p place) clearDrill(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	scratch := place{p.Drill()}
+	// Unlike a kill, an immediate shutdown frees the server's shared memory segments.
+	if q, ok := scratch.server(); ok && q.Signal(syscall.SIGQUIT) == nil {
+		soon, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		if q.Ended(soon) == nil {
+			q.Reap()
+		}
 	}
-	aside := ref
-	aside.Dir, aside.MinPosition = p.Drill().String(), forestall.Position{}
-	aside.Resource += "+drill" // no resource can be called so
+	return errors.Join(Stop(ctx, scratch.String()), os.RemoveAll(scratch.String()))
+}
+
+func (d *Driver) rehearse(ctx context.Context, ref drivers.Ref, p place, r record) (string, error) {
+	if err := p.clearDrill(ctx); err != nil {
+		return "", err
+	}
+	if !p.exists() || r.Rewinding {
+		return "", fmt.Errorf("%s is not a complete data directory; provision the resource first: %w", p.Data(), forestall.ErrRefused)
+	}
+	scratch, aside := place{p.Drill()}, ref
+	aside.Dir, aside.MinPosition = scratch.String(), forestall.Position{}
+	aside.Resource += "+drill" // not a valid resource ID, so it cannot collide
 	copied, err := book.Admit(aside)
 	if err != nil {
 		return "", err
 	}
-	if err := copied.change(place{p.Drill()}, func(c *record) { c.Port, c.OwnData = r.Port, true }); err != nil { // a socket of its own
+	if err := copied.change(scratch, func(c *record) { c.Port, c.OwnData = r.Port, true }); err != nil {
 		return "", err
 	}
-	bytes, err := d.clone(ctx, ref, p, r, place{p.Drill()})
+	ref.Report(10, "copying the data directory")
+	size, err := d.clone(ctx, ref, p, r, scratch)
 	if err != nil {
-		return "", fmt.Errorf("copy the data aside: %w", err)
+		return "", fmt.Errorf("copy the data directory: %w", err)
 	}
-	if err := d.start(ctx, aside, place{p.Drill()}, &copied, mode{drill: true}); err != nil {
+	if err := d.launchCopy(ctx, aside, scratch, &copied); err != nil {
 		return "", err
 	}
-	at, err := d.promote(ctx, aside, place{p.Drill()}, &copied, mode{drill: true})
+	done, err := d.promoteWithoutSession(ctx, aside, scratch, &copied, mode{drill: true})
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("a copy of %s was promoted and wrote at %s", bytes, at), nil
+	return fmt.Sprintf("a copy of %s was promoted and committed a write at %s", size, done.position), nil
 }
 
-// clone copies the data of p into to. The copy of a running server is a base
-// backup, by the functions that make one: consistent without stopping it. Where
-// the file system can share blocks it costs no space.
-func (d *Driver) clone(ctx context.Context, ref drivers.Ref, p place, r record, to place) (forestall.Bytes, error) {
-	a, err := accountOf(ref.Spec.Postgres)
-	if err != nil {
-		return 0, err
-	}
-	size, err := sizeOf(procset.Resolved(p.Data()))
-	if err != nil {
-		return 0, err
-	}
-	var fsys unix.Statfs_t
-	if err := unix.Statfs(p.String(), &fsys); err != nil {
-		return 0, err
-	}
-	if spare := int64(fsys.Bavail) * fsys.Bsize; int64(size)+int64(size)/4 > spare {
-		return 0, fmt.Errorf("%s are needed and a quarter more, %s are free: %w", size, forestall.Bytes(spare), forestall.ErrRefused)
-	}
-	if err := os.Mkdir(to.Data(), 0o700); err != nil {
-		return 0, err
-	}
-	if err := a.Own(to.Data()); err != nil {
-		return 0, err
-	}
-	if _, runs := p.server(); !runs {
-		return size, copyTree(ctx, p.Data(), to.Data(), a, nil)
-	}
-	c, err := here(ctx, ref, p, r.Port)
-	if err != nil {
-		return 0, err
-	}
-	defer pglogin.Close(c) // which ends the backup, if it has not ended
-	if _, err := c.Exec(ctx, "SELECT pg_backup_start('forestall drill', true)"); err != nil {
-		return 0, err
-	}
-	// The log last: it must reach the end of the backup. The control file after
-	// the data, for a standby's says how far it must be replayed.
-	late := func(name string) bool { return name == "pg_wal" || name == "global/pg_control" }
-	if err := copyTree(ctx, p.Data(), to.Data(), a, late); err != nil {
-		return 0, err
-	}
-	if err := copyTree(ctx, p.Data(), to.Data(), a, func(name string) bool { return name != "global" && name != "global/pg_control" }); err != nil {
-		return 0, err
-	}
-	var label, tablespaces string
-	if err := c.QueryRow(ctx, "SELECT labelfile, coalesce(spcmapfile, '') FROM pg_backup_stop(false)").Scan(&label, &tablespaces); err != nil {
-		return 0, err
-	}
-	if err := a.Write(to.Data(), "backup_label", []byte(label)); err != nil {
-		return 0, err
-	}
-	return size, copyTree(ctx, p.Data(), to.Data(), a, func(name string) bool { return name != "pg_wal" && !strings.HasPrefix(name, "pg_wal/") })
-}
-
-// notCopied are files of the running server, or of its ties to others.
-func notCopied(name string) bool {
-	switch name {
-	case "postmaster.pid", "postmaster.opts", "backup_label", "tablespace_map", promoteFile:
-		return true
-	}
-	return strings.HasPrefix(name, "pg_replslot/") || strings.HasPrefix(name, "base/pgsql_tmp/") || strings.HasSuffix(name, ".new")
-}
-
-// copyTree copies what skip does not name. Both ends are held as roots: the
-// account may put a link anywhere in its data, and we may be root. Files that
-// vanish meanwhile are those that replay brings back or takes away.
-func copyTree(ctx context.Context, from, to string, a owned.Account, skip func(string) bool) error {
-	source, err := os.OpenRoot(from)
+func (d *Driver) launchCopy(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+	s, err := d.prepareStart(ctx, ref, p, r, mode{drill: true})
 	if err != nil {
 		return err
 	}
-	defer source.Close() //nolint:errcheck // only read
-	target, err := os.OpenRoot(to)
-	if err != nil {
+	if err := d.checkReplayIsContained(ctx, ref, p, s.account); err != nil {
 		return err
 	}
-	defer target.Close() //nolint:errcheck // its files are closed one by one
-	return fs.WalkDir(source.FS(), ".", func(name string, e fs.DirEntry, err error) error {
-		switch {
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case errors.Is(err, fs.ErrNotExist), err == nil && name == ".":
-			return nil
-		case err != nil:
-			return err
-		case notCopied(name), skip != nil && skip(name):
-			if e.IsDir() {
-				return fs.SkipDir
-			}
-			return nil
-		case e.IsDir():
-			if err := target.Mkdir(name, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-				return err
-			}
-			if a.SwitchTo {
-				return target.Lchown(name, a.UID, a.GID)
-			}
-			return nil
-		case e.Type().IsRegular():
-			return copyFile(source, target, name, a)
-		case path.Dir(name) == "pg_tblspc":
-			return fmt.Errorf("it has tablespaces outside its directory, which a drill does not copy: %w", forestall.ErrRefused)
-		}
-		return nil // sockets and the like
+	overrides := slices.Concat(s.required.above(s.configured), isolation(), [][2]string{
+		{"port", strconv.Itoa(r.Port)},
+		{"unix_socket_directories", "../run"},
+		{"ssl", "off"},
+		{"allow_in_place_tablespaces", "on"},
+		{"hba_file", p.At("conf", "pg_hba.conf")},
+		{"ident_file", p.At("conf", "pg_ident.conf")},
 	})
-}
-
-func copyFile(source, target *os.Root, name string, a owned.Account) error {
-	in, err := source.Open(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
+	major, err := p.major()
 	if err != nil {
 		return err
 	}
-	defer in.Close() //nolint:errcheck // only read
-	out, err := target.OpenFile(name, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+	if major >= 17 {
+		overrides = append(overrides, [2]string{"event_triggers", "off"}) // login triggers run user code
+	}
+	return d.launch(ref, p, *r, s.account, overrides)
+}
+
+// checkReplayIsContained reads the WAL that the copy in p will replay, and returns
+// errNewTablespace if that would reach outside the copy.
+func (d *Driver) checkReplayIsContained(ctx context.Context, ref drivers.Ref, p place, a owned.Account) error {
+	c, err := d.control(ctx, ref, p)
 	if err != nil {
 		return err
 	}
-	if unix.IoctlFileClone(int(out.Fd()), int(in.Fd())) != nil { // no shared blocks here
-		_, err = io.Copy(out, in)
-	}
-	if err == nil && a.SwitchTo {
-		err = out.Chown(a.UID, a.GID)
-	}
-	return errors.Join(err, out.Close())
-}
-
-func sizeOf(dir string) (forestall.Bytes, error) {
-	var n int64
-	err := filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-		if err != nil || e.IsDir() {
-			return err
-		}
-		st, err := e.Info()
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-		if err == nil {
-			n += st.Size()
-		}
+	start, err := p.backupStart()
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
+	}
+	wal, err := openWAL(p, a, c.SegmentSize)
+	if err != nil {
+		return err
+	}
+	found := false
+	end, err := wal.scan(ctx, cmp.Or(start, c.Redo), func(kind recordType, _ uint64) bool {
+		found = kind == createTablespace
+		return !found
 	})
-	return forestall.Bytes(n), err
+	switch err = errors.Join(err, wal.close()); {
+	case err != nil:
+		return err
+	case found:
+		return errNewTablespace
+	case end <= c.Checkpoint.Offset || end < c.Recovered.Offset:
+		return fmt.Errorf("the copy's WAL ends at %s, before the data is consistent; a segment is damaged or was recycled during the copy", forestall.Position{Timeline: wal.timeline(end), Offset: end})
+	}
+	return nil
+}
+
+// backupStart returns the LSN at which backup_label has replay start.
+func (p place) backupStart() (uint64, error) {
+	label, err := readInside(p.Data(), "backup_label")
+	if err != nil {
+		return 0, err
+	}
+	_, rest, _ := strings.Cut(string(label), "START WAL LOCATION: ")
+	lsn, _, _ := strings.Cut(rest, " ")
+	return parseLSN(lsn)
+}
+
+// replayCheckpoint has the primary write a checkpoint and waits until the standby in p
+// has replayed it. The next copy of the standby then starts from that checkpoint.
+func replayCheckpoint(ctx context.Context, ref drivers.Ref, p place, r record) error {
+	standby, err := here(ctx, ref, p, r.Port)
+	if err != nil {
+		return err
+	}
+	defer pglogin.Close(standby)
+	primary, err := there(ctx, ref, r.Source, false)
+	if err != nil {
+		return err
+	}
+	defer pglogin.Close(primary)
+	if _, err := primary.Exec(ctx, "CHECKPOINT"); err != nil {
+		return err
+	}
+	var lsn uint64
+	if err := primary.QueryRow(ctx, "SELECT (checkpoint_lsn - '0/0')::bigint FROM pg_control_checkpoint()").Scan(&lsn); err != nil {
+		return err
+	}
+	_, err = awaitReplay(ctx, standby, p, seen{}, func(s seen) bool { return s.data.Replayed.Offset > lsn })
+	return err
 }

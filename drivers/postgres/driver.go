@@ -14,11 +14,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/pglogin"
 	"github.com/forestall/forestall/internal/procset"
 )
 
@@ -33,10 +35,20 @@ type Driver struct {
 	gate  string // the recovery_end_command
 	watch owned.Watch
 	lines lines
+
+	archiverPatience time.Duration
+	logins           pglogin.Opener
+	versions         memo[string, int]    // by the fileStamp of the postgres binary
+	handoffs         memo[string, func()] // ends the WAL handoff at an address
+	launched         memo[place, procset.Proc]
+	backlogs         memo[place, backlog]
+	reloads          memo[place, reloaded]
 }
 
 // New makes the driver.
-func New(cfg Config) *Driver { return &Driver{cfg: cfg, gate: gate} }
+func New(cfg Config) *Driver {
+	return &Driver{cfg: cfg, gate: gate, archiverPatience: archiverPatience}
+}
 
 // Describe implements drivers.Driver. It can prove a fence: what keeps a writer
 // from coming back is in its data directory, and whether it is there is
@@ -68,12 +80,19 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	for _, name := range tools {
 		path := filepath.Join(p.BinDir, name)
 		if _, err := exec.LookPath(path); err != nil {
-			faults.Add("postgres.bin_dir", p.BinDir, "install PostgreSQL 15 on this node, or name the directory of %s", name)
+			faults.Add("postgres.bin_dir", p.BinDir, "install PostgreSQL %d to %d on this node and set this to the directory that contains %s", oldestVersion, newestVersion, name)
 			break
 		}
 	}
 	if _, err := accountOf(p); err != nil {
 		faults.Add("postgres.os_user", p.OSUser, "use a user of this node other than root: %v", err)
+	}
+	if faults.Err() == nil {
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		if _, err := d.binaryVersion(ctx, spec); err != nil {
+			faults.Add("postgres.bin_dir", p.BinDir, "%v", err)
+		}
 	}
 	if p.PasswordFile != "" {
 		if _, err := os.Stat(p.PasswordFile); err != nil {
@@ -107,7 +126,7 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 // and has said so in its data. It refuses when ref.MinPosition was not replayed,
 // and where nothing was provisioned: an empty database is never made on the way.
 func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("activate", err)
 	}
@@ -120,26 +139,43 @@ func (d *Driver) write(ctx context.Context, ref drivers.Ref, r record) (drivers.
 	began, p := time.Now(), placeOf(ref)
 	found, ran := p.server()
 	at, err := d.upAndPromote(ctx, ref, p, &r)
-	if err != nil && ran && !errors.Is(err, forestall.ErrRefused) && d.ends(ctx, ref, p, r.Port, found) {
-		// The promotion of an order that was cut short had no permit any more, which
-		// ended the server in the middle of ours.
+	if !ran && err != nil && strings.Contains(p.lastWords(), "insufficient parameter settings") {
+		found, ran = d.launched.get(p)
+	}
+	if err != nil && ran && !errors.Is(err, forestall.ErrRefused) && !errors.Is(err, forestall.ErrStaleEpoch) && d.ends(ctx, ref, p, r.Port, found) {
+		// The server exits if an interrupted promotion finds its permit gone, or if the
+		// last of the WAL raises a limit. A new start repairs both.
 		at, err = d.upAndPromote(ctx, ref, p, &r)
 	}
-	res := drivers.Result{Address: r.Address(ref.Host), Position: at}
+	res := drivers.Result{Address: r.Address(ref.Host), Position: at.position}
 	if err != nil {
 		return res, err
 	}
-	res.Message = fmt.Sprintf("writes as epoch %d at %s after %v", ref.Epoch, at, time.Since(began).Round(time.Millisecond))
+	res.Message = fmt.Sprintf("primary for epoch %d at %s after %v%s", ref.Epoch, at.position, time.Since(began).Round(time.Millisecond), at.note)
 	return res, nil
 }
 
-func (d *Driver) upAndPromote(ctx context.Context, ref drivers.Ref, p place, r *record) (forestall.Position, error) {
-	if _, runs := p.server(); !runs {
-		if err := d.start(ctx, ref, p, r, mode{}); err != nil {
-			return forestall.Position{}, err
+// upAndPromote starts the server if necessary and promotes it.
+func (d *Driver) upAndPromote(ctx context.Context, ref drivers.Ref, p place, r *record) (promotion, error) {
+	q, runs := p.server()
+	if !runs {
+		if err := d.lowerLimits(ctx, ref, p, r); err != nil {
+			return promotion{}, err
 		}
 	}
-	return d.promote(ctx, ref, p, r, mode{})
+	for runs = runs && !lowering(q); ; runs = false {
+		if !runs {
+			if err := d.recoverData(ctx, ref, p, r); errors.Is(err, errNoHotStandby) {
+				return d.promoteWithoutSession(ctx, ref, p, r, mode{})
+			} else if err != nil {
+				return promotion{}, err
+			}
+		}
+		done, err := d.promote(ctx, ref, p, r, mode{})
+		if !errors.Is(err, errRestarted) && (!runs || !errors.Is(err, errNoSession)) {
+			return done, err
+		}
+	}
 }
 
 // ends waits until q, whose server has just failed us, has ended, and reports
@@ -165,7 +201,7 @@ func (d *Driver) ends(ctx context.Context, ref drivers.Ref, p place, port int, q
 // Restart implements drivers.Driver: a writer becomes one again, by a new
 // promotion; anything else comes back as the standby that it was.
 func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("restart", err)
 	}
@@ -178,6 +214,7 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	res := drivers.Result{Address: r.Address(ref.Host), Message: "runs as a standby"}
 	if s, lerr := look(ctx, ref, p, r.Port); err == nil && lerr == nil {
 		res.Position = s.data.Replayed
+		_, err = d.raiseLimits(ctx, ref, p, &r, s)
 	}
 	return res, ref.Wrap("restart", err)
 }
@@ -185,7 +222,7 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 // Fence implements drivers.Driver. The final position is known after a graceful
 // fence of a writer that was not cut short.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("fence", err)
 	}
@@ -206,13 +243,18 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	}); err != nil {
 		return res, ref.Wrap("fence", err)
 	}
+	if r.Fenced && ref.How == forestall.AtOnce && p.exists() {
+		d.offerWAL(ref, p, res.Address)
+	}
 	why := ""
-	if p.exists() {
+	if _, shutDown, err := p.controlHeader(); err == nil && !shutDown {
+		why = " (no clean shutdown)"
+	} else if p.exists() {
 		switch c, err := d.control(ctx, ref, p); {
 		case err != nil:
 			why = fmt.Sprintf(" (%v)", err)
 		case c.cleanWriter():
-			res.Position = c.Checkpoint
+			res.Position, why = c.Checkpoint, p.archiveWarning()
 		default:
 			why = fmt.Sprintf(" (it was %s)", c.State)
 		}
@@ -271,6 +313,10 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (said string, err 
 	if r.OwnData || r.Adopted != nil { // an adopted one's is only a link
 		paths = append([]string{p.Data()}, paths...)
 	}
+	d.endHandoff(r.Address(ref.Host))
+	d.launched.delete(p)
+	d.backlogs.delete(p)
+	d.reloads.delete(p)
 	return said, book.Remove(p.Place, paths...)
 }
 

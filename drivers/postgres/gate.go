@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/procset"
 )
 
 // promoteFile is where a server looks when it gets SIGUSR1.
@@ -43,53 +44,118 @@ func dropPermits(p place) error {
 	return err
 }
 
-// promote makes the running standby the writer and returns when it has
-// committed a write of its own that says so. It may be cut short anywhere and
-// repeated; a server that is the writer already only writes.
-func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *record, m mode) (forestall.Position, error) {
-	c, err := d.lines.open(ctx, ref, p, r.Port)
-	if err != nil { // it may be coming up, by an order that was cut short
-		if err = d.answering(ctx, ref, p, r.Port); err == nil {
-			c, err = here(ctx, ref, p, r.Port)
+var (
+	errNoSession = errors.New("cannot connect to the server")
+	errRestarted = errors.New("the standby was restarted with higher limits")
+)
+
+// replayPatience is how long a promotion waits for a replay that makes no progress.
+const replayPatience = 2 * time.Second
+
+// promotion is the outcome of a promotion.
+type promotion struct {
+	position forestall.Position
+	note     string // appended to the task's message
+}
+
+// promoteWithoutSession promotes a server that admits no session during recovery. The
+// position is checked against the WAL on disk. The epoch in the data can be read only
+// afterwards; the lease and the epoch in the state file are checked before, as always.
+func (d *Driver) promoteWithoutSession(ctx context.Context, ref drivers.Ref, p place, r *record, m mode) (promotion, error) {
+	a, err := accountOf(ref.Spec.Postgres)
+	if err != nil {
+		return promotion{}, err
+	}
+	// A postmaster discards a promotion request made before it responds to clients.
+	err = d.awaitServer(ctx, ref, p, r.Port, func(refusal error, _ []procset.Proc) error {
+		if starting(refusal) {
+			return errNoHotStandby
+		}
+		return nil
+	})
+	if err == nil {
+		return d.promote(ctx, ref, p, r, m)
+	}
+	if !errors.Is(err, errNoHotStandby) {
+		return promotion{}, err
+	}
+	if ref.MinPosition.Known() {
+		end, err := d.endOfWAL(ctx, ref, p, 0)
+		if err != nil {
+			return promotion{}, err
+		}
+		if end.Less(ref.MinPosition) {
+			return promotion{}, fmt.Errorf("%w: its WAL ends at %s, required %s: %w", errTooFew, end, ref.MinPosition, forestall.ErrRefused)
 		}
 	}
+	err = d.open(ctx, ref, p, r, a, m, func(recovering *bool) error {
+		if err := d.awaitServer(ctx, ref, p, r.Port, func(error, []procset.Proc) error { return nil }); err != nil {
+			return err
+		}
+		c, err := here(ctx, ref, p, r.Port)
+		if err != nil {
+			return err
+		}
+		defer pglogin.Close(c)
+		return c.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(recovering)
+	})
 	if err != nil {
-		return forestall.Position{}, err
+		return promotion{}, err
+	}
+	done, err := d.promote(ctx, ref, p, r, m)
+	if errors.Is(err, forestall.ErrStaleEpoch) {
+		err = errors.Join(err, d.stop(ctx, p, 0), r.change(p, func(r *record) { r.Writer, r.Fenced = false, true }))
+	}
+	return done, err
+}
+
+// promote makes the running standby the primary and returns when it has committed its
+// epoch. It can be interrupted and repeated; on a primary it only commits the epoch.
+func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *record, m mode) (done promotion, err error) {
+	c, err := d.lines.open(ctx, ref, p, r.Port)
+	if err != nil {
+		return done, fmt.Errorf("%w: %w", errNoSession, err)
 	}
 	defer pglogin.Close(c)
 	standby := false
 	if err := c.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&standby); err != nil {
-		return forestall.Position{}, err
+		return done, err
 	}
 	if err := newer(ctx, c, ref); err != nil {
-		return forestall.Position{}, err
+		return done, err
 	}
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
-		return forestall.Position{}, err
+		return done, err
 	}
 	if !standby { // it is ordered to be what it is, as an adopted one was before
 		if err := r.change(p, func(r *record) { r.Writer = true }); err != nil {
-			return forestall.Position{}, err
+			return done, err
 		}
 	}
 	if standby {
-		if err := d.replayed(ctx, ref, p, c); err != nil {
-			return forestall.Position{}, err
+		s, err := d.replayed(ctx, ref, p, r, c)
+		if err != nil {
+			return done, err
 		}
-		if err := d.open(ctx, ref, p, r, a, m, c); err != nil {
-			return forestall.Position{}, err
+		if ref.Source != "" && !ref.MinPosition.Known() && !r.Writer {
+			done.note = d.fetchWAL(ctx, ref, p, c, s)
+		}
+		if err := d.open(ctx, ref, p, r, a, m, func(recovering *bool) error {
+			return c.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(recovering)
+		}); err != nil {
+			return done, err
 		}
 	}
 	if _, err := os.Lstat(filepath.Join(p.Data(), standbySignal)); err != nil {
-		return forestall.Position{}, fmt.Errorf("the writer is unfenceable: %s is not in its data directory (%w)", standbySignal, err)
+		return done, fmt.Errorf("the writer is unfenceable: %s is not in its data directory (%w)", standbySignal, err)
 	}
 	// From here on it may be started by any means again. Our write need not wait
 	// for that to be on disk.
 	disarmed := make(chan error, 1)
 	go func() { disarmed <- errors.Join(d.configure(ref, p, *r, a, m), reload(p)) }()
-	at, err := stamp(ctx, c, ref)
-	return at, errors.Join(err, <-disarmed)
+	done.position, err = stamp(ctx, c, ref)
+	return done, errors.Join(err, <-disarmed)
 }
 
 // open lets the server through the gate: the configuration in which no start
@@ -97,7 +163,7 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 // it leaves recovery is waited for.
 //
 // From here on a restart makes it a writer: that is its role by this order.
-func (d *Driver) open(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, m mode, c *pgx.Conn) (err error) {
+func (d *Driver) open(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, m mode, poll func(recovering *bool) error) (err error) {
 	m.armed = true
 	writer := *r
 	writer.Writer = true
@@ -134,7 +200,7 @@ func (d *Driver) open(ctx context.Context, ref drivers.Ref, p place, r *record, 
 	}
 	for {
 		standby := true
-		if err := c.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&standby); err != nil {
+		if err := poll(&standby); err != nil {
 			return fmt.Errorf("promotion: %w; its log says: %s", err, p.lastWords())
 		}
 		if !standby {
@@ -148,37 +214,42 @@ func (d *Driver) open(ctx context.Context, ref drivers.Ref, p place, r *record, 
 
 // replayed waits until the standby has replayed ref.MinPosition and can be
 // promoted, for as long as it goes on; it refuses when that is not to be had.
-func (d *Driver) replayed(ctx context.Context, ref drivers.Ref, p place, c *pgx.Conn) error {
+func (d *Driver) replayed(ctx context.Context, ref drivers.Ref, p place, r *record, c *pgx.Conn) (seen, error) {
 	var was forestall.Position
 	since := time.Now()
 	for {
 		s, err := lookBy(ctx, c, p)
 		if err != nil {
-			return err
+			return s, err
+		}
+		if restarted, err := d.raiseLimits(ctx, ref, p, r, s); restarted {
+			return s, errRestarted // the caller starts over, and meets any error again
+		} else if err != nil {
+			return s, err
 		}
 		enough := !s.data.Replayed.Less(ref.MinPosition)
 		switch {
 		case enough && s.holed == "":
-			return nil
+			return s, nil
 		case enough && s.status == "":
 			// Nobody fills it any more, and an older timeline's file has all that was
 			// replayed: what only this file would have, nobody here ever read.
 			d.cfg.Log.Warn("setting a segment aside of which only the beginning came", "group", ref.Group, "resource", ref.Resource, "epoch", ref.Epoch, "reason", s.holed)
 			file := filepath.Join(p.Data(), "pg_wal", s.holed)
 			if err := os.Rename(file, file+".partial"); err != nil { // as PostgreSQL calls such files, and leaves them alone
-				return err
+				return s, err
 			}
 			continue
 		}
 		if s.data.Replayed != was {
 			was, since = s.data.Replayed, time.Now()
 		}
-		if s.idle && s.data.Source == "" || time.Since(since) > 2*time.Second {
-			return fmt.Errorf("%w: replayed %s, needed %s: %w", errTooFew, s.data.Replayed, ref.MinPosition, forestall.ErrRefused)
+		if s.idle && s.data.Source == "" || time.Since(since) > replayPatience {
+			return s, fmt.Errorf("%w: replayed %s, needed %s: %w", errTooFew, s.data.Replayed, ref.MinPosition, forestall.ErrRefused)
 		}
 		ref.Report(30, fmt.Sprintf("replayed %s, needed %s", s.data.Replayed, ref.MinPosition))
 		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
-			return fmt.Errorf("replayed %s, needed %s: %w", s.data.Replayed, ref.MinPosition, err)
+			return s, fmt.Errorf("replayed %s, needed %s: %w", s.data.Replayed, ref.MinPosition, err)
 		}
 	}
 }

@@ -19,10 +19,11 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
 	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/pgtest"
 	"github.com/forestall/forestall/internal/procset"
 )
 
-const binDir = "/usr/lib/postgresql/15/bin"
+var binDir = pgtest.BinDir()
 
 // limit is how long any one step may take on a busy machine.
 const limit = time.Minute
@@ -36,7 +37,7 @@ func newBench(tb testing.TB) *bench {
 	b.Use(tb, forestall.GroupSpec{
 		ID: "orders", Kind: forestall.Database, Driver: "postgres", Home: "east",
 		Postgres: &forestall.PostgresSpec{
-			PasswordFile: b.Secret(tb, "secret", "cafe:\\' au lait"), CopyRate: 1 << 30,
+			BinDir: binDir, PasswordFile: b.Secret(tb, "secret", "cafe:\\' au lait"), CopyRate: 1 << 30,
 			Settings: map[string]string{"shared_buffers": "16MB", "max_prepared_transactions": "4"},
 		},
 	})

@@ -30,12 +30,15 @@ func hexPosition(timeline, lsn string) (forestall.Position, error) {
 
 // seen is what one look at a running server told.
 type seen struct {
-	version string
-	status  string // of the WAL receiver, such as streaming; empty: there is none
-	idle    bool   // recovery waits for more log
-	again   bool   // it receives once more a segment that it has replayed
-	holed   string // the file in which its last record should be, and is not; empty: none
-	data    forestall.DataState
+	version     string
+	status      string // of the WAL receiver, such as streaming; empty: there is none
+	idle        bool   // recovery waits for more log
+	again       bool   // it receives once more a segment that it has replayed
+	holed       string // the file in which its last record should be, and is not; empty: none
+	paused      bool   // replay is paused
+	archives    bool   // archive_mode is always
+	segmentSize uint64
+	data        forestall.DataState
 }
 
 const lookQuery = `SELECT pg_is_in_recovery(), current_setting('server_version'), pg_size_bytes(current_setting('wal_segment_size')),
@@ -44,7 +47,8 @@ const lookQuery = `SELECT pg_is_in_recovery(), current_setting('server_version')
 	coalesce(pg_last_wal_receive_lsn(), '0/0')::text,
 	coalesce(r.status, ''), coalesce(r.sender_host, ''), coalesce(r.sender_port, 0), coalesce(r.latest_end_lsn, '0/0')::text,
 	coalesce(extract(epoch FROM now() - pg_last_xact_replay_timestamp()), 0)::float8,
-	coalesce((SELECT bool_or(wait_event IN ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream')) FROM pg_stat_activity WHERE backend_type = 'startup'), false)
+	coalesce((SELECT bool_or(wait_event IN ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream')) FROM pg_stat_activity WHERE backend_type = 'startup'), false),
+	CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() ELSE false END, current_setting('archive_mode') = 'always'
 	FROM (SELECT) one LEFT JOIN pg_stat_wal_receiver r ON true`
 
 // waitsQuery is asked of a writer only: a new session plans each of these views
@@ -73,10 +77,11 @@ func lookBy(ctx context.Context, c *pgx.Conn, p place) (seen, error) {
 		senderPort                     int
 		behind                         float64
 	)
-	err := c.QueryRow(ctx, lookQuery).Scan(&recovering, &s.version, &size, &timeline, &at, &got, &s.status, &sender, &senderPort, &end, &behind, &s.idle)
+	err := c.QueryRow(ctx, lookQuery).Scan(&recovering, &s.version, &size, &timeline, &at, &got, &s.status, &sender, &senderPort, &end, &behind, &s.idle, &s.paused, &s.archives)
 	if err != nil {
 		return s, err
 	}
+	s.segmentSize = size
 	if !recovering {
 		s.data.Role = forestall.RoleWriter
 		if s.data.Replayed, err = hexPosition(timeline, at); err != nil {
@@ -147,8 +152,6 @@ func holed(wal string, files []string, at, size uint64) string {
 	}
 	return ""
 }
-
-const pageSize = 8 << 10 // of the log, as Debian builds it
 
 // pageWritten reports whether the page of the log at offset has a header.
 func pageWritten(path string, offset int64) (written, known bool) {
@@ -233,6 +236,8 @@ func judge(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p place, r record,
 		why = "it was ordered to write and does not yet"
 	case r.Source == "" && r.Fenced:
 		why = "it was a writer and is fenced: it needs a source"
+	case s.paused:
+		why = "WAL replay is paused, by pg_wal_replay_pause() or because the primary has a higher max_connections or similar limit; resume the replay or restart the standby"
 	case r.Source == "":
 	case s.data.Source == "":
 		why = fmt.Sprintf("it receives nothing from %s (%s): %s", r.Source, orNone(s.status), p.lastWords())

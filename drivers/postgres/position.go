@@ -25,41 +25,6 @@ func parseLSN(s string) (uint64, error) {
 	return h<<32 | l, nil
 }
 
-// control is what pg_controldata says of a data directory.
-type control struct {
-	System     string // identifier of the database system, shared by all its copies
-	State      string
-	Checkpoint forestall.Position // where the last checkpoint's record begins
-	Recovered  forestall.Position // a stopped standby has replayed at least to here
-	Hints      bool               // wal_log_hints or checksums: pg_rewind can work
-}
-
-// cleanWriter reports whether the server was shut down as a writer: its last
-// checkpoint is then the end of its log.
-func (c control) cleanWriter() bool { return c.State == "shut down" }
-
-func parseControl(out string) (control, error) {
-	f := map[string]string{}
-	for line := range strings.Lines(out) {
-		if name, value, ok := strings.Cut(line, ":"); ok {
-			f[name] = strings.TrimSpace(value)
-		}
-	}
-	c := control{System: f["Database system identifier"], State: f["Database cluster state"]}
-	var err error
-	if c.Checkpoint, err = parsePosition(f["Latest checkpoint's TimeLineID"], f["Latest checkpoint location"]); err != nil {
-		return c, fmt.Errorf("pg_controldata: %w", err)
-	}
-	if c.Recovered, err = parsePosition(f["Min recovery ending loc's timeline"], f["Minimum recovery ending location"]); err != nil {
-		return c, fmt.Errorf("pg_controldata: %w", err)
-	}
-	c.Hints = f["wal_log_hints setting"] == "on" || f["Data page checksum version"] != "0" && f["Data page checksum version"] != ""
-	if c.System == "" || c.State == "" {
-		return c, fmt.Errorf("pg_controldata said nothing of the system")
-	}
-	return c, nil
-}
-
 func parsePosition(timeline, lsn string) (forestall.Position, error) {
 	n, err := strconv.ParseUint(timeline, 10, 32)
 	if err != nil {

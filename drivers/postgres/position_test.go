@@ -134,8 +134,16 @@ Minimum recovery ending location:     0/0
 Min recovery ending loc's timeline:   0
 wal_log_hints setting:                off
 Data page checksum version:           1
+Latest checkpoint's REDO location:    0/10
+Bytes per WAL segment:                16777216
+max_connections setting:              100
+max_worker_processes setting:         8
+max_wal_senders setting:              10
+max_prepared_xacts setting:           2
+max_locks_per_xact setting:           64
 `)
 	want := control{System: "7711502668926362421", State: "shut down", Checkpoint: forestall.Position{Timeline: 3, Offset: 10<<32 + 0x1500718}, Hints: true}
+	want.Redo, want.SegmentSize, want.Limits = 16, 16<<20, limits{100, 8, 10, 2, 64}
 	if d := cmp.Diff(want, c, cmp.AllowUnexported(control{})); d != "" || err != nil || !c.cleanWriter() {
 		t.Error(err, d)
 	}

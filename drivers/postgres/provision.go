@@ -28,7 +28,7 @@ import (
 // source, a new and empty system, the first of its group. Data whose log is a
 // part of the source's: follow it. Data that has more: rewind, else copy anew.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("provision", err)
 	}
@@ -122,7 +122,8 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record) 
 		return d.follow(ctx, ref, p, r)
 	}
 	if how == rewind {
-		err := d.rewind(ctx, ref, p, r)
+		diverged, _ := o.endOf(l.at.Timeline)
+		err := d.rewind(ctx, ref, p, r, diverged)
 		if err == nil || ctx.Err() != nil || !r.Rewinding {
 			return err
 		}
@@ -156,7 +157,10 @@ func (d *Driver) mine(ctx context.Context, ref drivers.Ref, p place, r *record) 
 		l.at.Offset++ // the record begins there, and ends later: timelines part between records
 		return l, nil
 	}
-	if err := d.start(ctx, ref, p, r, mode{}); err != nil {
+	if err := d.recoverData(ctx, ref, p, r); errors.Is(err, errNoHotStandby) {
+		l.at, err = d.endOfWAL(ctx, ref, p, 0)
+		return l, err
+	} else if err != nil {
 		return l, fmt.Errorf("recover its data, to see how far it goes: %w", err)
 	}
 	for {
@@ -170,6 +174,10 @@ func (d *Driver) mine(ctx context.Context, ref drivers.Ref, p place, r *record) 
 		if s.idle && s.data.Replayed.Offset == s.data.Received.Offset || s.data.Source != "" {
 			l.at = s.data.Received
 			return l, nil
+		}
+		if s.paused || s.idle { // the WAL may end in an incomplete record
+			l.at, err = d.endOfWAL(ctx, ref, p, 0)
+			return l, err
 		}
 		ref.Report(10, "recovering its data: replayed "+s.data.Replayed.String())
 		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
@@ -213,7 +221,7 @@ func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p place, r *record
 
 // rewind takes back what the data has more than the source. Until it is done
 // the data is of no use, and the record says so.
-func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record, diverged uint64) error {
 	if _, runs := p.server(); runs {
 		if !d.stopFast(ctx, p, ref.Spec.Postgres.StopGrace.D()) {
 			return errors.New("it did not stop cleanly, which a rewind needs")
@@ -245,20 +253,18 @@ func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record
 	}
 	// It reads the log from before they parted, which a source that was copied since
 	// never had.
-	label, err := os.ReadFile(filepath.Join(p.Data(), "backup_label"))
+	begin, err := p.backupStart()
 	if err != nil {
 		return err
 	}
-	_, rest, _ := strings.Cut(string(label), "START WAL LOCATION: ")
-	from, _, _ = strings.Cut(rest, " ")
-	begin, err := parseLSN(from)
-	if err != nil {
-		return err
+	// Current versions of pg_rewind keep the local WAL up to the point of divergence.
+	if end, err := d.endOfWAL(ctx, ref, p, begin); err == nil && end.Offset >= diverged {
+		begin = max(begin, diverged)
 	}
 	if has, err := hasLog(ctx, ref, begin); err != nil {
 		return fmt.Errorf("ask the source %s: %w", ref.Source, err)
 	} else if !has {
-		return fmt.Errorf("%s has no log from %s on", ref.Source, from)
+		return fmt.Errorf("%s no longer has the WAL from %X/%X on", ref.Source, begin>>32, uint32(begin))
 	}
 	if err := a.Write(p.Data(), standbySignal, nil); err != nil {
 		return err
@@ -329,7 +335,7 @@ func (d *Driver) first(ctx context.Context, ref drivers.Ref, p place, a owned.Ac
 	if err != nil {
 		return err
 	}
-	cmd := d.command(ctx, ref, p, a, "postgres", "--single", "-j", "-D", p.copy(), database)
+	cmd := d.command(ctx, ref, p, a, slices.Concat([]string{"postgres", "--single", "-j", "-D", p.copy()}, limitOptions(ref.Spec.Postgres), []string{database})...)
 	cmd.Stdin = strings.NewReader(strings.NewReplacer("${role}", ref.Spec.Postgres.User, "${verifier}", verifier).Replace(bootstrap))
 	out, err := cmd.CombinedOutput() // an error does not end it
 	if err != nil || bytes.Contains(out, []byte("ERROR:")) {
@@ -481,6 +487,11 @@ func (d *Driver) caughtUp(ctx context.Context, ref drivers.Ref, p place, r recor
 		s, err := look(ctx, ref, p, r.Port)
 		if err != nil {
 			return s, fmt.Errorf("%w; its log says: %s", err, p.lastWords())
+		}
+		if restarted, err := d.raiseLimits(ctx, ref, p, &r, s); err != nil {
+			return s, err
+		} else if restarted {
+			continue
 		}
 		if r.Source == "" || s.data.Role == forestall.RoleWriter || s.data.Source == r.Source && s.data.LagBytes <= ref.Spec.Postgres.MaxLag && !s.again && s.holed == "" {
 			if s.data.Role == forestall.RoleStandby {

@@ -52,6 +52,10 @@ type record struct {
 	// Released: the server is its owner's again, and what is left of ours is only to
 	// be taken away.
 	Released bool `json:"released,omitempty"`
+	// Accepted is the last configuration that passed validation. Rejected is the digest
+	// of a later one that did not.
+	Accepted *userConfig `json:"accepted,omitempty"`
+	Rejected string      `json:"rejected,omitempty"`
 }
 
 // theirs reports that the server was adopted, and that no order has made it a

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -121,16 +122,29 @@ func (d *Driver) layOut(ctx context.Context, ref drivers.Ref, p place) (owned.Ac
 	if err := a.Enter(p.String()); err != nil {
 		return a, err
 	}
-	word, err := password(ctx, ref.Spec.Postgres)
-	if err != nil {
-		// What keeps the secrets may be down just when a server must come up.
-		if _, have := os.Stat(filepath.Join(p.Run(), passFile)); have == nil {
-			return a, nil
-		}
-		return a, err
+	_, missing := os.Stat(filepath.Join(p.Run(), passFile))
+	if missing == nil { // the secret store may be down just when a server must start
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
 	}
-	line := "*:*:*:" + ref.Spec.Postgres.User + ":" + strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace(word) + "\n"
-	return a, a.Write(p.Run(), passFile, []byte(line))
+	word, err := password(ctx, ref.Spec.Postgres)
+	switch {
+	case err == nil:
+		return a, writePassFile(ref.Spec.Postgres, p, a, word)
+	case missing == nil:
+		return a, nil
+	}
+	return a, err
+}
+
+// writePassFile stores the password for the WAL receiver and PostgreSQL's tools.
+func writePassFile(spec *forestall.PostgresSpec, p place, a owned.Account, word string) error {
+	line := "*:*:*:" + spec.User + ":" + strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace(word) + "\n"
+	if old, err := readInside(p.Run(), passFile); err == nil && string(old) == line {
+		return nil
+	}
+	return a.Write(p.Run(), passFile, []byte(line))
 }
 
 // command is a program of PostgreSQL, or a hook, as the account. It bears the
@@ -163,18 +177,6 @@ func run(cmd *exec.Cmd) (string, error) {
 	return string(out), err
 }
 
-func (d *Driver) control(ctx context.Context, ref drivers.Ref, p place) (control, error) {
-	cmd := d.command(ctx, ref, p, owned.Account{}, "pg_controldata", "-D", p.Data())
-	// It only reads, and is of no process set: a guardian that stops what is left of
-	// a writer must not keep us from learning where its data ends.
-	cmd.Env = slices.DeleteFunc(cmd.Env, func(s string) bool { return s == p.Marker() })
-	out, err := run(cmd)
-	if err != nil {
-		return control{}, err
-	}
-	return parseControl(out)
-}
-
 // gate is the command that ends every recovery. The server runs it after it has
 // removed standby.signal and before it lets anybody write: it puts the file
 // back, on disk, and then takes the permit that names this very life of the
@@ -192,122 +194,9 @@ func (d *Driver) lastly(p place, r record) [][2]string {
 	return [][2]string{{"recovery_end_command", command}, {"restart_after_crash", "off"}}
 }
 
-// start brings the server up as a standby of r.Source, or of nobody, and
-// returns when it answers. It is never a writer by starting.
-func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record, m mode) error {
-	if r.Rewinding {
-		return fmt.Errorf("a rewind of its data was cut short: provision it again: %w", forestall.ErrRefused)
-	}
-	if !p.exists() {
-		return fmt.Errorf("there is no data in %s: provision it first: %w", p.Data(), forestall.ErrRefused)
-	}
-	if _, ok := p.server(); ok {
-		return d.answering(ctx, ref, p, r.Port)
-	}
-	// Without their server its processes can only be in the way.
-	if err := p.kill(ctx); err != nil {
-		return err
-	}
-	a, err := d.layOut(ctx, ref, p)
-	if err != nil {
-		return err
-	}
-	auto, err := os.ReadFile(filepath.Join(p.Data(), autoConf))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	names := decided
-	if r.Adopted == nil {
-		names = append(slices.Clone(names), "port", "listen_addresses")
-	}
-	if names := overruled(string(auto), names); len(names) > 0 {
-		return fmt.Errorf("ALTER SYSTEM has set %s: reset it (remove the line from postgresql.auto.conf): %w", strings.Join(names, ", "), forestall.ErrRefused)
-	}
-	if !m.drill {
-		port, err := owned.FreePort(ref, ref.Spec.Postgres.Port, r.Port)
-		if err != nil {
-			return err
-		}
-		if err := r.change(p, func(r *record) {
-			r.Port, r.RestedAt, r.RestsAt, r.Settled = port, time.Time{}, forestall.Position{}, true // each process of it begins with this synchrony
-		}); err != nil {
-			return err
-		}
-	}
-	if err := dropPermits(p); err != nil {
-		return err
-	}
-	// In this order: the file that makes it a standby, then a configuration that lets it start.
-	if err := a.Write(p.Data(), standbySignal, nil); err != nil {
-		return err
-	}
-	data, sockets, more := p.Data(), p.Run(), []string(nil)
-	if r.Adopted == nil {
-		err = include(data, a)
-	} else {
-		data, sockets, more = r.Adopted.Data, r.Adopted.Sockets, []string{"-c", "config_file=" + r.Adopted.Config}
-		err = r.Adopted.arrange(ref.Spec.Postgres, p, a, false)
-	}
-	if err != nil {
-		return err
-	}
-	if err := d.configure(ref, p, *r, a, m); err != nil {
-		return err
-	}
-	// Their numbers may be another process's by now, and the set was seen empty.
-	for _, lock := range []string{filepath.Join(sockets, fmt.Sprintf(".s.PGSQL.%d.lock", r.Port)), filepath.Join(p.Data(), "postmaster.pid")} {
-		if err := os.Remove(lock); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	args := append([]string{"postgres", "-D", data, "-c", "data_directory=" + data}, more...)
-	for _, s := range d.lastly(p, *r) {
-		args = append(args, "-c", s[0]+"="+s[1])
-	}
-	cmd := d.command(context.Background(), ref, p, a, args...) // it outlives ctx and us
-	cmd.Cancel = nil
-	child, err := d.watch.Launch(ref.Resource, p.Place, cmd)
-	if err != nil {
-		return err
-	}
-	if err := d.answering(ctx, ref, p, r.Port); err != nil {
-		if ctx.Err() == nil && ref.Spec.Postgres.Port == 0 && strings.Contains(err.Error(), "Address already in use") {
-			r.change(p, func(r *record) { r.Port = 0 }) //nolint:errcheck // only a better chance for the next try
-		}
-		child.Reap()
-		return err
-	}
-	return nil
-}
-
-// answering waits until the server answers a query; it ends early when the
-// server does, with what it last said.
-func (d *Driver) answering(ctx context.Context, ref drivers.Ref, p place, port int) error {
-	began := time.Now()
-	for wait := 2 * time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
-		var one int
-		err := ask(ctx, ref, p, port, "SELECT 1", &one)
-		if err == nil {
-			return nil
-		}
-		if ctx.Err() != nil {
-			return fmt.Errorf("no answer after %v (%w): its log says: %s", time.Since(began).Round(time.Millisecond), ctx.Err(), p.lastWords())
-		}
-		if set, err := p.members(); err == nil && len(set) == 0 {
-			return fmt.Errorf("the server ended before it answered; its last words: %s", p.lastWords())
-		}
-		if starting(err) {
-			err = errNotYet
-		}
-		ref.Report(90, fmt.Sprintf("no answer for %v: %v", time.Since(began).Round(time.Second), err))
-		if err := owned.Sleep(ctx, wait); err != nil {
-			continue // and say so
-		}
-	}
-}
-
-// stopFast has the server end its sessions, hand all its log to the standbys
-// that are connected, and end: at most for grace. false: it did not.
+// stopFast asks for a fast shutdown, which ends all sessions and sends all WAL to the
+// connected standbys. It reports whether that completed within grace. A stuck archiver
+// is not waited for, so the caller must kill what remains.
 func (d *Driver) stopFast(ctx context.Context, p place, grace time.Duration) bool {
 	q, ok := p.server()
 	if !ok || q.State == 'T' || grace <= 0 {
@@ -315,11 +204,23 @@ func (d *Driver) stopFast(ctx context.Context, p place, grace time.Duration) boo
 	}
 	ctx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()
-	if q.Signal(unix.SIGINT) != nil || q.Ended(ctx) != nil {
+	defer d.backlogs.delete(p)
+	if q.Signal(unix.SIGINT) != nil {
 		return false
 	}
-	q.Reap()
-	return true
+	for ctx.Err() == nil {
+		soon, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+		err := q.Ended(soon)
+		cancel()
+		if err == nil {
+			q.Reap()
+			return true
+		}
+		if d.heldByArchiver(p) {
+			return true
+		}
+	}
+	return false
 }
 
 // grace is how long a graceful stop may take.
@@ -347,21 +248,40 @@ func Stop(ctx context.Context, dir string) error {
 	return dropPermits(p)
 }
 
-// last is the end of what a program said, for people.
-func last(words string) string {
-	lines := strings.Split(strings.TrimSpace(words), "\n")
+var (
+	errorLine = regexp.MustCompile(`FATAL|ERROR|PANIC|error:`)
+	// PostgreSQL logs the cause of a configuration error at level LOG.
+	causeLine = regexp.MustCompile(`LOG: .*(parameter "|syntax error|could not (bind|open))`)
+	// noiseLine is the rejection of a connection, such as the driver's own, during recovery.
+	noiseLine = regexp.MustCompile(`FATAL: +the database system is`)
+)
+
+// last returns the errors at the end of a program's output, with their details, or
+// else the last line.
+func last(output string) string {
+	lines := strings.Split(strings.TrimSpace(output), "\n")
+	lines = lines[max(0, len(lines)-20):]
 	var kept []string
-	for _, l := range lines[max(0, len(lines)-20):] {
-		if strings.Contains(l, "FATAL") || strings.Contains(l, "ERROR") || strings.Contains(l, "PANIC") || strings.Contains(l, "error:") {
-			kept = append(kept, l)
+	keep := false
+	for i, l := range lines {
+		if strings.Contains(l, "starting PostgreSQL") {
+			kept = nil // those were of an earlier run
+		}
+		inFile := i+1 < len(lines) && strings.Contains(lines[i+1], "of configuration file")
+		detail := keep && (strings.Contains(l, "DETAIL:") || strings.Contains(l, "CONTEXT:"))
+		if keep = inFile || detail || causeLine.MatchString(l) || errorLine.MatchString(l) && !noiseLine.MatchString(l); keep {
+			kept = append(kept, logPrefix.ReplaceAllString(l, ""))
 		}
 	}
 	if len(kept) == 0 {
 		kept = lines[len(lines)-1:]
 	}
-	out := strings.Join(kept, "; ")
-	return out[max(0, len(out)-400):]
+	out := strings.Join(slices.Compact(kept), "; ")
+	return strings.ToValidUTF8(out[max(0, len(out)-600):], "")
 }
+
+// logPrefix matches PostgreSQL's default log_line_prefix.
+var logPrefix = regexp.MustCompile(`^\d{4}-[\d :.-]+\S+ \[\d+\] `)
 
 func (p place) lastWords() string {
 	lines := p.LastLines()

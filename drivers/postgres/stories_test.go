@@ -234,6 +234,7 @@ func TestAWriterThatWasKilledComesBackByRewindingWhatNobodyElseHas(t *testing.T)
 	crash(t, two)
 	must(t, one, "INSERT INTO t VALUES (2); INSERT INTO t SELECT generate_series(3, 5000)")
 	one.Epoch, two.Epoch, one.How = 2, 2, forestall.AtOnce
+	two.Source = "" // as if the primary's host were lost: no WAL handoff
 	if res := b.Do(t, (*Driver).Fence, one); !res.Empty || res.Position.Known() {
 		t.Errorf("a kill knows the final position: %+v", res)
 	}
@@ -278,6 +279,7 @@ func TestAWriterIsCopiedAnewWhereItsPastIsGone(t *testing.T) {
 	crash(t, two)
 	must(t, one, "CREATE TABLE t (n int); INSERT INTO t SELECT generate_series(1, 5000)")
 	one.Epoch, two.Epoch, one.How = 2, 2, forestall.AtOnce
+	two.Source = "" // as if the primary's host were lost: no WAL handoff
 	b.Do(t, (*Driver).Fence, one)
 	at := b.Do(t, (*Driver).Activate, two)
 	first := must(t, two, "SELECT min(substr(name, 9)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'")

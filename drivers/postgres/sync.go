@@ -103,7 +103,7 @@ func synchrony(ref drivers.Ref, want forestall.Synchrony) (forestall.Synchrony, 
 // Whoever may be promoted without loss must be agreed before this is asked to
 // wait for fewer, and after it returned for more (docs/adr/0040, 0065).
 func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestall.Synchrony) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("set synchrony of", err)
 	}

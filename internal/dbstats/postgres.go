@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -81,7 +82,7 @@ const stopsAt = 1<<31 - 1 - 3_000_000
 
 // stateQuery reads shared memory and one small catalog. In order of state's fields.
 const stateQuery = `SELECT pg_is_in_recovery(), pg_has_role(current_user, 'pg_read_all_stats', 'USAGE'),
-	(current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int)::float8,
+	(current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int - coalesce(current_setting('reserved_connections', true)::int, 0))::float8,
 	a.clients::float8, a.busy::float8, a.blocked::float8, coalesce(a.blocked_for, 0)::float8, coalesce(a.oldest, 0)::float8, a.slow::float8, a.awaiting::float8,
 	(SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'checkpointer' AND wait_event = 'DataFileSync')::float8,
 	(SELECT sum(xact_commit + xact_rollback) FROM pg_stat_database)::float8, pg_snapshot_xmax(pg_current_snapshot())::text::float8,
@@ -100,8 +101,18 @@ const stateQuery = `SELECT pg_is_in_recovery(), pg_has_role(current_user, 'pg_re
 	(SELECT max(age(datfrozenxid)) AS age, max(mxid_age(datminmxid)) AS multis FROM pg_database) d,
 	(SELECT max(CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_current_wal_lsn() END - restart_lsn) FILTER (WHERE restart_lsn IS NOT NULL) AS held,
 		count(*) FILTER (WHERE NOT active) AS idle FROM pg_replication_slots) s,
-	pg_stat_wal w, pg_stat_archiver f
+	${wal} w, pg_stat_archiver f
 	LEFT JOIN pg_stat_wal_receiver r ON true`
+
+// stateQueryFor completes stateQuery for a server_version. PostgreSQL 18 moved the
+// WAL sync statistics to pg_stat_io.
+func stateQueryFor(version string) string {
+	wal, major := "pg_stat_wal", 0
+	if _, err := fmt.Sscanf(version, "%d", &major); err == nil && major >= 18 {
+		wal = "(SELECT sum(fsync_time) AS wal_sync_time, sum(fsyncs) AS wal_sync FROM pg_stat_io WHERE object = 'wal' AND context = 'normal')"
+	}
+	return strings.Replace(stateQuery, "${wal}", wal, 1)
+}
 
 func newDatabase(spec forestall.GroupSpec, address string) *database {
 	p := spec.Postgres
@@ -169,7 +180,7 @@ func (d *database) look(ctx context.Context) (*state, error) {
 		d.conn = c
 	}
 	var s state
-	err := d.conn.QueryRow(ctx, stateQuery, d.slow.Seconds()).Scan(&s.Standby, &s.Sees, &s.Room,
+	err := d.conn.QueryRow(ctx, stateQueryFor(d.conn.PgConn().ParameterStatus("server_version")), d.slow.Seconds()).Scan(&s.Standby, &s.Sees, &s.Room,
 		&s.Clients, &s.Busy, &s.Blocked, &s.BlockedFor, &s.Oldest, &s.Slow, &s.Awaiting, &s.Flushing,
 		&s.Transactions, &s.Writes, &s.Age, &s.Multis, &s.Held, &s.Idle, &s.Keep, &s.SyncTime, &s.Syncs, &s.Failed, &s.Behind, &s.BehindFor)
 	return &s, err

@@ -23,6 +23,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"golang.org/x/sync/singleflight"
 )
 
 // Login is as whom to connect, and where the secret is.
@@ -46,6 +47,7 @@ const keptFor = time.Minute
 type Opener struct {
 	mu      sync.Mutex // guards printed
 	printed map[string]secret
+	running singleflight.Group
 }
 
 type secret struct {
@@ -170,18 +172,44 @@ func (o *Opener) Password(ctx context.Context, l Login) (string, error) {
 
 func key(l Login) string { return strings.Join(append([]string{l.User}, l.PasswordCommand...), "\x00") }
 
+// commandTimeout limits a password command. It is independent of the caller's
+// deadline, so that a later call can use the output of a slow command.
+const commandTimeout = 30 * time.Second
+
+// ask returns the cached output of the password command. An expired password stays in
+// use while the command runs again in the background, or if it fails.
 func (o *Opener) ask(ctx context.Context, l Login) (string, error) {
 	o.mu.Lock()
-	s := o.printed[key(l)]
-	o.mu.Unlock()
-	if s.word != "" && time.Since(s.at) < keptFor {
-		return s.word, nil
+	cached := o.printed[key(l)]
+	expired := time.Since(cached.at) >= keptFor
+	if cached.word != "" && expired {
+		o.printed[key(l)] = secret{cached.word, time.Now()} // one refresh per period
 	}
+	o.mu.Unlock()
+	if !expired {
+		return cached.word, nil
+	}
+	done := o.running.DoChan(key(l), func() (any, error) { return o.runCommand(context.WithoutCancel(ctx), l) })
+	if cached.word != "" {
+		return cached.word, nil
+	}
+	select {
+	case res := <-done:
+		word, _ := res.Val.(string)
+		return word, res.Err
+	case <-ctx.Done():
+		return "", fmt.Errorf("%w: password_command for role %s is still running", ErrSecret, l.User)
+	}
+}
+
+func (o *Opener) runCommand(ctx context.Context, l Login) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
 	cmd := exec.CommandContext(ctx, l.PasswordCommand[0], slices.Clone(l.PasswordCommand[1:])...)
-	cmd.WaitDelay = 100 * time.Millisecond
-	out, err := cmd.Output() // what it printed may be the secret, and is not told
+	cmd.WaitDelay = time.Second
+	out, err := cmd.Output() // the output may be the secret, so no error quotes it
 	if err != nil {
-		return "", fmt.Errorf("%w: that of %s by its command: %w", ErrSecret, l.User, err)
+		return "", fmt.Errorf("%w: password_command for role %s failed: %w", ErrSecret, l.User, cmp.Or(ctx.Err(), err))
 	}
 	word, err := oneLine(l, out)
 	if err != nil {

@@ -1,6 +1,7 @@
 package pglogin
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -120,5 +121,32 @@ func TestPreferTakesOneConnectionWhateverTheServerCan(t *testing.T) {
 		if n := <-accepted; n != 1 {
 			t.Errorf("%c: %d connections", can, n)
 		}
+	}
+}
+
+func TestPasswordCommandOutlivesTheCallersDeadline(t *testing.T) {
+	runs := filepath.Join(t.TempDir(), "runs")
+	l := Login{User: "forestall", PasswordCommand: []string{"/bin/sh", "-c", `echo >> "$0"; sleep 0.2; wc -l < "$0"`, runs}}
+	var o Opener
+	impatient := func() (string, error) {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		defer cancel()
+		return o.Password(ctx, l)
+	}
+	word, err := impatient()
+	for try := 0; errors.Is(err, ErrSecret) && try < 2000; try++ {
+		word, err = impatient()
+	}
+	if word != "1" || err != nil {
+		t.Fatalf("got %q, %v; want the output of the first run", word, err)
+	}
+
+	o.printed[key(l)] = secret{word, time.Now().Add(-keptFor)}
+	if word, err := impatient(); word != "1" || err != nil {
+		t.Errorf("during a refresh: got %q, %v; want the cached password", word, err)
+	}
+	o.forget(l)
+	if word, err := o.Password(t.Context(), l); word == "1" || err != nil {
+		t.Errorf("after a refresh: got %q, %v; want a new password", word, err)
 	}
 }

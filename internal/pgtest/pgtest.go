@@ -5,6 +5,7 @@ package pgtest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -19,7 +20,11 @@ import (
 	"time"
 )
 
-const binDir = "/usr/lib/postgresql/15/bin"
+// BinDir returns the directory of the PostgreSQL programs under test:
+// $FORESTALL_TEST_POSTGRES_BIN, or that of Debian's PostgreSQL 15.
+func BinDir() string {
+	return cmp.Or(os.Getenv("FORESTALL_TEST_POSTGRES_BIN"), "/usr/lib/postgresql/15/bin")
+}
 
 // Server is one that runs. Its role forestall (password in PasswordFile) has
 // pg_monitor and owns the schema forestall; app is an application's, with the
@@ -40,7 +45,7 @@ const Password = "a word for tests"
 // size bytes of memory are its whole disk; 0: whatever there is.
 func New(tb testing.TB, size int64, lines ...string) *Server {
 	tb.Helper()
-	if _, err := os.Stat(filepath.Join(binDir, "postgres")); err != nil {
+	if _, err := os.Stat(filepath.Join(BinDir(), "postgres")); err != nil {
 		tb.Skipf("needs PostgreSQL 15, which `make deps` installs (Debian's postgresql-15): %v", err)
 	}
 	if testing.Short() {
@@ -191,7 +196,7 @@ func (s *Server) Program(ctx context.Context, args ...string) *exec.Cmd {
 }
 
 func (s *Server) command(args ...string) *exec.Cmd {
-	cmd := exec.Command(filepath.Join(binDir, args[0]), args[1:]...)
+	cmd := exec.Command(filepath.Join(BinDir(), args[0]), args[1:]...)
 	cmd.Dir = "/"
 	cmd.Env = []string{"PATH=/usr/bin:/bin", "LC_ALL=C.UTF-8", "TZ=UTC"}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: s.cred, Setsid: true}

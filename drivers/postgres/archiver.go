@@ -1,0 +1,95 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/procset"
+)
+
+// archiverPatience is how long the archiver may take for one file before a shutdown
+// stops waiting for it.
+const archiverPatience = 8 * time.Second
+
+// unarchived lists the WAL files that wait for the archiver.
+func (p place) unarchived() (names []string) {
+	entries, err := os.ReadDir(filepath.Join(p.Data(), "pg_wal", "archive_status"))
+	if err != nil {
+		return nil
+	}
+	for _, e := range entries {
+		if name, ok := strings.CutSuffix(e.Name(), ".ready"); ok {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// backlog is the archiver's queue when it was last seen to make progress.
+type backlog struct {
+	files []string
+	since time.Time
+}
+
+// archiverStall returns how long the archiver has been seen with work and without
+// progress. It is 0 if the archiver has finished a file since the last call.
+func (d *Driver) archiverStall(p place) time.Duration {
+	now := p.unarchived()
+	before, _ := d.backlogs.get(p)
+	archived := func(name string) bool { _, waits := slices.BinarySearch(now, name); return !waits }
+	slices.Sort(now)
+	if len(before.files) == 0 || slices.ContainsFunc(before.files, archived) {
+		d.backlogs.set(p, backlog{now, time.Now()})
+		return 0
+	}
+	return time.Since(before.since)
+}
+
+func (p place) runsBackend(kind string) bool {
+	set, err := p.members()
+	return err != nil || slices.ContainsFunc(set, func(q procset.Proc) bool { return isBackend(q, kind) })
+}
+
+// checkArchiver finds out whether the archiver is stuck while clients can still
+// write, so that the shutdown need not wait to find out. It returns a warning, or "".
+func (d *Driver) checkArchiver(ctx context.Context, ref drivers.Ref, p place) string {
+	if len(p.unarchived()) == 0 || !p.runsBackend("archiver") {
+		return ""
+	}
+	ref.Report(30, "waiting for the WAL archiver")
+	for stall := d.archiverStall(p); stall < d.archiverPatience; {
+		if owned.Sleep(ctx, 20*time.Millisecond) != nil {
+			return ""
+		}
+		if stall = d.archiverStall(p); stall == 0 {
+			return ""
+		}
+	}
+	return fmt.Sprintf("; warning: WAL archiving made no progress for %v, so the shutdown will not wait for it; check archive_command", d.archiverPatience)
+}
+
+// heldByArchiver reports whether a stuck archiver is all that delays a shutdown: the
+// shutdown checkpoint is on disk, and every connected standby has confirmed it.
+func (d *Driver) heldByArchiver(p place) bool {
+	if d.archiverStall(p) < d.archiverPatience {
+		return false
+	}
+	_, shutDown, err := p.controlHeader()
+	return err == nil && shutDown && !p.runsBackend("walsender")
+}
+
+// archiveWarning describes the WAL that a stopped primary did not archive, if any.
+func (p place) archiveWarning() string {
+	files := p.unarchived()
+	if len(files) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; warning: %d WAL files from %s on were not archived; if another server takes over, take a new base backup", len(files), files[0])
+}

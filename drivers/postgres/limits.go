@@ -1,0 +1,148 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/procset"
+)
+
+// limitSettings must not be lower on a hot standby than they were on the primary
+// that wrote the WAL. limitLabels are their names in the output of pg_controldata.
+var (
+	limitSettings = [...]string{"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_transactions", "max_locks_per_transaction"}
+	limitLabels   = [len(limitSettings)]string{"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_xacts", "max_locks_per_xact"}
+)
+
+// limits holds the values of limitSettings.
+type limits [len(limitSettings)]int
+
+// above returns the settings for which l is higher than other, with the values of l.
+func (l limits) above(other limits) (settings [][2]string) {
+	for i, name := range limitSettings {
+		if l[i] > other[i] {
+			settings = append(settings, [2]string{name, strconv.Itoa(l[i])})
+		}
+	}
+	return settings
+}
+
+func (l limits) atLeast(floor limits) limits {
+	for i := range l {
+		l[i] = max(l[i], floor[i])
+	}
+	return l
+}
+
+// limitOptions returns the spec's limits as server options. A new database cluster is
+// bootstrapped with them, so that initdb's defaults do not become a lower bound.
+func limitOptions(spec *forestall.PostgresSpec) (args []string) {
+	for name, value := range spec.Settings {
+		if slices.Contains(limitSettings[:], strings.ToLower(name)) {
+			args = append(args, "-c", name+"="+value)
+		}
+	}
+	return args
+}
+
+// configured returns the values that the configuration files give to the settings.
+func (d *Driver) configured(ctx context.Context, ref drivers.Ref, p place, r record, names ...string) ([]string, error) {
+	values := make([]string, len(names))
+	var g errgroup.Group
+	for i, name := range names {
+		g.Go(func() (err error) {
+			values[i], err = d.runTool(ctx, ref, p, append([]string{"postgres", "-C", name}, r.locationOptions(p)...)...)
+			return err
+		})
+	}
+	return values, g.Wait()
+}
+
+func (d *Driver) configuredLimits(ctx context.Context, ref drivers.Ref, p place, r record) (limits, error) {
+	var l limits
+	values, err := d.configured(ctx, ref, p, r, limitSettings[:]...)
+	for i := 0; err == nil && i < len(l); i++ {
+		l[i], err = strconv.Atoi(values[i])
+	}
+	return l, err
+}
+
+// raiseLimits restarts a standby if its replay is paused because the primary raised a
+// limit. It reports whether it restarted the server.
+func (d *Driver) raiseLimits(ctx context.Context, ref drivers.Ref, p place, r *record, s seen) (bool, error) {
+	if !s.paused {
+		return false, nil
+	}
+	c, err := d.control(ctx, ref, p)
+	if err != nil {
+		return false, err
+	}
+	var running limits
+	var columns []string
+	var into []any
+	for i, name := range limitSettings {
+		columns, into = append(columns, "current_setting('"+name+"')::int"), append(into, &running[i])
+	}
+	if err := ask(ctx, ref, p, r.Port, "SELECT "+strings.Join(columns, ", "), into...); err != nil {
+		return false, err
+	}
+	raised := c.Limits.above(running)
+	if len(raised) == 0 {
+		return false, nil // an operator paused the replay
+	}
+	ref.Report(20, fmt.Sprintf("restarting the standby: the primary raised %s to %s", raised[0][0], raised[0][1]))
+	if err := d.stop(ctx, p, grace(ctx, ref)); err != nil {
+		return false, err
+	}
+	return true, d.recoverData(ctx, ref, p, r)
+}
+
+// lowerLimits records lowered limits in the WAL of a primary that was shut down
+// cleanly, so that the next start can use them. Only a server that starts without hot
+// standby accepts lower values, so it is promoted once that way, closed to clients,
+// and shut down again. After a crash the decrease stays pending, to save time.
+func (d *Driver) lowerLimits(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+	if !p.exists() || r.Rewinding {
+		return nil // the start reports this
+	}
+	if c, err := d.control(ctx, ref, p); err != nil || !c.cleanWriter() {
+		return err
+	}
+	s, err := d.prepareStart(ctx, ref, p, r, mode{})
+	if err != nil || len(s.required.above(s.configured)) == 0 {
+		return err
+	}
+	if prepared, err := p.hasPreparedTransactions(); err != nil || prepared {
+		return err // they might not fit the lower limits
+	}
+	ref.Report(20, "lowering "+s.required.above(s.configured)[0][0])
+	err = d.launch(ref, p, *r, s.account, [][2]string{{"hot_standby", "off"}, {"listen_addresses", ""}, {"archive_command", ""}, {"archive_library", ""}})
+	if err == nil {
+		_, err = d.promoteWithoutSession(ctx, ref, p, r, mode{})
+	}
+	// A repeated task must not find this server and take it for the primary.
+	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace(ctx, ref)+askFor)
+	defer cancel()
+	return errors.Join(err, d.stop(cleanup, p, grace(ctx, ref)))
+}
+
+func (p place) hasPreparedTransactions() (bool, error) {
+	entries, err := os.ReadDir(filepath.Join(p.Data(), "pg_twophase"))
+	return len(entries) > 0, err
+}
+
+// lowering reports whether the postmaster q was started by lowerLimits. One is left
+// over if the agent dies in that function.
+func lowering(q procset.Proc) bool {
+	return strings.Contains(commandLine(q), "\x00hot_standby=off\x00")
+}

@@ -1,0 +1,155 @@
+package postgres
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/pglogin"
+)
+
+func (b *bench) tryReload(t *testing.T, ref drivers.Ref) ([]forestall.PendingChange, error) {
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	defer cancel()
+	return drivers.Reloader(b.Driver).Reload(ctx, ref)
+}
+
+func (b *bench) mustReload(t *testing.T, ref drivers.Ref) []forestall.PendingChange {
+	t.Helper()
+	pending, err := b.tryReload(t, ref)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return pending
+}
+
+// issueCertificate writes a new certificate and its key to both.pem in the data directory.
+func issueCertificate(t *testing.T, ref drivers.Ref, name string) {
+	t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: name}}
+	cert, err1 := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	private, err2 := x509.MarshalPKCS8PrivateKey(key)
+	both := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...)
+	a, err := accountOf(ref.Spec.Postgres)
+	if err := errors.Join(err, err1, err2, a.Write(placeOf(ref).Data(), "both.pem", both)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestReload(t *testing.T) {
+	b := newBench(t)
+	one, two := b.pair(t)
+	must(t, one, "CREATE ROLE app LOGIN PASSWORD 'app'; CREATE ROLE banned LOGIN PASSWORD 'app'")
+	address := b.Observe(t, one).Address
+
+	t.Run("unchanged spec", func(t *testing.T) {
+		if pending := b.mustReload(t, one); len(pending) > 0 {
+			t.Errorf("pending: %+v", pending)
+		}
+		b.mustReload(t, one)
+		loaded := must(t, one, "SELECT pg_conf_load_time()")
+		b.mustReload(t, one)
+		wantSQL(t, one, "SELECT pg_conf_load_time()", loaded)
+	})
+
+	t.Run("password", func(t *testing.T) {
+		b.Secret(t, "secret", "rotated")
+		b.mustReload(t, one)
+		b.mustReload(t, two)
+		c, err := there(t.Context(), two, address, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pglogin.Close(c)
+		must(t, one, "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_replication; CREATE TABLE t AS SELECT 1 AS n")
+		awaitSQL(t, two, "SELECT n FROM t", "1")
+	})
+
+	t.Run("settings and access rules", func(t *testing.T) {
+		editSpec(func(s *forestall.PostgresSpec) {
+			s.Settings["work_mem"] = "7MB"
+			s.HBA = append([]string{"host all banned all reject"}, s.HBA...)
+		}, &one)
+		later := one
+		editSpec(func(s *forestall.PostgresSpec) {
+			s.Settings["shared_buffers"], s.Settings["max_connections"], s.Port = "32MB", "120", 1234
+			delete(s.Settings, "max_prepared_transactions")
+		}, &later)
+		_, port, _ := strings.Cut(address, ":")
+		if diff := cmp.Diff([]forestall.PendingChange{
+			{Field: "postgres.port", Detail: port + " -> 1234"},
+			{Field: "postgres.settings.max_connections", Detail: "100 -> 120"},
+			{Field: "postgres.settings.max_prepared_transactions", Detail: "4 -> 0", PrimaryFirst: true},
+			{Field: "postgres.settings.shared_buffers", Detail: "16MB -> 32MB"},
+		}, b.mustReload(t, later)); diff != "" {
+			t.Error(diff)
+		}
+		wantSQL(t, one, "SHOW work_mem", "7MB")
+		if _, err := pgx.Connect(t.Context(), "postgres://banned:app@"+address+"/postgres?sslmode=disable"); !pglogin.Refused(err) {
+			t.Errorf("login of a rejected role: got %v", err)
+		}
+		if pending := b.mustReload(t, one); len(pending) > 0 {
+			t.Errorf("pending after the change was reverted: %+v", pending)
+		}
+	})
+
+	t.Run("certificate", func(t *testing.T) {
+		editSpec(func(s *forestall.PostgresSpec) {
+			s.Settings["ssl"], s.Settings["ssl_cert_file"], s.Settings["ssl_key_file"] = "on", "both.pem", "both.pem"
+		}, &one)
+		for _, name := range []string{"first", "second", "third"} {
+			issueCertificate(t, one, name)
+			b.mustReload(t, one)
+			c, err := pgx.Connect(t.Context(), "postgres://app:app@"+address+"/postgres?sslmode=require")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := c.PgConn().Conn().(*tls.Conn).ConnectionState().PeerCertificates[0].Subject.CommonName; got != name {
+				t.Errorf("the server presents %q, want %q", got, name)
+			}
+			pglogin.Close(c)
+		}
+	})
+
+	t.Run("invalid configuration", func(t *testing.T) {
+		var bad drivers.Ref
+		for want, edit := range map[string]func(*forestall.PostgresSpec){
+			`"wrok_mem"`:       func(s *forestall.PostgresSpec) { s.Settings["wrok_mem"] = "1MB" },
+			`"shared_buffers"`: func(s *forestall.PostgresSpec) { s.Settings["shared_buffers"] = "plenty" },
+			"no_such_library":  func(s *forestall.PostgresSpec) { s.Settings["shared_preload_libraries"] = "no_such_library" },
+			"missing.key":      func(s *forestall.PostgresSpec) { s.Settings["ssl_key_file"] = "missing.key" },
+			`"scrum"`:          func(s *forestall.PostgresSpec) { s.HBA = []string{"host all all all scrum"} },
+		} {
+			bad = one
+			editSpec(edit, &bad)
+			editSetting("work_mem", "9MB", &bad)
+			_, err := b.tryReload(t, bad)
+			if t.Log(err); !errors.Is(err, errInvalidConfig) || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want an error that names %s", err, want)
+			}
+		}
+		crash(t, bad)
+		b.Do(t, (*Driver).Restart, bad)
+		wantSQL(t, bad, "SHOW work_mem", "7MB")
+		editSetting("work_mem", "9MB", &one)
+		b.mustReload(t, one)
+		wantSQL(t, one, "SHOW work_mem", "9MB")
+	})
+}

@@ -1,0 +1,268 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/procset"
+)
+
+var (
+	errExited = errors.New("the server exited during startup")
+	// errNoHotStandby means that recovery needs more WAL before it admits sessions,
+	// typically because a transaction with over 64 subtransactions was open at the
+	// checkpoint. After a crash of the primary, that WAL never comes.
+	errNoHotStandby = errors.New("recovery needs more WAL before the server accepts connections")
+)
+
+// start runs the server as a standby, of r.Source if that is set, and returns when it
+// accepts connections. A start never makes a primary.
+func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record, _ mode) error {
+	for {
+		if err := d.recoverData(ctx, ref, p, r); !errors.Is(err, errNoHotStandby) {
+			return err
+		}
+	}
+}
+
+// recoverData is like start, but returns errNoHotStandby instead of waiting for more
+// WAL. The server keeps running in that case.
+func (d *Driver) recoverData(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+	if r.Rewinding {
+		return fmt.Errorf("pg_rewind was interrupted; provision the standby again: %w", forestall.ErrRefused)
+	}
+	if !p.exists() {
+		return fmt.Errorf("%s has no data directory; provision the resource first: %w", p, forestall.ErrRefused)
+	}
+	if q, ok := p.server(); ok && !lowering(q) {
+		if err := d.awaitConnection(ctx, ref, p, r.Port); !errors.Is(err, errExited) {
+			return err
+		}
+	}
+	var used limits
+	for {
+		s, err := d.prepareStart(ctx, ref, p, r, mode{})
+		if err != nil {
+			return err
+		}
+		used = used.atLeast(s.required).atLeast(s.configured)
+		if err := d.launch(ref, p, *r, s.account, used.above(s.configured)); err != nil {
+			return err
+		}
+		if err = d.awaitConnection(ctx, ref, p, r.Port); !errors.Is(err, errExited) {
+			return err
+		}
+		if ref.Spec.Postgres.Port == 0 && r.Adopted == nil && strings.Contains(err.Error(), "Address already in use") {
+			return errors.Join(err, r.change(p, func(r *record) { r.Port = 0 })) // the next attempt picks another
+		}
+		// Recovery stores a higher limit from the WAL in pg_control before it exits.
+		if c, cerr := d.control(ctx, ref, p); cerr != nil || len(c.Limits.above(used)) == 0 {
+			return err
+		}
+	}
+}
+
+// startup is what prepareStart learned about a server.
+type startup struct {
+	account    owned.Account
+	configured limits // from the configuration files
+	required   limits // from pg_control
+}
+
+// prepareStart kills leftover processes and writes everything that the server reads.
+func (d *Driver) prepareStart(ctx context.Context, ref drivers.Ref, p place, r *record, m mode) (s startup, err error) {
+	if err := d.checkVersion(ctx, ref, p); err != nil {
+		return s, err
+	}
+	if err := p.kill(ctx); err != nil {
+		return s, err
+	}
+	if s.account, err = d.layOut(ctx, ref, p); err != nil {
+		return s, err
+	}
+	if !m.drill { // a drill overrides ALTER SYSTEM and opens no port
+		if err := checkAlterSystem(p, *r); err != nil {
+			return s, err
+		}
+		if err := d.claimPort(ref, p, r); err != nil {
+			return s, err
+		}
+	}
+	if err := dropPermits(p); err != nil {
+		return s, err
+	}
+	// standby.signal must exist before the configuration allows a start.
+	if err := s.account.Write(p.Data(), standbySignal, nil); err != nil {
+		return s, err
+	}
+	if r.Adopted == nil {
+		err = include(p.Data(), s.account)
+	} else {
+		err = r.Adopted.arrange(ref.Spec.Postgres, p, s.account, false)
+	}
+	if err != nil {
+		return s, err
+	}
+	if err := d.configure(ref, p, *r, s.account, m); err != nil {
+		return s, err
+	}
+	if s.configured, err = d.configuredLimits(ctx, ref, p, *r); err != nil {
+		return s, err
+	}
+	c, err := d.control(ctx, ref, p)
+	s.required = c.Limits
+	return s, err
+}
+
+// checkAlterSystem refuses a start if postgresql.auto.conf overrides a setting that
+// the driver manages.
+func checkAlterSystem(p place, r record) error {
+	auto, err := os.ReadFile(filepath.Join(p.Data(), autoConf))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	names := decided
+	if r.Adopted == nil {
+		names = append(slices.Clone(names), "port", "listen_addresses")
+	}
+	if names := overruled(string(auto), names); len(names) > 0 {
+		return fmt.Errorf("ALTER SYSTEM has set %s, which Forestall manages; remove the setting from postgresql.auto.conf: %w", strings.Join(names, ", "), forestall.ErrRefused)
+	}
+	return nil
+}
+
+// wantedPort returns the port that the spec requires, or 0. An adopted server keeps
+// the port in its own configuration.
+func (r *record) wantedPort(spec *forestall.PostgresSpec) int {
+	if r.Adopted != nil {
+		return 0
+	}
+	return spec.Port
+}
+
+// claimPort chooses the port and records that the server is about to start.
+func (d *Driver) claimPort(ref drivers.Ref, p place, r *record) error {
+	wanted := r.wantedPort(ref.Spec.Postgres)
+	d.endHandoff(r.Address(ref.Host))
+	d.endHandoff(owned.Address(ref.Host, wanted))
+	port, err := owned.FreePort(ref, wanted, r.Port)
+	if err != nil {
+		return err
+	}
+	return r.change(p, func(r *record) {
+		r.Port, r.RestedAt, r.RestsAt = port, time.Time{}, forestall.Position{}
+		r.Settled = true // every new process reads r.Sync
+	})
+}
+
+// locationOptions tell postgres where its data and configuration are.
+func (r *record) locationOptions(p place) []string {
+	if ad := r.Adopted; ad != nil {
+		return []string{"-D", ad.Data, "-c", "data_directory=" + ad.Data, "-c", "config_file=" + ad.Config}
+	}
+	return []string{"-D", p.Data(), "-c", "data_directory=" + p.Data()}
+}
+
+// options turns settings into command-line options, which override every
+// configuration file. The last value of a setting wins.
+func options(settings [][2]string) (args []string) {
+	for _, s := range settings {
+		args = append(args, "-c", s[0]+"="+s[1])
+	}
+	return args
+}
+
+// launch starts the postmaster after prepareStart. The process outlives the agent.
+func (d *Driver) launch(ref drivers.Ref, p place, r record, a owned.Account, overrides [][2]string) error {
+	sockets := p.Run()
+	if r.Adopted != nil {
+		sockets = r.Adopted.Sockets
+	}
+	// No server is running, but another process may have reused the PID in a lock file.
+	for _, lock := range []string{filepath.Join(sockets, fmt.Sprintf(".s.PGSQL.%d.lock", r.Port)), filepath.Join(p.Data(), "postmaster.pid")} {
+		if err := os.Remove(lock); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	cmd := d.command(context.Background(), ref, p, a, slices.Concat([]string{"postgres"}, r.locationOptions(p), options(overrides), options(d.lastly(p, r)))...)
+	cmd.Cancel = nil
+	child, err := d.watch.Launch(ref.Resource, p.Place, cmd)
+	d.launched.set(p, child)
+	return err
+}
+
+// idleSamples is how many times the startup process must be seen asleep before
+// recovery counts as waiting for WAL. During replay it runs or waits for the disk. A
+// wrong guess is safe, because a promotion replays all WAL first.
+const idleSamples = 10
+
+// awaitConnection waits until the server runs a query. It returns errExited or
+// errNoHotStandby if waiting will not help.
+func (d *Driver) awaitConnection(ctx context.Context, ref drivers.Ref, p place, port int) error {
+	idle := 0
+	return d.awaitServer(ctx, ref, p, port, func(refusal error, set []procset.Proc) error {
+		if starting(refusal) && slices.ContainsFunc(set, func(q procset.Proc) bool { return q.State == 'S' && isBackend(q, "startup") }) {
+			idle++
+		}
+		if idle == idleSamples {
+			return errNoHotStandby
+		}
+		return nil
+	})
+}
+
+// awaitServer retries a query until it succeeds, the server exits or giveUp, which is
+// called after each failure, returns an error.
+func (d *Driver) awaitServer(ctx context.Context, ref drivers.Ref, p place, port int, giveUp func(refusal error, set []procset.Proc) error) error {
+	began := time.Now()
+	for wait := 2 * time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
+		var one int
+		refusal := ask(ctx, ref, p, port, "SELECT 1", &one)
+		if refusal == nil {
+			return nil
+		}
+		set, err := p.members()
+		if err == nil && len(set) == 0 {
+			if child, ok := d.launched.get(p); ok {
+				child.Reap()
+			}
+			return fmt.Errorf("%w; server log: %s", errExited, p.lastWords())
+		}
+		if err := giveUp(refusal, set); err != nil {
+			return err
+		}
+		if starting(refusal) {
+			refusal = errNotYet
+		}
+		ref.Report(90, fmt.Sprintf("waiting for the server to accept connections (%v): %v", time.Since(began).Round(time.Second), refusal))
+		if err := owned.Sleep(ctx, wait); err != nil {
+			return fmt.Errorf("the server does not accept connections (%w); server log: %s", err, p.lastWords())
+		}
+	}
+}
+
+// commandLine returns the NUL-separated arguments of q, or "" if it has exited.
+func commandLine(q procset.Proc) string {
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", q.PID))
+	if err != nil {
+		return ""
+	}
+	return string(b)
+}
+
+// isBackend reports whether the process title of q shows the given backend type.
+// PostgreSQL sets that part even if update_process_title is off.
+func isBackend(q procset.Proc, kind string) bool {
+	title, _, _ := strings.Cut(commandLine(q), "\x00")
+	return strings.Contains(title+" ", ": "+kind+" ")
+}

@@ -1,0 +1,91 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+)
+
+var errInvalidConfig = errors.New("the configuration is invalid, so the previous one stays in effect")
+
+// tlsFileSettings name the files that the server reads again on a reload.
+var tlsFileSettings = []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file"}
+
+// inData resolves a path in a setting, which is relative to the data directory.
+func (p place) inData(path string) string {
+	if path == "" || filepath.IsAbs(path) {
+		return path
+	}
+	return filepath.Join(p.Data(), path)
+}
+
+// validateConfig returns errInvalidConfig if the server could not start with its
+// configuration files.
+//
+// PostgreSQL has no command for this, and only a superuser may read the views that
+// show such errors. So a postmaster runs on a stub data directory. It loads settings,
+// preloaded libraries, TLS files and access rules, and then exits for lack of WAL.
+func (d *Driver) validateConfig(ctx context.Context, ref drivers.Ref, p place, r record, a owned.Account) (err error) {
+	invalid := func(cause error) error {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		return fmt.Errorf("%w: %w", errInvalidConfig, cause)
+	}
+	if err := d.checkVersion(ctx, ref, p); err != nil {
+		return invalid(err)
+	}
+	files, err := d.configured(ctx, ref, p, r, tlsFileSettings...)
+	if err != nil {
+		return invalid(err)
+	}
+	stub := place{p.Drill()} // no drill runs during a reload
+	defer func() { err = errors.Join(err, p.clearDrill(ctx)) }()
+	if err := p.clearDrill(ctx); err != nil {
+		return err
+	}
+	if err := makeStub(p, stub, a); err != nil {
+		return err
+	}
+	overrides := append(isolation(), [][2]string{{"data_directory", stub.Data()}, {"unix_socket_directories", "."}, {"shared_buffers", "1MB"}}...)
+	for i, name := range tlsFileSettings {
+		overrides = append(overrides, [2]string{name, p.inData(files[i])})
+	}
+	out, err := d.command(ctx, ref, stub, a, slices.Concat([]string{"postgres"}, r.locationOptions(p), options(overrides))...).CombinedOutput()
+	switch log := string(out); {
+	case strings.Contains(log, `required WAL directory "pg_wal" does not exist`):
+		return nil
+	case ctx.Err() == nil && (log == "" || strings.Contains(log, "No space left on device")):
+		return fmt.Errorf("validate the configuration: %w: %s", err, last(log))
+	default:
+		return invalid(errors.New(last(log)))
+	}
+}
+
+// makeStub creates the least that a postmaster accepts as a data directory.
+func makeStub(p, stub place, a owned.Account) error {
+	for _, name := range []string{"global", "pg_notify", "pg_dynshmem"} {
+		dir := filepath.Join(stub.Data(), name)
+		if err := errors.Join(os.MkdirAll(dir, 0o700), a.Own(dir)); err != nil {
+			return err
+		}
+	}
+	for _, name := range []string{"PG_VERSION", controlFile, autoConf} {
+		b, err := readInside(p.Data(), name)
+		if err == nil {
+			err = a.Write(stub.Data(), name, b)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return errors.Join(a.Own(stub.Data()), os.Chmod(stub.String(), 0o711))
+}
