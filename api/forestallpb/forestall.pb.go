@@ -24,15 +24,15 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Disposition is what becomes of the resources of a group that is deleted.
+// Disposition determines what happens to the resources of a deleted group.
 type Disposition int32
 
 const (
-	Disposition_DISPOSITION_UNSPECIFIED     Disposition = 0 // refused, while there are any
-	Disposition_DISPOSITION_STOP            Disposition = 1 // each is drained, fenced and removed; the group goes with the last one
-	Disposition_DISPOSITION_RELEASE         Disposition = 2 // they run on as they are, in nobody's care: it is forgotten at once, the way out where an agent does not come back
-	Disposition_DISPOSITION_HAND_BACK       Disposition = 3 // each is handed back to its owner as it runs; the group goes with the last one
-	Disposition_DISPOSITION_HAND_BACK_ALONE Disposition = 4 // the same of what carries the work, once the standbys are stopped and removed
+	Disposition_DISPOSITION_UNSPECIFIED     Disposition = 0 // reject the deletion if the group has resources
+	Disposition_DISPOSITION_STOP            Disposition = 1 // drain, fence and remove each resource, then delete the group
+	Disposition_DISPOSITION_RELEASE         Disposition = 2 // delete the group at once without contacting agents; resources keep running
+	Disposition_DISPOSITION_HAND_BACK       Disposition = 3 // revert Forestall's changes to each running resource, then delete the group
+	Disposition_DISPOSITION_HAND_BACK_ALONE Disposition = 4 // like HAND_BACK, but first stop and remove the standbys
 )
 
 // Enum value maps for Disposition.
@@ -130,26 +130,25 @@ type GetStatusResponse struct {
 	Leader            string                 `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"` // server id; empty when there is none
 	Term              uint64                 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
 	Index             uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
-	Server            string                 `protobuf:"bytes,5,opt,name=server,proto3" json:"server,omitempty"` // that answered
+	Server            string                 `protobuf:"bytes,5,opt,name=server,proto3" json:"server,omitempty"` // ID of the responding server
 	Version           string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
 	Groups            int32                  `protobuf:"varint,7,opt,name=groups,proto3" json:"groups,omitempty"`
 	Nodes             int32                  `protobuf:"varint,8,opt,name=nodes,proto3" json:"nodes,omitempty"`
-	NodesConnected    *int32                 `protobuf:"varint,9,opt,name=nodes_connected,json=nodesConnected,proto3,oneof" json:"nodes_connected,omitempty"` // absent: this server does not lead, and only a leader knows
+	NodesConnected    *int32                 `protobuf:"varint,9,opt,name=nodes_connected,json=nodesConnected,proto3,oneof" json:"nodes_connected,omitempty"` // only the leader reports this
 	OperationsRunning int32                  `protobuf:"varint,10,opt,name=operations_running,json=operationsRunning,proto3" json:"operations_running,omitempty"`
 	Holds             []*Hold                `protobuf:"bytes,11,rep,name=holds,proto3" json:"holds,omitempty"`
 	Storms            []*Storm               `protobuf:"bytes,12,rep,name=storms,proto3" json:"storms,omitempty"`
-	QuorumAtRisk      bool                   `protobuf:"varint,13,opt,name=quorum_at_risk,json=quorumAtRisk,proto3" json:"quorum_at_risk,omitempty"` // one more server lost would stop decisions
+	QuorumAtRisk      bool                   `protobuf:"varint,13,opt,name=quorum_at_risk,json=quorumAtRisk,proto3" json:"quorum_at_risk,omitempty"` // losing one more server would lose the quorum
 	Servers           []*Server              `protobuf:"bytes,14,rep,name=servers,proto3" json:"servers,omitempty"`
-	Alerts            []string               `protobuf:"bytes,15,rep,name=alerts,proto3" json:"alerts,omitempty"` // what a human should know now: name and summary of each of alert_list
-	At                *timestamppb.Timestamp `protobuf:"bytes,16,opt,name=at,proto3" json:"at,omitempty"`         // by the clock of the server that answered
+	Alerts            []string               `protobuf:"bytes,15,rep,name=alerts,proto3" json:"alerts,omitempty"` // name and summary of each alert in alert_list
+	At                *timestamppb.Timestamp `protobuf:"bytes,16,opt,name=at,proto3" json:"at,omitempty"`         // the responding server's time
 	AlertList         []*Alert               `protobuf:"bytes,17,rep,name=alert_list,json=alertList,proto3" json:"alert_list,omitempty"`
-	GroupStates       []*GroupsInState       `protobuf:"bytes,18,rep,name=group_states,json=groupStates,proto3" json:"group_states,omitempty"` // by state, as Group.state has it
-	// The first member list that the server that answered makes a cluster with and
-	// with no other; empty: it agreed to none.
+	GroupStates       []*GroupsInState       `protobuf:"bytes,18,rep,name=group_states,json=groupStates,proto3" json:"group_states,omitempty"` // groups by Group.state
+	// The initial member list that the responding server accepted at bootstrap, if any.
 	AgreedMembers string `protobuf:"bytes,19,opt,name=agreed_members,json=agreedMembers,proto3" json:"agreed_members,omitempty"`
-	QuorumLost    bool   `protobuf:"varint,20,opt,name=quorum_lost,json=quorumLost,proto3" json:"quorum_lost,omitempty"` // no leader, and no majority of servers: nothing is decided
-	// Rules that the cluster goes by, and the newest that the server that answered
-	// knows (docs/operate/upgrade.md). Absent: an older release, which knows the first.
+	QuorumLost    bool   `protobuf:"varint,20,opt,name=quorum_lost,json=quorumLost,proto3" json:"quorum_lost,omitempty"` // there is no leader, and a majority of servers is unreachable
+	// rules is the cluster feature version, and rules_known is the highest version that the
+	// responding server supports. If absent, the version is 1. See docs/operations.md.
 	Rules      uint32 `protobuf:"varint,30,opt,name=rules,proto3" json:"rules,omitempty"`
 	RulesKnown uint32 `protobuf:"varint,31,opt,name=rules_known,json=rulesKnown,proto3" json:"rules_known,omitempty"`
 	// Groups by Protection.state. Only the leader reports it.
@@ -358,12 +357,12 @@ func (x *GetStatusResponse) GetConfigStates() []*GroupsInState {
 	return nil
 }
 
-// GroupsInState are the groups whose state is the same.
+// GroupsInState counts the groups that share a state.
 type GroupsInState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	State         string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	Count         int32                  `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
-	Groups        []string               `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"` // the first of them, by name; empty for Active
+	Groups        []string               `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"` // the first few group IDs, sorted; empty for Active
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1034,7 +1033,7 @@ func (x *ApplyGroupRequest) GetRequestId() string {
 type ApplyGroupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Group *Group                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	// What differs from the defaults, each as path: value (default value).
+	// Policy settings that differ from the defaults, as "path: value (default value)".
 	Departures []string `protobuf:"bytes,2,rep,name=departures,proto3" json:"departures,omitempty"`
 	// What the planner would do under the new spec, now.
 	Plan *Decision `protobuf:"bytes,3,opt,name=plan,proto3" json:"plan,omitempty"`
@@ -1180,9 +1179,10 @@ func (x *DeleteGroupRequest) GetDisposition() Disposition {
 
 type DeleteGroupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Those that the group had: they are to be stopped, or run on where they are.
+	// The group's resources at the time of the request.
 	Resources []*Resource `protobuf:"bytes,1,rep,name=resources,proto3" json:"resources,omitempty"`
-	// What stops them, or hands them back; absent when the group is gone already.
+	// The operation that stops or releases the resources. Absent if the group was deleted at
+	// once.
 	Operation     *Operation `protobuf:"bytes,2,opt,name=operation,proto3" json:"operation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1236,21 +1236,21 @@ type StartOperationRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Group        string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Kind         string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	Source       string                 `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`           // resource; default: the one that carries the work
-	Destination  string                 `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"` // resource; default: the readiest standby
+	Source       string                 `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`           // resource ID; defaults to the active resource
+	Destination  string                 `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"` // resource ID; defaults to the best standby
 	Environment  string                 `protobuf:"bytes,5,opt,name=environment,proto3" json:"environment,omitempty"` // for pre-provision, when there is no destination yet
 	Reason       string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`           // for the audit log; required
 	ValidateOnly bool                   `protobuf:"varint,7,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	RequestId    string                 `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Weights      map[string]int32       `protobuf:"bytes,9,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // redirect: percent by resource
-	Alone        bool                   `protobuf:"varint,10,opt,name=alone,proto3" json:"alone,omitempty"`                                                                              // of a move: the rest of the group's unit stays where it is
+	Alone        bool                   `protobuf:"varint,10,opt,name=alone,proto3" json:"alone,omitempty"`                                                                              // move this group without its dependent groups
 	// Failover only: promote a resource even if it may lack acknowledged writes.
 	AcceptDataLoss bool `protobuf:"varint,20,opt,name=accept_data_loss,json=acceptDataLoss,proto3" json:"accept_data_loss,omitempty"`
 	// Failover only: a node that the caller confirms to be powered off. It is needed when
 	// the node is unreachable and lease expiry does not prove that its primary has stopped.
 	PoweredOff string       `protobuf:"bytes,21,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
-	Rollout    *RolloutSpec `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"` // what a rollout brings
-	Undo       bool         `protobuf:"varint,71,opt,name=undo,proto3" json:"undo,omitempty"`      // of a rollout, in place of what it brings: back to the release before, or to the destination, while its copy is kept
+	Rollout    *RolloutSpec `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"` // parameters of a rollout
+	Undo       bool         `protobuf:"varint,71,opt,name=undo,proto3" json:"undo,omitempty"`      // for a rollout: return to the retained previous instance, or to destination
 	// For a rolling restart: restart the active instance in place instead of switching over.
 	InPlace       bool `protobuf:"varint,90,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1396,7 +1396,8 @@ type StartOperationResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Operation *Operation             `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
 	Decision  *Decision              `protobuf:"bytes,2,opt,name=decision,proto3" json:"decision,omitempty"`
-	// With validate_only: why it would be refused now, in words. Empty: it would be started.
+	// With validate_only, the reason why the operation would be rejected. Empty if it would
+	// start.
 	Refusal       string `protobuf:"bytes,3,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1645,7 +1646,7 @@ type GetOperationResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Operation     *Operation             `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
 	Decision      *Decision              `protobuf:"bytes,2,opt,name=decision,proto3" json:"decision,omitempty"`
-	Waiting       string                 `protobuf:"bytes,3,opt,name=waiting,proto3" json:"waiting,omitempty"` // for what, as the leader sees it now; empty: it does not wait
+	Waiting       string                 `protobuf:"bytes,3,opt,name=waiting,proto3" json:"waiting,omitempty"` // what the operation is waiting for, if anything
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2316,7 +2317,7 @@ func (x *GetModelRequest) GetConsistency() string {
 type GetModelResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Model         *Model                 `protobuf:"bytes,1,opt,name=model,proto3" json:"model,omitempty"`
-	Alarms        []*Alarm               `protobuf:"bytes,2,rep,name=alarms,proto3" json:"alarms,omitempty"` // that it raised, and failures that it did not foretell; newest first
+	Alarms        []*Alarm               `protobuf:"bytes,2,rep,name=alarms,proto3" json:"alarms,omitempty"` // the model's alarms and missed failures, newest first
 	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2375,7 +2376,7 @@ func (x *GetModelResponse) GetIndex() uint64 {
 
 type AddModelRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	File          []byte                 `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"` // as forestall backtest --train wrote it
+	File          []byte                 `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"` // a model file written by forestall backtest --train
 	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	RequestId     string                 `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	ValidateOnly  bool                   `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -3116,9 +3117,9 @@ func (x *GetNodeRequest) GetConsistency() string {
 type GetNodeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          *Node                  `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Resources     []*Resource            `protobuf:"bytes,2,rep,name=resources,proto3" json:"resources,omitempty"` // on it
-	Holds         []*Hold                `protobuf:"bytes,3,rep,name=holds,proto3" json:"holds,omitempty"`         // that hold for it: its own, its environment's, the fleet's
-	Offers        []string               `protobuf:"bytes,4,rep,name=offers,proto3" json:"offers,omitempty"`       // groups whose route its router offers
+	Resources     []*Resource            `protobuf:"bytes,2,rep,name=resources,proto3" json:"resources,omitempty"` // resources on the node
+	Holds         []*Hold                `protobuf:"bytes,3,rep,name=holds,proto3" json:"holds,omitempty"`         // holds on the node, its environment or the fleet
+	Offers        []string               `protobuf:"bytes,4,rep,name=offers,proto3" json:"offers,omitempty"`       // groups that the node's router serves
 	Index         uint64                 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3194,8 +3195,8 @@ type RemoveNodeRequest struct {
 	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Reason    string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	RequestId string                 `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The host is lost, on the caller's word: what others see of its resources, and
-	// the work that routes send to them, is no reason to keep it.
+	// Confirms that the host is lost. The node is then removed even if its resources pass
+	// probes or receive traffic.
 	Lost          bool `protobuf:"varint,4,opt,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3710,13 +3711,13 @@ func (x *ExplainRequest) GetSubject() string {
 type ExplainResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Decision      *Decision              `protobuf:"bytes,1,opt,name=decision,proto3" json:"decision,omitempty"`
-	Identical     bool                   `protobuf:"varint,2,opt,name=identical,proto3" json:"identical,omitempty"`                        // the re-run gave the same bytes
-	Planner       string                 `protobuf:"bytes,3,opt,name=planner,proto3" json:"planner,omitempty"`                             // version that re-ran it
-	Scores        []*FailureScore        `protobuf:"bytes,4,rep,name=scores,proto3" json:"scores,omitempty"`                               // now, for a group
-	Operation     *Operation             `protobuf:"bytes,5,opt,name=operation,proto3" json:"operation,omitempty"`                         // of a group the one that runs; else the one that the decision started
-	LostWeights   []*LostWeight          `protobuf:"bytes,40,rep,name=lost_weights,json=lostWeights,proto3" json:"lost_weights,omitempty"` // now, for a group
-	Near          []*NearWork            `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                  // as above
-	Needless      *NeedlessMoves         `protobuf:"bytes,60,opt,name=needless,proto3" json:"needless,omitempty"`                          // for a group
+	Identical     bool                   `protobuf:"varint,2,opt,name=identical,proto3" json:"identical,omitempty"`                        // rerunning the planner reproduced the decision exactly
+	Planner       string                 `protobuf:"bytes,3,opt,name=planner,proto3" json:"planner,omitempty"`                             // planner version used for the rerun
+	Scores        []*FailureScore        `protobuf:"bytes,4,rep,name=scores,proto3" json:"scores,omitempty"`                               // current values, if the subject is a group
+	Operation     *Operation             `protobuf:"bytes,5,opt,name=operation,proto3" json:"operation,omitempty"`                         // the group's current operation, or the one that the decision started
+	LostWeights   []*LostWeight          `protobuf:"bytes,40,rep,name=lost_weights,json=lostWeights,proto3" json:"lost_weights,omitempty"` // current values, if the subject is a group
+	Near          []*NearWork            `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                  // current locality shares, if the subject is a group
+	Needless      *NeedlessMoves         `protobuf:"bytes,60,opt,name=needless,proto3" json:"needless,omitempty"`                          // false-positive switchovers, if the subject is a group
 	Protection    *Protection            `protobuf:"bytes,90,opt,name=protection,proto3" json:"protection,omitempty"`                      // The current protection status, if the subject is a group.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4053,7 +4054,7 @@ type SetHoldRequest struct {
 	Scope         string                 `protobuf:"bytes,2,opt,name=scope,proto3" json:"scope,omitempty"`
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	Lasts         *durationpb.Duration   `protobuf:"bytes,5,opt,name=lasts,proto3" json:"lasts,omitempty"` // none: until lifted
+	Lasts         *durationpb.Duration   `protobuf:"bytes,5,opt,name=lasts,proto3" json:"lasts,omitempty"` // if absent, the hold does not expire
 	RequestId     string                 `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	ValidateOnly  bool                   `protobuf:"varint,7,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4777,8 +4778,8 @@ func (x *SaveSnapshotResponse) GetData() []byte {
 
 type StageSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`      // chosen by the caller; parts of another one are forgotten
-	Part          int32                  `protobuf:"varint,2,opt,name=part,proto3" json:"part,omitempty"` // from 0 on
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`      // upload ID chosen by the caller; a new ID discards earlier parts
+	Part          int32                  `protobuf:"varint,2,opt,name=part,proto3" json:"part,omitempty"` // part number, starting at 0
 	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`  // at most 256 KiB
 	RequestId     string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4883,7 +4884,7 @@ type RestoreSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Parts         int32                  `protobuf:"varint,2,opt,name=parts,proto3" json:"parts,omitempty"`
-	Sha256        []byte                 `protobuf:"bytes,3,opt,name=sha256,proto3" json:"sha256,omitempty"` // of the whole file
+	Sha256        []byte                 `protobuf:"bytes,3,opt,name=sha256,proto3" json:"sha256,omitempty"` // checksum of the whole file
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	RequestId     string                 `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	ValidateOnly  bool                   `protobuf:"varint,6,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -4966,7 +4967,7 @@ func (x *RestoreSnapshotRequest) GetValidateOnly() bool {
 type RestoreSnapshotResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Snapshot      *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	Changes       []string               `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"` // what is otherwise by it, in words
+	Changes       []string               `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"` // descriptions of the changes that the restore makes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5015,15 +5016,15 @@ func (x *RestoreSnapshotResponse) GetChanges() []string {
 	return nil
 }
 
-// Snapshot is what is in the file of one.
+// Snapshot summarizes the contents and origin of a snapshot file.
 type Snapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // revision
 	Term          uint64                 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`           // when it was saved
-	Server        string                 `protobuf:"bytes,5,opt,name=server,proto3" json:"server,omitempty"`   // that saved it
-	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"` // of that server
+	Server        string                 `protobuf:"bytes,5,opt,name=server,proto3" json:"server,omitempty"`   // server that saved the snapshot
+	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"` // software version of that server
 	Environments  int32                  `protobuf:"varint,7,opt,name=environments,proto3" json:"environments,omitempty"`
 	Nodes         int32                  `protobuf:"varint,8,opt,name=nodes,proto3" json:"nodes,omitempty"`
 	Resources     int32                  `protobuf:"varint,9,opt,name=resources,proto3" json:"resources,omitempty"`
@@ -5144,7 +5145,7 @@ type SnapshotGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Carriers      []string               `protobuf:"bytes,3,rep,name=carriers,proto3" json:"carriers,omitempty"` // resources that did its work, with their nodes
+	Carriers      []string               `protobuf:"bytes,3,rep,name=carriers,proto3" json:"carriers,omitempty"` // active resources, each with its node
 	Resources     int32                  `protobuf:"varint,4,opt,name=resources,proto3" json:"resources,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5278,10 +5279,11 @@ func (x *AcceptGroupRequest) GetValidateOnly() bool {
 
 type AcceptGroupResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Cause    string                 `protobuf:"bytes,1,opt,name=cause,proto3" json:"cause,omitempty"`       // which state was taken up
-	Findings []*Finding             `protobuf:"bytes,2,rep,name=findings,proto3" json:"findings,omitempty"` // by resource
-	Epoch    uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`      // of the group, once accepted
-	// With validate_only: why it would be refused now, in words. Empty: it would be accepted.
+	Cause    string                 `protobuf:"bytes,1,opt,name=cause,proto3" json:"cause,omitempty"`       // which state was restored
+	Findings []*Finding             `protobuf:"bytes,2,rep,name=findings,proto3" json:"findings,omitempty"` // one per resource
+	Epoch    uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`      // the group's epoch after acceptance
+	// With validate_only, the reason why the request would be rejected. Empty if it would
+	// succeed.
 	Refusal       string `protobuf:"bytes,4,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5345,14 +5347,14 @@ func (x *AcceptGroupResponse) GetRefusal() string {
 	return ""
 }
 
-// Finding is what is known of a resource after an older state was taken up.
+// Finding describes how recovery treats one resource.
 type Finding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
 	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	Recovered     string                 `protobuf:"bytes,3,opt,name=recovered,proto3" json:"recovered,omitempty"` // what it was in that state
-	Found         string                 `protobuf:"bytes,4,opt,name=found,proto3" json:"found,omitempty"`         // what its node says
-	Becomes       string                 `protobuf:"bytes,5,opt,name=becomes,proto3" json:"becomes,omitempty"`     // what it is, once the group is accepted
+	Recovered     string                 `protobuf:"bytes,3,opt,name=recovered,proto3" json:"recovered,omitempty"` // according to the restored state
+	Found         string                 `protobuf:"bytes,4,opt,name=found,proto3" json:"found,omitempty"`         // according to its node
+	Becomes       string                 `protobuf:"bytes,5,opt,name=becomes,proto3" json:"becomes,omitempty"`     // after the group is accepted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5787,8 +5789,8 @@ type WatchResponse_Score struct {
 }
 
 type WatchResponse_Resync struct {
-	// The history after the asked revision is gone: read again, then go on
-	// from this revision.
+	// The requested history is no longer available. Read the state again; the stream
+	// continues from this revision.
 	Resync uint64 `protobuf:"varint,3,opt,name=resync,proto3,oneof"`
 }
 
@@ -5800,9 +5802,9 @@ func (*WatchResponse_Resync) isWatchResponse_Item() {}
 
 type EnrollRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Token         string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"` // empty: an agent or a person renews the certificate of the connection that it asks on
+	Token         string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"` // empty to renew the client certificate of this connection
 	Csr           []byte                 `protobuf:"bytes,2,opt,name=csr,proto3" json:"csr,omitempty"`     // PKCS #10, PEM
-	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`   // node or server id; of a person, the token has it
+	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`   // node or server ID; a user's name comes from the token
 	InstanceId    string                 `protobuf:"bytes,4,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
 	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
 	Slots         int32                  `protobuf:"varint,6,opt,name=slots,proto3" json:"slots,omitempty"`
@@ -6094,15 +6096,15 @@ type Hello struct {
 	Cluster    string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	InstanceId string                 `protobuf:"bytes,3,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
 	Version    string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
-	Epochs     map[string]uint64      `protobuf:"bytes,5,rep,name=epochs,proto3" json:"epochs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // highest stored, by group
-	Peer       string                 `protobuf:"bytes,6,opt,name=peer,proto3" json:"peer,omitempty"`                                                                                // host:port at which other agents ask this one; empty: they cannot
-	// What the node has, for servers that took up an older state, and who it is, for
-	// those that do not know it any more.
+	Epochs     map[string]uint64      `protobuf:"bytes,5,rep,name=epochs,proto3" json:"epochs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // highest stored epoch per group
+	Peer       string                 `protobuf:"bytes,6,opt,name=peer,proto3" json:"peer,omitempty"`                                                                                // host:port for requests from other agents; empty if unavailable
+	// The node's inventory and identity. Servers use them to rebuild their state after a
+	// restore.
 	Holdings      []*Holding `protobuf:"bytes,10,rep,name=holdings,proto3" json:"holdings,omitempty"`
 	Environment   string     `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
 	Address       string     `protobuf:"bytes,12,opt,name=address,proto3" json:"address,omitempty"`
 	Slots         int32      `protobuf:"varint,13,opt,name=slots,proto3" json:"slots,omitempty"`
-	Complete      bool       `protobuf:"varint,14,opt,name=complete,proto3" json:"complete,omitempty"` // holdings are all that it has; else its guardian did not say who writes
+	Complete      bool       `protobuf:"varint,14,opt,name=complete,proto3" json:"complete,omitempty"` // false if the inventory is incomplete because the guardian did not respond
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6214,12 +6216,12 @@ func (x *Hello) GetComplete() bool {
 	return false
 }
 
-// Holding is a resource on a node, as its agent knows it.
+// Holding is one resource in a node's inventory.
 type Holding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Resource      *Resource              `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"` // as servers described it last
+	Resource      *Resource              `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"` // as last assigned to the agent
 	Spec          []byte                 `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`         // GroupSpec, JSON
-	Writes        uint64                 `protobuf:"varint,3,opt,name=writes,proto3" json:"writes,omitempty"`    // epoch by which the guardian lets it write now; 0: it does not
+	Writes        uint64                 `protobuf:"varint,3,opt,name=writes,proto3" json:"writes,omitempty"`    // epoch for which the resource holds a lease, or 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6283,7 +6285,7 @@ type Report struct {
 	Observed      []*Observed            `protobuf:"bytes,4,rep,name=observed,proto3" json:"observed,omitempty"`
 	Routers       []*RouterStatus        `protobuf:"bytes,5,rep,name=routers,proto3" json:"routers,omitempty"`
 	Assignment    uint64                 `protobuf:"varint,6,opt,name=assignment,proto3" json:"assignment,omitempty"` // revision applied
-	Dropped       uint64                 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`       // items that the bounded buffer dropped since it started
+	Dropped       uint64                 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`       // items dropped from the send buffer since the agent started
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6597,19 +6599,19 @@ func (*ConnectResponse_Ack) isConnectResponse_Item() {}
 
 func (*ConnectResponse_Redirect) isConnectResponse_Item() {}
 
-// Assignment is all that a node has to do; it replaces the one before it and
-// is kept on the node's disk, so that it holds with all servers down.
+// Assignment lists everything that a node must monitor and route. It replaces the
+// previous assignment. The agent stores it on disk for use while the servers are down.
 type Assignment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	Resources     []*AssignedResource    `protobuf:"bytes,2,rep,name=resources,proto3" json:"resources,omitempty"`
 	Routes        []*Route               `protobuf:"bytes,3,rep,name=routes,proto3" json:"routes,omitempty"`
 	EvidenceTtl   *durationpb.Duration   `protobuf:"bytes,4,opt,name=evidence_ttl,json=evidenceTtl,proto3" json:"evidence_ttl,omitempty"`
-	Leased        []string               `protobuf:"bytes,5,rep,name=leased,proto3" json:"leased,omitempty"`      // groups of these routes that have a single writer: what it answers counts while its epoch stands
-	Members       []*Member              `protobuf:"bytes,6,rep,name=members,proto3" json:"members,omitempty"`    // of the groups with a single writer that this node routes to or has a part of
-	Adaptive      []string               `protobuf:"bytes,40,rep,name=adaptive,proto3" json:"adaptive,omitempty"` // groups of these routes whose endpoints may get less than their weight
-	Keep          []string               `protobuf:"bytes,10,rep,name=keep,proto3" json:"keep,omitempty"`         // groups of which the node keeps what it was assigned before: the servers do not know better
-	Servers       []string               `protobuf:"bytes,11,rep,name=servers,proto3" json:"servers,omitempty"`   // host:port of all there are: those that the agent was started with may be replaced one by one
+	Leased        []string               `protobuf:"bytes,5,rep,name=leased,proto3" json:"leased,omitempty"`      // routed single-writer groups, whose responses need an epoch check
+	Members       []*Member              `protobuf:"bytes,6,rep,name=members,proto3" json:"members,omitempty"`    // members of the single-writer groups that this node hosts or routes
+	Adaptive      []string               `protobuf:"bytes,40,rep,name=adaptive,proto3" json:"adaptive,omitempty"` // routed groups that use adaptive load balancing
+	Keep          []string               `protobuf:"bytes,10,rep,name=keep,proto3" json:"keep,omitempty"`         // groups in recovery, for which the node keeps its previous assignment
+	Servers       []string               `protobuf:"bytes,11,rep,name=servers,proto3" json:"servers,omitempty"`   // host:port of all current servers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6712,7 +6714,7 @@ type Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	Peer          string                 `protobuf:"bytes,3,opt,name=peer,proto3" json:"peer,omitempty"` // host:port at which its agent is asked; empty: it cannot be
+	Peer          string                 `protobuf:"bytes,3,opt,name=peer,proto3" json:"peer,omitempty"` // host:port of the agent's peer service; empty if unavailable
 	Key           string                 `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`   // SHA-256, hexadecimal, of its public key; empty: not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6780,7 +6782,7 @@ type AssignedResource struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Resource      *Resource              `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
 	Spec          []byte                 `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"` // GroupSpec, JSON
-	Own           bool                   `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"`  // collect and probe; else probe only, from here
+	Own           bool                   `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"`  // true if the resource runs on this node; otherwise the node only probes it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6852,7 +6854,7 @@ type Task struct {
 	How           string                 `protobuf:"bytes,12,opt,name=how,proto3" json:"how,omitempty"`
 	MinPosition   *Position              `protobuf:"bytes,13,opt,name=min_position,json=minPosition,proto3" json:"min_position,omitempty"`
 	Sync          *Synchrony             `protobuf:"bytes,14,opt,name=sync,proto3" json:"sync,omitempty"`
-	Glass         string                 `protobuf:"bytes,15,opt,name=glass,proto3" json:"glass,omitempty"` // the id of the BrokenGlass that was decided about
+	Glass         string                 `protobuf:"bytes,15,opt,name=glass,proto3" json:"glass,omitempty"` // ID of the break-glass promotion that this task resolves
 	From          string                 `protobuf:"bytes,16,opt,name=from,proto3" json:"from,omitempty"`   // a standby to copy from
 	Ask           string                 `protobuf:"bytes,17,opt,name=ask,proto3" json:"ask,omitempty"`     // URL
 	unknownFields protoimpl.UnknownFields
@@ -7012,8 +7014,8 @@ type ReportAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
-	Scores        []*EndpointScore       `protobuf:"bytes,40,rep,name=scores,proto3" json:"scores,omitempty"` // those above the group's policy.clear, of the adaptive routes that were reported
-	Near          []*NearShares          `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`     // of the routes that were reported; one that is not here gives each endpoint its weight
+	Scores        []*EndpointScore       `protobuf:"bytes,40,rep,name=scores,proto3" json:"scores,omitempty"` // scores above policy.clear, for the reported adaptive routes
+	Near          []*NearShares          `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`     // locality shares for the reported routes; other routes use plain weights
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7076,13 +7078,13 @@ func (x *ReportAck) GetNear() []*NearShares {
 	return nil
 }
 
-// NearShares are how a router is to share out its callers while a route is in force.
+// NearShares tells a router how to distribute its clients for one version of a route.
 type NearShares struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`                                                                              // of the route
-	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`                                                                          // as above
-	Shares        map[string]float64     `protobuf:"bytes,4,rep,name=shares,proto3" json:"shares,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"` // by resource, in sum 1; none: go on as before
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`                                                                              // epoch of the route
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`                                                                          // version of the route
+	Shares        map[string]float64     `protobuf:"bytes,4,rep,name=shares,proto3" json:"shares,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"` // fractions per resource, summing to 1; empty keeps the previous shares
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7241,15 +7243,15 @@ func (x *Redirect) GetAddress() string {
 	return ""
 }
 
-// Without a resource it is a router's question: granted, then, is that the epoch
-// stands for ttl from when it was asked, whoever holds it.
+// RenewRequest asks for a lease. A router omits the resource to check an epoch instead:
+// granted then means that the epoch is valid for ttl from when the request was sent.
 type RenewRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Resource      string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Revision      uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"` // of the newest answer that the writer goes by
-	Holds         bool                   `protobuf:"varint,10,opt,name=holds,proto3" json:"holds,omitempty"`      // its guardian lets it write as that epoch: it asks to go on, not to begin
+	Revision      uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"` // revision of the latest response that the writer has applied
+	Holds         bool                   `protobuf:"varint,10,opt,name=holds,proto3" json:"holds,omitempty"`      // the resource already holds a lease for this epoch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7324,9 +7326,10 @@ type RenewResponse struct {
 	Granted  bool                   `protobuf:"varint,1,opt,name=granted,proto3" json:"granted,omitempty"`
 	Ttl      *durationpb.Duration   `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	Reason   string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	Released bool                   `protobuf:"varint,5,opt,name=released,proto3" json:"released,omitempty"` // the group is no more, and what it had runs on in nobody's care
-	// What the writer does when no server answers: failsafe, fence or keep_writing;
-	// who else must promise then; and of which state this is.
+	Released bool                   `protobuf:"varint,5,opt,name=released,proto3" json:"released,omitempty"` // the group was deleted, and its resources keep running unmanaged
+	// The writer's policy without servers: failsafe, fence or keep_writing. members lists
+	// the nodes that must then grant its lease, and revision identifies the state that both
+	// came from.
 	OnControlLoss string    `protobuf:"bytes,6,opt,name=on_control_loss,json=onControlLoss,proto3" json:"on_control_loss,omitempty"`
 	Members       []*Member `protobuf:"bytes,7,rep,name=members,proto3" json:"members,omitempty"`
 	Revision      uint64    `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -7418,7 +7421,7 @@ type PromiseRequest struct {
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Ttl           *durationpb.Duration   `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	Round         uint64                 `protobuf:"varint,4,opt,name=round,proto3" json:"round,omitempty"` // random, not 0: by this the promise is given back
+	Round         uint64                 `protobuf:"varint,4,opt,name=round,proto3" json:"round,omitempty"` // random non-zero ID, used to release the grant
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7608,10 +7611,10 @@ func (*AcquitResponse) Descriptor() ([]byte, []int) {
 type BreakGlassRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Resource      string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"` // needed where the node has several of the group
+	Resource      string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"` // required if the node has several resources of the group
 	By            string                 `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	Do            bool                   `protobuf:"varint,5,opt,name=do,proto3" json:"do,omitempty"` // else only say what is known and what is not
+	Do            bool                   `protobuf:"varint,5,opt,name=do,proto3" json:"do,omitempty"` // if false, only report the checks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7685,8 +7688,8 @@ type BreakGlassResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
 	Known         []string               `protobuf:"bytes,2,rep,name=known,proto3" json:"known,omitempty"`
-	Unproven      []string               `protobuf:"bytes,3,rep,name=unproven,proto3" json:"unproven,omitempty"` // what may be otherwise, and is then made worse
-	Address       string                 `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`   // where it writes, once done
+	Unproven      []string               `protobuf:"bytes,3,rep,name=unproven,proto3" json:"unproven,omitempty"` // assumptions that could not be verified
+	Address       string                 `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`   // address of the new primary
 	Message       string                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7811,7 +7814,7 @@ func (x *StandsRequest) GetEpoch() uint64 {
 
 type StandsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Left          *durationpb.Duration   `protobuf:"bytes,1,opt,name=left,proto3" json:"left,omitempty"` // from when it was asked; 0: nobody writes there as that epoch
+	Left          *durationpb.Duration   `protobuf:"bytes,1,opt,name=left,proto3" json:"left,omitempty"` // counted from the request; 0 if the node has no writer for the epoch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

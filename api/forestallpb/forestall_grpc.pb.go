@@ -70,83 +70,113 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ControlPlane is what people and programs use. Every server answers it;
-// followers forward what needs the leader.
+// ControlPlane is the management API. Every server serves it, and followers forward
+// requests that need the leader. See docs/reference/api.md.
 //
-// Reads take consistency = default (leader that has committed in its term),
-// linearizable (leadership confirmed by a quorum after the request arrived) or
-// stale (whatever this server has). Writes take request_id (the same id gives
-// the same answer), etag (compare-and-set; 0 = do not compare) and
-// validate_only (all checks, no change).
+// Reads accept a consistency: default (served by the leader), linearizable (a quorum
+// confirms the leader first) or stale (served from the local state).
+//
+// Writes accept request_id (makes retries idempotent), etag (compare-and-set; 0 skips
+// the comparison) and validate_only (runs all checks but changes nothing).
 type ControlPlaneClient interface {
+	// GetStatus returns the leader, quorum health, alerts and group counts.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
+	// ListEnvironments lists all environments.
 	ListEnvironments(ctx context.Context, in *ListEnvironmentsRequest, opts ...grpc.CallOption) (*ListEnvironmentsResponse, error)
+	// ApplyEnvironment creates or replaces an environment.
 	ApplyEnvironment(ctx context.Context, in *ApplyEnvironmentRequest, opts ...grpc.CallOption) (*ApplyEnvironmentResponse, error)
+	// DeleteEnvironment deletes an unused environment.
 	DeleteEnvironment(ctx context.Context, in *DeleteEnvironmentRequest, opts ...grpc.CallOption) (*DeleteEnvironmentResponse, error)
+	// ListGroups lists groups with their resources and scores.
 	ListGroups(ctx context.Context, in *ListGroupsRequest, opts ...grpc.CallOption) (*ListGroupsResponse, error)
+	// GetGroup returns a group with its latest decision and recent operations.
 	GetGroup(ctx context.Context, in *GetGroupRequest, opts ...grpc.CallOption) (*GetGroupResponse, error)
+	// ApplyGroup creates a group or replaces its spec.
 	ApplyGroup(ctx context.Context, in *ApplyGroupRequest, opts ...grpc.CallOption) (*ApplyGroupResponse, error)
+	// DeleteGroup deletes a group, and stops or releases its resources.
 	DeleteGroup(ctx context.Context, in *DeleteGroupRequest, opts ...grpc.CallOption) (*DeleteGroupResponse, error)
-	// StartOperation asks for an operation by hand: switchover, failover,
-	// failback, redirect, drill, deprovision, pre-provision, restart or rollout.
+	// StartOperation starts a manual operation: switchover, failover, failback, redirect,
+	// drill, deprovision, pre-provision, restart, rolling-restart or rollout.
 	StartOperation(ctx context.Context, in *StartOperationRequest, opts ...grpc.CallOption) (*StartOperationResponse, error)
+	// ListOperations lists running and recently finished operations.
 	ListOperations(ctx context.Context, in *ListOperationsRequest, opts ...grpc.CallOption) (*ListOperationsResponse, error)
+	// GetOperation returns an operation and what it is waiting for.
 	GetOperation(ctx context.Context, in *GetOperationRequest, opts ...grpc.CallOption) (*GetOperationResponse, error)
+	// ApproveOperation starts an operation that awaits approval, or resumes a rollout.
 	ApproveOperation(ctx context.Context, in *ApproveOperationRequest, opts ...grpc.CallOption) (*ApproveOperationResponse, error)
-	// PauseOperation keeps a rollout where it is until it is approved again.
+	// PauseOperation pauses a rollout at its current step until it is approved again.
 	PauseOperation(ctx context.Context, in *PauseOperationRequest, opts ...grpc.CallOption) (*PauseOperationResponse, error)
+	// CancelOperation cancels an operation, and rolls it back if it has started.
 	CancelOperation(ctx context.Context, in *CancelOperationRequest, opts ...grpc.CallOption) (*CancelOperationResponse, error)
-	// MarkOutcome says what became of a prediction: that behind an operation that has
-	// ended, or behind a recommendation. A person's word stands above what was seen.
+	// MarkOutcome records whether a prediction came true. It overrides the automatic outcome
+	// of a finished operation, a recommendation or an alarm.
 	MarkOutcome(ctx context.Context, in *MarkOutcomeRequest, opts ...grpc.CallOption) (*MarkOutcomeResponse, error)
-	// ListModels says which models there are, and how their alarms did here.
+	// ListModels lists the prediction models with their precision in this cluster.
 	ListModels(ctx context.Context, in *ListModelsRequest, opts ...grpc.CallOption) (*ListModelsResponse, error)
+	// GetModel returns a prediction model with its alarms.
 	GetModel(ctx context.Context, in *GetModelRequest, opts ...grpc.CallOption) (*GetModelResponse, error)
-	// AddModel brings a model, to run in shadow.
+	// AddModel registers a learned model in shadow mode.
 	AddModel(ctx context.Context, in *AddModelRequest, opts ...grpc.CallOption) (*AddModelResponse, error)
-	// PromoteModel gives a model that runs in shadow a say in the Failure Score. It is
-	// refused, with the figures, until its alarms were right more often here than those of
-	// the score that acts.
+	// PromoteModel lets a shadow model contribute to the Failure Score. It fails unless the
+	// model has been more precise than the default model in this cluster.
 	PromoteModel(ctx context.Context, in *PromoteModelRequest, opts ...grpc.CallOption) (*PromoteModelResponse, error)
+	// DemoteModel returns a promoted model to shadow mode.
 	DemoteModel(ctx context.Context, in *DemoteModelRequest, opts ...grpc.CallOption) (*DemoteModelResponse, error)
+	// ListResources lists resources, optionally of one group or node.
 	ListResources(ctx context.Context, in *ListResourcesRequest, opts ...grpc.CallOption) (*ListResourcesResponse, error)
+	// GetResource returns a resource with its score, evidence and observed status.
 	GetResource(ctx context.Context, in *GetResourceRequest, opts ...grpc.CallOption) (*GetResourceResponse, error)
+	// ListNodes lists all nodes.
 	ListNodes(ctx context.Context, in *ListNodesRequest, opts ...grpc.CallOption) (*ListNodesResponse, error)
+	// GetNode returns a node with its resources, holds and routes.
 	GetNode(ctx context.Context, in *GetNodeRequest, opts ...grpc.CallOption) (*GetNodeResponse, error)
+	// RemoveNode removes a node and revokes its agent's access.
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error)
+	// ListServers lists the members of the Raft cluster.
 	ListServers(ctx context.Context, in *ListServersRequest, opts ...grpc.CallOption) (*ListServersResponse, error)
+	// RemoveServer removes a server from the Raft cluster.
 	RemoveServer(ctx context.Context, in *RemoveServerRequest, opts ...grpc.CallOption) (*RemoveServerResponse, error)
+	// TransferLeadership makes another server the leader.
 	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*TransferLeadershipResponse, error)
-	// Plan says what the planner would do now, or would do with another spec.
+	// Plan returns what the planner would do now, optionally under a proposed spec.
 	Plan(ctx context.Context, in *PlanRequest, opts ...grpc.CallOption) (*PlanResponse, error)
-	// Explain gives a stored decision with the evidence behind it, and re-runs
-	// the planner on the stored snapshot.
+	// Explain returns a stored decision with its evidence, and reruns the planner on the
+	// stored input to verify it.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
+	// ListDecisions lists recent planner decisions.
 	ListDecisions(ctx context.Context, in *ListDecisionsRequest, opts ...grpc.CallOption) (*ListDecisionsResponse, error)
+	// ListHolds lists the active holds and the environments in storm mode.
 	ListHolds(ctx context.Context, in *ListHoldsRequest, opts ...grpc.CallOption) (*ListHoldsResponse, error)
-	// SetHold puts pause, maintenance or the kill switch on a scope.
+	// SetHold starts a pause, maintenance or kill switch for a scope.
 	SetHold(ctx context.Context, in *SetHoldRequest, opts ...grpc.CallOption) (*SetHoldResponse, error)
+	// LiftHold ends a pause, maintenance or kill switch.
 	LiftHold(ctx context.Context, in *LiftHoldRequest, opts ...grpc.CallOption) (*LiftHoldResponse, error)
+	// ClearStorm ends storm mode in an environment.
 	ClearStorm(ctx context.Context, in *ClearStormRequest, opts ...grpc.CallOption) (*ClearStormResponse, error)
+	// CreateToken creates a token and returns its secret once.
 	CreateToken(ctx context.Context, in *CreateTokenRequest, opts ...grpc.CallOption) (*CreateTokenResponse, error)
+	// ListTokens lists tokens without their secrets.
 	ListTokens(ctx context.Context, in *ListTokensRequest, opts ...grpc.CallOption) (*ListTokensResponse, error)
+	// RevokeToken revokes a token and, for a user, the certificate issued with it.
 	RevokeToken(ctx context.Context, in *RevokeTokenRequest, opts ...grpc.CallOption) (*RevokeTokenResponse, error)
+	// ListEvents lists recent events after a revision.
 	ListEvents(ctx context.Context, in *ListEventsRequest, opts ...grpc.CallOption) (*ListEventsResponse, error)
-	// SaveSnapshot gives what the cluster has agreed on, as the leader has it now: the
-	// bytes of a file, in order. It is an event, since it names every host.
+	// SaveSnapshot streams a snapshot file of the cluster state. The call is recorded as an
+	// event, because the file lists every host.
 	SaveSnapshot(ctx context.Context, in *SaveSnapshotRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SaveSnapshotResponse], error)
-	// StageSnapshot brings a part of such a file back. Nothing is changed by it.
+	// StageSnapshot uploads one part of a snapshot file for RestoreSnapshot.
 	StageSnapshot(ctx context.Context, in *StageSnapshotRequest, opts ...grpc.CallOption) (*StageSnapshotResponse, error)
-	// RestoreSnapshot takes up the state in the parts that were staged. What runs goes
-	// on; nothing is begun for a group until AcceptGroup.
+	// RestoreSnapshot restores the uploaded snapshot. Resources keep running, but no
+	// operation starts for a group until AcceptGroup is called.
 	RestoreSnapshot(ctx context.Context, in *RestoreSnapshotRequest, opts ...grpc.CallOption) (*RestoreSnapshotResponse, error)
-	// AcceptGroup has a group go by what its nodes have, after an older state was taken
-	// up. With validate_only it says what that comes to.
+	// AcceptGroup accepts a group's running state after a restore and resumes automation.
+	// With validate_only, it previews the result.
 	AcceptGroup(ctx context.Context, in *AcceptGroupRequest, opts ...grpc.CallOption) (*AcceptGroupResponse, error)
-	// WaiveNode has nobody wait for a node to say what it has.
+	// WaiveNode excludes a lost node from recovery.
 	WaiveNode(ctx context.Context, in *WaiveNodeRequest, opts ...grpc.CallOption) (*WaiveNodeResponse, error)
-	// Watch streams events after a revision, then live ones, and scores as they
-	// change. Over HTTP: server-sent events at /v1/watch, resumed by Last-Event-ID.
+	// Watch streams the events after a revision, followed by live events and, optionally,
+	// scores. Over HTTP, /v1/watch serves it as server-sent events and supports
+	// Last-Event-ID.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 }
 
@@ -630,83 +660,113 @@ type ControlPlane_WatchClient = grpc.ServerStreamingClient[WatchResponse]
 // All implementations must embed UnimplementedControlPlaneServer
 // for forward compatibility.
 //
-// ControlPlane is what people and programs use. Every server answers it;
-// followers forward what needs the leader.
+// ControlPlane is the management API. Every server serves it, and followers forward
+// requests that need the leader. See docs/reference/api.md.
 //
-// Reads take consistency = default (leader that has committed in its term),
-// linearizable (leadership confirmed by a quorum after the request arrived) or
-// stale (whatever this server has). Writes take request_id (the same id gives
-// the same answer), etag (compare-and-set; 0 = do not compare) and
-// validate_only (all checks, no change).
+// Reads accept a consistency: default (served by the leader), linearizable (a quorum
+// confirms the leader first) or stale (served from the local state).
+//
+// Writes accept request_id (makes retries idempotent), etag (compare-and-set; 0 skips
+// the comparison) and validate_only (runs all checks but changes nothing).
 type ControlPlaneServer interface {
+	// GetStatus returns the leader, quorum health, alerts and group counts.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
+	// ListEnvironments lists all environments.
 	ListEnvironments(context.Context, *ListEnvironmentsRequest) (*ListEnvironmentsResponse, error)
+	// ApplyEnvironment creates or replaces an environment.
 	ApplyEnvironment(context.Context, *ApplyEnvironmentRequest) (*ApplyEnvironmentResponse, error)
+	// DeleteEnvironment deletes an unused environment.
 	DeleteEnvironment(context.Context, *DeleteEnvironmentRequest) (*DeleteEnvironmentResponse, error)
+	// ListGroups lists groups with their resources and scores.
 	ListGroups(context.Context, *ListGroupsRequest) (*ListGroupsResponse, error)
+	// GetGroup returns a group with its latest decision and recent operations.
 	GetGroup(context.Context, *GetGroupRequest) (*GetGroupResponse, error)
+	// ApplyGroup creates a group or replaces its spec.
 	ApplyGroup(context.Context, *ApplyGroupRequest) (*ApplyGroupResponse, error)
+	// DeleteGroup deletes a group, and stops or releases its resources.
 	DeleteGroup(context.Context, *DeleteGroupRequest) (*DeleteGroupResponse, error)
-	// StartOperation asks for an operation by hand: switchover, failover,
-	// failback, redirect, drill, deprovision, pre-provision, restart or rollout.
+	// StartOperation starts a manual operation: switchover, failover, failback, redirect,
+	// drill, deprovision, pre-provision, restart, rolling-restart or rollout.
 	StartOperation(context.Context, *StartOperationRequest) (*StartOperationResponse, error)
+	// ListOperations lists running and recently finished operations.
 	ListOperations(context.Context, *ListOperationsRequest) (*ListOperationsResponse, error)
+	// GetOperation returns an operation and what it is waiting for.
 	GetOperation(context.Context, *GetOperationRequest) (*GetOperationResponse, error)
+	// ApproveOperation starts an operation that awaits approval, or resumes a rollout.
 	ApproveOperation(context.Context, *ApproveOperationRequest) (*ApproveOperationResponse, error)
-	// PauseOperation keeps a rollout where it is until it is approved again.
+	// PauseOperation pauses a rollout at its current step until it is approved again.
 	PauseOperation(context.Context, *PauseOperationRequest) (*PauseOperationResponse, error)
+	// CancelOperation cancels an operation, and rolls it back if it has started.
 	CancelOperation(context.Context, *CancelOperationRequest) (*CancelOperationResponse, error)
-	// MarkOutcome says what became of a prediction: that behind an operation that has
-	// ended, or behind a recommendation. A person's word stands above what was seen.
+	// MarkOutcome records whether a prediction came true. It overrides the automatic outcome
+	// of a finished operation, a recommendation or an alarm.
 	MarkOutcome(context.Context, *MarkOutcomeRequest) (*MarkOutcomeResponse, error)
-	// ListModels says which models there are, and how their alarms did here.
+	// ListModels lists the prediction models with their precision in this cluster.
 	ListModels(context.Context, *ListModelsRequest) (*ListModelsResponse, error)
+	// GetModel returns a prediction model with its alarms.
 	GetModel(context.Context, *GetModelRequest) (*GetModelResponse, error)
-	// AddModel brings a model, to run in shadow.
+	// AddModel registers a learned model in shadow mode.
 	AddModel(context.Context, *AddModelRequest) (*AddModelResponse, error)
-	// PromoteModel gives a model that runs in shadow a say in the Failure Score. It is
-	// refused, with the figures, until its alarms were right more often here than those of
-	// the score that acts.
+	// PromoteModel lets a shadow model contribute to the Failure Score. It fails unless the
+	// model has been more precise than the default model in this cluster.
 	PromoteModel(context.Context, *PromoteModelRequest) (*PromoteModelResponse, error)
+	// DemoteModel returns a promoted model to shadow mode.
 	DemoteModel(context.Context, *DemoteModelRequest) (*DemoteModelResponse, error)
+	// ListResources lists resources, optionally of one group or node.
 	ListResources(context.Context, *ListResourcesRequest) (*ListResourcesResponse, error)
+	// GetResource returns a resource with its score, evidence and observed status.
 	GetResource(context.Context, *GetResourceRequest) (*GetResourceResponse, error)
+	// ListNodes lists all nodes.
 	ListNodes(context.Context, *ListNodesRequest) (*ListNodesResponse, error)
+	// GetNode returns a node with its resources, holds and routes.
 	GetNode(context.Context, *GetNodeRequest) (*GetNodeResponse, error)
+	// RemoveNode removes a node and revokes its agent's access.
 	RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error)
+	// ListServers lists the members of the Raft cluster.
 	ListServers(context.Context, *ListServersRequest) (*ListServersResponse, error)
+	// RemoveServer removes a server from the Raft cluster.
 	RemoveServer(context.Context, *RemoveServerRequest) (*RemoveServerResponse, error)
+	// TransferLeadership makes another server the leader.
 	TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error)
-	// Plan says what the planner would do now, or would do with another spec.
+	// Plan returns what the planner would do now, optionally under a proposed spec.
 	Plan(context.Context, *PlanRequest) (*PlanResponse, error)
-	// Explain gives a stored decision with the evidence behind it, and re-runs
-	// the planner on the stored snapshot.
+	// Explain returns a stored decision with its evidence, and reruns the planner on the
+	// stored input to verify it.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
+	// ListDecisions lists recent planner decisions.
 	ListDecisions(context.Context, *ListDecisionsRequest) (*ListDecisionsResponse, error)
+	// ListHolds lists the active holds and the environments in storm mode.
 	ListHolds(context.Context, *ListHoldsRequest) (*ListHoldsResponse, error)
-	// SetHold puts pause, maintenance or the kill switch on a scope.
+	// SetHold starts a pause, maintenance or kill switch for a scope.
 	SetHold(context.Context, *SetHoldRequest) (*SetHoldResponse, error)
+	// LiftHold ends a pause, maintenance or kill switch.
 	LiftHold(context.Context, *LiftHoldRequest) (*LiftHoldResponse, error)
+	// ClearStorm ends storm mode in an environment.
 	ClearStorm(context.Context, *ClearStormRequest) (*ClearStormResponse, error)
+	// CreateToken creates a token and returns its secret once.
 	CreateToken(context.Context, *CreateTokenRequest) (*CreateTokenResponse, error)
+	// ListTokens lists tokens without their secrets.
 	ListTokens(context.Context, *ListTokensRequest) (*ListTokensResponse, error)
+	// RevokeToken revokes a token and, for a user, the certificate issued with it.
 	RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error)
+	// ListEvents lists recent events after a revision.
 	ListEvents(context.Context, *ListEventsRequest) (*ListEventsResponse, error)
-	// SaveSnapshot gives what the cluster has agreed on, as the leader has it now: the
-	// bytes of a file, in order. It is an event, since it names every host.
+	// SaveSnapshot streams a snapshot file of the cluster state. The call is recorded as an
+	// event, because the file lists every host.
 	SaveSnapshot(*SaveSnapshotRequest, grpc.ServerStreamingServer[SaveSnapshotResponse]) error
-	// StageSnapshot brings a part of such a file back. Nothing is changed by it.
+	// StageSnapshot uploads one part of a snapshot file for RestoreSnapshot.
 	StageSnapshot(context.Context, *StageSnapshotRequest) (*StageSnapshotResponse, error)
-	// RestoreSnapshot takes up the state in the parts that were staged. What runs goes
-	// on; nothing is begun for a group until AcceptGroup.
+	// RestoreSnapshot restores the uploaded snapshot. Resources keep running, but no
+	// operation starts for a group until AcceptGroup is called.
 	RestoreSnapshot(context.Context, *RestoreSnapshotRequest) (*RestoreSnapshotResponse, error)
-	// AcceptGroup has a group go by what its nodes have, after an older state was taken
-	// up. With validate_only it says what that comes to.
+	// AcceptGroup accepts a group's running state after a restore and resumes automation.
+	// With validate_only, it previews the result.
 	AcceptGroup(context.Context, *AcceptGroupRequest) (*AcceptGroupResponse, error)
-	// WaiveNode has nobody wait for a node to say what it has.
+	// WaiveNode excludes a lost node from recovery.
 	WaiveNode(context.Context, *WaiveNodeRequest) (*WaiveNodeResponse, error)
-	// Watch streams events after a revision, then live ones, and scores as they
-	// change. Over HTTP: server-sent events at /v1/watch, resumed by Last-Event-ID.
+	// Watch streams the events after a revision, followed by live events and, optionally,
+	// scores. Over HTTP, /v1/watch serves it as server-sent events and supports
+	// Last-Event-ID.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	mustEmbedUnimplementedControlPlaneServer()
 }
@@ -1873,10 +1933,10 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Enrollment is the only service that is answered without a certificate.
+// Enrollment issues certificates. It can be called without one.
 type EnrollmentClient interface {
-	// Enroll trades a one-use join token and a certificate request for a
-	// certificate bound to the name, the CA and the gossip key.
+	// Enroll exchanges a single-use join token and a certificate request for a certificate.
+	// It also returns the CA certificate and, for hosts, the gossip key.
 	Enroll(ctx context.Context, in *EnrollRequest, opts ...grpc.CallOption) (*EnrollResponse, error)
 }
 
@@ -1902,10 +1962,10 @@ func (c *enrollmentClient) Enroll(ctx context.Context, in *EnrollRequest, opts .
 // All implementations must embed UnimplementedEnrollmentServer
 // for forward compatibility.
 //
-// Enrollment is the only service that is answered without a certificate.
+// Enrollment issues certificates. It can be called without one.
 type EnrollmentServer interface {
-	// Enroll trades a one-use join token and a certificate request for a
-	// certificate bound to the name, the CA and the gossip key.
+	// Enroll exchanges a single-use join token and a certificate request for a certificate.
+	// It also returns the CA certificate and, for hosts, the gossip key.
 	Enroll(context.Context, *EnrollRequest) (*EnrollResponse, error)
 	mustEmbedUnimplementedEnrollmentServer()
 }
@@ -1984,11 +2044,12 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// AgentLink is the one stream between an agent and the leader.
+// AgentLink connects agents to the leader.
 type AgentLinkClient interface {
+	// Connect carries reports and task results to the leader, and assignments and tasks back.
 	Connect(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ConnectRequest, ConnectResponse], error)
-	// Renew is the lease of a single writer: answered only after a quorum
-	// confirmed leadership after the request arrived.
+	// Renew grants or extends a writer's lease. The leader responds only after a quorum has
+	// confirmed its leadership for this request.
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewResponse, error)
 }
 
@@ -2027,11 +2088,12 @@ func (c *agentLinkClient) Renew(ctx context.Context, in *RenewRequest, opts ...g
 // All implementations must embed UnimplementedAgentLinkServer
 // for forward compatibility.
 //
-// AgentLink is the one stream between an agent and the leader.
+// AgentLink connects agents to the leader.
 type AgentLinkServer interface {
+	// Connect carries reports and task results to the leader, and assignments and tasks back.
 	Connect(grpc.BidiStreamingServer[ConnectRequest, ConnectResponse]) error
-	// Renew is the lease of a single writer: answered only after a quorum
-	// confirmed leadership after the request arrived.
+	// Renew grants or extends a writer's lease. The leader responds only after a quorum has
+	// confirmed its leadership for this request.
 	Renew(context.Context, *RenewRequest) (*RenewResponse, error)
 	mustEmbedUnimplementedAgentLinkServer()
 }
@@ -2129,18 +2191,18 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// AgentPeer is what agents ask each other when no server answers them
-// (docs/adr/0090). Who asks is known by its certificate.
+// AgentPeer is served by agents for use while the servers are unreachable
+// (docs/adr/0090). Callers are identified by their certificates.
 type AgentPeerClient interface {
-	// Promise asks a member of a single writer's group, on behalf of the writer,
-	// that nobody there gets the group's lease for ttl from now on.
+	// Promise requests a peer lease grant for the writer. The receiving node then accepts no
+	// lease of its own for the group during ttl.
 	Promise(ctx context.Context, in *PromiseRequest, opts ...grpc.CallOption) (*PromiseResponse, error)
-	// Acquit gives that promise back: the writer needs it no more.
+	// Acquit releases a peer lease grant that the writer no longer needs.
 	Acquit(ctx context.Context, in *AcquitRequest, opts ...grpc.CallOption) (*AcquitResponse, error)
-	// Stands asks for how long the guardian there lets an epoch's writer go on.
+	// Stands returns the time left on the local writer's lease for an epoch.
 	Stands(ctx context.Context, in *StandsRequest, opts ...grpc.CallOption) (*StandsResponse, error)
-	// BreakGlass makes this node's resource of a group its writer while no server
-	// answers. Only a person on this very node can ask for it.
+	// BreakGlass promotes this node's resource without servers. Only an operator on the same
+	// node may call it.
 	BreakGlass(ctx context.Context, in *BreakGlassRequest, opts ...grpc.CallOption) (*BreakGlassResponse, error)
 }
 
@@ -2196,18 +2258,18 @@ func (c *agentPeerClient) BreakGlass(ctx context.Context, in *BreakGlassRequest,
 // All implementations must embed UnimplementedAgentPeerServer
 // for forward compatibility.
 //
-// AgentPeer is what agents ask each other when no server answers them
-// (docs/adr/0090). Who asks is known by its certificate.
+// AgentPeer is served by agents for use while the servers are unreachable
+// (docs/adr/0090). Callers are identified by their certificates.
 type AgentPeerServer interface {
-	// Promise asks a member of a single writer's group, on behalf of the writer,
-	// that nobody there gets the group's lease for ttl from now on.
+	// Promise requests a peer lease grant for the writer. The receiving node then accepts no
+	// lease of its own for the group during ttl.
 	Promise(context.Context, *PromiseRequest) (*PromiseResponse, error)
-	// Acquit gives that promise back: the writer needs it no more.
+	// Acquit releases a peer lease grant that the writer no longer needs.
 	Acquit(context.Context, *AcquitRequest) (*AcquitResponse, error)
-	// Stands asks for how long the guardian there lets an epoch's writer go on.
+	// Stands returns the time left on the local writer's lease for an epoch.
 	Stands(context.Context, *StandsRequest) (*StandsResponse, error)
-	// BreakGlass makes this node's resource of a group its writer while no server
-	// answers. Only a person on this very node can ask for it.
+	// BreakGlass promotes this node's resource without servers. Only an operator on the same
+	// node may call it.
 	BreakGlass(context.Context, *BreakGlassRequest) (*BreakGlassResponse, error)
 	mustEmbedUnimplementedAgentPeerServer()
 }

@@ -27,7 +27,7 @@ const (
 type Environment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	FailureDomain []string               `protobuf:"bytes,2,rep,name=failure_domain,json=failureDomain,proto3" json:"failure_domain,omitempty"` // from large to small
+	FailureDomain []string               `protobuf:"bytes,2,rep,name=failure_domain,json=failureDomain,proto3" json:"failure_domain,omitempty"` // from largest to smallest
 	Capacity      int32                  `protobuf:"varint,3,opt,name=capacity,proto3" json:"capacity,omitempty"`
 	HourlyCost    float64                `protobuf:"fixed64,4,opt,name=hourly_cost,json=hourlyCost,proto3" json:"hourly_cost,omitempty"`
 	Index         uint64                 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"` // etag
@@ -111,15 +111,15 @@ type Node struct {
 	Version     string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
 	JoinedAt    *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=joined_at,json=joinedAt,proto3" json:"joined_at,omitempty"`
 	Index       uint64                 `protobuf:"varint,9,opt,name=index,proto3" json:"index,omitempty"`
-	// Seen by the leader, not replicated.
-	Alive       bool                   `protobuf:"varint,10,opt,name=alive,proto3" json:"alive,omitempty"`               // gossip
-	Connected   *bool                  `protobuf:"varint,11,opt,name=connected,proto3,oneof" json:"connected,omitempty"` // evidence stream to the leader; absent: a server that does not lead was asked
+	// The following status comes from the leader's memory and is not replicated.
+	Alive       bool                   `protobuf:"varint,10,opt,name=alive,proto3" json:"alive,omitempty"`               // according to gossip
+	Connected   *bool                  `protobuf:"varint,11,opt,name=connected,proto3,oneof" json:"connected,omitempty"` // the agent is reporting; only the leader sets this
 	LastReport  *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=last_report,json=lastReport,proto3" json:"last_report,omitempty"`
-	RouteFaults []*RouteFault          `protobuf:"bytes,13,rep,name=route_faults,json=routeFaults,proto3" json:"route_faults,omitempty"` // routes that this node should offer and does not
-	Key         string                 `protobuf:"bytes,14,opt,name=key,proto3" json:"key,omitempty"`                                    // SHA-256, hexadecimal, of the public key that it joined with: only that speaks for it
-	Peer        string                 `protobuf:"bytes,15,opt,name=peer,proto3" json:"peer,omitempty"`                                  // host:port at which other agents ask this one
-	// Since servers took up an older state: awaited, while it has not said what it has;
-	// waived, where nobody waits for that; empty: it has.
+	RouteFaults []*RouteFault          `protobuf:"bytes,13,rep,name=route_faults,json=routeFaults,proto3" json:"route_faults,omitempty"` // routes that the node fails to serve
+	Key         string                 `protobuf:"bytes,14,opt,name=key,proto3" json:"key,omitempty"`                                    // hexadecimal SHA-256 of the public key that identifies the node
+	Peer        string                 `protobuf:"bytes,15,opt,name=peer,proto3" json:"peer,omitempty"`                                  // host:port for requests from other agents
+	// Status during recovery: awaited (inventory not yet reported), waived (excluded by an
+	// operator) or empty.
 	Recovery      string `protobuf:"bytes,30,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -286,7 +286,7 @@ type GroupSpec struct {
 	Policy        *Policy                `protobuf:"bytes,15,opt,name=policy,proto3" json:"policy,omitempty"`
 	Postgres      *PostgresSpec          `protobuf:"bytes,20,opt,name=postgres,proto3" json:"postgres,omitempty"`
 	Redis         *RedisSpec             `protobuf:"bytes,21,opt,name=redis,proto3" json:"redis,omitempty"`
-	DependsOn     []string               `protobuf:"bytes,25,rep,name=depends_on,json=dependsOn,proto3" json:"depends_on,omitempty"` // groups that move with it, and before it
+	DependsOn     []string               `protobuf:"bytes,25,rep,name=depends_on,json=dependsOn,proto3" json:"depends_on,omitempty"` // groups that must run in the same environment and move first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -447,16 +447,16 @@ func (x *GroupSpec) GetDependsOn() []string {
 	return nil
 }
 
-// UnitMove is where the groups of a unit are to meet.
+// UnitMove is an unfinished move of a set of dependent groups.
 type UnitMove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	To            string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
 	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
-	Group         string                 `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"` // whose move began it
-	By            string                 `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`       // the person who asked for that or agreed to it
+	Group         string                 `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"` // group that moved first
+	By            string                 `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`       // operator who requested or approved the first move
 	Reason        string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
-	Back          bool                   `protobuf:"varint,6,opt,name=back,proto3" json:"back,omitempty"`         // one could not follow: those that had moved return
-	Failover      bool                   `protobuf:"varint,7,opt,name=failover,proto3" json:"failover,omitempty"` // it began with a failure: there is no way back
+	Back          bool                   `protobuf:"varint,6,opt,name=back,proto3" json:"back,omitempty"`         // a group could not move, so the others are returning
+	Failover      bool                   `protobuf:"varint,7,opt,name=failover,proto3" json:"failover,omitempty"` // the first move was a failover, which is never reversed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -904,7 +904,7 @@ func (x *PostgresSpec) GetAdoptAsync() bool {
 	return false
 }
 
-// AdoptSpec names a server that runs already.
+// AdoptSpec identifies a running server to adopt.
 type AdoptSpec struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -975,7 +975,7 @@ type RedisSpec struct {
 	Settings           map[string]string      `protobuf:"bytes,6,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	MaxLag             int64                  `protobuf:"varint,7,opt,name=max_lag,json=maxLag,proto3" json:"max_lag,omitempty"`
 	StopGrace          *durationpb.Duration   `protobuf:"bytes,8,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
-	RequireSync        bool                   `protobuf:"varint,9,opt,name=require_sync,json=requireSync,proto3" json:"require_sync,omitempty"` // refused: it cannot be kept
+	RequireSync        bool                   `protobuf:"varint,9,opt,name=require_sync,json=requireSync,proto3" json:"require_sync,omitempty"` // not supported; setting it is an error
 	// ACL users for applications, created on every server of the group.
 	Users         []*RedisUser `protobuf:"bytes,10,rep,name=users,proto3" json:"users,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1419,8 +1419,8 @@ type ProbeSpec struct {
 	Interval      *durationpb.Duration   `protobuf:"bytes,5,opt,name=interval,proto3" json:"interval,omitempty"`
 	Timeout       *durationpb.Duration   `protobuf:"bytes,6,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	Vantage       string                 `protobuf:"bytes,7,opt,name=vantage,proto3" json:"vantage,omitempty"`
-	Options       map[string]string      `protobuf:"bytes,80,rep,name=options,proto3" json:"options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // what to ask for, by type
-	Expect        []string               `protobuf:"bytes,81,rep,name=expect,proto3" json:"expect,omitempty"`                                                                             // what must hold of the answer, such as "took < 200ms"
+	Options       map[string]string      `protobuf:"bytes,80,rep,name=options,proto3" json:"options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // settings specific to the probe type
+	Expect        []string               `protobuf:"bytes,81,rep,name=expect,proto3" json:"expect,omitempty"`                                                                             // conditions on the response, such as "took < 200ms"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1526,12 +1526,12 @@ type ListenSpec struct {
 	HoldMax      int32                  `protobuf:"varint,4,opt,name=hold_max,json=holdMax,proto3" json:"hold_max,omitempty"`
 	Protocol     string                 `protobuf:"bytes,5,opt,name=protocol,proto3" json:"protocol,omitempty"`                              // tcp, http, postgres
 	Tls          string                 `protobuf:"bytes,6,opt,name=tls,proto3" json:"tls,omitempty"`                                        // for postgres: refuse, pass
-	PassFile     string                 `protobuf:"bytes,7,opt,name=pass_file,json=passFile,proto3" json:"pass_file,omitempty"`              // for postgres: of the users whose sessions are carried over
+	PassFile     string                 `protobuf:"bytes,7,opt,name=pass_file,json=passFile,proto3" json:"pass_file,omitempty"`              // for postgres: .pgpass file of the users whose sessions are migrated
 	Balance      string                 `protobuf:"bytes,40,opt,name=balance,proto3" json:"balance,omitempty"`                               // adaptive, fixed
-	AnswerWithin *durationpb.Duration   `protobuf:"bytes,41,opt,name=answer_within,json=answerWithin,proto3" json:"answer_within,omitempty"` // for http: until the answer begins; 0: no limit
-	Prefer       string                 `protobuf:"bytes,42,opt,name=prefer,proto3" json:"prefer,omitempty"`                                 // near, or none
-	HedgeAfter   *durationpb.Duration   `protobuf:"bytes,43,opt,name=hedge_after,json=hedgeAfter,proto3" json:"hedge_after,omitempty"`       // for http: then a read goes to another endpoint as well; 0: never
-	StartRate    int32                  `protobuf:"varint,44,opt,name=start_rate,json=startRate,proto3" json:"start_rate,omitempty"`         // new connections a second to an endpoint in its first minute; 0: no limit
+	AnswerWithin *durationpb.Duration   `protobuf:"bytes,41,opt,name=answer_within,json=answerWithin,proto3" json:"answer_within,omitempty"` // for http: timeout for the start of the response; 0 means none
+	Prefer       string                 `protobuf:"bytes,42,opt,name=prefer,proto3" json:"prefer,omitempty"`                                 // near enables locality-aware routing
+	HedgeAfter   *durationpb.Duration   `protobuf:"bytes,43,opt,name=hedge_after,json=hedgeAfter,proto3" json:"hedge_after,omitempty"`       // for http: delay before a read is also sent to a second endpoint; 0 disables it
+	StartRate    int32                  `protobuf:"varint,44,opt,name=start_rate,json=startRate,proto3" json:"start_rate,omitempty"`         // slow start: new connections per second in an endpoint's first minute; 0 means unlimited
 	// IP addresses or CIDR ranges of proxies whose forwarding headers are kept. Protocol http only.
 	TrustedProxies []string `protobuf:"bytes,45,rep,name=trusted_proxies,json=trustedProxies,proto3" json:"trusted_proxies,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -2207,7 +2207,7 @@ type Canary struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Weight        int32                  `protobuf:"varint,1,opt,name=weight,proto3" json:"weight,omitempty"`
 	Soak          *durationpb.Duration   `protobuf:"bytes,2,opt,name=soak,proto3" json:"soak,omitempty"`
-	WarmUp        *durationpb.Duration   `protobuf:"bytes,40,opt,name=warm_up,json=warmUp,proto3" json:"warm_up,omitempty"` // copies of reads before that
+	WarmUp        *durationpb.Duration   `protobuf:"bytes,40,opt,name=warm_up,json=warmUp,proto3" json:"warm_up,omitempty"` // how long to mirror reads before the canary step
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2268,7 +2268,7 @@ type Ramp struct {
 	Steps         []int32                `protobuf:"varint,1,rep,packed,name=steps,proto3" json:"steps,omitempty"`
 	Soak          *durationpb.Duration   `protobuf:"bytes,2,opt,name=soak,proto3" json:"soak,omitempty"`
 	MaxErrors     float64                `protobuf:"fixed64,3,opt,name=max_errors,json=maxErrors,proto3" json:"max_errors,omitempty"`
-	MaxLatency    float64                `protobuf:"fixed64,40,opt,name=max_latency,json=maxLatency,proto3" json:"max_latency,omitempty"` // times the source's
+	MaxLatency    float64                `protobuf:"fixed64,40,opt,name=max_latency,json=maxLatency,proto3" json:"max_latency,omitempty"` // maximum ratio of destination to source latency
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2515,23 +2515,23 @@ type Group struct {
 	LastDecision  string                 `protobuf:"bytes,8,opt,name=last_decision,json=lastDecision,proto3" json:"last_decision,omitempty"`
 	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	Index         uint64                 `protobuf:"varint,10,opt,name=index,proto3" json:"index,omitempty"` // etag
-	// Seen by the leader, not replicated.
+	// The following status comes from the leader's memory and is not replicated.
 	Resources   []*Resource     `protobuf:"bytes,11,rep,name=resources,proto3" json:"resources,omitempty"`
 	Scores      []*FailureScore `protobuf:"bytes,12,rep,name=scores,proto3" json:"scores,omitempty"`
-	RouteFaults []*RouteFault   `protobuf:"bytes,13,rep,name=route_faults,json=routeFaults,proto3" json:"route_faults,omitempty"` // nodes whose router does not offer the route
-	OfferedBy   []string        `protobuf:"bytes,14,rep,name=offered_by,json=offeredBy,proto3" json:"offered_by,omitempty"`       // nodes whose router offers the route in its present version
-	Deleting    bool            `protobuf:"varint,16,opt,name=deleting,proto3" json:"deleting,omitempty"`                         // its resources are being stopped; it goes with the last one
-	State       string          `protobuf:"bytes,17,opt,name=state,proto3" json:"state,omitempty"`                                // the worst of the resources that carry its work; "none active" when there is none
+	RouteFaults []*RouteFault   `protobuf:"bytes,13,rep,name=route_faults,json=routeFaults,proto3" json:"route_faults,omitempty"` // nodes whose router fails to serve the route
+	OfferedBy   []string        `protobuf:"bytes,14,rep,name=offered_by,json=offeredBy,proto3" json:"offered_by,omitempty"`       // nodes whose router serves the current version of the route
+	Deleting    bool            `protobuf:"varint,16,opt,name=deleting,proto3" json:"deleting,omitempty"`                         // the group is deleted once its last resource is stopped or released
+	State       string          `protobuf:"bytes,17,opt,name=state,proto3" json:"state,omitempty"`                                // worst state of the active resources, or "none active"
 	Sync        *SyncState      `protobuf:"bytes,18,opt,name=sync,proto3" json:"sync,omitempty"`
-	Unchecked   []string        `protobuf:"bytes,20,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // places on nodes that follow the route and ask for no epoch: they fence nothing
+	Unchecked   []string        `protobuf:"bytes,20,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // integrations that apply the route without checking epochs
 	ControlLoss *ControlLoss    `protobuf:"bytes,21,opt,name=control_loss,json=controlLoss,proto3" json:"control_loss,omitempty"`
-	UnitMove    *UnitMove       `protobuf:"bytes,25,opt,name=unit_move,json=unitMove,proto3" json:"unit_move,omitempty"`          // while its unit is on the way
-	LostWeights []*LostWeight   `protobuf:"bytes,40,rep,name=lost_weights,json=lostWeights,proto3" json:"lost_weights,omitempty"` // what routers keep from endpoints that do worse than the others
-	Near        []*NearWork     `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                  // where listen.prefer is near
-	Unit        []string        `protobuf:"bytes,26,rep,name=unit,proto3" json:"unit,omitempty"`                                  // GetGroup only: all groups that move together, in that order; empty: it moves by itself
-	Taken       uint64          `protobuf:"varint,27,opt,name=taken,proto3" json:"taken,omitempty"`                               // the highest epoch that a node has seen and no server issued; the next one is above it
-	// Since servers took up an older state, until a person accepts what runs: nothing
-	// is begun for the group meanwhile.
+	UnitMove    *UnitMove       `protobuf:"bytes,25,opt,name=unit_move,json=unitMove,proto3" json:"unit_move,omitempty"`          // set while dependent groups are moving
+	LostWeights []*LostWeight   `protobuf:"bytes,40,rep,name=lost_weights,json=lostWeights,proto3" json:"lost_weights,omitempty"` // weight reductions by adaptive load balancing
+	Near        []*NearWork     `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                  // locally served traffic, if listen.prefer is near
+	Unit        []string        `protobuf:"bytes,26,rep,name=unit,proto3" json:"unit,omitempty"`                                  // GetGroup only: the dependent groups in move order; empty if there are none
+	Taken       uint64          `protobuf:"varint,27,opt,name=taken,proto3" json:"taken,omitempty"`                               // highest epoch that a node used but this cluster state did not issue
+	// Set from a restore until an operator accepts the group. No operation starts in the
+	// meantime.
 	Recovery *Recovery `protobuf:"bytes,30,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	// Whether the group would survive the loss of its active host now. Only the leader reports it.
 	Protection *Protection `protobuf:"bytes,90,opt,name=protection,proto3" json:"protection,omitempty"`
@@ -2760,7 +2760,7 @@ func (x *Group) GetConfigStatus() string {
 	return ""
 }
 
-// Recovery is which state was taken up, and what nodes have of the group.
+// Recovery describes a restore and the resources that nodes have reported for the group.
 type Recovery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cause         string                 `protobuf:"bytes,1,opt,name=cause,proto3" json:"cause,omitempty"`
@@ -2821,11 +2821,11 @@ func (x *Recovery) GetFound() []*Found {
 	return nil
 }
 
-// Found is a resource as its own node knows it.
+// Found is a resource as reported in its node's inventory.
 type Found struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Resource      *Resource              `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"` // as servers described it to its agent last
-	Writes        uint64                 `protobuf:"varint,2,opt,name=writes,proto3" json:"writes,omitempty"`    // epoch by which its guardian let it write when it was asked; 0: it did not
+	Resource      *Resource              `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"` // as last assigned to the agent
+	Writes        uint64                 `protobuf:"varint,2,opt,name=writes,proto3" json:"writes,omitempty"`    // epoch for which the resource held a lease, or 0
 	OnControlLoss string                 `protobuf:"bytes,3,opt,name=on_control_loss,json=onControlLoss,proto3" json:"on_control_loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2882,13 +2882,13 @@ func (x *Found) GetOnControlLoss() string {
 	return ""
 }
 
-// SyncState is for whom a group's writer waits before it acknowledges a commit.
+// SyncState is a group's synchronous standby set.
 type SyncState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Writer        string                 `protobuf:"bytes,1,opt,name=writer,proto3" json:"writer,omitempty"`
-	Held          *Synchrony             `protobuf:"bytes,2,opt,name=held,proto3" json:"held,omitempty"`        // true of every commit that was ever acknowledged
-	Ordered       *Synchrony             `protobuf:"bytes,3,opt,name=ordered,proto3" json:"ordered,omitempty"`  // what the writer was told to wait for
-	Settled       bool                   `protobuf:"varint,4,opt,name=settled,proto3" json:"settled,omitempty"` // and does; before, it may still wait as it did
+	Held          *Synchrony             `protobuf:"bytes,2,opt,name=held,proto3" json:"held,omitempty"`        // guarantee that covers every acknowledged commit
+	Ordered       *Synchrony             `protobuf:"bytes,3,opt,name=ordered,proto3" json:"ordered,omitempty"`  // set most recently sent to the writer
+	Settled       bool                   `protobuf:"varint,4,opt,name=settled,proto3" json:"settled,omitempty"` // the writer is confirmed to use the ordered set
 	Since         *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
 	Index         uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2967,13 +2967,13 @@ func (x *SyncState) GetIndex() uint64 {
 	return 0
 }
 
-// ControlLoss is what the writer of an epoch may do when no server answers, as
-// far as it may have been told.
+// ControlLoss is the most permissive on_control_loss policy that an epoch's writer may
+// be using.
 type ControlLoss struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Policy        string                 `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`        // failsafe, fence or keep_writing
-	Confirmed     uint64                 `protobuf:"varint,3,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // index: it knows the group's members as they were then, or later
+	Confirmed     uint64                 `protobuf:"varint,3,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // the writer's member list is at least as recent as this index
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3050,11 +3050,11 @@ type Resource struct {
 	Restarts      int32                  `protobuf:"varint,17,opt,name=restarts,proto3" json:"restarts,omitempty"`
 	Reason        string                 `protobuf:"bytes,18,opt,name=reason,proto3" json:"reason,omitempty"`
 	Index         uint64                 `protobuf:"varint,19,opt,name=index,proto3" json:"index,omitempty"`
-	State         string                 `protobuf:"bytes,20,opt,name=state,proto3" json:"state,omitempty"`                             // the public projection of role, health and phase
-	Fenceable     string                 `protobuf:"bytes,21,opt,name=fenceable,proto3" json:"fenceable,omitempty"`                     // of a writer: what stops it at the end of its lease; empty: nothing known
-	Joined        uint64                 `protobuf:"varint,22,opt,name=joined,proto3" json:"joined,omitempty"`                          // index at which it came, if its writer had been told before whom to ask when no server answers
-	StaleSince    *timestamppb.Timestamp `protobuf:"bytes,23,opt,name=stale_since,json=staleSince,proto3" json:"stale_since,omitempty"` // of a standby: it has not been ready since that writer began, and may lack what that acknowledged
-	Artifact      string                 `protobuf:"bytes,70,opt,name=artifact,proto3" json:"artifact,omitempty"`                       // release that it was placed with
+	State         string                 `protobuf:"bytes,20,opt,name=state,proto3" json:"state,omitempty"`                             // summary of role, health and phase
+	Fenceable     string                 `protobuf:"bytes,21,opt,name=fenceable,proto3" json:"fenceable,omitempty"`                     // mechanism that stops a writer when its lease expires; empty if none is known
+	Joined        uint64                 `protobuf:"varint,22,opt,name=joined,proto3" json:"joined,omitempty"`                          // index at which the resource was added, if the writer already had a member list
+	StaleSince    *timestamppb.Timestamp `protobuf:"bytes,23,opt,name=stale_since,json=staleSince,proto3" json:"stale_since,omitempty"` // when the writer changed, if this standby has not yet replicated from the new one
+	Artifact      string                 `protobuf:"bytes,70,opt,name=artifact,proto3" json:"artifact,omitempty"`                       // release with which the resource was created
 	// Replication status of a database. Absent if the resource's agent is not reporting.
 	Replication *Replication `protobuf:"bytes,90,opt,name=replication,proto3" json:"replication,omitempty"`
 	// Whether the group spec is in effect, from best to worst: applied, pending_restart,
@@ -3301,7 +3301,7 @@ type Evidence struct {
 	ToLimit       *Forecast              `protobuf:"bytes,11,opt,name=to_limit,json=toLimit,proto3" json:"to_limit,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=at,proto3" json:"at,omitempty"`
 	Ttl           *durationpb.Duration   `protobuf:"bytes,13,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	Signals       []float32              `protobuf:"fixed32,60,rep,packed,name=signals,proto3" json:"signals,omitempty"` // what learned models read; none: too little is known
+	Signals       []float32              `protobuf:"fixed32,60,rep,packed,name=signals,proto3" json:"signals,omitempty"` // inputs of learned models; empty during warm-up
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3521,10 +3521,10 @@ type FailureScore struct {
 	At         *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=at,proto3" json:"at,omitempty"`
 	Why        []*Contribution        `protobuf:"bytes,8,rep,name=why,proto3" json:"why,omitempty"`
 	ToFailure  *Forecast              `protobuf:"bytes,9,opt,name=to_failure,json=toFailure,proto3" json:"to_failure,omitempty"`
-	// Seen by the leader, by its clock.
-	Stale         bool                 `protobuf:"varint,10,opt,name=stale,proto3" json:"stale,omitempty"`  // its own agent does not report: the number says how it was, not how it is
-	Age           *durationpb.Duration `protobuf:"bytes,11,opt,name=age,proto3" json:"age,omitempty"`       // since its own agent reported last
-	Shadow        *ShadowScore         `protobuf:"bytes,60,opt,name=shadow,proto3" json:"shadow,omitempty"` // by a learned model, by which nothing acts
+	// The leader computes stale and age when the score is read.
+	Stale         bool                 `protobuf:"varint,10,opt,name=stale,proto3" json:"stale,omitempty"`  // the resource's agent is not reporting, so the score is outdated
+	Age           *durationpb.Duration `protobuf:"bytes,11,opt,name=age,proto3" json:"age,omitempty"`       // time since the last report of the resource's agent
+	Shadow        *ShadowScore         `protobuf:"bytes,60,opt,name=shadow,proto3" json:"shadow,omitempty"` // a learned model's score
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3646,10 +3646,10 @@ func (x *FailureScore) GetShadow() *ShadowScore {
 type ShadowScore struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Model         string                 `protobuf:"bytes,1,opt,name=model,proto3" json:"model,omitempty"`
-	Known         bool                   `protobuf:"varint,2,opt,name=known,proto3" json:"known,omitempty"` // false: too little was seen yet, and the reason says for how long still
+	Known         bool                   `protobuf:"varint,2,opt,name=known,proto3" json:"known,omitempty"` // false during warm-up; reason then gives the time remaining
 	Percent       float64                `protobuf:"fixed64,3,opt,name=percent,proto3" json:"percent,omitempty"`
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	Promoted      bool                   `protobuf:"varint,5,opt,name=promoted,proto3" json:"promoted,omitempty"` // it has a say in the score beside it
+	Promoted      bool                   `protobuf:"varint,5,opt,name=promoted,proto3" json:"promoted,omitempty"` // the model contributes to the Failure Score
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3798,11 +3798,11 @@ type Observed struct {
 	ReadyWhy      string                 `protobuf:"bytes,7,opt,name=ready_why,json=readyWhy,proto3" json:"ready_why,omitempty"`
 	Version       string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=at,proto3" json:"at,omitempty"`
-	Data          *DataState             `protobuf:"bytes,10,opt,name=data,proto3" json:"data,omitempty"`        // of a resource that holds data
-	Glass         *BrokenGlass           `protobuf:"bytes,11,opt,name=glass,proto3" json:"glass,omitempty"`      // for which it writes
-	Commits       bool                   `protobuf:"varint,12,opt,name=commits,proto3" json:"commits,omitempty"` // a commit of its agent's ended within this look
-	Cpu           float64                `protobuf:"fixed64,40,opt,name=cpu,proto3" json:"cpu,omitempty"`        // processors that it uses
-	Cpus          float64                `protobuf:"fixed64,41,opt,name=cpus,proto3" json:"cpus,omitempty"`      // processors that it may use; 0: not known
+	Data          *DataState             `protobuf:"bytes,10,opt,name=data,proto3" json:"data,omitempty"`        // replication state, if the resource holds data
+	Glass         *BrokenGlass           `protobuf:"bytes,11,opt,name=glass,proto3" json:"glass,omitempty"`      // set after a break-glass promotion
+	Commits       bool                   `protobuf:"varint,12,opt,name=commits,proto3" json:"commits,omitempty"` // the agent committed a write during this status check
+	Cpu           float64                `protobuf:"fixed64,40,opt,name=cpu,proto3" json:"cpu,omitempty"`        // cores in use
+	Cpus          float64                `protobuf:"fixed64,41,opt,name=cpus,proto3" json:"cpus,omitempty"`      // cores available; 0 if unknown
 	Config        *ConfigState           `protobuf:"bytes,90,opt,name=config,proto3" json:"config,omitempty"`    // How the running resource differs from its group spec.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3943,7 +3943,7 @@ func (x *Observed) GetConfig() *ConfigState {
 	return nil
 }
 
-// BrokenGlass: a person made the resource the writer without any server.
+// BrokenGlass records a break-glass promotion, which an operator made without servers.
 type BrokenGlass struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -4028,7 +4028,7 @@ func (x *BrokenGlass) GetAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// DataState is what a resource that holds data says of it.
+// DataState is the replication state of a resource.
 type DataState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"` // writer or standby; empty: not known
@@ -4038,9 +4038,9 @@ type DataState struct {
 	Lag           *durationpb.Duration   `protobuf:"bytes,5,opt,name=lag,proto3" json:"lag,omitempty"`
 	Source        string                 `protobuf:"bytes,6,opt,name=source,proto3" json:"source,omitempty"`
 	Synchronous   []string               `protobuf:"bytes,7,rep,name=synchronous,proto3" json:"synchronous,omitempty"`
-	Unfenceable   string                 `protobuf:"bytes,8,opt,name=unfenceable,proto3" json:"unfenceable,omitempty"`      // what is missing; empty: nothing
-	Waits         *Synchrony             `protobuf:"bytes,9,opt,name=waits,proto3" json:"waits,omitempty"`                  // of a writer
-	Unsynchronous []string               `protobuf:"bytes,10,rep,name=unsynchronous,proto3" json:"unsynchronous,omitempty"` // which commits do not wait so
+	Unfenceable   string                 `protobuf:"bytes,8,opt,name=unfenceable,proto3" json:"unfenceable,omitempty"`      // why the writer cannot be fenced; empty if it can
+	Waits         *Synchrony             `protobuf:"bytes,9,opt,name=waits,proto3" json:"waits,omitempty"`                  // synchronous standby set in effect on a writer
+	Unsynchronous []string               `protobuf:"bytes,10,rep,name=unsynchronous,proto3" json:"unsynchronous,omitempty"` // roles, databases or settings that weaken synchronous_commit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4145,7 +4145,7 @@ func (x *DataState) GetUnsynchronous() []string {
 	return nil
 }
 
-// Synchrony is what a writer waits for before it acknowledges a commit.
+// Synchrony is a synchronous standby set: any k members must flush each commit.
 type Synchrony struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	K             int32                  `protobuf:"varint,1,opt,name=k,proto3" json:"k,omitempty"`
@@ -4198,7 +4198,7 @@ func (x *Synchrony) GetMembers() []string {
 	return nil
 }
 
-// Position is an offset in a log, on a timeline that rises with each writer.
+// Position is a log offset on a timeline. The timeline increases with each promotion.
 type Position struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Timeline      uint32                 `protobuf:"varint,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
@@ -4277,21 +4277,21 @@ type Operation struct {
 	EndedAt     *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
 	Outcome     *Outcome               `protobuf:"bytes,23,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	Index       uint64                 `protobuf:"varint,24,opt,name=index,proto3" json:"index,omitempty"`
-	// Place of a new standby (pre-provision), and weights of a redirect by hand.
+	// environment, node and tier place a new standby. weights applies to a manual redirect.
 	Environment string           `protobuf:"bytes,25,opt,name=environment,proto3" json:"environment,omitempty"`
 	Node        string           `protobuf:"bytes,26,opt,name=node,proto3" json:"node,omitempty"`
 	Tier        string           `protobuf:"bytes,27,opt,name=tier,proto3" json:"tier,omitempty"`
 	Weights     map[string]int32 `protobuf:"bytes,28,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	Final       *Position        `protobuf:"bytes,29,opt,name=final,proto3" json:"final,omitempty"`                            // where the data of the writer ends that it stopped
-	GaveWayTo   string           `protobuf:"bytes,30,opt,name=gave_way_to,json=gaveWayTo,proto3" json:"gave_way_to,omitempty"` // the operation that ended this one by beginning
-	Sequence    uint64           `protobuf:"varint,31,opt,name=sequence,proto3" json:"sequence,omitempty"`                     // rises with each operation that begins, whatever the clocks say
-	ForGroup    string           `protobuf:"bytes,35,opt,name=for_group,json=forGroup,proto3" json:"for_group,omitempty"`      // of its unit, for whose sake it moves
-	Alone       bool             `protobuf:"varint,36,opt,name=alone,proto3" json:"alone,omitempty"`                           // the rest of its unit stays where it is
+	Final       *Position        `protobuf:"bytes,29,opt,name=final,proto3" json:"final,omitempty"`                            // last replication position of the stopped writer
+	GaveWayTo   string           `protobuf:"bytes,30,opt,name=gave_way_to,json=gaveWayTo,proto3" json:"gave_way_to,omitempty"` // operation that preempted this one
+	Sequence    uint64           `protobuf:"varint,31,opt,name=sequence,proto3" json:"sequence,omitempty"`                     // start order, independent of clocks
+	ForGroup    string           `protobuf:"bytes,35,opt,name=for_group,json=forGroup,proto3" json:"for_group,omitempty"`      // dependent group that caused the move
+	Alone       bool             `protobuf:"varint,36,opt,name=alone,proto3" json:"alone,omitempty"`                           // the group moves without its dependent groups
 	// Set for a failover that an operator requested.
 	Manual        *ManualFailover `protobuf:"bytes,45,opt,name=manual,proto3" json:"manual,omitempty"`
 	Rollout       *RolloutSpec    `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"`
-	Baseline      string          `protobuf:"bytes,71,opt,name=baseline,proto3" json:"baseline,omitempty"`                             // copy of the old release that a rollout's is compared with; empty: the one that has the work
-	BaselineNode  string          `protobuf:"bytes,72,opt,name=baseline_node,json=baselineNode,proto3" json:"baseline_node,omitempty"` // where it goes
+	Baseline      string          `protobuf:"bytes,71,opt,name=baseline,proto3" json:"baseline,omitempty"`                             // a rollout's fresh instance of the old release, if any
+	BaselineNode  string          `protobuf:"bytes,72,opt,name=baseline_node,json=baselineNode,proto3" json:"baseline_node,omitempty"` // node of the baseline instance
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4649,17 +4649,17 @@ func (x *ManualFailover) GetPoweredOff() string {
 	return ""
 }
 
-// RolloutSpec is a new release of a workload, and how it gets the work of an old one.
+// RolloutSpec describes a new release and how traffic shifts to it.
 type RolloutSpec struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Artifact      string                 `protobuf:"bytes,1,opt,name=artifact,proto3" json:"artifact,omitempty"`
-	Steps         []int32                `protobuf:"varint,2,rep,packed,name=steps,proto3" json:"steps,omitempty"`     // rising percentages of the old one's work, the last of them 100
-	Soak          *durationpb.Duration   `protobuf:"bytes,3,opt,name=soak,proto3" json:"soak,omitempty"`               // of each step, at least
-	Approve       []int32                `protobuf:"varint,4,rep,packed,name=approve,proto3" json:"approve,omitempty"` // steps that a person lets begin
-	Gate          string                 `protobuf:"bytes,5,opt,name=gate,proto3" json:"gate,omitempty"`               // URL that lets steps after the first begin, by a status of 2xx; empty: none
-	Mirror        *durationpb.Duration   `protobuf:"bytes,6,opt,name=mirror,proto3" json:"mirror,omitempty"`           // before the first step: so long it gets copies of reads, and nobody waits for its answers
-	Baseline      bool                   `protobuf:"varint,7,opt,name=baseline,proto3" json:"baseline,omitempty"`      // a new copy of the old release begins beside it, has as much work up to 50 percent, and is what it is compared with
-	Windows       []*Window              `protobuf:"bytes,70,rep,name=windows,proto3" json:"windows,omitempty"`        // when steps after the first begin by themselves; empty: always
+	Steps         []int32                `protobuf:"varint,2,rep,packed,name=steps,proto3" json:"steps,omitempty"`     // increasing percentages of the old instance's traffic, ending with 100
+	Soak          *durationpb.Duration   `protobuf:"bytes,3,opt,name=soak,proto3" json:"soak,omitempty"`               // minimum duration of each step
+	Approve       []int32                `protobuf:"varint,4,rep,packed,name=approve,proto3" json:"approve,omitempty"` // steps that need an operator's approval
+	Gate          string                 `protobuf:"bytes,5,opt,name=gate,proto3" json:"gate,omitempty"`               // optional URL that must return 2xx before each step after the first
+	Mirror        *durationpb.Duration   `protobuf:"bytes,6,opt,name=mirror,proto3" json:"mirror,omitempty"`           // how long to mirror reads before the first step
+	Baseline      bool                   `protobuf:"varint,7,opt,name=baseline,proto3" json:"baseline,omitempty"`      // compare with a fresh instance of the old release that gets the same traffic, up to 50 percent
+	Windows       []*Window              `protobuf:"bytes,70,rep,name=windows,proto3" json:"windows,omitempty"`        // when steps after the first may start; empty means always
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4756,7 +4756,7 @@ type StepRecord struct {
 	Began         *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=began,proto3" json:"began,omitempty"`
 	Ended         *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=ended,proto3" json:"ended,omitempty"`
 	Message       string                 `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
-	Attempts      int32                  `protobuf:"varint,5,opt,name=attempts,proto3" json:"attempts,omitempty"` // at the step, with the running one; 0 is 1
+	Attempts      int32                  `protobuf:"varint,5,opt,name=attempts,proto3" json:"attempts,omitempty"` // including the current attempt; 0 means 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4900,7 +4900,7 @@ type Decision struct {
 	Group         string                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
 	Planner       string                 `protobuf:"bytes,4,opt,name=planner,proto3" json:"planner,omitempty"`
-	Operation     string                 `protobuf:"bytes,5,opt,name=operation,proto3" json:"operation,omitempty"` // empty: wait
+	Operation     string                 `protobuf:"bytes,5,opt,name=operation,proto3" json:"operation,omitempty"` // kind of operation; empty if the planner decided to wait
 	Source        string                 `protobuf:"bytes,6,opt,name=source,proto3" json:"source,omitempty"`
 	Destination   string                 `protobuf:"bytes,7,opt,name=destination,proto3" json:"destination,omitempty"`
 	Environment   string                 `protobuf:"bytes,8,opt,name=environment,proto3" json:"environment,omitempty"`
@@ -4915,9 +4915,9 @@ type Decision struct {
 	Cost          float64                `protobuf:"fixed64,17,opt,name=cost,proto3" json:"cost,omitempty"`
 	Waited        int32                  `protobuf:"varint,18,opt,name=waited,proto3" json:"waited,omitempty"`
 	Snapshot      *structpb.Struct       `protobuf:"bytes,19,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	ForGroup      string                 `protobuf:"bytes,25,opt,name=for_group,json=forGroup,proto3" json:"for_group,omitempty"`             // of its unit, for whose sake it moves
-	Outcome       *Outcome               `protobuf:"bytes,60,opt,name=outcome,proto3" json:"outcome,omitempty"`                               // of a recommendation
-	BaselineNode  string                 `protobuf:"bytes,61,opt,name=baseline_node,json=baselineNode,proto3" json:"baseline_node,omitempty"` // where the copy goes that a rollout's is compared with
+	ForGroup      string                 `protobuf:"bytes,25,opt,name=for_group,json=forGroup,proto3" json:"for_group,omitempty"`             // dependent group that caused the move
+	Outcome       *Outcome               `protobuf:"bytes,60,opt,name=outcome,proto3" json:"outcome,omitempty"`                               // set only for a recommendation
+	BaselineNode  string                 `protobuf:"bytes,61,opt,name=baseline_node,json=baselineNode,proto3" json:"baseline_node,omitempty"` // node for a rollout's baseline instance
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5350,23 +5350,23 @@ func (x *Storm) GetIndex() uint64 {
 	return 0
 }
 
-// Model is one that says how likely failures are.
+// Model is a failure prediction model.
 type Model struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	Standing      string                 `protobuf:"bytes,2,opt,name=standing,proto3" json:"standing,omitempty"` // acts, shadow, promoted
-	Trained       string                 `protobuf:"bytes,3,opt,name=trained,proto3" json:"trained,omitempty"`   // on what, in words; empty: it was not learned
+	Standing      string                 `protobuf:"bytes,2,opt,name=standing,proto3" json:"standing,omitempty"` // acts (computes the score), shadow (display only) or promoted (contributes to the score)
+	Trained       string                 `protobuf:"bytes,3,opt,name=trained,proto3" json:"trained,omitempty"`   // description of the training data; empty if not learned
 	Origin        string                 `protobuf:"bytes,4,opt,name=origin,proto3" json:"origin,omitempty"`
 	Since         *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
-	Actor         string                 `protobuf:"bytes,6,opt,name=actor,proto3" json:"actor,omitempty"` // promoted or demoted it last
+	Actor         string                 `protobuf:"bytes,6,opt,name=actor,proto3" json:"actor,omitempty"` // who last promoted or demoted the model
 	Reason        string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
 	Changed       *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=changed,proto3" json:"changed,omitempty"`
-	Merit         *Promotion             `protobuf:"bytes,9,opt,name=merit,proto3" json:"merit,omitempty"` // of a promoted one
+	Merit         *Promotion             `protobuf:"bytes,9,opt,name=merit,proto3" json:"merit,omitempty"` // statistics that justified the promotion
 	Index         uint64                 `protobuf:"varint,10,opt,name=index,proto3" json:"index,omitempty"`
 	Tally         *Tally                 `protobuf:"bytes,11,opt,name=tally,proto3" json:"tally,omitempty"`
-	Lacks         string                 `protobuf:"bytes,12,opt,name=lacks,proto3" json:"lacks,omitempty"`           // what keeps it from being promoted, in words
-	Parameters    []byte                 `protobuf:"bytes,14,opt,name=parameters,proto3" json:"parameters,omitempty"` // all of a learned one that servers need
-	Acting        *Tally                 `protobuf:"bytes,13,opt,name=acting,proto3" json:"acting,omitempty"`         // of the model that makes the score, over the same time
+	Lacks         string                 `protobuf:"bytes,12,opt,name=lacks,proto3" json:"lacks,omitempty"`           // why the model cannot be promoted yet
+	Parameters    []byte                 `protobuf:"bytes,14,opt,name=parameters,proto3" json:"parameters,omitempty"` // the encoded learned model
+	Acting        *Tally                 `protobuf:"bytes,13,opt,name=acting,proto3" json:"acting,omitempty"`         // the default model's results over the same period
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5499,7 +5499,9 @@ func (x *Model) GetActing() *Tally {
 	return nil
 }
 
-// Promotion is why a model got a say. Precisions are permille.
+// Promotion holds the statistics on which a model was promoted: the number of known
+// outcomes, its lower precision bound and the precision to beat. Precisions are in
+// thousandths.
 type Promotion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Known         int32                  `protobuf:"varint,1,opt,name=known,proto3" json:"known,omitempty"`
@@ -5560,17 +5562,18 @@ func (x *Promotion) GetBar() int32 {
 	return 0
 }
 
-// Tally is how the alarms of a model did. Precision is in [0, 1], with a 95 % interval.
+// Tally summarizes the outcomes of a model's alarms. least and most bound the 95%
+// confidence interval of precision, which ranges from 0 to 1.
 type Tally struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Alarms        int32                  `protobuf:"varint,1,opt,name=alarms,proto3" json:"alarms,omitempty"`
 	True          int32                  `protobuf:"varint,2,opt,name=true,proto3" json:"true,omitempty"`
 	False         int32                  `protobuf:"varint,3,opt,name=false,proto3" json:"false,omitempty"`
-	Open          int32                  `protobuf:"varint,4,opt,name=open,proto3" json:"open,omitempty"` // not known yet; the rest are censored
+	Open          int32                  `protobuf:"varint,4,opt,name=open,proto3" json:"open,omitempty"` // outcome pending; any remaining alarms are censored
 	Precision     float64                `protobuf:"fixed64,5,opt,name=precision,proto3" json:"precision,omitempty"`
 	Least         float64                `protobuf:"fixed64,6,opt,name=least,proto3" json:"least,omitempty"`
 	Most          float64                `protobuf:"fixed64,7,opt,name=most,proto3" json:"most,omitempty"`
-	Failures      int32                  `protobuf:"varint,8,opt,name=failures,proto3" json:"failures,omitempty"` // all that are known, whoever foretold them
+	Failures      int32                  `protobuf:"varint,8,opt,name=failures,proto3" json:"failures,omitempty"` // all recorded failures; foretold counts those that this model predicted
 	Foretold      int32                  `protobuf:"varint,9,opt,name=foretold,proto3" json:"foretold,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5669,15 +5672,15 @@ func (x *Tally) GetForetold() int32 {
 	return 0
 }
 
-// Alarm is that models called for something to be done about a resource, or that it
-// failed and none had.
+// Alarm records a positive prediction by one or more models, or a failure that no model
+// predicted.
 type Alarm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Group         string                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
 	Resource      string                 `protobuf:"bytes,3,opt,name=resource,proto3" json:"resource,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`
-	By            []string               `protobuf:"bytes,5,rep,name=by,proto3" json:"by,omitempty"` // versions of models; none: nobody foretold it
+	By            []string               `protobuf:"bytes,5,rep,name=by,proto3" json:"by,omitempty"` // versions of the predicting models; empty for a missed failure
 	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	Outcome       *Outcome               `protobuf:"bytes,7,opt,name=outcome,proto3" json:"outcome,omitempty"` // absent: not known yet
 	Index         uint64                 `protobuf:"varint,8,opt,name=index,proto3" json:"index,omitempty"`
@@ -5771,17 +5774,17 @@ func (x *Alarm) GetIndex() uint64 {
 	return 0
 }
 
-// Alert is what a human should know (docs/operate/alerts.md).
+// Alert is a condition that needs an operator's attention. See docs/troubleshooting.md.
 type Alert struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Group         string                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
 	Node          string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
 	Subject       string                 `protobuf:"bytes,4,opt,name=subject,proto3" json:"subject,omitempty"`   // operation, operation's kind, node, environment or server
-	Summary       string                 `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`   // in words, when it began
+	Summary       string                 `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`   // description at the time the alert fired
 	Severity      string                 `protobuf:"bytes,6,opt,name=severity,proto3" json:"severity,omitempty"` // warning, critical
 	Since         *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=since,proto3" json:"since,omitempty"`
-	Ended         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=ended,proto3" json:"ended,omitempty"` // absent: it fires
+	Ended         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=ended,proto3" json:"ended,omitempty"` // absent while the alert is firing
 	Index         uint64                 `protobuf:"varint,9,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5963,7 +5966,7 @@ type Endpoint struct {
 	Weight        int32                  `protobuf:"varint,3,opt,name=weight,proto3" json:"weight,omitempty"`
 	Draining      bool                   `protobuf:"varint,4,opt,name=draining,proto3" json:"draining,omitempty"`
 	DrainBy       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=drain_by,json=drainBy,proto3" json:"drain_by,omitempty"`
-	Mirror        bool                   `protobuf:"varint,6,opt,name=mirror,proto3" json:"mirror,omitempty"` // it gets copies of reads that go to the others
+	Mirror        bool                   `protobuf:"varint,6,opt,name=mirror,proto3" json:"mirror,omitempty"` // the endpoint receives mirrored reads
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6046,9 +6049,9 @@ type RouterStatus struct {
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Waiting       int32                  `protobuf:"varint,3,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	Endpoints     []*EndpointStatus      `protobuf:"bytes,4,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
-	Error         string                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`         // why this router does not offer the route; empty: it does
-	Unchecked     []string               `protobuf:"bytes,6,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // places beside it that follow the route and ask for no epoch
-	Asked         uint64                 `protobuf:"varint,7,opt,name=asked,proto3" json:"asked,omitempty"`        // connections, or requests by http, that clients made of this router alone
+	Error         string                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`         // why the router cannot serve the route; empty on success
+	Unchecked     []string               `protobuf:"bytes,6,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // integrations that apply the route without checking epochs
+	Asked         uint64                 `protobuf:"varint,7,opt,name=asked,proto3" json:"asked,omitempty"`        // client connections (requests for protocol http) handled by this router
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6132,12 +6135,12 @@ func (x *RouterStatus) GetAsked() uint64 {
 	return 0
 }
 
-// RouteFault is a route that one node's router does not offer.
+// RouteFault reports that a node's router cannot serve a route.
 type RouteFault struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"` // in words
+	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"` // human-readable reason
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6200,11 +6203,11 @@ type EndpointStatus struct {
 	Total         uint64                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
 	Failed        uint64                 `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
 	Bytes         uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Held          int32                  `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`      // not in open: sessions between two transactions, which outlive a stop
-	Errors        uint64                 `protobuf:"varint,70,opt,name=errors,proto3" json:"errors,omitempty"` // not in failed: the first answer was of HTTP's status 500 or more
-	Lost          float64                `protobuf:"fixed64,40,opt,name=lost,proto3" json:"lost,omitempty"`    // percent of its weight that it does not get from this router, because it does worse than the others
+	Held          int32                  `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`      // sessions paused between transactions; not included in open
+	Errors        uint64                 `protobuf:"varint,70,opt,name=errors,proto3" json:"errors,omitempty"` // connections whose first response was an HTTP 5xx; not included in failed
+	Lost          float64                `protobuf:"fixed64,40,opt,name=lost,proto3" json:"lost,omitempty"`    // percentage by which adaptive load balancing reduced the weight
 	Why           string                 `protobuf:"bytes,41,opt,name=why,proto3" json:"why,omitempty"`
-	Copies        *Copies                `protobuf:"bytes,8,opt,name=copies,proto3" json:"copies,omitempty"` // in none of the counts above
+	Copies        *Copies                `protobuf:"bytes,8,opt,name=copies,proto3" json:"copies,omitempty"` // mirrored requests, which the other counters exclude
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6309,14 +6312,14 @@ func (x *EndpointStatus) GetCopies() *Copies {
 	return nil
 }
 
-// Copies are reads that went to an endpoint too, though nobody waits for its answers.
+// Copies compares mirrored requests with their originals.
 type Copies struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Total         uint64                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
-	Failed        uint64                 `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`       // without an answer, or with HTTP's status 500 or more
-	Without       uint64                 `protobuf:"varint,3,opt,name=without,proto3" json:"without,omitempty"`     // the same of the reads that were copied
-	Took          []float64              `protobuf:"fixed64,4,rep,packed,name=took,proto3" json:"took,omitempty"`   // seconds, the newest last
-	Reads         []float64              `protobuf:"fixed64,5,rep,packed,name=reads,proto3" json:"reads,omitempty"` // the same of the reads, one for each
+	Failed        uint64                 `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`       // mirrored requests with no response or a 5xx status
+	Without       uint64                 `protobuf:"varint,3,opt,name=without,proto3" json:"without,omitempty"`     // original requests with no response or a 5xx status
+	Took          []float64              `protobuf:"fixed64,4,rep,packed,name=took,proto3" json:"took,omitempty"`   // latencies of recent mirrored requests in seconds, oldest first
+	Reads         []float64              `protobuf:"fixed64,5,rep,packed,name=reads,proto3" json:"reads,omitempty"` // latencies of the corresponding originals
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6386,13 +6389,13 @@ func (x *Copies) GetReads() []float64 {
 	return nil
 }
 
-// NeedlessMoves is how often the scores of a group called for a move that no failure
-// followed within the horizon, by threshold, since the present leader began to watch.
+// NeedlessMoves counts how often a group's score called for a switchover and no failure
+// followed within the horizon. Counting restarts with each new leader.
 type NeedlessMoves struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Watched       *durationpb.Duration   `protobuf:"bytes,1,opt,name=watched,proto3" json:"watched,omitempty"`
-	At            []*ThresholdMoves      `protobuf:"bytes,2,rep,name=at,proto3" json:"at,omitempty"`              // by percent, rising
-	Activate      int32                  `protobuf:"varint,3,opt,name=activate,proto3" json:"activate,omitempty"` // percent: the threshold that the group has
+	At            []*ThresholdMoves      `protobuf:"bytes,2,rep,name=at,proto3" json:"at,omitempty"`              // sorted by threshold
+	Activate      int32                  `protobuf:"varint,3,opt,name=activate,proto3" json:"activate,omitempty"` // the group's policy.activate
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6500,8 +6503,8 @@ func (x *ThresholdMoves) GetMoves() int32 {
 	return 0
 }
 
-// NearWork is how much of what the routers of an environment were asked of late is done
-// there.
+// NearWork is the percentage of an environment's recent client traffic that was served
+// locally.
 type NearWork struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Environment   string                 `protobuf:"bytes,1,opt,name=environment,proto3" json:"environment,omitempty"`
@@ -6554,14 +6557,13 @@ func (x *NearWork) GetPercent() float64 {
 	return 0
 }
 
-// LostWeight is what one node's router keeps from an endpoint that does worse than the
-// others.
+// LostWeight is a weight reduction by one router's adaptive load balancing.
 type LostWeight struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Resource      string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"`
-	Percent       float64                `protobuf:"fixed64,3,opt,name=percent,proto3" json:"percent,omitempty"` // of its weight
-	Why           string                 `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`           // in words
+	Percent       float64                `protobuf:"fixed64,3,opt,name=percent,proto3" json:"percent,omitempty"` // percentage of the weight that was removed
+	Why           string                 `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`           // human-readable reason
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6762,8 +6764,8 @@ type Server struct {
 	Address   string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	Leader    bool                   `protobuf:"varint,3,opt,name=leader,proto3" json:"leader,omitempty"`
 	Voter     bool                   `protobuf:"varint,4,opt,name=voter,proto3" json:"voter,omitempty"`
-	Alive     *bool                  `protobuf:"varint,5,opt,name=alive,proto3,oneof" json:"alive,omitempty"`     // by gossip; absent: it never heard of it
-	Healthy   *bool                  `protobuf:"varint,6,opt,name=healthy,proto3,oneof" json:"healthy,omitempty"` // alive, and in contact with the leader; absent: only a leader measures it
+	Alive     *bool                  `protobuf:"varint,5,opt,name=alive,proto3,oneof" json:"alive,omitempty"`     // according to gossip; absent if gossip does not know the server
+	Healthy   *bool                  `protobuf:"varint,6,opt,name=healthy,proto3,oneof" json:"healthy,omitempty"` // alive and in contact with the leader; only the leader sets this
 	LastIndex uint64                 `protobuf:"varint,7,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	Version   string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	// Its clock minus the leader's, as the leader measured it; absent: not measured.
@@ -6875,7 +6877,7 @@ type JoinToken struct {
 	ExpiresAt     *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
 	UsedBy        string                 `protobuf:"bytes,7,opt,name=used_by,json=usedBy,proto3" json:"used_by,omitempty"`
 	Index         uint64                 `protobuf:"varint,8,opt,name=index,proto3" json:"index,omitempty"`
-	Former        string                 `protobuf:"bytes,9,opt,name=former,proto3" json:"former,omitempty"` // whom the revoked token of that name admitted before
+	Former        string                 `protobuf:"bytes,9,opt,name=former,proto3" json:"former,omitempty"` // used_by of an earlier, revoked token with this name
 	Grant         *Grant                 `protobuf:"bytes,10,opt,name=grant,proto3" json:"grant,omitempty"`  // Set if role is api, sign-in or session.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -4,21 +4,18 @@
 // 	protoc        (unknown)
 // source: wire/wire.proto
 
-// What servers write to the Raft log and to snapshots, for ever.
+// The format of the Raft log and of snapshots. It must stay readable by all later
+// releases.
 //
-// Rules (STYLE, "The replicated state machine"):
-//  - A field number is never used again, a field never changes its meaning.
-//  - Scalars are protobuf fields. Whole records (specs, operations, decisions,
-//    routes ...) are canonical JSON of the types of package forestall, in bytes.
-//  - Whatever a server does not know, it must understand: an unknown command,
-//    field, JSON name or word of a vocabulary makes the decoder return
-//    ErrTooNew, and the server stops rather than diverges. The one exception is
-//    a command whose may_skip is set: an older server leaves it out. Only a
-//    command that changes nothing in State (and so no digest) may set it.
-//  - So nothing new is written before every server of the cluster knows it: a command,
-//    field or word that the last release does not have belongs to new Rules
-//    (rules.go, docs/adr/0176).
-//  - testdata/corpus keeps the bytes of every version; all of them decode.
+// - Never reuse a field number or change a field's meaning.
+// - Scalars are protobuf fields. Whole records, such as specs and operations, are the
+//   canonical JSON of the types in package forestall.
+// - An unknown command, field, JSON name or enumerated value makes the decoder return
+//   ErrTooNew, and the server stops instead of diverging. The exception is a command
+//   with may_skip set, which is allowed only if the command does not change State.
+// - Every addition therefore needs a new cluster feature version (rules.go,
+//   docs/adr/0176).
+// - testdata/corpus holds the encoding of every version, and all of it must decode.
 
 package wire
 
@@ -91,7 +88,7 @@ func (x *Entry) GetRequests() []*Request {
 	return nil
 }
 
-// Request is a batch that is applied whole or not at all.
+// Request is a batch of commands that is applied atomically.
 type Request struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -152,10 +149,11 @@ func (x *Request) GetCommands() []*Command {
 	return nil
 }
 
-// Command is one change. Numbers 2 to 9 are kept for what all commands share.
+// Command is one change. Field numbers 2 to 9 are reserved for fields common to all
+// commands.
 type Command struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	MaySkip bool                   `protobuf:"varint,1,opt,name=may_skip,json=maySkip,proto3" json:"may_skip,omitempty"` // an older server that does not know the body leaves it out
+	MaySkip bool                   `protobuf:"varint,1,opt,name=may_skip,json=maySkip,proto3" json:"may_skip,omitempty"` // an older server may ignore this command if it does not know the body
 	// Types that are valid to be assigned to Body:
 	//
 	//	*Command_InitCluster
@@ -919,7 +917,7 @@ type InitCluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	LeaseTtlNs    int64                  `protobuf:"varint,2,opt,name=lease_ttl_ns,json=leaseTtlNs,proto3" json:"lease_ttl_ns,omitempty"`
-	Rules         uint32                 `protobuf:"varint,10,opt,name=rules,proto3" json:"rules,omitempty"` // that Apply goes by from here on; absent: as before
+	Rules         uint32                 `protobuf:"varint,10,opt,name=rules,proto3" json:"rules,omitempty"` // new cluster feature version; unchanged if absent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1118,7 +1116,7 @@ func (x *PutNode) GetNode() []byte {
 type DeleteNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Gone          bool                   `protobuf:"varint,2,opt,name=gone,proto3" json:"gone,omitempty"` // its agent is seen by nobody
+	Gone          bool                   `protobuf:"varint,2,opt,name=gone,proto3" json:"gone,omitempty"` // the agent is neither connected nor alive in gossip
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1223,8 +1221,8 @@ type DeleteGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	IfIndex       uint64                 `protobuf:"varint,2,opt,name=if_index,json=ifIndex,proto3" json:"if_index,omitempty"`
-	Disposition   string                 `protobuf:"bytes,3,opt,name=disposition,proto3" json:"disposition,omitempty"` // absent: release, which was all there was in the first version
-	Operation     string                 `protobuf:"bytes,4,opt,name=operation,proto3" json:"operation,omitempty"`     // id of the one that stops the resources
+	Disposition   string                 `protobuf:"bytes,3,opt,name=disposition,proto3" json:"disposition,omitempty"` // if absent, release
+	Operation     string                 `protobuf:"bytes,4,opt,name=operation,proto3" json:"operation,omitempty"`     // ID of the operation that stops the resources
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1519,7 +1517,7 @@ func (x *Transition) GetCompared() []*Reached {
 	return nil
 }
 
-// Reached is how much of a log a resource has on disk.
+// Reached is the replication position that a resource has flushed.
 type Reached struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
@@ -1572,7 +1570,7 @@ func (x *Reached) GetPosition() *Position {
 	return nil
 }
 
-// Synchrony is any k of the members.
+// Synchrony is a synchronous standby set: any k of the members.
 type Synchrony struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	K             int32                  `protobuf:"varint,1,opt,name=k,proto3" json:"k,omitempty"`
@@ -1678,12 +1676,12 @@ func (x *Position) GetOffset() uint64 {
 	return 0
 }
 
-// Lease is what a leader's clock says of a lease that is over.
+// Lease is the leader's proof that a lease has expired.
 type Lease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	IdleNs        int64                  `protobuf:"varint,2,opt,name=idle_ns,json=idleNs,proto3" json:"idle_ns,omitempty"` // since it can last have been renewed, by the leader's monotonic clock
-	Withheld      string                 `protobuf:"bytes,3,opt,name=withheld,proto3" json:"withheld,omitempty"`            // the member that promises its writer no more to go on without servers
+	IdleNs        int64                  `protobuf:"varint,2,opt,name=idle_ns,json=idleNs,proto3" json:"idle_ns,omitempty"` // time since the last possible renewal, by the leader's monotonic clock
+	Withheld      string                 `protobuf:"bytes,3,opt,name=withheld,proto3" json:"withheld,omitempty"`            // member that has stopped granting peer leases to the writer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2000,7 +1998,7 @@ type CommitEpoch struct {
 	Operation     string                 `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Proof         string                 `protobuf:"bytes,3,opt,name=proof,proto3" json:"proof,omitempty"`
-	Position      *Position              `protobuf:"bytes,4,opt,name=position,proto3" json:"position,omitempty"` // the final one of the holder before
+	Position      *Position              `protobuf:"bytes,4,opt,name=position,proto3" json:"position,omitempty"` // final position of the former writer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2916,7 +2914,7 @@ type OrderSync struct {
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Next          *Synchrony             `protobuf:"bytes,3,opt,name=next,proto3" json:"next,omitempty"`
-	Broken        bool                   `protobuf:"varint,4,opt,name=broken,proto3" json:"broken,omitempty"` // the writer was found to wait for others than it was told
+	Broken        bool                   `protobuf:"varint,4,opt,name=broken,proto3" json:"broken,omitempty"` // the writer's actual standby set differed from the ordered one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3363,7 +3361,7 @@ type RestoreSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Parts         int32                  `protobuf:"varint,2,opt,name=parts,proto3" json:"parts,omitempty"`
-	Sha256        []byte                 `protobuf:"bytes,3,opt,name=sha256,proto3" json:"sha256,omitempty"` // of all parts together
+	Sha256        []byte                 `protobuf:"bytes,3,opt,name=sha256,proto3" json:"sha256,omitempty"` // checksum of the whole file
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3679,10 +3677,10 @@ type SnapshotHeader struct {
 	ClusterId     string                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	LeaseTtlNs    int64                  `protobuf:"varint,4,opt,name=lease_ttl_ns,json=leaseTtlNs,proto3" json:"lease_ttl_ns,omitempty"`
 	EpochFloor    uint64                 `protobuf:"varint,5,opt,name=epoch_floor,json=epochFloor,proto3" json:"epoch_floor,omitempty"`
-	Sequence      uint64                 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"` // the next number that a decision or an answer gets
-	Rules         uint32                 `protobuf:"varint,10,opt,name=rules,proto3" json:"rules,omitempty"`      // absent: the first
-	Lift          uint64                 `protobuf:"varint,7,opt,name=lift,proto3" json:"lift,omitempty"`         // what revisions are above the indexes of Raft's log
-	Known         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=known,proto3" json:"known,omitempty"`        // the state was taken up as it was then; absent: nothing was ever lost
+	Sequence      uint64                 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"` // next sequence number for a decision or stored response
+	Rules         uint32                 `protobuf:"varint,10,opt,name=rules,proto3" json:"rules,omitempty"`      // cluster feature version; 1 if absent
+	Lift          uint64                 `protobuf:"varint,7,opt,name=lift,proto3" json:"lift,omitempty"`         // offset of revisions from Raft log indexes
+	Known         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=known,proto3" json:"known,omitempty"`        // time of the state that was restored; absent if there was no restore
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3780,8 +3778,8 @@ func (x *SnapshotHeader) GetKnown() *timestamppb.Timestamp {
 	return nil
 }
 
-// SnapshotRecord is one record of the state. They come in the order of these
-// numbers and, within one number, in the order of their keys.
+// SnapshotRecord is one record of the state. Records are sorted by field number and then
+// by key.
 type SnapshotRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Record:
@@ -4031,7 +4029,7 @@ type SnapshotRecord_Alert struct {
 }
 
 type SnapshotRecord_Part struct {
-	Part *StageSnapshot `protobuf:"bytes,13,opt,name=part,proto3,oneof"` // of a file that is being brought back
+	Part *StageSnapshot `protobuf:"bytes,13,opt,name=part,proto3,oneof"` // part of a snapshot upload in progress
 }
 
 type SnapshotRecord_Model struct {
@@ -4039,7 +4037,7 @@ type SnapshotRecord_Model struct {
 }
 
 type SnapshotRecord_Alarm struct {
-	Alarm []byte `protobuf:"bytes,15,opt,name=alarm,proto3,oneof"` // that models raised
+	Alarm []byte `protobuf:"bytes,15,opt,name=alarm,proto3,oneof"` // a model's prediction
 }
 
 func (*SnapshotRecord_Header) isSnapshotRecord_Record() {}
@@ -4072,7 +4070,7 @@ func (*SnapshotRecord_Model) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Alarm) isSnapshotRecord_Record() {}
 
-// NumberedDecision is a decision with its place in the order of recording.
+// NumberedDecision is a decision with its sequence number.
 type NumberedDecision struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sequence      uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
@@ -4125,13 +4123,13 @@ func (x *NumberedDecision) GetDecision() []byte {
 	return nil
 }
 
-// Answer is the first answer to a request id.
+// Answer is the stored response to a request ID.
 type Answer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Request       string                 `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
 	Sequence      uint64                 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
-	Code          string                 `protobuf:"bytes,4,opt,name=code,proto3" json:"code,omitempty"` // of the sentinel; empty: accepted
+	Code          string                 `protobuf:"bytes,4,opt,name=code,proto3" json:"code,omitempty"` // code of the sentinel error; empty on success
 	Message       string                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
 	Fields        []*Field               `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4210,7 +4208,7 @@ func (x *Answer) GetFields() []*Field {
 	return nil
 }
 
-// Field is one fault of one field, in a refusal.
+// Field is one validation error of a rejected request.
 type Field struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Field         string                 `protobuf:"bytes,1,opt,name=field,proto3" json:"field,omitempty"`
