@@ -33,26 +33,14 @@ func probings(a *Assignment) map[string]probing {
 	out := map[string]probing{}
 	for _, as := range a.Resources {
 		r := as.Resource
-		if r.Address == "" || !probed(r) {
-			continue
-		}
-		for _, p := range as.Spec.EffectiveProbes() {
-			if p.Vantage == "own" && !as.Own || p.Vantage == "peers" && as.Own || len(out) >= maxProbes {
+		for _, p := range probes.Select(as.Spec, r, as.Own) {
+			if len(out) >= maxProbes {
 				continue
 			}
 			out[string(r.ID)+" "+p.Name] = probing{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own}
 		}
 	}
 	return out
-}
-
-// probed reports whether a check of r can pass at all now.
-func probed(r forestall.Resource) bool {
-	switch r.Phase {
-	case forestall.Provisioning, forestall.Fencing, forestall.Retiring:
-		return false
-	}
-	return r.Carries() || r.Role == forestall.RoleStandby && r.Tier == forestall.Hot || r.Phase == forestall.Quarantine || r.Phase == forestall.Baseline
 }
 
 // probe runs one check on its own cadence until ctx ends. The first comes at a

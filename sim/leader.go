@@ -3,12 +3,14 @@ package sim
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/probes"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/lease"
@@ -64,13 +66,13 @@ type told struct {
 type duty struct {
 	own, others []forestall.Resource // that it runs, and that it only probes
 	routes      []forestall.Route
-	specs       map[forestall.GroupID]*forestall.GroupSpec // of own and others
+	probes      map[forestall.ResourceID][]forestall.ProbeSpec
 }
 
 func dutyOf(as reconcile.Assignment, node forestall.NodeID) duty {
-	d := duty{specs: map[forestall.GroupID]*forestall.GroupSpec{}}
+	d := duty{probes: map[forestall.ResourceID][]forestall.ProbeSpec{}}
 	for _, r := range as.Resources {
-		d.specs[r.Resource.Group] = r.Spec
+		d.probes[r.Resource.ID] = probes.Select(r.Spec.WithDefaults(), r.Resource, r.Resource.Node == node)
 		if r.Resource.Node == node {
 			d.own = append(d.own, r.Resource)
 		} else {
@@ -303,6 +305,7 @@ func (l *leader) Assign(s fsm.State) {
 		to.down(func() {
 			if s.Index() >= n.revision {
 				n.revision, n.duty = s.Index(), dutyOf(next, n.id)
+				maps.DeleteFunc(n.verdicts, func(c check, _ verdict) bool { return len(n.duty.probes[c.resource]) == 0 })
 			}
 		})
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/lease"
 )
 
 // process is one that can be stopped by a signal, or killed and started again.
@@ -37,6 +38,7 @@ type node struct {
 	spoke   time.Duration // its report reached a leader last
 	lies    time.Duration // until then
 	stuck   time.Duration // its router takes up no route until then
+	grace   time.Duration // a lease holder renews for the stopped agent until then
 	*agent
 }
 
@@ -68,7 +70,7 @@ func (n *node) ward(g forestall.GroupID) *ward {
 	w, name := n.w, string(n.id)+" of "+string(g)
 	x := &ward{n: n, book: w.book(g), guarded: guardian.Group{}.Born(w.hash("guardian on " + name))}
 	x.looks = w.beats("look on "+name, guardian.Tick, x.look)
-	x.renews = w.beats("lease on "+name, w.cfg.LeaseTTL/3, func() bool { return x.keep() })
+	x.renews = w.beats("lease on "+name, lease.Interval(w.cfg.LeaseTTL), func() bool { return x.keep() })
 	n.wards = append(n.wards, x)
 	return x
 }

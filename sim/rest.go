@@ -63,7 +63,7 @@ func (n *node) steady(l *leader) bool {
 			return false
 		}
 	}
-	return !speaks || n.session.l == l && n.session.assigned.Common != nil && len(n.jobs) == 0 && !n.eager && !n.guard.dead
+	return !speaks || n.session.l == l && n.session.assigned.Common != nil && n.running == 0 && !n.eager && !n.guard.dead
 }
 
 // steady: whoever writes is acknowledged, or never while all is as it is, and whoever
@@ -72,7 +72,7 @@ func (b *book) steady() bool {
 	for _, d := range b.dbs {
 		switch s := b.db(d.source); {
 		case !d.acts():
-		case d.doomed > 0, d.writes && len(d.waiting) > 0 && len(d.waiting) < clients:
+		case d.doomed > 0, d.slow > b.w.now, d.writes && len(d.waiting) > 0 && len(d.waiting) < clients:
 			return false
 		case s != nil && s.writes && s.acts() && s.point != d.point && b.has(s.point, d.point) && b.w.reaches(string(s.node.id), string(d.node.id)):
 			return false
@@ -118,7 +118,7 @@ func (w *World) skip(next time.Duration) {
 	for _, n := range w.nodes {
 		for _, x := range n.wards {
 			if x.lease != nil && n.speaks() {
-				l.leases.Renewed(x.book.id, x.lease.epoch, w.time())
+				l.leases.Renewed(x.book.id, x.lease.Epoch, w.time())
 			}
 		}
 	}

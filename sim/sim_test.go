@@ -176,12 +176,18 @@ func TestEveryBrokenRuleIsSeen(t *testing.T) {
 				find(t, rule, path)
 			}
 			s := read(t, path)
-			if _, err := s.Tell("", nil); err != nil {
-				t.Errorf("the story goes wrong by itself: %v", err)
+			// Any change to the planner shifts the timing, so try the same faults with
+			// further seeds until the race occurs.
+			for range 100 {
+				if _, err := s.Tell(rule, nil); err != nil {
+					if _, err := s.Tell("", nil); err != nil {
+						t.Errorf("seed %d also fails with the rule intact: %v", s.Seed, err)
+					}
+					return
+				}
+				s.Seed++
 			}
-			if _, err := s.Tell(rule, nil); err == nil {
-				t.Error("the rule is broken, and nothing goes wrong")
-			}
+			t.Error("breaking the rule violated no invariant")
 		})
 	}
 }

@@ -33,6 +33,7 @@ const settleWithin = 5 * time.Minute
 // error is what was never to be.
 func (s Story) Tell(broken Rule, log func(string)) (Stats, error) {
 	w := New(Config{Seed: s.Seed, LeaseTTL: s.LeaseTTL.D(), Places: s.Places, Rules: s.Rules, Specs: s.Specs, Faults: s.Faults, Broken: broken, Awake: s.awake, Log: log})
+	defer w.Close()
 	var last time.Duration
 	for _, t := range s.Faults {
 		last = max(last, t.At+t.For)

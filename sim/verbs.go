@@ -2,81 +2,80 @@ package sim
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// The verbs, as agent/act and the PostgreSQL driver do them, with the times that they
-// take there.
+// This file models the PostgreSQL driver, including the time that its methods take.
 
-func (j *job) verb() {
+var errNoResponse = errors.New("the database does not respond")
+
+// drive is the driver method for the job's task.
+func (j *job) drive(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	switch j.t.Verb {
 	case forestall.VerbProvision:
-		j.provision()
-	case forestall.VerbActivate:
-		j.hold(j.write)
-	case forestall.VerbRestart:
-		if j.t.Role == forestall.RoleWriter {
-			j.hold(j.write)
-			return
+		return j.result(j.provision(ctx))
+	case forestall.VerbActivate, forestall.VerbRestart:
+		return j.result(j.bringUp(ctx, ref))
+	case forestall.VerbReconfigure:
+		ref.How = forestall.Gracefully
+		if _, err := j.fence(ctx, ref); err != nil {
+			return drivers.Result{}, err
 		}
-		j.start()
-		j.ok("runs as a standby")
+		return j.result(j.bringUp(ctx, ref))
 	case forestall.VerbFence:
-		j.fence(j.t.How == forestall.Gracefully, func(at forestall.Position, err error) {
-			if err != nil {
-				j.fail("%v", err)
-				return
-			}
-			j.done(forestall.TaskResult{OK: true, Empty: true, Position: at, Message: "stopped at " + at.String()})
-		})
+		return j.fence(ctx, ref)
 	case forestall.VerbDrain, forestall.VerbPrepare:
-		d := j.db()
-		j.later(j.n.w.between(2*time.Millisecond, 300*time.Millisecond), func() {
-			if d == nil || !d.acts() || d.full > j.n.w.now {
-				j.fail("no answer")
-				return
-			}
-			j.ok("done")
-		})
+		err := j.spend(ctx, 2, 300)
+		if d := j.db(); err == nil && (d == nil || !d.acts() || d.full > j.n.w.now) {
+			err = errNoResponse
+		}
+		return j.result(err)
 	case forestall.VerbSynchronize:
-		d := j.db()
-		j.later(j.n.w.between(5*time.Millisecond, 100*time.Millisecond), func() {
-			if d == nil || !d.writes || !d.acts() {
-				j.fail("it does not write")
-				return
-			}
-			d.sync = *j.t.Sync
-			d.book.acknowledge(d)
-			j.done(forestall.TaskResult{OK: true, Position: d.position(), Message: "waits for " + d.sync.String()})
-		})
-	case forestall.VerbWithhold:
-		j.withhold()
+		return j.result(j.synchronize(ctx))
 	case forestall.VerbDrill:
-		j.later(j.n.w.between(500*time.Millisecond, 3*time.Second), func() { j.ok("a copy wrote") })
+		return j.result(j.spend(ctx, 500, 3000))
 	case forestall.VerbDeprovision:
-		j.later(j.n.w.between(50*time.Millisecond, 500*time.Millisecond), func() {
-			x := j.ward()
-			x.kill(j.t.Resource)
-			x.book.dbs = slices.DeleteFunc(x.book.dbs, func(d *database) bool { return d.id == j.t.Resource })
-			j.done(forestall.TaskResult{OK: true, Empty: true, Message: "removed"})
-		})
-	default:
-		j.fail("not played here: %s", j.t.Verb)
+		if err := j.spend(ctx, 50, 500); err != nil {
+			return drivers.Result{}, err
+		}
+		x := j.ward()
+		x.kill(j.t.Resource)
+		x.book.dbs = slices.DeleteFunc(x.book.dbs, func(d *database) bool { return d.id == j.t.Resource })
+		return drivers.Result{Empty: true, Message: "removed"}, nil
 	}
+	return drivers.Result{}, fmt.Errorf("the simulator does not model %s tasks", j.t.Verb)
 }
 
-func (j *job) ok(message string) {
-	res := forestall.TaskResult{OK: true, Message: message, Address: addressOf(j.t.Resource)}
+func (j *job) synchronize(ctx context.Context) error {
+	if err := j.spend(ctx, 5, 100); err != nil {
+		return err
+	}
+	d := j.db()
+	if d == nil || !d.writes || !d.acts() {
+		return errors.New("the database is not running as the primary")
+	}
+	d.sync = *j.t.Sync
+	d.book.acknowledge(d)
+	return nil
+}
+
+func (j *job) result(err error) (drivers.Result, error) {
+	if err != nil {
+		return drivers.Result{}, err
+	}
+	res := drivers.Result{Message: "done", Address: addressOf(j.t.Resource)}
 	if d := j.db(); d != nil {
 		res.Position = d.position()
 	}
-	j.done(res)
+	return res, nil
 }
 
 // start brings the server up, as a standby of whomever it followed: the start is gated.
@@ -88,7 +87,7 @@ func (j *job) start() {
 
 // provision makes a standby: it copies what the source has at the end, unless what is
 // there already is a part of that.
-func (j *job) provision() {
+func (j *job) provision(ctx context.Context) error {
 	w, b := j.n.w, j.ward().book
 	d := b.db(j.t.Resource)
 	if d == nil {
@@ -100,16 +99,16 @@ func (j *job) provision() {
 		d.sync = *j.t.Sync
 	}
 	if j.t.Source == "" {
-		j.later(w.between(200*time.Millisecond, 2*time.Second), func() {
-			if d.branch == 0 {
-				b.forks = append(b.forks, point{})
-				d.point, d.timeline = point{len(b.forks) - 1, 1}, 1
-			}
-			d.source = ""
-			j.start()
-			j.ok("made")
-		})
-		return
+		if err := j.spend(ctx, 200, 2000); err != nil {
+			return err
+		}
+		if d.branch == 0 {
+			b.forks = append(b.forks, point{})
+			d.point, d.timeline = point{len(b.forks) - 1, 1}, 1
+		}
+		d.source = ""
+		j.start()
+		return nil
 	}
 	source := b.reached(j.t.Source)
 	from := source
@@ -127,65 +126,60 @@ func (j *job) provision() {
 	if !follows {
 		d.runs, d.writes = false, false // its data is taken back, or made anew
 	}
-	j.later(took, func() {
-		switch {
-		case !there(source) || !there(from):
-			j.fail("its source does not answer")
-		case d.full > w.now:
-			j.fail("no room on the disk")
-		default:
-			if !b.has(source.point, d.point) || d.branch == 0 {
-				d.point, d.timeline = from.point, from.timeline
-			}
-			d.source, d.permit, d.fenced, d.ordered = source.id, false, false, false
-			j.start()
-			j.ok("follows " + string(source.id))
-		}
-	})
+	switch err := j.sleep(ctx, took); {
+	case err != nil:
+		return err
+	case !there(source) || !there(from):
+		return errors.New("the replication source does not respond")
+	case d.full > w.now:
+		return errors.New("the disk is full")
+	}
+	if !b.has(source.point, d.point) || d.branch == 0 {
+		d.point, d.timeline = from.point, from.timeline
+	}
+	d.source, d.permit, d.fenced, d.ordered = source.id, false, false, false
+	j.start()
+	return nil
 }
 
-// mayWrite is the guardian's word.
-func (j *job) mayWrite() bool {
-	n := j.n
-	return n.alive(n.guard) && j.ward().guarded.MayWrite(n.clock(), j.t.Resource, j.t.Epoch)
-}
-
-// write makes the writer, under the lease that the agent holds.
-func (j *job) write() {
+// bringUp starts the database, and promotes it if the task holds a lease.
+func (j *job) bringUp(ctx context.Context, ref drivers.Ref) error {
 	w, d := j.n.w, j.db()
 	switch least := j.t.MinPosition; {
-	case !j.mayWrite():
-		j.refuse(fmt.Errorf("epoch %d: the guardian does not let it write: %w", j.t.Epoch, forestall.ErrRefused))
-		return
 	case d == nil || d.branch == 0:
-		j.fail("there is no data: provision it first")
-		return
+		return errors.New("the database has not been provisioned")
 	case w.cfg.Broken != NotReplayed && least.Known() && d.position().Less(least):
-		j.refuse(fmt.Errorf("replayed %s of %s: %w", d.position(), least, forestall.ErrRefused))
-		return
+		return fmt.Errorf("replayed %s of %s: %w", d.position(), least, forestall.ErrRefused)
+	}
+	if j.t.Verb == forestall.VerbRestart && d.stopped > w.now {
+		j.ward().kill(d.id)
 	}
 	j.start()
-	if j.t.Verb == forestall.VerbRestart && !d.ordered {
-		j.ok("runs as a standby")
-		return
+	if ref.MayWrite == nil || j.t.Verb == forestall.VerbRestart && !d.ordered {
+		return nil
 	}
 	d.ordered = true
-	j.later(w.between(20*time.Millisecond, 200*time.Millisecond), func() {
-		switch {
-		case !d.runs || d.stopped > w.now:
-			j.fail("it does not answer")
-		case !j.mayWrite():
-			j.refuse(fmt.Errorf("epoch %d was lost on the way: %w", j.t.Epoch, forestall.ErrRefused))
-		case d.writes:
-			j.wrote(d)
-		default:
-			// From here on the server does it, whatever becomes of the agent; without a
-			// permit it ends.
-			d.permit = true
-			w.after(w.between(30*time.Millisecond, 100*time.Millisecond), func() { d.promoted(j) })
-			j.later(110*time.Millisecond, func() { j.wrote(d) })
-		}
-	})
+	if err := j.spend(ctx, 20, 200); err != nil {
+		return err
+	}
+	if !d.acts() {
+		return errNoResponse
+	}
+	if err := ref.MayWrite(ctx); err != nil || d.writes {
+		return err
+	}
+	// The server completes the promotion even if the agent dies, unless the driver
+	// withdraws the permit.
+	d.permit = true
+	w.after(w.between(30*time.Millisecond, 100*time.Millisecond), func() { d.promoted(j) })
+	if err := j.sleep(ctx, 110*time.Millisecond); err != nil {
+		d.permit = d.permit && j.dead
+		return err
+	}
+	if !d.writes {
+		return errors.New("the promotion failed")
+	}
+	return nil
 }
 
 // promoted is the end of a promotion in the server.
@@ -223,66 +217,24 @@ func (b *book) byHand() bool {
 	return ok && op.RequestedBy != fsm.ActorPlanner
 }
 
-func (j *job) wrote(d *database) {
-	switch {
-	case !d.writes:
-		j.fail("it did not become the writer")
-	case !j.mayWrite():
-		j.fence(false, func(forestall.Position, error) { j.fail("its epoch was lost while it became the writer") })
-	default:
-		j.ok("writes")
+// fence stops the database. A graceful stop returns the final position.
+func (j *job) fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	w, d, graceful := j.n.w, j.db(), ref.How == forestall.Gracefully
+	err := j.spend(ctx, 5, 60)
+	if err == nil && graceful {
+		err = j.spend(ctx, 45, 340)
 	}
-}
-
-// fence stops the server, then has the guardian burn its epoch and see for itself.
-func (j *job) fence(graceful bool, then func(forestall.Position, error)) {
-	w, d := j.n.w, j.db()
-	took := w.between(5*time.Millisecond, 60*time.Millisecond)
-	if graceful {
-		took = w.between(50*time.Millisecond, 400*time.Millisecond)
+	if err != nil {
+		return drivers.Result{}, err
 	}
-	j.later(took, func() {
-		var final forestall.Position
-		if d != nil && graceful && d.writes && d.acts() && d.full <= w.now {
-			d.book.stream(d)
-			final = d.position()
-		}
-		if w.cfg.Broken == OnlyRequested {
-			then(final, nil)
-			return
-		}
-		j.ward().kill(j.t.Resource)
-		if d != nil {
-			d.fenced, d.ordered = d.fenced || d.ordered, false
-		}
-		x := j.ward()
-		if h := x.guarded.Holder; h != "" && h != j.t.Resource {
-			then(final, nil)
-			return
-		}
-		x.lease = nil
-		x.revoke(j.t.Epoch, func(err error) {
-			if j.over {
-				return
-			}
-			then(final, err)
-		})
-	})
-}
-
-func (j *job) withhold() {
-	var left time.Duration
-	err := j.ward().ask(func(g guardian.Group) (guardian.Group, error) {
-		next, err := g.Withhold(j.t.Epoch)
-		left = next.Bound()
-		return next, err
-	})
-	switch {
-	case err != nil:
-		j.refuse(err)
-	case left > 0:
-		j.later(left, j.withhold)
-	default:
-		j.done(forestall.TaskResult{OK: true, Message: "promises nothing"})
+	res := drivers.Result{Empty: true, Message: "stopped"}
+	if d != nil && graceful && d.writes && d.acts() && d.full <= w.now {
+		d.book.stream(d)
+		res.Position = d.position()
 	}
+	if d != nil && w.cfg.Broken != OnlyRequested {
+		j.ward().kill(d.id)
+		d.fenced, d.ordered = d.fenced || d.ordered, false
+	}
+	return res, nil
 }

@@ -201,6 +201,7 @@ func (a *Answer) add(q Question, seed uint64) error {
 	if err != nil {
 		return err
 	}
+	defer w.Close()
 	b := w.books[0]
 	before, lasts := b.writer(), atLeast+w.upTo(atLeast)
 	if a.kind() == AgentKilled {

@@ -173,6 +173,13 @@ func (w *World) Run(until time.Duration) error {
 	return w.wrong
 }
 
+// Close frees the coroutines of unfinished tasks. The World must not be run afterwards.
+func (w *World) Close() {
+	for _, n := range w.nodes {
+		n.abandonTasks()
+	}
+}
+
 // must commits what makes the world.
 func (w *World) must(c ...fsm.Command) {
 	if err := w.commit(fsm.Request{Actor: "ann", Commands: c}).Err; err != nil {

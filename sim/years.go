@@ -63,6 +63,7 @@ func Years(ctx context.Context, q Question, years int, progress func(done, all i
 	if err != nil {
 		return l, err
 	}
+	defer w.Close()
 	for _, a := range all {
 		l.Shares = append(l.Shares, Share{Fault: a.Fault, Means: a.Means})
 	}

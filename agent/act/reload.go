@@ -68,14 +68,14 @@ func reload(ctx context.Context, d drivers.Driver, ref drivers.Ref) ([]forestall
 func (r *Runner) reserve(id forestall.ResourceID, cancel context.CancelCauseFunc) (release func(), ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if q := r.queues[id]; r.standing[id].Down || q != nil && (q.running != nil || len(q.waiting) > 0) {
+	if q := r.queues[id]; r.standing[id].Down || q != nil && (q.Running != nil || len(q.Waiting) > 0) {
 		return nil, false
 	}
-	q := &queue{running: &forestall.Task{Verb: verbReload}, cancel: cancel}
+	q := &queue{Queue: Queue{Running: &forestall.Task{Verb: verbReload}}, cancel: cancel}
 	r.queues[id] = q
 	return func() {
 		r.mu.Lock()
-		q.running = nil
+		q.Running = nil
 		r.mu.Unlock()
 		select {
 		case r.kick <- struct{}{}:
@@ -85,7 +85,7 @@ func (r *Runner) reserve(id forestall.ResourceID, cancel context.CancelCauseFunc
 }
 
 // reconfigure returns the implementation of forestall.VerbReconfigure.
-func (r *Runner) reconfigure(d drivers.Driver, t forestall.Task) verb {
+func (r *Runner) reconfigure(d drivers.Driver, t forestall.Task) Verb {
 	return func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 		if _, err := reload(ctx, d, ref); err != nil {
 			return drivers.Result{}, fmt.Errorf("not restarted, because the configuration is invalid: %w", err)

@@ -83,18 +83,10 @@ type Runner struct {
 	standing map[forestall.ResourceID]Standing // Busy is not kept
 }
 
-// Standing is what orders do and did to a resource since the agent started.
-type Standing struct {
-	Ended int  // so many verbs
-	Busy  bool // one runs or waits
-	Down  bool // the last one that starts or stops it was to stop it, or it is ours no more
-}
-
 // queue is one resource's tasks.
 type queue struct {
-	waiting []forestall.Task
-	running *forestall.Task
-	cancel  context.CancelCauseFunc // of the running one
+	Queue
+	cancel context.CancelCauseFunc // of the running one
 }
 
 // New reads the journal in cfg.Dir.
@@ -137,8 +129,7 @@ func (r *Runner) Submit(t forestall.Task) error {
 		q = &queue{}
 		r.queues[t.Resource] = q
 	}
-	same := func(x forestall.Task) bool { return x.ID == t.ID }
-	if q.running != nil && same(*q.running) || slices.ContainsFunc(q.waiting, same) {
+	if q.Has(t.ID) {
 		return nil
 	}
 	if r.queued >= maxQueued {
@@ -146,12 +137,7 @@ func (r *Runner) Submit(t forestall.Task) error {
 		return fmt.Errorf("task %s: %d tasks are waiting: %w", t.ID, r.queued, forestall.ErrUnavailable)
 	}
 	r.queued++
-	if t.Verb == forestall.VerbFence {
-		q.waiting = slices.Insert(q.waiting, 0, t)
-	} else {
-		q.waiting = append(q.waiting, t)
-	}
-	if q.running != nil && q.running.Epoch <= t.Epoch && Gives(q.running.Verb, t.Verb) {
+	if q.Add(t) {
 		q.cancel(fmt.Errorf("superseded by %s %s", t.Verb, t.ID))
 	}
 	select {
@@ -180,16 +166,6 @@ func (r *Runner) Do(ctx context.Context, t forestall.Task) (forestall.TaskResult
 	}
 }
 
-// Gives reports that a running verb gives way to next. What is asked before a move
-// is answered before the writer's synchrony changes.
-func Gives(running, next forestall.TaskVerb) bool {
-	if next == forestall.VerbFence {
-		return running != forestall.VerbFence
-	}
-	return slices.Contains([]forestall.TaskVerb{verbReload, forestall.VerbDrill, forestall.VerbPrepare, forestall.VerbSynchronize, forestall.VerbWithhold, forestall.VerbAsk}, running) &&
-		next != running && next != forestall.VerbSynchronize
-}
-
 // Results gives what is done and not yet acknowledged, oldest first.
 func (r *Runner) Results() []forestall.TaskResult { return r.journal.pending() }
 
@@ -207,12 +183,9 @@ func (r *Runner) Standing(resource forestall.ResourceID) Standing {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s, q := r.standing[resource], r.queues[resource]
-	s.Busy = q != nil && (q.running != nil && acts(*q.running) || slices.ContainsFunc(q.waiting, acts))
+	s.Busy = q != nil && q.Busy()
 	return s
 }
-
-// acts reports that t may do something to its resource.
-func acts(t forestall.Task) bool { return t.Verb != forestall.VerbAsk && t.Verb != verbReload }
 
 // Forget drops what is kept of a resource that is here no more.
 func (r *Runner) Forget(resource forestall.ResourceID) {
@@ -247,14 +220,11 @@ func (r *Runner) next(ctx context.Context) map[*forestall.Task]context.Context {
 	out := map[*forestall.Task]context.Context{}
 	for id, q := range r.queues {
 		switch {
-		case q.running != nil:
-		case len(q.waiting) == 0:
-			delete(r.queues, id)
-		default:
-			t := q.waiting[0]
-			q.waiting, q.running = q.waiting[1:], &t
+		case q.Start():
 			r.queued--
-			out[&t], q.cancel = context.WithCancelCause(ctx)
+			out[q.Running], q.cancel = context.WithCancelCause(ctx)
+		case q.Running == nil:
+			delete(r.queues, id)
 		}
 	}
 	return out
@@ -283,18 +253,8 @@ func (r *Runner) run(ctx, tctx context.Context, t *forestall.Task) {
 	r.mu.Lock()
 	q := r.queues[t.Resource]
 	q.cancel(nil)
-	q.running = nil
-	s := r.standing[t.Resource]
-	if acts(*t) {
-		s.Ended++
-	}
-	switch t.Verb {
-	case forestall.VerbFence, forestall.VerbDeprovision, forestall.VerbRelease:
-		s.Down = s.Down || res.OK // a refused one did nothing
-	case forestall.VerbProvision, forestall.VerbActivate, forestall.VerbBreakGlass, forestall.VerbRestart:
-		s.Down = false
-	}
-	r.standing[t.Resource] = s
+	q.Running = nil
+	r.standing[t.Resource] = r.standing[t.Resource].After(*t, res.OK)
 	r.mu.Unlock()
 	select {
 	case r.kick <- struct{}{}:
@@ -340,11 +300,11 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 		return no(err)
 	}
 	if ref.Spec.WriterPolicy == forestall.Single {
-		verb = r.single(d, t, verb)
+		verb = SingleWriter{Leases: r.cfg.Leases, Fence: d.Fence, Sleep: sleep}.Wrap(t, verb)
 	}
 	got, err := verb(vctx, ref)
 	if err == nil {
-		return forestall.TaskResult{OK: true, Message: got.Message, Address: got.Address, Empty: got.Empty, Position: got.Position, Progress: 100}
+		return Result(got, nil)
 	}
 	switch {
 	case errors.Is(context.Cause(ctx), context.Canceled) && ctx.Err() != nil: // the agent ends: nothing is known
@@ -354,7 +314,7 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 	case vctx.Err() != nil:
 		err = fmt.Errorf("timed out after %v (%w)", timeout, err)
 	default:
-		return forestall.TaskResult{Message: err.Error(), Address: got.Address, Empty: got.Empty, Refused: errors.Is(err, forestall.ErrRefused)}
+		return Result(got, err)
 	}
 	return no(fmt.Errorf("%w; then seen: %s", err, look(ctx, d, ref)))
 }
@@ -375,10 +335,10 @@ func (r *Runner) ask(ctx context.Context, t forestall.Task) forestall.TaskResult
 	return forestall.TaskResult{OK: true, Message: said, Progress: 100}
 }
 
-// verb is one of a driver's.
-type verb func(context.Context, drivers.Ref) (drivers.Result, error)
+// Verb is a driver method that executes a task.
+type Verb func(context.Context, drivers.Ref) (drivers.Result, error)
 
-func (r *Runner) verbOf(d drivers.Driver, t forestall.Task) (verb, error) {
+func (r *Runner) verbOf(d drivers.Driver, t forestall.Task) (Verb, error) {
 	waits, can := d.(drivers.Synchronizer)
 	synchronize := func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 		return waits.Synchronize(ctx, ref, *t.Sync)

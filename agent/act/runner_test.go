@@ -385,7 +385,10 @@ func TestWhatIsAskedBeforeAMoveIsAnsweredBeforeSynchronyChanges(t *testing.T) {
 		{forestall.VerbPrepare, forestall.VerbSynchronize, false},
 		{forestall.VerbSynchronize, forestall.VerbPrepare, true},
 		{forestall.VerbPrepare, forestall.VerbFence, true},
-		{forestall.VerbProvision, forestall.VerbActivate, false},
+		{forestall.VerbProvision, forestall.VerbActivate, true},
+		{forestall.VerbProvision, forestall.VerbWithhold, true},
+		{forestall.VerbProvision, forestall.VerbDrill, false},
+		{forestall.VerbActivate, forestall.VerbProvision, false},
 	} {
 		if Gives(c.running, c.next) != c.gives {
 			t.Errorf("%s gives way to %s: %t", c.running, c.next, !c.gives)

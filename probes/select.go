@@ -1,0 +1,27 @@
+package probes
+
+import (
+	"slices"
+
+	"github.com/forestall/forestall"
+)
+
+// Select returns the probes that a node runs against resource r of a group. own is
+// true if r is on that node. A resource that cannot pass a probe in its current
+// role and phase gets none.
+func Select(spec forestall.GroupSpec, r forestall.Resource, own bool) []forestall.ProbeSpec {
+	if r.Address == "" || !probed(r) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(spec.EffectiveProbes()), func(p forestall.ProbeSpec) bool {
+		return p.Vantage == "own" && !own || p.Vantage == "peers" && own
+	})
+}
+
+func probed(r forestall.Resource) bool {
+	switch r.Phase {
+	case forestall.Provisioning, forestall.Fencing, forestall.Retiring:
+		return false
+	}
+	return r.Carries() || r.Role == forestall.RoleStandby && r.Tier == forestall.Hot || r.Phase == forestall.Quarantine || r.Phase == forestall.Baseline
+}

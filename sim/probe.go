@@ -1,0 +1,84 @@
+package sim
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/probes"
+	"github.com/forestall/forestall/server/evidence"
+)
+
+// check identifies one probe of one resource.
+type check struct {
+	resource forestall.ResourceID
+	name     string
+}
+
+// verdict is what a node last reported for a check.
+type verdict struct {
+	probes.Verdict
+	outdated time.Duration // when it stopped being true; 0 while it is true
+}
+
+// probe appends the results of the probes that a real agent would run against r.
+// A change is reported only after the probe's interval has passed, and also its
+// timeout if the target does not respond.
+func (n *node) probe(r forestall.Resource, at time.Time, evs []forestall.Evidence) []forestall.Evidence {
+	w := n.w
+	for _, p := range n.duty.probes[r.ID] {
+		is, hangs := n.try(p.Type, r)
+		delay := p.Interval.D() - reportEvery
+		if hangs {
+			delay += p.Timeout.D() - reportEvery/2 // rounded to the nearest report
+		}
+		key := check{r.ID, p.Name}
+		v, known := n.verdicts[key]
+		if v.Verdict != is {
+			w.changed = w.now
+		}
+		if v.outdated = cmp.Or(v.outdated, w.now); !known || v.Verdict == is || w.now-v.outdated >= delay {
+			v = verdict{Verdict: is}
+		}
+		n.verdicts[key] = v
+		e := forestall.Evidence{Resource: r.ID, Signal: "probe." + p.Name, Cause: forestall.CauseHost, Reason: "passed", At: at, TTL: forestall.Duration(evidence.TTL)}
+		if v.Verdict == probes.Fail {
+			e.Value, e.Reason = 1, "no response"
+		}
+		if v.Verdict != probes.Inconclusive {
+			evs = append(evs, e)
+		}
+	}
+	return evs
+}
+
+// try returns the result of a probe, and whether it fails by timing out. Types
+// other than icmp and tcp are assumed to detect what the postgres probe does.
+func (n *node) try(kind string, r forestall.Resource) (v probes.Verdict, hangs bool) {
+	w, host := n.w, n.w.node(r.Node)
+	d := w.book(r.Group).reached(r.Address)
+	switch {
+	case !host.acts() || !w.linked(string(n.id), string(host.id)):
+		return probes.Fail, true
+	case kind == "icmp":
+	case d == nil || !d.runs:
+		return probes.Fail, false
+	case kind == "tcp": // the kernel accepts connections for a stopped process too
+	case !d.acts():
+		return probes.Fail, true
+	case d.writes && d.full > w.now:
+		return probes.Fail, false
+	case !d.writes && !d.streaming():
+		return probes.Inconclusive, false
+	}
+	return probes.Pass, false
+}
+
+// streaming reports whether d is connected to the database that it replicates from.
+func (d *database) streaming() bool {
+	s := d.book.db(d.source)
+	return s != nil && s.acts() && d.node.w.linked(string(s.node.id), string(d.node.id)) && d.book.has(s.point, d.point)
+}
+
+// linked reports whether messages pass between a and b in both directions.
+func (w *World) linked(a, b string) bool { return w.reaches(a, b) && w.reaches(b, a) }
