@@ -14,29 +14,30 @@ import (
 	"github.com/forestall/forestall/internal/dbstats"
 )
 
-// Config says where to look. The zero value looks at this host.
+// Config configures a Collector. The zero value samples the local host.
 type Config struct {
 	Proc string // default /proc
 	Sys  string // default /sys
 	Kmsg string // default /dev/kmsg
-	Dir  string // whose filesystem is the host's; default /
-	// RTT gives the round trip to other nodes as gossip estimates it; nil: none.
+	Dir  string // a directory on the file system reported for the host; default /
+	// RTT returns the round-trip times to other nodes, as estimated by gossip. It may be
+	// nil.
 	RTT     func() iter.Seq2[forestall.NodeID, time.Duration]
 	Logger  *slog.Logger          // default: discard
 	Metrics prometheus.Registerer // default: none
 }
 
-// Target is one resource to watch.
+// Target is a resource to sample.
 type Target struct {
 	Resource forestall.ResourceID
 	Spec     forestall.GroupSpec
-	PIDs     []int  // the whole process set, as its driver gives it
-	Dir      string // whose files count against Spec's disk limit; empty: none
-	Log      string // file whose error lines are counted; empty: none
-	Address  string // host:port of its metrics
+	PIDs     []int  // all processes of the resource, as reported by its driver
+	Dir      string // optional data directory, whose disk usage is sampled
+	Log      string // optional log file, whose error lines are counted
+	Address  string // host:port from which metrics or database statistics are read
 }
 
-// Collector samples. One goroutine at a time may use it.
+// Collector samples the host and its resources. It is not safe for concurrent use.
 type Collector struct {
 	cfg       Config
 	host      *host
@@ -61,7 +62,8 @@ type resource struct {
 	seen      bool
 }
 
-// New opens what is there; what is not is said once in the log and then absent.
+// New returns a Collector. A source that cannot be opened is logged once, and its
+// series are omitted.
 func New(cfg Config) *Collector {
 	def := func(s *string, v string) {
 		if *s == "" {
@@ -82,13 +84,13 @@ func New(cfg Config) *Collector {
 		paths:     map[forestall.NodeID]string{},
 		buf:       make([]byte, 64<<10),
 		dropped: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "forestall_collect_dropped_total", Help: "How many readings were not a finite number and so were dropped?",
+			Name: "forestall_collect_dropped_total", Help: "Readings dropped because they were NaN or infinite.",
 		}),
 		scrapes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "forestall_collect_scrapes_total", Help: "How many scrapes of workloads' metrics succeeded, or failed?",
+			Name: "forestall_collect_scrapes_total", Help: "Scrapes of workload metrics and database statistics, by outcome.",
 		}, []string{"outcome"}),
 		total: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "forestall_collect_samples_total", Help: "How many samples were taken?",
+			Name: "forestall_collect_samples_total", Help: "Samples collected from the host and its resources.",
 		}),
 	}
 	if cfg.Metrics != nil {
@@ -142,9 +144,8 @@ func (s *sink) add(series string, value, limit float64, unit string, role Role) 
 	s.samples = append(s.samples, Sample{Series: series, Value: value, Limit: limit, Unit: unit, Role: role, Cause: cause})
 }
 
-// Sample takes one sample of the host and of each target: the host's batch
-// first, then theirs in order. It waits for the slowest scrape, half a second
-// at most. The batches are valid until the next call.
+// Sample returns one batch for the host, followed by one for each target. It waits at
+// most half a second for scrapes. The batches are valid until the next call.
 func (c *Collector) Sample(ctx context.Context, now time.Time, targets []Target) []Batch {
 	var scrapes sync.WaitGroup
 	for _, r := range c.resources {
@@ -260,9 +261,9 @@ func (c *Collector) read(r *resource, id forestall.ResourceID, what string, err 
 	c.mu.Unlock()
 	switch {
 	case err != nil && !was:
-		c.cfg.Logger.Warn("the workload's own series cannot be read and are absent", "resource", id, "reason", what, "err", err)
+		c.cfg.Logger.Warn("cannot read workload metrics; their series are omitted", "resource", id, "reason", what, "err", err)
 	case err == nil && was:
-		c.cfg.Logger.Info("the workload's own series are read again", "resource", id, "reason", what)
+		c.cfg.Logger.Info("workload metrics are readable again", "resource", id, "reason", what)
 	}
 }
 

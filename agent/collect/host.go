@@ -45,7 +45,7 @@ func newHost(proc, sys, kmsgPath, dir string, log *slog.Logger) *host {
 	open := func(name string) *file {
 		f, err := openFile(filepath.Join(proc, name))
 		if err != nil {
-			log.Info("a host reading is not available here; its series stay absent", "err", err)
+			log.Info("a host metric source is unavailable; its series are omitted", "err", err)
 		}
 		return f
 	}
@@ -56,7 +56,7 @@ func newHost(proc, sys, kmsgPath, dir string, log *slog.Logger) *host {
 	}
 	var err error
 	if h.kmsg, err = openKmsg(kmsgPath); err != nil {
-		log.Info("kernel messages are not readable here; kernel.errors stays absent", "err", err)
+		log.Info("cannot read kernel messages; the kernel.errors series is omitted", "err", err)
 	}
 	return h
 }

@@ -1,7 +1,6 @@
-// Package collect samples the host and the managed processes once a second:
-// CPU, memory, pressure, disk, files, network, the workload's own metrics and
-// its log. It turns files and sockets into numbers and judges nothing; what
-// cannot be read is left out, never invented.
+// Package collect samples the host and the managed processes once a second: CPU,
+// memory, pressure, disk, open files, network, workload metrics and logs. It does not
+// evaluate the samples. A value that cannot be read is omitted.
 package collect
 
 import (
@@ -10,18 +9,19 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Role says what a series means, so that detectors need no names.
+// Role classifies a series, so that detectors do not depend on series names.
 type Role string
 
-// The roles. A series without one is watched for its level only.
+// The roles of a series. A series without a role is monitored only for changes in
+// level.
 const (
 	RoleRequests Role = "requests" // completed requests per second: the load
 	RoleErrors   Role = "errors"   // failed requests per second
 	RoleLatency  Role = "latency"  // seconds, p99 of the last interval
 	RoleUsage    Role = "usage"    // has a Limit at which the resource fails
-	RoleStall    Role = "stall"    // share of time, 0 to 1, that work waited (PSI and alike)
+	RoleStall    Role = "stall"    // fraction of time spent waiting, from 0 to 1, as in PSI
 	RoleLog      Role = "log"      // error lines per second
-	RolePath     Role = "path"     // seconds to another node
+	RolePath     Role = "path"     // round-trip time to another node, in seconds
 	RoleEvent    Role = "event"    // kernel or hardware events since the last sample
 )
 
@@ -29,14 +29,15 @@ const (
 type Sample struct {
 	Series string  // such as memory.data, disk.used, app.latency_p99; dots and lower case
 	Value  float64 // never NaN or infinite: such readings are dropped and counted
-	Limit  float64 // at which the resource fails, without a Role only what it may have; 0 = none known
+	Limit  float64 // value at which the resource fails, or its quota if Role is empty; 0 if unknown
 	Unit   string  // bytes, seconds, ratio, per_second, bytes_per_second, count
 	Role   Role
-	// Cause is what is blamed whatever the load does; empty: the detectors find out.
+	// Cause is the fixed cause class of anomalies in this series. If it is empty, the
+	// detectors determine the cause.
 	Cause forestall.CauseClass
 }
 
-// Batch is one second of one resource (Resource empty: of the host).
+// Batch holds the samples of one resource at one time. Resource is empty for the host.
 type Batch struct {
 	Resource forestall.ResourceID
 	At       time.Time

@@ -137,7 +137,7 @@ func (c *scraper) fetch(ctx context.Context) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("scrape %s: answered %s", c.url, resp.Status)
+		return fmt.Errorf("scrape %s: HTTP status %s", c.url, resp.Status)
 	}
 	c.at = time.Now()
 	if err := c.parse(resp.Body); err != nil {
@@ -146,7 +146,7 @@ func (c *scraper) fetch(ctx context.Context) error {
 	return nil
 }
 
-var errTooLong = errors.New("more than 8 MiB of metrics, or 1 MiB of wanted ones")
+var errTooLong = errors.New("the response exceeds 8 MiB, or the selected metrics exceed 1 MiB")
 
 // parse reads the text format 0.0.4, but hands only the lines of wanted
 // metrics to the parser. After an error there are no families.

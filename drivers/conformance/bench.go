@@ -13,9 +13,9 @@ import (
 	"github.com/forestall/forestall/internal/procset"
 )
 
-// Bench is where a driver under test runs real servers of a group.
+// Bench is a test fixture in which a driver runs the real servers of one group.
 type Bench[D drivers.Driver] struct {
-	Dir    string // the operating system's user that runs them can pass through
+	Dir    string // temporary directory that the servers' user can traverse
 	Spec   forestall.GroupSpec
 	Driver D
 }
@@ -23,7 +23,8 @@ type Bench[D drivers.Driver] struct {
 // patience is how long any one step of a bench may take on a busy machine.
 const patience = time.Minute
 
-// NewBench makes a bench for servers of program, which is of what it needs.
+// NewBench creates a fixture. It skips the test in short mode or if program is
+// missing; needs then tells the reader what to install.
 func NewBench[D drivers.Driver](tb testing.TB, driver D, program, needs string) *Bench[D] {
 	tb.Helper()
 	if _, err := os.Stat(program); err != nil {
@@ -54,7 +55,7 @@ func NewBench[D drivers.Driver](tb testing.TB, driver D, program, needs string) 
 	return &Bench[D]{Dir: dir, Driver: driver}
 }
 
-// Use has the bench's group be spec, with its defaults.
+// Use applies defaults to spec, validates it and makes it the fixture's group spec.
 func (b *Bench[D]) Use(tb testing.TB, spec forestall.GroupSpec) {
 	tb.Helper()
 	b.Spec = spec.WithDefaults()
@@ -63,7 +64,7 @@ func (b *Bench[D]) Use(tb testing.TB, spec forestall.GroupSpec) {
 	}
 }
 
-// Secret writes a file that has one line.
+// Secret writes line to a new file and returns the path.
 func (b *Bench[D]) Secret(tb testing.TB, name, line string) (path string) {
 	tb.Helper()
 	path = filepath.Join(b.Dir, name)
@@ -73,7 +74,7 @@ func (b *Bench[D]) Secret(tb testing.TB, name, line string) (path string) {
 	return path
 }
 
-// Ref is a resource of the group.
+// Ref returns a reference to the named resource of the group.
 func (b *Bench[D]) Ref(name string, epoch uint64) drivers.Ref {
 	return drivers.Ref{
 		Task: "t/1", Group: b.Spec.ID, Resource: forestall.ResourceID(name), Epoch: epoch, Spec: b.Spec,
@@ -81,7 +82,7 @@ func (b *Bench[D]) Ref(name string, epoch uint64) drivers.Ref {
 	}
 }
 
-// Try calls a verb with a deadline.
+// Try calls a driver method with a deadline.
 func (b *Bench[D]) Try(tb testing.TB, v func(D, context.Context, drivers.Ref) (drivers.Result, error), ref drivers.Ref) (drivers.Result, error) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -89,7 +90,7 @@ func (b *Bench[D]) Try(tb testing.TB, v func(D, context.Context, drivers.Ref) (d
 	return v(b.Driver, ctx, ref)
 }
 
-// Do calls a verb that must end well.
+// Do calls a driver method and fails the test on an error.
 func (b *Bench[D]) Do(tb testing.TB, v func(D, context.Context, drivers.Ref) (drivers.Result, error), ref drivers.Ref) drivers.Result {
 	tb.Helper()
 	res, err := b.Try(tb, v, ref)
@@ -99,7 +100,7 @@ func (b *Bench[D]) Do(tb testing.TB, v func(D, context.Context, drivers.Ref) (dr
 	return res
 }
 
-// Server provisions a resource that is removed at the end.
+// Server provisions a resource and removes it when the test ends.
 func (b *Bench[D]) Server(tb testing.TB, name, source string, epoch uint64) (drivers.Ref, drivers.Result) {
 	tb.Helper()
 	ref := b.Ref(name, epoch)
@@ -112,8 +113,8 @@ func (b *Bench[D]) Server(tb testing.TB, name, source string, epoch uint64) (dri
 	return ref, b.Do(tb, D.Provision, ref)
 }
 
-// Pair gives a writer at epoch 1 and a standby that follows it, and what was said
-// of the writer.
+// Pair returns a primary at epoch 1, a standby that replicates from it, and the result
+// of the primary's activation.
 func (b *Bench[D]) Pair(tb testing.TB, one, two string) (writer, standby drivers.Ref, at drivers.Result) {
 	tb.Helper()
 	writer, _ = b.Server(tb, one, "", 1)
@@ -122,7 +123,7 @@ func (b *Bench[D]) Pair(tb testing.TB, one, two string) (writer, standby drivers
 	return writer, standby, at
 }
 
-// Observe looks once; what has no data has the zero DataState.
+// Observe calls Monitor once. It replaces a nil Data with the zero DataState.
 func (b *Bench[D]) Observe(tb testing.TB, ref drivers.Ref) forestall.Observed {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -137,7 +138,8 @@ func (b *Bench[D]) Observe(tb testing.TB, ref drivers.Ref) forestall.Observed {
 	return o
 }
 
-// Subject is the suite's for the bench's group, whose resources hold data.
+// Subject returns the conformance Subject for the fixture's group, whose resources
+// hold data.
 func (b *Bench[D]) Subject(anew func() D, crash func(testing.TB, drivers.Ref), instances func(testing.TB, drivers.Ref) int, bad map[string]forestall.GroupSpec) Subject {
 	return Subject{
 		New:       func(*testing.T) drivers.Driver { return anew() },
@@ -149,7 +151,7 @@ func (b *Bench[D]) Subject(anew func() D, crash func(testing.TB, drivers.Ref), i
 	}
 }
 
-// Until waits for a condition that a live server brings about.
+// Until polls cond until it is true, and fails the test after one minute.
 func Until(tb testing.TB, what string, cond func() bool) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -158,12 +160,12 @@ func Until(tb testing.TB, what string, cond func() bool) {
 		select {
 		case <-time.After(2 * time.Millisecond):
 		case <-ctx.Done():
-			tb.Fatalf("waited in vain: %s", what)
+			tb.Fatalf("timed out waiting until: %s", what)
 		}
 	}
 }
 
-// Crash ends a whole process set at once, as a power cut does.
+// Crash kills all processes that find returns.
 func Crash(tb testing.TB, find func() ([]procset.Proc, error)) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -173,7 +175,7 @@ func Crash(tb testing.TB, find func() ([]procset.Proc, error)) {
 	}
 }
 
-// Firsts counts the processes that are ours and that no other of ours started.
+// Firsts counts the processes that match ours and whose parent does not.
 func Firsts(tb testing.TB, ours func(procset.Proc) bool) int {
 	tb.Helper()
 	set, err := procset.Find(ours)

@@ -1,8 +1,7 @@
-// Package conformance is the suite that every driver passes: the rules of
-// drivers/README.md as tests. Between any two steps the driver is thrown away
-// and made anew, as when an agent is killed; every verb is repeated; and every
-// verb is cut short at several places and then repeated. It knows no
-// technology: what a test may do to a resource from outside comes in Subject.
+// Package conformance tests a driver against the contract in drivers/README.md. The
+// suite creates a new driver between steps to simulate an agent restart. It calls
+// every method twice, and also interrupts each at several points and retries it.
+// Subject supplies the technology-specific parts.
 package conformance
 
 import (
@@ -18,24 +17,23 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-// Subject is the driver under test and what the suite may do from outside.
+// Subject describes the driver under test and how to manipulate its resources
+// externally.
 type Subject struct {
-	// New makes the driver as an agent does when it starts; it may be called
-	// while resources of earlier ones run.
+	// New creates the driver, as an agent does at startup. Resources of earlier instances
+	// may still be running.
 	New func(t *testing.T) drivers.Driver
-	// Ref makes a reference to a new resource, whose directory does not exist,
-	// with a spec that the driver can carry out.
+	// Ref returns a reference to a new resource with a valid spec. Its directory must not
+	// exist yet.
 	Ref func(t *testing.T, name string) drivers.Ref
-	// Crash ends ref's processes from outside, as a fault does, and returns when
-	// they are gone.
+	// Crash kills the resource's processes and returns when they have exited.
 	Crash func(t *testing.T, d drivers.Driver, ref drivers.Ref)
-	// Instances counts how many of ref's resource run, by other means than the driver's.
+	// Instances counts the running instances of the resource without using the driver.
 	Instances func(t *testing.T, ref drivers.Ref) int
-	// Data says that the resource holds data: it is provisioned before it is
-	// activated, since no empty data is made on the way, and one that was fenced
-	// and restarted is not ready before it has a source.
+	// Data is true if the resource holds data. It must then be provisioned before
+	// activation, and after a fence it is not ready until it has a replication source.
 	Data bool
-	// BadSpecs are specs that Check must refuse, by name.
+	// BadSpecs maps test names to specs that Check must reject.
 	BadSpecs map[string]forestall.GroupSpec
 	// Owns and Stop are the functions that the guardian uses to fence the resource
 	// in a directory. They are nil for a driver that the guardian does not run.
@@ -278,7 +276,7 @@ func (s Subject) death(t *testing.T) {
 		select {
 		case <-gone:
 		case <-time.After(limit):
-			t.Fatal("nobody said that it is gone")
+			t.Fatal("Gone did not report the crash")
 		}
 		if o := s.observe(t, ref); o.Running != "no" || o.Ready {
 			t.Errorf("seen %+v", o)
@@ -335,7 +333,7 @@ func (s Subject) drill(t *testing.T) {
 	names, processes := list(t, ref.Dir), s.New(t).Processes(ref)
 	for range 2 {
 		if res := s.do(t, drivers.Driver.Drill, ref); res.Message == "" {
-			t.Error("a drill that proved nothing in words")
+			t.Error("the drill returned no message")
 		}
 	}
 	if after := s.observe(t, ref); after.Address != before.Address || !after.Ready || s.Instances(t, ref) != 1 {

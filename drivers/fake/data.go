@@ -11,11 +11,10 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-// Data is one group's data on all of its hosts, as a database with one writer and
-// standbys that follow it would hold it. It notes what must never be: a second
-// writer, an epoch that two resources wrote, one that is lost, an acknowledged
-// write that a planned move forgets. The zero value is ready; its methods may be
-// called concurrently, and on nil do nothing.
+// Data models one group's replicated data across all hosts. It records safety
+// violations: two primaries at once, an epoch used by two resources, a write in a
+// stale epoch, and an acknowledged write lost in a switchover. The zero value is ready
+// to use and safe for concurrent use. A nil *Data models resources without data.
 type Data struct {
 	mu     sync.Mutex // guards what follows
 	copies map[forestall.ResourceID]*replica
@@ -36,8 +35,8 @@ type replica struct {
 	waits   forestall.Synchrony
 }
 
-// Write is one write by whoever writes: its followers have it, and it is
-// acknowledged unless fewer do than are waited for.
+// Write performs one write on the current primary and replicates it. The write is
+// acknowledged if enough synchronous standbys received it.
 func (d *Data) Write() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -68,14 +67,15 @@ func (d *Data) wait(id forestall.ResourceID, s forestall.Synchrony) {
 	d.get(id).waits = s
 }
 
-// Written is the newest acknowledged write.
+// Written returns the position of the latest acknowledged write.
 func (d *Data) Written() forestall.Position {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.acked
 }
 
-// GiveUp forgets what was acknowledged and only id has: a person decided that.
+// GiveUp discards the acknowledged writes that only resource id has, as when an
+// operator accepts data loss.
 func (d *Data) GiveUp(id forestall.ResourceID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -87,7 +87,7 @@ func (d *Data) GiveUp(id forestall.ResourceID) {
 	}
 }
 
-// Writers are those that write now.
+// Writers returns the resources that currently accept writes.
 func (d *Data) Writers() (all []forestall.ResourceID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -99,7 +99,7 @@ func (d *Data) Writers() (all []forestall.ResourceID) {
 	return all
 }
 
-// Faults is what must never be, and was.
+// Faults returns the safety violations recorded so far.
 func (d *Data) Faults() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -228,7 +228,7 @@ func (d *Data) look(o *forestall.Observed) {
 		waits := c.waits
 		state.Role, state.Waits = forestall.RoleWriter, &waits
 	case o.Ready && !followed:
-		o.Ready, o.ReadyWhy = false, "it receives nothing from "+c.source
+		o.Ready, o.ReadyWhy = false, "not replicating from "+c.source
 	}
 	o.Data = &state
 }

@@ -1,7 +1,6 @@
-// Package fake is a driver in memory that keeps the contract of
-// drivers/README.md, for tests of what uses drivers: resources are values, and
-// failures, delays and deaths happen when a test says so. Delays are
-// time.Sleep, so a test runs in a testing/synctest bubble.
+// Package fake provides an in-memory driver for tests. It follows the contract in
+// drivers/README.md, and tests script its failures, delays and crashes. Run tests that
+// use delays in a testing/synctest bubble.
 package fake
 
 import (
@@ -16,11 +15,11 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-// Driver is the fake. The zero value is ready; its methods may be called
-// concurrently.
+// Driver is an in-memory drivers.Driver. The zero value is ready to use and safe for
+// concurrent use.
 type Driver struct {
-	// Data is what resources of groups with a single writer hold, on all hosts; nil:
-	// they hold nothing.
+	// Data is the replicated data of a single-writer group, shared by all hosts. If it is
+	// nil, resources hold no data.
 	Data *Data
 
 	mu        sync.Mutex // guards what follows
@@ -31,14 +30,14 @@ type Driver struct {
 	pid       int
 }
 
-// Outcome is what the next call of a verb does.
+// Outcome scripts one call of a driver method.
 type Outcome struct {
-	Delay time.Duration // before anything else
+	Delay time.Duration // how long the call waits before it acts
 	Err   error         // returned before anything changes
-	Late  error         // returned although everything was done: an outcome that the caller cannot know
+	Late  error         // returned after the call has taken effect
 }
 
-// Call is one verb that was called.
+// Call records one call of a driver method.
 type Call struct {
 	Verb     forestall.TaskVerb
 	Resource forestall.ResourceID
@@ -56,7 +55,7 @@ type resource struct {
 	watchers []chan struct{}
 }
 
-// Next scripts the coming calls of verb, one each, in order.
+// Next sets the outcomes of the next calls of verb, in order.
 func (d *Driver) Next(verb forestall.TaskVerb, o ...Outcome) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -66,7 +65,7 @@ func (d *Driver) Next(verb forestall.TaskVerb, o ...Outcome) {
 	d.script[verb] = append(d.script[verb], o...)
 }
 
-// Kill ends the processes of id, as a crash does.
+// Kill simulates a crash of resource id.
 func (d *Driver) Kill(id forestall.ResourceID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -74,7 +73,8 @@ func (d *Driver) Kill(id forestall.ResourceID) {
 	d.Data.ended(id)
 }
 
-// Unready makes the readiness request of id fail because of why; empty: pass.
+// Unready makes resource id report that it is not ready, with the reason why. An empty
+// reason makes it ready again.
 func (d *Driver) Unready(id forestall.ResourceID, why string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -84,14 +84,14 @@ func (d *Driver) Unready(id forestall.ResourceID, why string) {
 	d.unready[id] = why
 }
 
-// Calls gives every verb called so far.
+// Calls returns all calls made so far.
 func (d *Driver) Calls() []Call {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return append([]Call(nil), d.calls...)
 }
 
-// Serving reports whether id was activated and runs.
+// Serving reports whether resource id is activated and running.
 func (d *Driver) Serving(id forestall.ResourceID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -184,7 +184,7 @@ func (d *Driver) Describe() drivers.Description {
 	}
 }
 
-// Check implements drivers.Driver; everything is fine with it.
+// Check implements drivers.Driver. It accepts every spec.
 func (d *Driver) Check(forestall.GroupSpec) error { return nil }
 
 // Provision implements drivers.Driver.
@@ -222,8 +222,8 @@ func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result,
 	})
 }
 
-// Synchronize implements drivers.Synchronizer: Data acknowledges no write before
-// that many have it.
+// Synchronize implements drivers.Synchronizer. Afterwards, Data acknowledges a write
+// only if the required standbys have it.
 func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestall.Synchrony) (drivers.Result, error) {
 	return d.verb(ctx, forestall.VerbSynchronize, ref, func(r *resource) drivers.Result {
 		d.Data.wait(ref.Resource, want)
@@ -263,8 +263,8 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	})
 }
 
-// Deprovision implements drivers.Driver. It refuses a directory in which it
-// never provisioned anything, as a driver with files must.
+// Deprovision implements drivers.Driver. Like a real driver, it rejects a directory
+// that it did not provision.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if _, err := os.Stat(ref.Dir); err == nil && !d.knows(ref.Resource) {
 		return drivers.Result{}, fmt.Errorf("deprovision %s: not ours: %w", ref.Resource, forestall.ErrRefused)

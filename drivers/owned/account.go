@@ -14,16 +14,16 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Account is the operating system's user that runs a server.
+// Account is the operating system user that runs a server.
 type Account struct {
 	Name     string
 	UID, GID int
-	SwitchTo bool // it is not our own: we are root and become it
+	SwitchTo bool // the agent is root and switches to this user
 }
 
-// AccountOf is the account called name; without a name it is our own, or, where
-// that is root, the one that the technology has by custom. None is root: its
-// servers could change what keeps them from being a second writer.
+// AccountOf looks up the user called name. An empty name selects the agent's own user
+// or, if that is root, the user custom. Root is rejected, because a server running as
+// root could disable its own fencing.
 func AccountOf(name, custom string) (Account, error) {
 	self, err := user.Current()
 	if err != nil {
@@ -50,14 +50,14 @@ func AccountOf(name, custom string) (Account, error) {
 	case err != nil:
 		return a, err
 	case a.UID == 0:
-		return a, fmt.Errorf("a server that root runs could change its own gate: %w", forestall.ErrInvalid)
+		return a, fmt.Errorf("a server must not run as root, because it could disable its own fencing: %w", forestall.ErrInvalid)
 	case a.SwitchTo && self.Uid != "0":
-		return a, fmt.Errorf("this agent runs as %s and cannot become %s: %w", self.Username, name, forestall.ErrInvalid)
+		return a, fmt.Errorf("the agent runs as %s and must be root to switch to user %s: %w", self.Username, name, forestall.ErrInvalid)
 	}
 	return a, nil
 }
 
-// Own gives a directory to the account.
+// Own makes the account the owner of dir.
 func (a Account) Own(dir string) error {
 	if !a.SwitchTo {
 		return nil
@@ -65,9 +65,9 @@ func (a Account) Own(dir string) error {
 	return os.Lchown(dir, a.UID, a.GID)
 }
 
-// Write replaces a file in one of the account's own directories, on disk, for
-// the account alone. The account may have put a link there, so nothing here
-// leaves the directory: we may be root (which is why it is not durable.WriteFile).
+// Write atomically and durably replaces a file in one of the account's directories.
+// Only the account can read the file. Unlike durable.WriteFile, it never follows a
+// symbolic link out of dir, so it is safe to call as root.
 func (a Account) Write(dir, name string, content []byte) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -104,8 +104,8 @@ func (a Account) Write(dir, name string, content []byte) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// Touch makes an empty file in one of the account's own directories, as Write
-// does, but for the next moment only: not on disk.
+// Touch creates an empty file in one of the account's directories. Unlike Write, it
+// does not sync the file to disk.
 func (a Account) Touch(dir, name string) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -122,7 +122,7 @@ func (a Account) Touch(dir, name string) error {
 	return errors.Join(err, f.Close())
 }
 
-// Enter makes sure that the account can pass through to dir.
+// Enter returns an error if the account cannot traverse dir and its parents.
 func (a Account) Enter(dir string) error {
 	if !a.SwitchTo {
 		return nil
@@ -135,7 +135,7 @@ func (a Account) Enter(dir string) error {
 		}
 		s, ok := st.Sys().(*syscall.Stat_t)
 		if ok && int(s.Uid) != a.UID && !slices.Contains(groups, s.Gid) && st.Mode()&1 == 0 {
-			return fmt.Errorf("user %s cannot pass through %s: chmod o+x it: %w", a.Name, dir, forestall.ErrRefused)
+			return fmt.Errorf("user %s cannot access directory %s; run chmod o+x on it: %w", a.Name, dir, forestall.ErrRefused)
 		}
 		if dir == filepath.Dir(dir) {
 			return nil
@@ -143,7 +143,8 @@ func (a Account) Enter(dir string) error {
 	}
 }
 
-// Attributes are those of a process of the account in a session of its own.
+// Attributes returns the attributes that start a process as the account, in a new
+// session.
 func (a Account) Attributes() *syscall.SysProcAttr {
 	attr := &syscall.SysProcAttr{Setsid: true}
 	if a.SwitchTo {

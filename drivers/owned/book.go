@@ -15,47 +15,48 @@ import (
 	"github.com/forestall/forestall/internal/durable"
 )
 
-// Entry is what every driver's record has; a record embeds it.
+// Entry holds the fields common to all state files. A driver's record type embeds it.
 type Entry struct {
-	Resource forestall.ResourceID `json:"resource"` // whose directory this is
+	Resource forestall.ResourceID `json:"resource"` // the resource that owns the directory
 	Group    forestall.GroupID    `json:"group"`
-	Epoch    uint64               `json:"epoch"` // highest that an order bore
-	Task     forestall.TaskID     `json:"task"`  // the last that changed anything
+	Epoch    uint64               `json:"epoch"` // the highest epoch of any accepted task
+	Task     forestall.TaskID     `json:"task"`  // the last accepted task
 	Port     int                  `json:"port"`
-	OwnData  bool                 `json:"own_data,omitempty"` // data did not exist before us, so that it is ours to remove
+	OwnData  bool                 `json:"own_data,omitempty"` // the driver created the data and may remove it
 }
 
 func (e *Entry) entry() *Entry { return e }
 
-// Mine refuses what is not for ref to change.
+// Mine returns an error if the directory belongs to another resource or the epoch of
+// ref is stale.
 func (e *Entry) Mine(ref drivers.Ref) error {
 	switch {
 	case e.Resource != "" && (e.Resource != ref.Resource || e.Group != ref.Group):
 		return fmt.Errorf("%s belongs to resource %s of group %s: %w", ref.Dir, e.Resource, e.Group, forestall.ErrRefused)
 	case ref.Epoch < e.Epoch:
-		return fmt.Errorf("epoch %d is below %d: %w", ref.Epoch, e.Epoch, forestall.ErrStaleEpoch)
+		return fmt.Errorf("epoch %d is below the stored epoch %d: %w", ref.Epoch, e.Epoch, forestall.ErrStaleEpoch)
 	}
 	return nil
 }
 
-// Address is where the resource listens, or would, on host.
+// Address returns the resource's host:port, or "" if it has no port yet.
 func (e *Entry) Address(host string) string { return Address(host, e.Port) }
 
-// Book is the name of the file in which a driver keeps R, its record of a
-// resource, in the resource's directory. One verb at a time writes it, or whoever
-// holds a lock of the driver's. P is *R, and follows from it.
+// Book is the name of a driver's state file in a resource's directory. R is the record
+// type stored in it and P is *R. Callers must serialize writes.
 type Book[R any, P interface {
 	*R
 	entry() *Entry
 }] string
 
-// In reports whether p has a record, and so is a resource's of this driver.
+// In reports whether the state file exists in p, which means that this driver manages
+// the resource.
 func (b Book[R, P]) In(p Place) bool {
 	_, err := os.Stat(p.At(string(b)))
 	return err == nil
 }
 
-// Read gives the zero record where there is none.
+// Read returns the stored record, or the zero record if the file does not exist.
 func (b Book[R, P]) Read(p Place) (R, error) {
 	var r R
 	data, err := os.ReadFile(p.At(string(b)))
@@ -74,14 +75,14 @@ func (b Book[R, P]) Read(p Place) (R, error) {
 	return r, nil
 }
 
-// Admit takes an order: its epoch is on disk when it returns. An order of an
-// older epoch, or for a directory that is another resource's, changes nothing.
+// Admit accepts a task and durably stores its epoch. It fails without changing
+// anything if the epoch is stale or the directory belongs to another resource.
 func (b Book[R, P]) Admit(ref drivers.Ref) (R, error) {
 	return b.AdmitAnd(ref, func(P) error { return nil })
 }
 
-// AdmitAnd takes an order and edits the record at the same stroke; where edit
-// fails nothing is changed.
+// AdmitAnd is like Admit, and applies edit in the same write. If edit fails, nothing
+// is stored.
 func (b Book[R, P]) AdmitAnd(ref drivers.Ref, edit func(P) error) (R, error) {
 	p := PlaceOf(ref.Dir)
 	// The server's user must pass through, and may read nothing of ours.
@@ -103,7 +104,7 @@ func (b Book[R, P]) AdmitAnd(ref drivers.Ref, edit func(P) error) (R, error) {
 	return r, err
 }
 
-// Edit edits r, which was read from p, and stores it if it differs.
+// Edit applies edit to r, which was read from p, and stores the record if it changed.
 func (b Book[R, P]) Edit(p Place, r P, edit func(P)) error {
 	return b.edit(p, r, func(r P) error { edit(r); return nil })
 }
@@ -124,8 +125,9 @@ func (b Book[R, P]) edit(p Place, r P, edit func(P) error) error {
 	return nil
 }
 
-// Observe begins a look at ref: what its record says of it, and whether it runs
-// not known yet. A directory that is another resource's is an error.
+// Observe returns the stored record and an observation with its address and epoch.
+// Running is "unknown" for the caller to fill in. It fails if the directory belongs to
+// another resource.
 func (b Book[R, P]) Observe(ref drivers.Ref) (R, forestall.Observed, error) {
 	o := forestall.Observed{Resource: ref.Resource, Running: "unknown", At: time.Now().UTC()}
 	r, err := b.Read(PlaceOf(ref.Dir))
@@ -140,9 +142,9 @@ func (b Book[R, P]) Observe(ref drivers.Ref) (R, forestall.Observed, error) {
 	return r, o, nil
 }
 
-// Leave reads the record of a resource that is to be removed, and refuses a
-// directory without our record that has more in it than the names spared, or with
-// another's. false: there is no directory.
+// Leave reads the record of a resource that is about to be removed; there is false if
+// the directory does not exist. It rejects a directory of another resource, and one
+// that has no state file but contains entries other than spared.
 func (b Book[R, P]) Leave(ref drivers.Ref, spared ...string) (r R, there bool, err error) {
 	p := PlaceOf(ref.Dir)
 	entries, err := os.ReadDir(string(p))
@@ -160,13 +162,13 @@ func (b Book[R, P]) Leave(ref drivers.Ref, spared ...string) (r R, there bool, e
 		return r, true, e.Mine(ref)
 	}
 	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !slices.Contains(spared, e.Name()) }) {
-		return r, true, fmt.Errorf("%s has no record of ours in it: %w", p, forestall.ErrRefused)
+		return r, true, fmt.Errorf("%s has no Forestall state file, so it is not removed: %w", p, forestall.ErrRefused)
 	}
 	return r, true, nil
 }
 
-// Remove takes away paths, which are what the driver made in p, and the record
-// last, so that it can be repeated.
+// Remove deletes paths and then the state file, so an interrupted call can be
+// repeated.
 func (b Book[R, P]) Remove(p Place, paths ...string) error {
 	for _, path := range paths {
 		if err := os.RemoveAll(path); err != nil {

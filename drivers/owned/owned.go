@@ -1,10 +1,10 @@
-// Package owned is what a driver that runs servers on this node knows of each,
-// whatever the technology: its directory (Place), the record by which orders are
-// admitted (Book), its processes with their starts and ends (Watch), the
-// operating system's user that runs it (Account), and its port
-// (docs/adr/0080). It knows no technology: how a server is told from others, asked
-// and stopped is its driver's. It decides nothing, and signals and removes only
-// what it is told to.
+// Package owned provides the parts shared by drivers that run servers on the agent's
+// node: the resource directory (Place), the state file that rejects stale tasks
+// (Book), process tracking (Watch), the operating system user (Account) and port
+// allocation.
+//
+// Each driver supplies its own way to identify, query and stop a server. This package
+// signals and removes only what its caller specifies.
 package owned
 
 import (
@@ -15,11 +15,11 @@ import (
 	"time"
 )
 
-// Place is a resource's directory, absolute. Nothing but what a driver put there
-// is ours, and nothing else is ever removed.
+// Place is the absolute path of a resource's directory. A driver removes only the
+// files that it created there.
 type Place string
 
-// PlaceOf is the place at dir.
+// PlaceOf returns the Place for dir.
 func PlaceOf(dir string) Place {
 	if abs, err := filepath.Abs(dir); err == nil {
 		return Place(abs)
@@ -27,32 +27,32 @@ func PlaceOf(dir string) Place {
 	return Place(dir)
 }
 
-// Data is the server's, and so is Run, with its socket. Conf is ours: the server
-// only reads it. Log is where its output goes. Drill is a place like this one.
+// Data returns the server's data directory. Similarly, Run holds its socket, Conf its
+// generated configuration, Log its output and Drill the copy used by a drill.
 func (p Place) Data() string { return p.At("data") }
 func (p Place) Run() string  { return p.At("run") }
 func (p Place) Conf() string { return p.At("conf") }
 func (p Place) Log() string  { return p.At("log") }
 func (p Place) Drill() Place { return Place(p.At("drill")) }
 
-// String is the directory.
+// String returns the path of the directory.
 func (p Place) String() string { return string(p) }
 
-// At is what is called name in the place.
+// At returns the path of name inside the directory.
 func (p Place) At(name ...string) string {
 	return filepath.Join(append([]string{string(p)}, name...)...)
 }
 
-// Marker is in the environment of all that is started for the resource. It names
-// the directory, not the resource: two agents on one host, of two clusters
-// perhaps, may well have resources of one name.
+// Marker returns the environment variable that identifies the resource's processes. It
+// contains the directory, because two agents on one host can have resources with the
+// same name.
 func (p Place) Marker() string { return "FORESTALL_DIR=" + string(p) }
 
 // maxLog is the size in bytes at which a log is set aside when its server starts.
 const maxLog = 16 << 20
 
-// OpenLog opens the log called name for appending; a big one is set aside first,
-// as .1.
+// OpenLog opens the named log file for appending. A file over 16 MiB is first renamed
+// with the suffix .1.
 func (p Place) OpenLog(name string) (*os.File, error) {
 	path := filepath.Join(p.Log(), name)
 	if st, err := os.Stat(path); err == nil && st.Size() > maxLog {
@@ -63,8 +63,8 @@ func (p Place) OpenLog(name string) (*os.File, error) {
 	return os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 }
 
-// LastLines are the last of what the server said on its standard error: those of
-// its last 4 KiB. None: it said nothing, or that cannot be read.
+// LastLines returns the lines in the last 4 KiB of the server's standard error log, or
+// nil if the log is empty or unreadable.
 func (p Place) LastLines() []string {
 	f, err := os.Open(filepath.Join(p.Log(), "stderr"))
 	if err != nil {
@@ -83,8 +83,8 @@ func (p Place) LastLines() []string {
 	return strings.Split(strings.TrimSpace(string(b[:n])), "\n")
 }
 
-// Grace is how long a graceful stop may take: want, but so that killing still has
-// a second before ctx ends.
+// Grace returns the time allowed for a graceful stop. It shortens want so that one
+// second remains for a kill before the deadline of ctx.
 func Grace(ctx context.Context, want time.Duration) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
 		want = min(want, time.Until(end)-time.Second)

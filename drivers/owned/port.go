@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-// Address is host:port; empty without a port.
+// Address returns host:port, or "" if port is 0.
 func Address(host string, port int) string {
 	if port == 0 {
 		return ""
@@ -22,13 +22,14 @@ func Address(host string, port int) string {
 // connections (32768 on), where a port that was free a moment ago is often not.
 const firstPort, lastPort = 20000, 32767
 
-// FreePort takes the spec's port, keeps had, or finds a free one, if the one
-// before is 0; beginning at a place that depends on the resource's directory, so that
-// two agents on a host seldom meet, also those of two clusters with the same names.
+// FreePort returns the port for a server and checks that it is free. It uses the port
+// from the spec, or else the previous port had. If both are 0, it searches from a hash
+// of the resource's directory, so that two agents on one host rarely pick the same
+// port.
 func FreePort(ref drivers.Ref, spec, had int) (int, error) {
 	if want := cmp.Or(spec, had); want != 0 {
 		if err := free(ref.Host, want); err != nil {
-			return 0, fmt.Errorf("port %d is taken by something else: %w", want, err)
+			return 0, fmt.Errorf("port %d is not available; stop the process that uses it or configure another port: %w", want, err)
 		}
 		return want, nil
 	}

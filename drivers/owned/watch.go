@@ -12,12 +12,12 @@ import (
 	"github.com/forestall/forestall/internal/procset"
 )
 
-// Look finds a whole process set: all its processes, and the first of them, on
-// which the others depend; its number is 0 where it is gone or not known.
+// Look returns a resource's main process and all of its processes. The PID of first is
+// 0 if the main process has exited or is unknown.
 type Look func() (first procset.Proc, all []procset.Proc, err error)
 
-// Watch sees the process sets of an agent's resources start and end. The zero
-// value is ready; it may be used concurrently.
+// Watch tracks when the processes of an agent's resources start and exit. The zero
+// value is ready to use and safe for concurrent use.
 type Watch struct {
 	mu     sync.Mutex                             // guards what follows
 	starts map[forestall.ResourceID]chan struct{} // closed at the next start
@@ -36,7 +36,8 @@ type set struct {
 // at every process of the host, each second, would cost more than all else.
 const setAge = 10 * time.Second
 
-// PIDs gives the numbers of id's set, from the cache while its first process lives.
+// PIDs returns the process IDs of resource id. The result is cached for up to 10
+// seconds while the main process is alive.
 func (w *Watch) PIDs(id forestall.ResourceID, look Look) ([]int, error) {
 	w.mu.Lock()
 	c := w.sets[id]
@@ -61,10 +62,10 @@ func (w *Watch) PIDs(id forestall.ResourceID, look Look) ([]int, error) {
 	return c.pids, nil
 }
 
-// Launch starts cmd, which leads id's set and outlives us, with its output in the
-// log of p, and returns when it can be told by its marker, which its environment
-// must have. For a moment, in the middle of its execve, it can be told by nothing:
-// nobody may look for it, and find nothing, before that is over.
+// Launch starts cmd as the main process of resource id, with its output in the log of
+// p. The process outlives the agent. Its environment must contain p.Marker(). Launch
+// returns once the marker is visible in /proc, so that a later search cannot miss the
+// process during its execve.
 func (w *Watch) Launch(id forestall.ResourceID, p Place, cmd *exec.Cmd) (procset.Proc, error) {
 	log, err := p.OpenLog("stderr")
 	if err != nil {
@@ -90,7 +91,7 @@ func (w *Watch) Launch(id forestall.ResourceID, p Place, cmd *exec.Cmd) (procset
 	return child, nil
 }
 
-// Announce says that id was started.
+// Announce notifies watchers that resource id has started.
 func (w *Watch) Announce(id forestall.ResourceID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -101,8 +102,7 @@ func (w *Watch) Announce(id forestall.ResourceID) {
 	delete(w.sets, id)
 }
 
-// Begin says that id is about to be started: how it ended before is no news any
-// more, and how it ends from now on is, even before it is announced.
+// Begin clears the previous exit status of resource id. Call it before a start.
 func (w *Watch) Begin(id forestall.ResourceID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -124,9 +124,9 @@ func (w *Watch) startOf(id forestall.ResourceID) <-chan struct{} {
 	return c
 }
 
-// Gone is drivers.Driver's: one value each time id's whole set has ended, whoever
-// ended it. While nothing runs it waits for the next start. A value not yet taken
-// stands for all deaths since.
+// Gone implements the Gone method of drivers.Driver. The channel receives a value each
+// time all processes of resource id have exited, for any reason. Values that have not
+// been received yet are merged into one.
 func (w *Watch) Gone(ctx context.Context, id forestall.ResourceID, look Look) <-chan struct{} {
 	out := make(chan struct{}, 1)
 	go func() { // ends with ctx, and closes out then, which is what its caller waits for
@@ -172,8 +172,8 @@ func (w *Watch) outlive(ctx context.Context, id forestall.ResourceID, look Look)
 	}
 }
 
-// Reap takes the exit status of id's first process, if it is our child and has
-// ended; until then the kernel keeps its entry.
+// Reap collects and records the exit status of the main process of resource id, if
+// that is a child of the agent and has exited.
 func (w *Watch) Reap(id forestall.ResourceID, first procset.Proc) {
 	how := first.Reap()
 	if how == "" {
@@ -187,16 +187,17 @@ func (w *Watch) Reap(id forestall.ResourceID, first procset.Proc) {
 	w.exits[id] = how
 }
 
-// Exit says how id's first process ended since its last start; empty: it did not,
-// or was not our child.
+// Exit describes how the main process of resource id exited after its last start. It
+// returns "" if the process is running or was not a child of the agent.
 func (w *Watch) Exit(id forestall.ResourceID) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.exits[id]
 }
 
-// Kill returns nil when all that find finds was seen gone. It takes the exit
-// status of those that are our children: without, some servers take them to run.
+// Kill kills the processes that find returns, and returns nil once none is left. It
+// reaps the agent's own children, because some servers mistake a zombie for a running
+// instance.
 func Kill(ctx context.Context, find func() ([]procset.Proc, error)) error {
 	found := map[procset.Proc]bool{}
 	err := procset.Kill(ctx, func() ([]procset.Proc, error) {

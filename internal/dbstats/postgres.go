@@ -148,7 +148,7 @@ func (d *database) Close() {
 }
 
 // errLater says that nothing was asked: the last tries failed.
-var errLater = errors.New("it is asked again later")
+var errLater = errors.New("waiting to retry after a failed query")
 
 // Query implements Source.
 func (d *database) Query(ctx context.Context, now time.Time) error {
@@ -163,7 +163,7 @@ func (d *database) Query(ctx context.Context, now time.Time) error {
 		d.Close()
 		d.wait = min(max(2*d.wait, firstWait), longest)
 		d.retryAt = now.Add(d.wait)
-		return fmt.Errorf("ask the server at %s how it is: %w", d.address, err)
+		return fmt.Errorf("query the statistics of the server at %s: %w", d.address, err)
 	}
 	d.wait, d.now, d.at = 0, s, now
 	return nil

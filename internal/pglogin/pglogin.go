@@ -1,7 +1,7 @@
-// Package pglogin opens connections to PostgreSQL servers for those who watch
-// and drive them: as a role whose password is in a file or is printed by a command, with
-// nothing of our own environment in it (no PGPASSWORD, no ~/.pgpass, no
-// PGOPTIONS). It keeps no connection, and no word of a password reaches an error.
+// Package pglogin opens PostgreSQL connections for the driver, probes and telemetry.
+// The password comes from a file or a command and never appears in an error.
+// PGPASSWORD, PGOPTIONS and ~/.pgpass are ignored. The package does not pool
+// connections.
 package pglogin
 
 import (
@@ -26,24 +26,24 @@ import (
 	"golang.org/x/sync/singleflight"
 )
 
-// Login is as whom to connect, and where the secret is.
+// Login specifies the role, the database and the source of the password.
 type Login struct {
 	User, Database  string
-	SSLMode         string // as libpq's; prefer: encrypted if the server can, and else not
+	SSLMode         string // libpq's sslmode
 	PasswordFile    string
-	PasswordCommand []string      // prints it instead; program and arguments, no shell
-	Timeout         time.Duration // to connect, in whole seconds, by each way there is; 0: 5 s
+	PasswordCommand []string      // prints the password; program and arguments, run without a shell
+	Timeout         time.Duration // connect timeout per address, in whole seconds; default 5s
 }
 
-// ErrSecret says that the password is not to be had: the server was not asked.
-var ErrSecret = errors.New("the password is not to be had")
+// ErrSecret means that the password could not be read, so no connection was attempted.
+var ErrSecret = errors.New("the password is unavailable")
 
-// keptFor is how long what a command printed is used again: those who watch
-// connect each second, and what keeps secrets must not be asked as often. A file
-// is read each time.
+// keptFor is how long the output of a password command is cached. Probes connect every
+// second, which would overload a secret store. A password file is read every time.
 const keptFor = time.Minute
 
-// Opener opens connections. The zero value is ready; it may be used concurrently.
+// Opener opens connections and caches the output of password commands. The zero value
+// is ready to use and safe for concurrent use.
 type Opener struct {
 	mu      sync.Mutex // guards printed
 	printed map[string]secret
@@ -55,9 +55,9 @@ type secret struct {
 	at   time.Time
 }
 
-// Open connects to address (host:port) under an application name, with the
-// given settings of the session. A statement of the connection whose ctx ends is
-// cancelled at the server, by the simple protocol: nothing is prepared.
+// Open connects to address (host:port) with the given application name and session
+// settings. The connection uses the simple query protocol, so it prepares no
+// statements.
 func (o *Opener) Open(ctx context.Context, l Login, address, name string, settings map[string]string) (*pgx.Conn, error) {
 	host, text, err := net.SplitHostPort(address)
 	if err != nil {
@@ -88,8 +88,8 @@ func (o *Opener) Open(ctx context.Context, l Login, address, name string, settin
 	return c, err
 }
 
-// Config is how to connect to a server that its caller names, without a password.
-// Of what may come from the environment it has nothing.
+// Config returns a connection configuration for the application name. The caller sets
+// the host, port and password.
 func (l Login) Config(name string) (*pgx.ConnConfig, error) {
 	cfg, err := pgx.ParseConfig(fmt.Sprintf("host=localhost port=1 user=%s dbname=%s sslmode=%s passfile=/dev/null connect_timeout=%d target_session_attrs=any",
 		quoted(l.User), quoted(l.Database), quoted(l.SSLMode), cmp.Or(l.Timeout, 5*time.Second)/time.Second))
@@ -126,20 +126,20 @@ func preferTLS(dial pgconn.DialFunc) pgconn.DialFunc {
 		case err == nil && answer[0] == 'N':
 			return c, nil
 		case err == nil:
-			err = fmt.Errorf("%q is no answer to a request for encryption", answer)
+			err = fmt.Errorf("unexpected response %q; check that this is a PostgreSQL server", answer)
 		}
-		return nil, errors.Join(fmt.Errorf("ask for encryption: %w", err), c.Close())
+		return nil, errors.Join(fmt.Errorf("negotiate TLS: %w", err), c.Close())
 	}
 }
 
-// Close ends a connection within a moment, whatever state it is in.
+// Close closes a connection, waiting at most 100 ms.
 func Close(c *pgx.Conn) {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
 	c.Close(ctx) //nolint:errcheck // nothing is outstanding on it
 }
 
-// Code is the server's SQLSTATE in err; empty: the server did not say it.
+// Code returns the SQLSTATE in err, or "" if err did not come from the server.
 func Code(err error) string {
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return e.Code
@@ -147,27 +147,28 @@ func Code(err error) string {
 	return ""
 }
 
-// Refused reports whether err is about who we are, and so says nothing about
-// the server's health: class 28, invalid authorization.
+// Refused reports whether err is an authentication failure (SQLSTATE class 28). Such
+// an error does not indicate that the server is unhealthy.
 func Refused(err error) bool { return strings.HasPrefix(Code(err), "28") }
 
 func quoted(s string) string {
 	return "'" + strings.NewReplacer(`\`, `\\`, "'", `\'`).Replace(s) + "'"
 }
 
-// Password is the secret of a login, of which an error has no word.
+// Password returns the login's password. Errors wrap ErrSecret and never contain the
+// password.
 func (o *Opener) Password(ctx context.Context, l Login) (string, error) {
 	switch {
 	case l.PasswordFile != "":
 		b, err := os.ReadFile(l.PasswordFile)
 		if err != nil {
-			return "", fmt.Errorf("%w: that of %s: %w", ErrSecret, l.User, err)
+			return "", fmt.Errorf("%w: read password_file for role %s: %w", ErrSecret, l.User, err)
 		}
 		return oneLine(l, b)
 	case len(l.PasswordCommand) > 0:
 		return o.ask(ctx, l)
 	}
-	return "", fmt.Errorf("%w: that of %s has neither file nor command", ErrSecret, l.User)
+	return "", fmt.Errorf("%w: set password_file or password_command for role %s", ErrSecret, l.User)
 }
 
 func key(l Login) string { return strings.Join(append([]string{l.User}, l.PasswordCommand...), "\x00") }
@@ -238,7 +239,7 @@ func oneLine(l Login, out []byte) (string, error) {
 		plain = plain && r >= ' ' && r <= '~'
 	}
 	if !plain {
-		return "", fmt.Errorf("%w: that of %s must be one line of printable ASCII", ErrSecret, l.User)
+		return "", fmt.Errorf("%w: the password of role %s must be one line of printable ASCII", ErrSecret, l.User)
 	}
 	return word, nil
 }

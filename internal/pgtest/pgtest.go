@@ -1,6 +1,6 @@
-// Package pgtest starts real PostgreSQL 15 servers for tests, on loopback, from
-// temporary directories, and stops them at their end. It is no driver: its
-// servers are a bystander's, made by initdb and pg_ctl alone.
+// Package pgtest runs real PostgreSQL servers for tests. Each listens on loopback,
+// uses a temporary directory and stops when the test ends. The servers are created
+// with initdb and pg_ctl, independently of the driver.
 package pgtest
 
 import (
@@ -26,9 +26,9 @@ func BinDir() string {
 	return cmp.Or(os.Getenv("FORESTALL_TEST_POSTGRES_BIN"), "/usr/lib/postgresql/15/bin")
 }
 
-// Server is one that runs. Its role forestall (password in PasswordFile) has
-// pg_monitor and owns the schema forestall; app is an application's, with the
-// same password.
+// Server is a running test server. The role forestall has pg_monitor and owns the
+// schema forestall. The role app represents an application. Both use Password, which
+// is also in PasswordFile.
 type Server struct {
 	Dir          string // PGDATA
 	Address      string // host:port
@@ -38,11 +38,12 @@ type Server struct {
 	cred         *syscall.Credential
 }
 
-// Password of both roles.
+// Password is the password of the roles forestall and app.
 const Password = "a word for tests"
 
-// New starts a writer with the given lines of postgresql.conf. Where root may,
-// size bytes of memory are its whole disk; 0: whatever there is.
+// New starts a primary with the given lines in postgresql.conf. If size is positive,
+// the data directory is a tmpfs of that many bytes, and the test is skipped unless it
+// runs as root.
 func New(tb testing.TB, size int64, lines ...string) *Server {
 	tb.Helper()
 	if _, err := os.Stat(filepath.Join(BinDir(), "postgres")); err != nil {
@@ -66,7 +67,8 @@ func New(tb testing.TB, size int64, lines ...string) *Server {
 	return s
 }
 
-// Standby starts a server that streams from s, by slot where one is named.
+// Standby starts a standby that streams from s. It uses a replication slot if slot is
+// not empty.
 func (s *Server) Standby(tb testing.TB, slot string, lines ...string) *Server {
 	tb.Helper()
 	n := place(tb, 0)
@@ -160,13 +162,13 @@ func (s *Server) Start(tb testing.TB) {
 	s.run(tb, "pg_ctl", "-D", s.Dir, "-w", "-t", "60", "-l", filepath.Join(s.Dir, "server.log"), "start")
 }
 
-// Stop stops it at once, as a crash does.
+// Stop shuts the server down in immediate mode, which is equivalent to a crash.
 func (s *Server) Stop(tb testing.TB) {
 	tb.Helper()
 	s.run(tb, "pg_ctl", "-D", s.Dir, "-m", "immediate", "-w", "stop")
 }
 
-// Signal sends sig to the postmaster alone, as Stop does to all.
+// Signal sends sig to the postmaster only.
 func (s *Server) Signal(sig syscall.Signal) error {
 	b, err := os.ReadFile(filepath.Join(s.Dir, "postmaster.pid"))
 	if err != nil {
@@ -180,13 +182,14 @@ func (s *Server) Signal(sig syscall.Signal) error {
 	return syscall.Kill(pid, sig)
 }
 
-// SQL runs one statement as the superuser and gives its first column's lines.
+// SQL runs a statement as the superuser and returns the unaligned output of psql.
 func (s *Server) SQL(tb testing.TB, statement string) string {
 	tb.Helper()
 	return s.run(tb, "psql", "-X", "-At", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1", "-p", s.port, "-U", "postgres", "-d", "postgres", "-c", statement)
 }
 
-// Program is a program of PostgreSQL that is to connect to s as superuser.
+// Program returns a command that runs a PostgreSQL client program against s as the
+// superuser.
 func (s *Server) Program(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := s.command(args...)
 	bound := exec.CommandContext(ctx, cmd.Path, cmd.Args[1:]...)

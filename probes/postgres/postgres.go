@@ -1,9 +1,10 @@
-// Package postgres asks a PostgreSQL server to complete one unit of work on a
-// fresh connection: of a writer a write that is committed on its own disk, in a
-// row of its own (forestall.probe); of a standby that it replays what it
-// received. It judges the server, not its standbys: a commit that waits for a
-// standby is not waited for (docs/adr/0070), and a standby that receives nothing
-// is not blamed, for the fault may be its writer's.
+// Package postgres probes a PostgreSQL server over a new connection. A primary must
+// commit a write to the table forestall.probe. A standby must be replaying the WAL
+// that it has received.
+//
+// The probe tests only the server itself. Its commit does not wait for synchronous
+// standbys, and a standby that receives no WAL is inconclusive, because the primary
+// may be the cause.
 package postgres
 
 import (
@@ -27,8 +28,8 @@ const name = "forestall-probe"
 // looked at: a probe must not be what uses the connections up.
 const mostStuck = 4
 
-// New makes a probes.Probe of type postgres, for groups that have a postgres
-// section: it says as whom to connect.
+// New returns the probe of type postgres. It takes the role and password from the
+// group's postgres section.
 func New() probes.Probe {
 	return (&prober{host: hostname()}).probe
 }
@@ -86,7 +87,7 @@ func (p *prober) probe(ctx context.Context, t probes.Target) probes.Result {
 }
 
 // errUnclear marks what says nothing about the server's health.
-var errUnclear = errors.New("this tells nothing about the server")
+var errUnclear = errors.New("the server's health cannot be determined")
 
 // unclear reports whether err is ours or a grant's: 42501 is a missing right,
 // 3F000 a missing schema.
@@ -103,7 +104,7 @@ func (p *prober) work(ctx context.Context, c *pgx.Conn) (string, error) {
 	var standby bool
 	var stuck int
 	var on string
-	err := c.QueryRow(ctx, `SELECT pg_is_in_recovery(), count(pid), coalesce(max(wait_event_type || ' ' || wait_event), 'nothing that it names')
+	err := c.QueryRow(ctx, `SELECT pg_is_in_recovery(), count(pid), coalesce(max(wait_event_type || ' ' || wait_event), 'an unknown event')
 		FROM (SELECT) one LEFT JOIN pg_stat_activity ON application_name = $1 AND usename = current_user AND pid <> pg_backend_pid()
 		AND state = 'active' AND query_start < clock_timestamp() - interval '5 s'`, name).Scan(&standby, &stuck, &on)
 	if err != nil {
@@ -113,7 +114,7 @@ func (p *prober) work(ctx context.Context, c *pgx.Conn) (string, error) {
 	case standby:
 		return replays(ctx, c)
 	case stuck >= mostStuck:
-		return "", fmt.Errorf("%d earlier probes have not ended in 5 s: waiting for %s", stuck, on)
+		return "", fmt.Errorf("%d earlier probes have been blocked for over 5s, waiting for %s", stuck, on)
 	}
 	return p.write(ctx, c)
 }
@@ -138,7 +139,7 @@ func (p *prober) write(ctx context.Context, c *pgx.Conn) (string, error) {
 			return "", fmt.Errorf("write: %w", err)
 		}
 		if _, err := c.Exec(ctx, makeTable); err != nil && pglogin.Code(err) != uniqueness {
-			return "", fmt.Errorf("make forestall.probe: %w", err)
+			return "", fmt.Errorf("create table forestall.probe: %w", err)
 		}
 	}
 }
@@ -158,19 +159,19 @@ func replays(ctx context.Context, c *pgx.Conn) (string, error) {
 		err := c.QueryRow(ctx, replayQuery).Scan(&receives, &status, &at, &end, &paused, &delay)
 		switch {
 		case err != nil && !first:
-			return "", fmt.Errorf("replay stands still at %s: %w", lsn(from), err)
+			return "", fmt.Errorf("WAL replay has stalled at %s: %w", lsn(from), err)
 		case err != nil:
-			return "", fmt.Errorf("ask how far it is: %w", err)
+			return "", fmt.Errorf("query the replication position: %w", err)
 		case !receives:
-			return "", fmt.Errorf("it receives nothing, and whose fault that is is not seen from here: %w", errUnclear)
+			return "", fmt.Errorf("standby is not receiving WAL; check the primary and the network: %w", errUnclear)
 		case status == "":
-			return "", fmt.Errorf("the role may not see pg_stat_wal_receiver (grant pg_monitor): %w", errUnclear)
+			return "", fmt.Errorf("the role cannot read pg_stat_wal_receiver; grant pg_monitor to it: %w", errUnclear)
 		case at >= end:
-			return "replayed all that came, up to " + lsn(at), nil
+			return "replayed all received WAL, up to " + lsn(at), nil
 		case !first && at > from:
-			return fmt.Sprintf("replays: %d bytes while asked, %d behind", at-from, end-at), nil
+			return fmt.Sprintf("replayed %d bytes during the probe, lag %d bytes", at-from, end-at), nil
 		case delay != "0":
-			return "", fmt.Errorf("it is to stay %s behind (recovery_min_apply_delay): %w", delay, errUnclear)
+			return "", fmt.Errorf("replay is delayed by %s (recovery_min_apply_delay): %w", delay, errUnclear)
 		case paused != "not paused":
 			return "", fmt.Errorf("replay is %s at %s, %d bytes behind", paused, lsn(at), end-at)
 		case first:
@@ -179,7 +180,7 @@ func replays(ctx context.Context, c *pgx.Conn) (string, error) {
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
-			return "", fmt.Errorf("replay stands still at %s, %d bytes behind", lsn(at), end-at)
+			return "", fmt.Errorf("WAL replay has stalled at %s, %d bytes behind", lsn(at), end-at)
 		}
 	}
 }

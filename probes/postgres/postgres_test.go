@@ -117,7 +117,7 @@ func TestAWriterPassesByAWriteThatIsCommitted(t *testing.T) {
 		defer s.SQL(t, "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE query LIKE '%pg_sleep%' AND pid <> pg_backend_pid()")
 		for s.SQL(t, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'forestall-probe' AND query_start < clock_timestamp() - interval '5 s'") != fmt.Sprint(mostStuck) {
 		}
-		expect(t, w, probes.Fail, fmt.Sprintf("%d earlier probes have not ended in 5 s: waiting for Timeout PgSleep", mostStuck))
+		expect(t, w, probes.Fail, fmt.Sprintf("%d earlier probes have been blocked for over 5s, waiting for Timeout PgSleep", mostStuck))
 	})
 	t.Run("a postmaster that is stopped by a signal fails", func(t *testing.T) {
 		if err := s.Signal(syscall.SIGSTOP); err != nil {
@@ -151,7 +151,7 @@ func TestWhatIsOurOwnFaultSaysNothingAboutTheServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect(t, login(func(p *forestall.PostgresSpec) { p.PasswordFile = wrong }), probes.Inconclusive, "28P01")
-	expect(t, login(func(p *forestall.PostgresSpec) { p.PasswordFile = "/no/such/file" }), probes.Inconclusive, "the password is not to be had")
+	expect(t, login(func(p *forestall.PostgresSpec) { p.PasswordFile = "/no/such/file" }), probes.Inconclusive, "the password is unavailable")
 	expect(t, login(func(p *forestall.PostgresSpec) { p.PasswordFile, p.PasswordCommand = "", []string{"/bin/false"} }), probes.Inconclusive, "its command")
 	expect(t, login(func(p *forestall.PostgresSpec) { p.User = "app" }), probes.Inconclusive, "42501")
 	expect(t, login(func(p *forestall.PostgresSpec) {
@@ -164,7 +164,7 @@ func TestAStandbyPassesByReplayingWhatItReceived(t *testing.T) {
 	standby := s.Standby(t, "")
 	w := target(standby)
 	s.SQL(t, "CREATE TABLE t AS SELECT generate_series(1, 1000)")
-	until(t, w, probes.Pass, "replayed all that came")
+	until(t, w, probes.Pass, "replayed all received WAL")
 
 	standby.SQL(t, "SELECT pg_wal_replay_pause()")
 	for standby.SQL(t, "SELECT pg_get_wal_replay_pause_state()") != "paused" {
@@ -172,7 +172,7 @@ func TestAStandbyPassesByReplayingWhatItReceived(t *testing.T) {
 	s.SQL(t, "INSERT INTO t SELECT generate_series(1, 1000)")
 	until(t, w, probes.Fail, "replay is paused at")
 	standby.SQL(t, "SELECT pg_wal_replay_resume()")
-	until(t, w, probes.Pass, "replayed all that came")
+	until(t, w, probes.Pass, "replayed all received WAL")
 
 	t.Run("one whose replay hangs fails", func(t *testing.T) {
 		// A reader's snapshot that holds the replay of a vacuum back, for 30 s.
@@ -180,18 +180,18 @@ func TestAStandbyPassesByReplayingWhatItReceived(t *testing.T) {
 		c := client(t, standby)
 		standby.SQL(t, "SELECT 1")
 		s.SQL(t, "GRANT SELECT ON hold TO app")
-		until(t, w, probes.Pass, "replayed all that came")
+		until(t, w, probes.Pass, "replayed all received WAL")
 		if _, err := c.Exec(t.Context(), "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM hold"); err != nil {
 			t.Fatal(err)
 		}
 		s.SQL(t, "DROP TABLE hold")
-		until(t, soon(w), probes.Fail, "replay stands still at")
+		until(t, soon(w), probes.Fail, "replay has stalled at")
 		pglogin.Close(c)
-		until(t, w, probes.Pass, "replayed all that came")
+		until(t, w, probes.Pass, "replayed all received WAL")
 	})
 	t.Run("one whose writer is gone is not blamed", func(t *testing.T) {
 		s.Stop(t)
-		until(t, w, probes.Inconclusive, "it receives nothing")
+		until(t, w, probes.Inconclusive, "not receiving WAL")
 	})
 }
 
