@@ -104,6 +104,10 @@ compat: build tools/node_modules/.stamp ## Check that the APIs, names and stored
 upgrade-test: build ## Test a rolling upgrade from release FROM, and a rollback, under load
 	tools/with-release.sh $(FROM) go test -tags smoke -count=1 -v -run UpgradeThereAndBack ./test/smoke
 
+.PHONY: test-versions
+test-versions: deps ## Test PostgreSQL 16 to 18, Redis 8 and Valkey from conda-forge (needs micromamba)
+	tools/versions.sh $(VERSIONS)
+
 # Prints what was covered. A story that goes wrong is made short and printed as a file
 # for sim/testdata; SEED=N begins elsewhere, and `make sim-tell SEED=N` tells one.
 SIM ?= 5m
