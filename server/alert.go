@@ -22,14 +22,14 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// Alert is what a receiver gets when one begins and when it ends.
+// Alert is the webhook payload that is sent when an alert starts or stops firing.
 type Alert struct {
 	forestall.Alert
 	Firing  bool   `json:"firing"`
 	Cluster string `json:"cluster"`
 }
 
-// Limits past which a human is told (docs/operate/alerts.md).
+// Alert thresholds. See docs/troubleshooting.md.
 const (
 	stuckAfter  = 2 * time.Minute // and past what the step's own soak or deadline allows
 	silentAfter = 15 * time.Second
@@ -70,18 +70,18 @@ func (p picture) alerts() []forestall.Alert {
 		about, until := forestall.Alert{Group: op.Group, Subject: string(op.ID)}, operation.Until(p.state, op)
 		switch {
 		case operation.Wanted(op, p.now):
-			add("ApprovalWanted", warning, about, "%s of %s waits for approval: %s", op.Kind, op.Group, op.Reason)
+			add("ApprovalWanted", warning, about, "%s of %s is waiting for approval: %s", op.Kind, op.Group, op.Reason)
 		case !until.IsZero() && p.now.Sub(operation.Since(op)) > stuckAfter && p.now.After(until):
-			add("OperationStuck", critical, about, "%s is in step %s since %s", op.ID, op.Step, operation.Since(op).UTC().Format(time.RFC3339))
+			add("OperationStuck", critical, about, "%s has been in step %s since %s; run forestall operation show %[1]s", op.ID, op.Step, operation.Since(op).UTC().Format(time.RFC3339))
 		}
 	}
 	if groups := p.state.Recovering(); len(groups) > 0 {
 		g, _ := p.state.Group(groups[0])
-		next := "accept it: forestall group accept " + string(groups[0])
+		next := "run forestall group accept " + string(groups[0])
 		if left := p.state.Awaited(); len(left) > 0 {
 			next = fsm.Silent(left)
 		}
-		add("StateRecovered", critical, forestall.Alert{}, "%s: %d groups are left as they run, %s among them; %s", g.Recovery.Cause, len(groups), groups[0], next)
+		add("StateRecovered", critical, forestall.Alert{}, "%s: automation is suspended for %d groups, including %s; %s", g.Recovery.Cause, len(groups), groups[0], next)
 	}
 	for g := range p.state.Groups() {
 		about := forestall.Alert{Group: g.Spec.ID}
@@ -89,18 +89,18 @@ func (p picture) alerts() []forestall.Alert {
 			add(groupDown, critical, about, "%s is down: %s", g.Spec.ID, why)
 		}
 		if floor := p.floorLost(g); floor > 0 {
-			add(noStandbyReady, critical, about, "%s wants %d standby at all times and none is ready", g.Spec.ID, floor)
+			add(noStandbyReady, critical, about, "%s has no ready standby (required: %d)", g.Spec.ID, floor)
 		}
 		for _, r := range p.state.ResourcesOf(g.Spec.ID) {
 			if by := p.view.Seen[r.ID].Glass; by != "" {
-				add("GlassBroken", critical, about, "%s is left alone until a person decides whose writes are kept: %s", g.Spec.ID, by)
+				add("GlassBroken", critical, about, "automation of %s is suspended after a break-glass promotion, until an operator chooses which writes to keep: %s", g.Spec.ID, by)
 			}
 		}
 		if n := operation.Lacking(p.state, g); n > 0 {
-			add(writesWait, critical, about, "%s acknowledges no write: %s waits for %d standbys that are away", g.Spec.ID, g.Sync.Writer, n)
+			add(writesWait, critical, about, "commits on %s are blocked: %s is waiting for synchronous standbys (%d missing)", g.Spec.ID, g.Sync.Writer, n)
 		}
 		if m := g.UnitMove; m != nil && p.state.Apart(g.Spec.ID, m.To) {
-			add(unitApart, warning, about, "%s is not in %s, where its unit meets: %s", g.Spec.ID, m.To, m.Reason)
+			add(unitApart, warning, about, "%s has not moved to %s with its dependent groups: %s", g.Spec.ID, m.To, m.Reason)
 		}
 	}
 	for _, st := range p.state.Storms() {
@@ -113,24 +113,24 @@ func (p picture) alerts() []forestall.Alert {
 			since = seen.Since
 		}
 		if !seen.Connected && p.now.Sub(since) > silentAfter {
-			add("AgentSilent", warning, forestall.Alert{Node: n.ID, Subject: string(n.ID)}, "the agent of %s does not report", n.ID)
+			add("AgentSilent", warning, forestall.Alert{Node: n.ID, Subject: string(n.ID)}, "the agent on %s is not reporting", n.ID)
 		}
 	}
 	for _, f := range p.routes {
 		if _, ok := p.state.Group(f.Group); ok {
-			add("RouteNotServed", critical, forestall.Alert{Group: f.Group, Node: f.Node, Subject: string(f.Node)}, "%s does not offer the route of %s: %s", f.Node, f.Group, f.Error)
+			add("RouteNotServed", critical, forestall.Alert{Group: f.Group, Node: f.Node, Subject: string(f.Node)}, "%s cannot serve the route of %s: %s", f.Node, f.Group, f.Error)
 		}
 	}
 	off := slices.DeleteFunc(slices.Sorted(maps.Keys(p.clocks)), func(id forestall.ServerID) bool { return p.clocks[id].Abs() <= maxSkew })
 	if len(off) > 1 && 2*len(off) > len(p.clocks) { // rather than all of them it is we
-		add("ClockOff", critical, forestall.Alert{Subject: string(p.leader)}, "the clock of %s, which leads, differs from those of %d of %d other servers by more than %s: run a time service", p.leader, len(off), len(p.clocks), maxSkew)
+		add("ClockOff", critical, forestall.Alert{Subject: string(p.leader)}, "the clock of leader %s differs from %d of %d other servers by more than %s; synchronize it with NTP", p.leader, len(off), len(p.clocks), maxSkew)
 		off = nil
 	}
 	for _, id := range off {
-		add("ClockOff", critical, forestall.Alert{Subject: string(id)}, "the clock of %s is %s off that of the leader %s: run a time service", id, p.clocks[id].Round(100*time.Millisecond), p.leader)
+		add("ClockOff", critical, forestall.Alert{Subject: string(id)}, "the clock of %s differs by %s from leader %s; synchronize it with NTP", id, p.clocks[id].Round(100*time.Millisecond), p.leader)
 	}
 	if p.quorumAtRisk {
-		add("QuorumAtRisk", critical, forestall.Alert{}, "one more server lost would stop all decisions")
+		add("QuorumAtRisk", critical, forestall.Alert{}, "losing one more server would lose quorum and stop failovers")
 	}
 	return out
 }
@@ -211,11 +211,11 @@ func (p picture) down(g forestall.Group) string {
 	switch {
 	case bad != nil:
 	case len(g.Route.Endpoints) > 0:
-		return "nothing carries its work"
+		return "it has no active instance"
 	case g.Spec.WithDefaults().Policy.Autonomy == forestall.Observe: // nobody is to place it
 		return ""
 	default:
-		return "nothing has carried its work yet"
+		return "no instance has started yet"
 	}
 	return strings.Join(bad, "; ")
 }
@@ -405,7 +405,7 @@ func (h *hook) run(ctx context.Context) error {
 		case a := <-h.queue:
 			if err := h.post(ctx, a); err != nil && ctx.Err() == nil {
 				h.failed.Inc()
-				h.log.Warn("webhook did not take the alert", "reason", a.Name, "group", a.Group, "err", err)
+				h.log.Warn("webhook delivery failed", "reason", a.Name, "group", a.Group, "err", err)
 			}
 		}
 	}
@@ -447,7 +447,7 @@ func (h *hook) postOnce(ctx context.Context, body []byte, timeout time.Duration)
 	}
 	res.Body.Close()
 	if res.StatusCode >= 300 {
-		return fmt.Errorf("%s answered %s", h.URL, res.Status)
+		return fmt.Errorf("%s returned %s", h.URL, res.Status)
 	}
 	return nil
 }
