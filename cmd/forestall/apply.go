@@ -29,14 +29,14 @@ func (a *app) groupApply() *cobra.Command {
 	var file string
 	var dry, wait bool
 	c := &cobra.Command{
-		Use: "apply -f FILE", Short: "Declare groups and environments from a file",
-		Long: "Reads every YAML document of FILE (- is standard input), checks all of them, and applies environments\nbefore groups. It shows where each group departs from the defaults and what the planner would now do.\n\n" +
-			"With --wait it stays until every group of the file is Active and its route served, at most for --timeout\n(2m where that is not given): exit code 5 then, and what is missing.",
+		Use: "apply -f FILE", Short: "Create or update groups and environments from a file",
+		Long: "Validates every YAML document in FILE (- for standard input), then applies environments before groups.\nFor each group it prints the changed fields and how they take effect, the non-default settings, the planner's\nnext step and the protection status. Agents reload what they can; forestall group restart applies the rest.\n\n" +
+			"With --wait, the command waits until each group is Active, its route is served and its agents have loaded the\nchanges. It then lists what is pending a restart. It exits with 1 if an agent rejects the configuration, and\nwith 5 after --timeout (default 2m).",
 		Example: "  forestall group apply -f shop.yaml --dry-run\n  forestall group apply -f shop.yaml --wait --timeout 5m",
 	}
-	c.Flags().StringVarP(&file, "filename", "f", "", "file with the documents; - is standard input")
-	c.Flags().BoolVar(&dry, "dry-run", false, "all checks, no change")
-	c.Flags().BoolVar(&wait, "wait", false, "stay until what was applied is Active and served")
+	c.Flags().StringVarP(&file, "filename", "f", "", "YAML file to apply; - for standard input")
+	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
+	c.Flags().BoolVar(&wait, "wait", false, "wait until the groups are Active, served and reloaded")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		limit := time.Duration(0)
 		if wait && !dry {
@@ -50,7 +50,7 @@ func (a *app) groupApply() *cobra.Command {
 func (a *app) readFile(file string) ([]byte, error) {
 	switch file {
 	case "":
-		return nil, usageError{fmt.Errorf("no file: add -f FILE, or -f - for standard input")}
+		return nil, usageError{fmt.Errorf("no file specified: add -f FILE, or -f - for standard input")}
 	case "-":
 		return io.ReadAll(io.LimitReader(a.in, conf.MaxSize+1))
 	}
@@ -72,7 +72,7 @@ func (a *app) documents(file string) ([]conf.Document, error) {
 		return nil, usageError{fmt.Errorf("%s:\n%w", file, err)}
 	}
 	if len(docs) == 0 {
-		return nil, usageError{fmt.Errorf("%s has no document", file)}
+		return nil, usageError{fmt.Errorf("%s contains no YAML document", file)}
 	}
 	return docs, nil
 }
@@ -91,10 +91,21 @@ func (a *app) applyFile(ctx context.Context, file string, dry bool, wait time.Du
 	}
 	defer c.Close() //nolint:errcheck // nothing is left to lose
 	slices.SortStableFunc(docs, func(x, y conf.Document) int { return cmp.Compare(rank(x), rank(y)) })
+	changed := map[string]bool{} // by group
 	for i, d := range docs {
-		err := a.once(ctx, func(ctx context.Context) error { return a.applyDocument(ctx, c, d, file, dry) })
+		err := a.once(ctx, func(ctx context.Context) (err error) {
+			if d.Group != nil {
+				changed[string(d.Group.ID)], err = a.applyGroup(ctx, c, *d.Group, file, dry, wait > 0)
+				return err
+			}
+			m, err := convert.Message(*d.Environment, &forestallpb.Environment{})
+			if err != nil {
+				return err
+			}
+			return a.applyEnvironment(ctx, c, m, dry)
+		})
 		if err != nil && len(docs) > 1 {
-			return fmt.Errorf("%w\napplied: %s\nfailed: %s\nleft alone: %s", err, titles(docs[:i]), titles(docs[i:i+1]), titles(docs[i+1:]))
+			return fmt.Errorf("%w\napplied: %s\nfailed: %s\nskipped: %s", err, titles(docs[:i]), titles(docs[i:i+1]), titles(docs[i+1:]))
 		}
 		if err != nil {
 			return err
@@ -103,7 +114,7 @@ func (a *app) applyFile(ctx context.Context, file string, dry bool, wait time.Du
 	if wait == 0 {
 		return nil
 	}
-	return a.untilServed(ctx, c, docs, wait)
+	return a.untilServed(ctx, c, changed, wait)
 }
 
 // rank puts what others stand on before them.
@@ -126,26 +137,25 @@ func titles(docs []conf.Document) string {
 	return cmp.Or(strings.Join(out, ", "), "none")
 }
 
-func (a *app) applyDocument(ctx context.Context, c *client.Client, d conf.Document, file string, dry bool) error {
-	if d.Environment != nil {
-		m, err := convert.Message(*d.Environment, &forestallpb.Environment{})
-		if err != nil {
-			return err
-		}
-		return a.applyEnvironment(ctx, c, m, dry)
-	}
-	m, err := convert.Message(*d.Group, &forestallpb.GroupSpec{})
+// applyGroup applies a spec and reports whether it changed an existing group. If the
+// command waits, it prints the group's status after the wait instead.
+func (a *app) applyGroup(ctx context.Context, c *client.Client, spec forestall.GroupSpec, file string, dry, waits bool) (changed bool, err error) {
+	m, err := convert.Message(spec, &forestallpb.GroupSpec{})
 	if err != nil {
-		return err
+		return false, err
 	}
 	r, err := c.ApplyGroup(ctx, &forestallpb.ApplyGroupRequest{Spec: m, ValidateOnly: dry, RequestId: rand.Text()})
 	if err != nil {
-		return err
+		return false, err
 	}
-	return a.show(r, func(w io.Writer) {
+	return len(r.GetChanges()) > 0, a.show(r, func(w io.Writer) {
 		a.drawApplied(w, r, dry)
-		if p := d.Group.Postgres; p != nil && p.Adopt != nil && len(r.GetGroup().GetRoute().GetEndpoints()) == 0 {
-			fmt.Fprintf(w, "exactly what adoption changes on %s, and what is in its way, is shown there by: sudo forestall preflight postgres -f %s\n", p.Adopt.Node, file)
+		if !waits {
+			drawProtection(w, r.GetGroup().GetProtection())
+			drawPending(w, r.GetGroup().GetResources()...)
+		}
+		if p := spec.Postgres; p != nil && p.Adopt != nil && len(r.GetGroup().GetRoute().GetEndpoints()) == 0 {
+			fmt.Fprintf(w, "to see what adoption changes and what blocks it, run this on %s: sudo forestall preflight postgres -f %s\n", p.Adopt.Node, file)
 		}
 	})
 }
@@ -167,30 +177,27 @@ func outcome(dry bool) string {
 
 func (a *app) drawApplied(w io.Writer, r *forestallpb.ApplyGroupResponse, dry bool) {
 	fmt.Fprintf(w, "group %s %s\n", r.GetGroup().GetSpec().GetId(), outcome(dry))
+	drawChanges(w, r.GetGroup().GetSpec().GetId(), r.GetChanges())
 	if len(r.GetDepartures()) > 0 {
-		fmt.Fprintln(w, "departs from the defaults:")
+		fmt.Fprintln(w, "non-default settings:")
 		for _, d := range r.GetDepartures() {
 			fmt.Fprintln(w, "  "+d)
 		}
 	}
-	if p := r.GetPlan(); p != nil {
-		next := "the planner's next step: "
+	if p := r.GetPlan(); p != nil && !routine(p) {
+		next := "next step: "
 		if p.GetOperation() == "" {
-			next = "the planner would now wait: "
+			next = "no action planned: "
 		}
 		fmt.Fprintln(w, next+p.GetReason())
 	}
 }
 
-// untilServed waits for the groups of docs.
-func (a *app) untilServed(ctx context.Context, c *client.Client, docs []conf.Document, limit time.Duration) error {
-	var groups []string
-	for _, d := range docs {
-		if d.Group != nil {
-			groups = append(groups, string(d.Group.ID))
-		}
-	}
-	return a.await(ctx, groups, limit, "not served", func(ctx context.Context, id string) (string, error) {
+// untilServed waits until the groups are served and the changed ones are reloaded, then
+// prints their protection status and pending changes.
+func (a *app) untilServed(ctx context.Context, c *client.Client, changed map[string]bool, limit time.Duration) error {
+	groups := slices.Sorted(maps.Keys(changed))
+	return a.await(ctx, groups, limit, "not ready", func(ctx context.Context, id string) (string, error) {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 		if err != nil {
 			return "", err
@@ -209,10 +216,19 @@ func (a *app) untilServed(ctx context.Context, c *client.Client, docs []conf.Doc
 		}
 		missing := lacking(r, nodes)
 		if missing != "" && r.GetGroup().GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) {
-			return "", hint{fmt.Errorf("group %s is in observe, in which nothing is started: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or leave out --wait"}
+			return "", hint{fmt.Errorf("group %s has autonomy observe, so nothing is started: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait"}
 		}
 		if why := notAdopted(r); missing != "" && why != "" {
-			return "", hint{notTaken("group " + id + ": its server is not taken over, and was left as it is: " + why), "mend what it names; adoption is tried again by itself"}
+			return "", hint{notTaken("group " + id + ": adoption failed and the server was left unchanged: " + why), "fix the reported problem; adoption is retried automatically"}
+		}
+		g := r.GetGroup()
+		if why := rejected(g); why != "" {
+			return "", hint{fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect"}
+		}
+		if missing = cmp.Or(missing, when(changed[id], unconfirmed(g))); missing == "" && a.output == "table" {
+			fmt.Fprintf(a.out, "group %s is ready\n", id)
+			drawProtection(a.out, g.GetProtection())
+			drawPending(a.out, g.GetResources()...)
 		}
 		return missing, nil
 	})
@@ -232,68 +248,11 @@ func notAdopted(r *forestallpb.GetGroupResponse) string {
 		return ""
 	}
 	for _, o := range r.GetOperations() { // newest first; the next attempt may run already
-		if o.GetState() == string(forestall.Undone) {
+		if o.GetState() == string(forestall.Undone) && o.GetIndex() >= r.GetGroup().GetIndex() { // not one that failed with an earlier spec
 			return o.GetError()
 		}
 	}
 	return ""
-}
-
-// await looks at each group twice a second until look finds nothing missing in
-// any, and says what is when that changes. A limit of 0 is none. Servers that do
-// not answer meanwhile are missing too.
-func (a *app) await(ctx context.Context, groups []string, limit time.Duration, not string, look func(ctx context.Context, id string) (missing string, err error)) error {
-	waiting := ctx
-	if limit > 0 {
-		var cancel context.CancelFunc
-		waiting, cancel = context.WithTimeout(ctx, limit)
-		defer cancel()
-	}
-	missing := map[string]string{}
-	for _, id := range groups {
-		missing[id] = "not looked at"
-	}
-	for {
-		for _, id := range slices.Sorted(maps.Keys(missing)) {
-			var now string
-			err := a.once(waiting, func(ctx context.Context) (err error) {
-				now, err = look(ctx, id)
-				return err
-			})
-			if waiting.Err() != nil {
-				break
-			}
-			switch {
-			case errors.Is(err, forestall.ErrUnavailable), errors.Is(err, forestall.ErrNoLeader), errors.Is(err, forestall.ErrNotLeader), errors.Is(err, context.DeadlineExceeded):
-				now = a.reached(err).Error()
-			case err != nil:
-				return err
-			}
-			if now == "" {
-				delete(missing, id)
-			} else if now != missing[id] {
-				fmt.Fprintf(a.err, "group %s: %s\n", id, now)
-				missing[id] = now
-			}
-		}
-		if len(missing) == 0 {
-			return nil
-		}
-		pause(waiting, 500*time.Millisecond)
-		if waiting.Err() != nil {
-			break
-		}
-	}
-	var left []string
-	for _, id := range slices.Sorted(maps.Keys(missing)) {
-		left = append(left, "group "+id+": "+missing[id])
-	}
-	after := "when this command was ended"
-	if ctx.Err() == nil {
-		after = "after " + short(limit)
-	}
-	first := slices.Min(slices.Collect(maps.Keys(missing)))
-	return runningError{what: fmt.Sprintf("%s %s; it goes on without this command\n%s", not, after, strings.Join(left, "\n")), resume: "forestall group describe " + first + " --watch"}
 }
 
 // lacking is what keeps a group from being served as it was declared, by the
@@ -319,7 +278,7 @@ func lacking(r *forestallpb.GetGroupResponse, nodes []string) string {
 			routed = routed || e.GetWeight() > 0
 		}
 		if !routed {
-			lacks = append(lacks, "no route leads to it")
+			lacks = append(lacks, "the route has no endpoint")
 		}
 		var mute []string
 		for _, n := range nodes {
@@ -330,10 +289,10 @@ func lacking(r *forestallpb.GetGroupResponse, nodes []string) string {
 			}
 		}
 		if routed && len(mute) > 0 {
-			lacks = append(lacks, "not yet offered by "+strings.Join(mute, ", "))
+			lacks = append(lacks, "route not yet served by "+strings.Join(mute, ", "))
 		}
 		for _, f := range g.GetRouteFaults() {
-			lacks = append(lacks, fmt.Sprintf("node %s does not offer its route: %s", f.GetNode(), f.GetError()))
+			lacks = append(lacks, fmt.Sprintf("node %s cannot serve the route: %s", f.GetNode(), f.GetError()))
 		}
 	}
 	return strings.Join(slices.DeleteFunc(lacks, func(s string) bool { return s == "" }), "; ")
@@ -346,12 +305,12 @@ func underWay(r *forestallpb.GetGroupResponse) string {
 	}
 	if len(r.GetOperations()) > 0 && r.GetGroup().GetOperation() != "" {
 		o := r.GetOperations()[0]
-		return fmt.Sprintf("%s is at %s", o.GetKind(), o.GetStep())
+		return fmt.Sprintf("%s is at step %s", o.GetKind(), o.GetStep())
 	}
 	if d := r.GetDecision(); d != nil {
-		return "the planner: " + d.GetReason()
+		return "planner: " + d.GetReason()
 	}
-	return "the planner has not looked yet"
+	return "the planner has not evaluated the group yet"
 }
 
 // lastError is what the newest operation says went wrong; operations are newest first.
@@ -366,19 +325,19 @@ func lastError(operations []*forestallpb.Operation) string {
 func (a *app) groupDelete() *cobra.Command {
 	var dry, stop, detach bool
 	c := &cobra.Command{
-		Use: "delete GROUP", Short: "Stop what runs for a group, and forget it",
-		Long:    "A group that has resources is deleted only with --stop, which drains and ends each; the group goes with the last\none. To let them run on: forestall group release.",
+		Use: "delete GROUP", Short: "Delete a group and its resources",
+		Long:    "A group that has resources requires --stop, which drains, stops and removes each resource, including the data\nthat Forestall created for it. To leave the resources running, use forestall group release.",
 		Example: "  forestall group delete shop --stop", Args: cobra.ExactArgs(1),
 	}
 	f := c.Flags()
-	f.BoolVar(&stop, "stop", false, "drain and end what runs for it")
-	f.BoolVar(&detach, "detach", false, "with --stop: do not wait for the end")
-	f.BoolVar(&dry, "dry-run", false, "all checks, no change")
+	f.BoolVar(&stop, "stop", false, "drain, stop and remove the group's resources")
+	f.BoolVar(&detach, "detach", false, "with --stop, return without waiting for completion")
+	f.BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r := &forestallpb.DeleteGroupRequest{Id: args[0], ValidateOnly: dry, RequestId: rand.Text()}
 		what := ""
 		if stop {
-			r.Disposition, what = forestallpb.Disposition_DISPOSITION_STOP, ": what runs for it is stopped"
+			r.Disposition, what = forestallpb.Disposition_DISPOSITION_STOP, " and remove its resources"
 		}
 		return a.deleteGroup(cmd.Context(), r, "delete group "+args[0]+what, detach)
 	}
@@ -388,19 +347,19 @@ func (a *app) groupDelete() *cobra.Command {
 func (a *app) groupRelease() *cobra.Command {
 	var dry, alone, asIs, detach bool
 	c := &cobra.Command{
-		Use: "release GROUP", Short: "Hand back what runs for a group as it runs, and forget it",
-		Long: "Nothing is restarted and no session ends, but for those that come through the group's own address, which is no\nlonger offered. A PostgreSQL is its owner's again: it waits for no standby, and starts as a writer by its owner's own means.\n\n" +
-			"Its standbys run on as well, and what they need of the writer (slots) is its owner's to remove; with --stop-standbys they\nare stopped and removed first. --as-is is for agents that do not come back: the group is forgotten at once, and what Forestall\nchanged on its servers stays.",
+		Use: "release GROUP", Short: "Stop managing a group and leave its resources running",
+		Long: "Nothing is restarted. The routers stop listening on the group's address, which ends the sessions that use it; other\nsessions continue. A PostgreSQL primary no longer waits for standbys, and your own tools can start it as a primary again.\n\n" +
+			"Standbys keep running too, and you must drop their replication slots when you remove them. With --stop-standbys,\nForestall removes them first. Use --as-is if an agent is permanently gone: the group is deleted immediately, and\nForestall's changes to its servers remain.",
 		Example: "  forestall group release orders --dry-run\n  forestall group release orders --stop-standbys", Args: cobra.ExactArgs(1),
 	}
 	f := c.Flags()
-	f.BoolVar(&alone, "stop-standbys", false, "first stop and remove all that does not carry the work")
-	f.BoolVar(&asIs, "as-is", false, "ask no agent: leave everything as it is")
-	f.BoolVar(&detach, "detach", false, "do not wait for the end")
-	f.BoolVar(&dry, "dry-run", false, "all checks, no change")
+	f.BoolVar(&alone, "stop-standbys", false, "first stop and remove every resource that is not active")
+	f.BoolVar(&asIs, "as-is", false, "delete the group without contacting its agents or reverting any change")
+	f.BoolVar(&detach, "detach", false, "return without waiting for completion")
+	f.BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r := &forestallpb.DeleteGroupRequest{Id: args[0], ValidateOnly: dry, RequestId: rand.Text(), Disposition: forestallpb.Disposition_DISPOSITION_HAND_BACK}
-		what := ": its route ends and what runs for it runs on, in nobody's care"
+		what := ": its route is removed and its resources keep running unmanaged"
 		switch {
 		case alone && asIs:
 			return usageError{errors.New("use either --stop-standbys or --as-is")}
@@ -409,7 +368,7 @@ func (a *app) groupRelease() *cobra.Command {
 			what += "; its standbys are stopped and removed"
 		case asIs:
 			r.Disposition = forestallpb.Disposition_DISPOSITION_RELEASE
-			what += ", with all that was changed for it"
+			what += "; Forestall's changes to them are not reverted"
 		}
 		return a.deleteGroup(cmd.Context(), r, "release group "+args[0]+what, detach)
 	}
@@ -442,20 +401,23 @@ func (a *app) deleteGroup(ctx context.Context, r *forestallpb.DeleteGroupRequest
 		d, err = c.DeleteGroup(ctx, r)
 		return err
 	}); errors.Is(err, forestall.ErrRefused) && r.GetDisposition() == forestallpb.Disposition_DISPOSITION_UNSPECIFIED {
-		return hint{err, "forestall group delete " + r.GetId() + " --stop ends what runs for it, forestall group release " + r.GetId() + " lets it run on"}
+		return hint{err, "forestall group delete " + r.GetId() + " --stop removes its resources; forestall group release " + r.GetId() + " leaves them running"}
 	} else if err != nil {
 		return err
 	}
 	ending := r.GetDisposition() != forestallpb.Disposition_DISPOSITION_RELEASE && len(d.GetResources()) > 0
 	var said []string
 	if ending && !detach && !dry {
-		if err := a.await(ctx, []string{r.GetId()}, a.limit, "not gone", func(ctx context.Context, id string) (string, error) {
+		if err := a.await(ctx, []string{r.GetId()}, a.limit, "not deleted", func(ctx context.Context, id string) (string, error) {
 			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 			if errors.Is(err, forestall.ErrUnknown) {
 				said, err = leftBehind(ctx, c, id, d.GetOperation().GetId())
 				return "", err
 			}
-			return remaining(g), err
+			if err != nil {
+				return "", err
+			}
+			return remaining(g) + absentAgent(ctx, c, g.GetGroup()), nil
 		}); err != nil {
 			return err
 		}
@@ -519,17 +481,17 @@ func drawDeleted(w io.Writer, r *forestallpb.DeleteGroupRequest, d *forestallpb.
 		drawResources(w, off)
 	}
 	if len(on) > 0 && (dry || !ending) {
-		fmt.Fprintln(w, when(dry, "would run on, ")+"in nobody's care:")
+		fmt.Fprintln(w, when(dry, "would be ")+"left running, unmanaged:")
 		drawResources(w, on)
 	}
 	switch {
 	case address == "":
 	case dry:
-		fmt.Fprintln(w, address+" would no longer be offered")
+		fmt.Fprintln(w, address+" would no longer be served")
 	case ending:
-		fmt.Fprintln(w, address+" goes with it, and is no longer offered then")
+		fmt.Fprintln(w, address+" stops being served when the group is gone")
 	default:
-		fmt.Fprintln(w, address+" is no longer offered")
+		fmt.Fprintln(w, address+" is no longer served")
 	}
 }
 
@@ -543,7 +505,7 @@ func deleted(r *forestallpb.DeleteGroupRequest, ending bool) string {
 	case r.GetValidateOnly():
 		return "would be " + word + " (dry run)"
 	case ending:
-		return "is being " + word + ": it goes with the last of its resources"
+		return "is being " + word + " in the background"
 	default:
 		return word
 	}
@@ -559,4 +521,14 @@ func remaining(r *forestallpb.GetGroupResponse) string {
 		left = append(left, failed)
 	}
 	return cmp.Or(strings.Join(left, "; "), "its resources are gone")
+}
+
+// absentAgent names a disconnected agent that blocks the deletion of g, with the remedy.
+func absentAgent(ctx context.Context, c *client.Client, g *forestallpb.Group) string {
+	for _, r := range g.GetResources() {
+		if n, err := c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: r.GetNode()}); err == nil && !n.GetNode().GetConnected() {
+			return fmt.Sprintf("; the agent on %s is not connected: start it, or run forestall group release %s --as-is", r.GetNode(), r.GetGroup())
+		}
+	}
+	return ""
 }

@@ -27,8 +27,9 @@ type tested struct {
 	Rows   int    `json:"rows"`
 	Values int    `json:"values"`
 	TookMS int64  `json:"took_ms"`
-	// Plan is what the planner would have done, by the score to move at, rising; nil
-	// without --policy. The group's own is Activate; Cheapest cost least.
+	// Plan holds the planner's results for each switchover threshold, in ascending order.
+	// It is nil without --policy. Activate is the group's threshold, and Cheapest the one
+	// with the lowest cost.
 	Plan     []backtest.Tally `json:"plan,omitempty"`
 	Activate int              `json:"activate,omitempty"`
 	Cheapest int              `json:"cheapest,omitempty"`
@@ -43,19 +44,19 @@ func (a *app) backtest() *cobra.Command {
 	var ready time.Duration
 	c := &cobra.Command{
 		Use: "backtest --data DIR", Short: "Run the detectors and the Failure Score over recorded series",
-		Long: "Reads recorded metrics and writes, row by row, how likely a failure within the horizon was at that moment, by the very\ncode that agents and servers run, and from nothing that came later. It needs no server.\n\n" +
-			"DIR holds sets: folders with a labels.json and series/NAME.csv[.gz], whose columns are timestamp (Unix seconds) and one for\neach metric. Scores go to OUT/SET/SERIES.csv: timestamp, score (0 to 100), p (0 to 1).\nOUT/report.html draws them against what then came.\n\n" +
-			"With --policy, the servers' own planner is asked, row by row, what it would have done for the group of that file: how long before\ntrouble it would have moved, how often for nothing, and at what cost (policy.benefit, hourly_cost); for other scores to move at too.\nWhat it recommends is taken to be done.\n\n" +
-			"With --train, what the labels say came after is learned from, and the model is written to --model.",
+		Long: "Computes the probability of a failure within the horizon for each row of recorded metrics. It uses the same code as\nagents and servers, never looks ahead, and needs no cluster.\n\n" +
+			"DIR contains data sets. Each is a directory with labels.json and series/NAME.csv[.gz], with a timestamp column (Unix seconds)\nand one column per metric. Scores are written to OUT/SET/SERIES.csv: timestamp, score (0 to 100), p (0 to 1).\nOUT/report.html plots them against the labelled incidents.\n\n" +
+			"With --policy, the planner is replayed for the group in that file, at several switchover thresholds. The output shows lead\ntimes, false positives and costs (policy.benefit, hourly_cost). Recommendations count as carried out.\n\n" +
+			"With --train, a model is trained on the labels and written to --model.",
 		Example: "  forestall backtest --data recorded --out scores\n  forestall backtest --data recorded --train --model ours.json.gz\n  forestall backtest --data recorded --model ours.json.gz --out scores\n  forestall backtest --data recorded --out scores --policy orders.yaml",
 	}
 	f := c.Flags()
-	f.StringVar(&data, "data", "", "folder of sets, or one set")
-	f.StringVar(&out, "out", "", "folder for the scores")
-	f.StringVar(&model, "model", "", "file with a model; default: the one that this release comes with")
-	f.StringVar(&policy, "policy", "", "file with one group, and its environments if they cost something")
-	f.DurationVar(&ready, "ready", 5*time.Minute, "how long a standby takes from the order until it is ready")
-	f.BoolVar(&train, "train", false, "learn a model from the labels and write it to --model")
+	f.StringVar(&data, "data", "", "directory of data sets, or one data set")
+	f.StringVar(&out, "out", "", "output directory for the scores")
+	f.StringVar(&model, "model", "", "model file; default: the built-in model")
+	f.StringVar(&policy, "policy", "", "file with one group spec and, optionally, its environments with their costs")
+	f.DurationVar(&ready, "ready", 5*time.Minute, "time to provision a standby")
+	f.BoolVar(&train, "train", false, "train a model on the labels and write it to --model")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch {
 		case data == "":
@@ -94,7 +95,7 @@ func (a *app) backtest() *cobra.Command {
 			for _, t := range all {
 				rows = append(rows, []string{t.Set, fmt.Sprint(t.Series), fmt.Sprint(t.Rows), fmt.Sprintf("%.2f us", float64(t.TookMS)*1000/float64(max(1, t.Values)))})
 			}
-			table(w, "SET SERIES ROWS EACH-VALUE", rows)
+			table(w, "SET SERIES ROWS TIME-PER-VALUE", rows)
 			if group != nil {
 				drawPlans(w, group.Spec, all)
 			}
@@ -182,9 +183,9 @@ func drawPlans(w io.Writer, spec forestall.GroupSpec, all []tested) {
 		}
 	}
 	b := spec.WithDefaults().Policy.Benefit
-	fmt.Fprintf(w, "\nWhat the planner would have done for %s, by the score to move at. Needless ones are a week and resource.\n", spec.ID)
-	table(w, "SET MOVE-AT AVERTED LEAD MOVES NEEDLESS STANDBYS NEEDLESS COST IDLE-COST NOTE", rows)
-	fmt.Fprintf(w, "An outage costs %s, a move %s and averts %.0f %% of them: a move pays from a score of %.2g on.\n", b.OutageCost, b.MoveCost, 100*b.Efficacy, 100*float64(b.MoveCost)/(float64(b.OutageCost)*b.Efficacy))
+	fmt.Fprintf(w, "\nPlanner results for %s by switchover threshold. False positives are per week and resource.\n", spec.ID)
+	table(w, "SET THRESHOLD AVERTED LEAD MOVES FALSE-MOVES STANDBYS UNUSED-STANDBYS COST IDLE-COST NOTE", rows)
+	fmt.Fprintf(w, "An outage costs %s. A move costs %s and averts %.0f %% of outages, so it pays off above a score of %.2g.\n", b.OutageCost, b.MoveCost, 100*b.Efficacy, 100*float64(b.MoveCost)/(float64(b.OutageCost)*b.Efficacy))
 }
 
 func (a *app) backtestSet(ctx context.Context, l *consolidate.Learned, dir, out string, group *backtest.Case, report *backtest.Report) (tested, error) {

@@ -14,11 +14,11 @@ import (
 func (a *app) backtestAblation() *cobra.Command {
 	var data string
 	c := &cobra.Command{
-		Use: "ablation --data DIR", Short: "Say what each part of the model adds, on labelled series",
-		Long:    "Learns from the labelled sets of DIR again and again, each time without one part of the model, and says how much worse the\nrest is: AUC-PR by series, or Brier skill for what wears out. The range holds the difference in 95 of 100 draws of as many\nseries; a part whose range holds 0 adds nothing that can be shown there.",
+		Use: "ablation --data DIR", Short: "Measure the contribution of each model component on labelled series",
+		Long:    "Retrains on the labelled sets in DIR, each time without one component, and reports the loss: AUC-PR per series, or Brier\nskill for wear-out data. RANGE is the 95 % bootstrap interval. If it includes 0, the contribution is not significant.",
 		Example: "  forestall backtest ablation --data recorded", Args: cobra.NoArgs,
 	}
-	c.Flags().StringVar(&data, "data", "", "folder of sets, or one set")
+	c.Flags().StringVar(&data, "data", "", "directory of data sets, or one data set")
 	c.RunE = func(*cobra.Command, []string) error {
 		if data == "" {
 			return usageError{errors.New("--data: name the folder with the labelled series")}
@@ -40,7 +40,7 @@ func (a *app) backtestAblation() *cobra.Command {
 				}
 				rows = append(rows, []string{s.Set, s.Part, s.Measure, fmt.Sprintf("%.3f", s.Whole), fmt.Sprintf("%+.3f", s.Adds), fmt.Sprintf("%+.3f to %+.3f", s.Low, s.High), sure})
 			}
-			table(w, "SET PART MEASURE WHOLE ADDS RANGE SURE", rows)
+			table(w, "SET COMPONENT MEASURE FULL-MODEL GAIN RANGE SIGNIFICANT", rows)
 		})
 	}
 	return c

@@ -17,24 +17,24 @@ func (a *app) backtestImport() *cobra.Command {
 	var data string
 	var last time.Duration
 	c := &cobra.Command{
-		Use: "import --from URL|DIR --match SELECTOR --data DIR", Short: "Make a set for backtest of what a Prometheus has seen",
-		Long: "Reads a Prometheus, by its HTTP API or, with promtool, from a folder with its data, and makes a set of it: a series for each\nvalue of the label --by. Counters become rates. Write into the set's labels.json when there was trouble, as\n\"windows\": [[FROM, TO], ...] in Unix seconds: without, each move of a backtest counts as needless.",
+		Use: "import --from URL|DIR --match SELECTOR --data DIR", Short: "Import a backtest data set from Prometheus",
+		Long: "Reads from the Prometheus HTTP API, or from a data directory with promtool, and writes one series per value of the --by\nlabel. Counters become rates. Add your incidents to the set's labels.json as \"windows\": [[FROM, TO], ...] in Unix seconds.\nOtherwise every move in a backtest counts as a false positive.",
 		Example: "  forestall backtest import --from http://127.0.0.1:9090 --match '{job=\"node\",__name__=~\"node_load1|node_memory_MemAvailable_bytes\"}' --data recorded/nodes\n" +
 			"  forestall backtest import --from /var/lib/prometheus/metrics2 --match '{job=\"node\"}' --last 168h --data recorded/nodes",
 		Args: cobra.NoArgs,
 	}
 	f := c.Flags()
-	f.StringVar(&r.From, "from", "", "URL of a Prometheus server, or the folder of its data")
-	f.StringArrayVar(&r.Match, "match", nil, "which series, as a selector; may be given more than once")
-	f.StringVar(&r.By, "by", "instance", "label that tells resources apart")
-	f.StringVar(&r.Type, "type", "vm", "what they are: vm, service, database or network")
-	f.DurationVar(&last, "last", 30*24*time.Hour, "how far back")
+	f.StringVar(&r.From, "from", "", "URL of a Prometheus server, or its data directory")
+	f.StringArrayVar(&r.Match, "match", nil, "series selector; repeatable")
+	f.StringVar(&r.By, "by", "instance", "label that identifies a resource")
+	f.StringVar(&r.Type, "type", "vm", "resource kind: vm, service, database or network")
+	f.DurationVar(&last, "last", 30*24*time.Hour, "length of the history to import")
 	f.DurationVar(&r.Step, "step", time.Minute, "time between rows")
-	f.DurationVar(&r.Horizon, "horizon", 10*time.Minute, "how far ahead scores are to look")
-	f.StringVar(&data, "data", "", "folder to make")
+	f.DurationVar(&r.Horizon, "horizon", 10*time.Minute, "prediction horizon")
+	f.StringVar(&data, "data", "", "output directory to create")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if data == "" {
-			return usageError{errors.New("--data: name the folder to make")}
+			return usageError{errors.New("--data: name the output directory")}
 		}
 		r.Until = time.Now().UTC().Truncate(r.Step)
 		r.Since = r.Until.Add(-last)
@@ -46,7 +46,7 @@ func (a *app) backtestImport() *cobra.Command {
 			return err
 		}
 		return a.plain(map[string]any{"set": data, "series": n}, func(w io.Writer) {
-			fmt.Fprintf(w, "%s has %d series; write into its labels.json when there was trouble\n", data, n)
+			fmt.Fprintf(w, "%s has %d series; add your incidents to its labels.json\n", data, n)
 		})
 	}
 	return c

@@ -14,11 +14,11 @@ import (
 func (a *app) backtestSignals() *cobra.Command {
 	var data string
 	c := &cobra.Command{
-		Use: "signals --data DIR", Short: "Write what the detectors say of labelled series, as a table to learn from",
-		Long:    "Writes CSV: set, series, timestamp, and whether trouble followed within the horizon (failed: 1 or 0), then the signals, which are\nwhat a model for forestall backtest shadow reads, in this order. DIR is one set: signals differ by the sort of resource.",
+		Use: "signals --data DIR", Short: "Export detector signals for labelled series as training data",
+		Long:    "Writes CSV with the columns set, series, timestamp and failed (1 if an incident followed within the horizon), then the signals\nin the order that forestall backtest shadow expects. DIR must be one data set, because signals depend on the resource kind.",
 		Example: "  forestall backtest signals --data recorded/nodes > nodes.csv", Args: cobra.NoArgs,
 	}
-	c.Flags().StringVar(&data, "data", "", "folder of one set")
+	c.Flags().StringVar(&data, "data", "", "directory of one data set")
 	c.RunE = func(*cobra.Command, []string) error {
 		set, truth, err := backtest.OpenLabelled(data)
 		if err != nil {
@@ -37,11 +37,11 @@ func (a *app) backtestSignals() *cobra.Command {
 func (a *app) backtestShadow() *cobra.Command {
 	var data, model string
 	c := &cobra.Command{
-		Use: "shadow --data DIR --model FILE", Short: "Compare a LightGBM or XGBoost model with ours, on labelled series",
-		Long:    "FILE is what LightGBM saved as text, or XGBoost in its binary format, with a binary objective, learned from the columns that\nforestall backtest signals writes after \"failed\". It decides nothing. Compare it on series that it has not learned from.",
+		Use: "shadow --data DIR --model FILE", Short: "Compare a LightGBM or XGBoost model with the built-in one on labelled series",
+		Long:    "FILE is a LightGBM text model or an XGBoost binary model with a binary objective, trained on the columns after \"failed\"\nfrom forestall backtest signals. It is only evaluated, never deployed. Use series that it was not trained on.",
 		Example: "  forestall backtest shadow --data recorded/others --model theirs.txt", Args: cobra.NoArgs,
 	}
-	c.Flags().StringVar(&data, "data", "", "folder of one set")
+	c.Flags().StringVar(&data, "data", "", "directory of one data set")
 	c.Flags().StringVar(&model, "model", "", "file with the model")
 	c.RunE = func(*cobra.Command, []string) error {
 		set, truth, err := backtest.OpenLabelled(data)
@@ -61,7 +61,7 @@ func (a *app) backtestShadow() *cobra.Command {
 			return err
 		}
 		return a.plain(x, func(w io.Writer) {
-			table(w, "SET MEASURE SHADOW OURS DIFFERENCE RANGE", [][]string{{
+			table(w, "SET MEASURE SHADOW BUILT-IN DIFFERENCE RANGE", [][]string{{
 				x.Set, x.Measure, fmt.Sprintf("%.3f", x.Whole), fmt.Sprintf("%.3f", x.Whole-x.Adds), fmt.Sprintf("%+.3f", x.Adds), fmt.Sprintf("%+.3f to %+.3f", x.Low, x.High),
 			}})
 		})

@@ -55,7 +55,7 @@ func TestBacktestSaysWhatThePlannerWouldHaveDone(t *testing.T) {
 			t.Errorf("%+v", p)
 		}
 	}
-	if r := ask(group + standby); r.code != 0 || !strings.Contains(r.out, "a move pays from a score of 1.2 on") || !strings.Contains(r.out, "yours") {
+	if r := ask(group + standby); r.code != 0 || !strings.Contains(r.out, "pays off above a score of 1.2") || !strings.Contains(r.out, "yours") {
 		t.Errorf("%+v", r)
 	}
 	for file, want := range map[string]string{

@@ -27,8 +27,8 @@ import (
 
 func (a *app) status() *cobra.Command {
 	var watch bool
-	c := &cobra.Command{Use: "status", Short: "Show whether the cluster is well", Example: "  forestall status --watch"}
-	c.Flags().BoolVarP(&watch, "watch", "w", false, "show again when something changes")
+	c := &cobra.Command{Use: "status", Short: "Show cluster health, group protection and alerts", Example: "  forestall status --watch"}
+	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	a.reads(c)
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		return a.watched(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
@@ -40,11 +40,14 @@ func (a *app) status() *cobra.Command {
 			if watch && !a.draws {
 				draw = drawStatusLines
 			}
-			if err := a.show(r, func(w io.Writer) { draw(w, r) }); err != nil {
+			if err := a.show(r, func(w io.Writer) {
+				draw(w, r)
+				fmt.Fprint(w, exposedGroups(ctx, c, r))
+			}); err != nil {
 				return err
 			}
 			if r.GetLeader() == "" && !watch {
-				return fmt.Errorf("status by %s: %w", r.GetServer(), forestall.ErrNoLeader)
+				return fmt.Errorf("status from %s: %w", r.GetServer(), forestall.ErrNoLeader)
 			}
 			return nil
 		})
@@ -55,15 +58,15 @@ func (a *app) status() *cobra.Command {
 // connected says how many nodes there are, and are connected to the leader.
 func connected(r *forestallpb.GetStatusResponse) string {
 	if r.NodesConnected == nil {
-		return number(r.GetNodes()) + "; who is connected only a leader knows"
+		return number(r.GetNodes()) + "; connection status requires a leader"
 	}
 	return fmt.Sprintf("%d, of which %d connected", r.GetNodes(), r.GetNodesConnected())
 }
 
 func drawStatus(w io.Writer, r *forestallpb.GetStatusResponse) {
 	facts(w, "cluster", r.GetCluster(), "leader", cmp.Or(r.GetLeader(), "none"), "term", number(r.GetTerm()), "index", number(r.GetIndex()), "quorum", quorum(r),
-		"groups", states(r), "nodes", connected(r),
-		"operations", number(r.GetOperationsRunning())+" running", "answered by", r.GetServer()+" "+r.GetVersion())
+		"groups", states(r), "protection", counts(r.GetProtectionStates()), "config", counts(r.GetConfigStates()), "nodes", connected(r),
+		"operations", number(r.GetOperationsRunning())+" running", "reported by", r.GetServer()+" "+r.GetVersion())
 	if len(r.GetServers()) > 0 {
 		fmt.Fprintln(w)
 		drawServers(w, r.GetServers())
@@ -86,17 +89,36 @@ func drawStatus(w io.Writer, r *forestallpb.GetStatusResponse) {
 	}
 }
 
-// states counts the groups, and by state where there are any.
+// states counts the groups, in total and by state.
 func states(r *forestallpb.GetStatusResponse) string {
+	return number(r.GetGroups()) + when(len(r.GetGroupStates()) > 0, ": ") + counts(r.GetGroupStates())
+}
+
+// counts formats group counts in reverse order, each with the groups that it names.
+func counts(all []*forestallpb.GroupsInState) string {
 	var parts []string
-	for _, in := range slices.Backward(r.GetGroupStates()) {
-		part := fmt.Sprintf("%d %s", in.GetCount(), in.GetState())
+	for _, in := range slices.Backward(all) {
+		part := fmt.Sprintf("%d %s", in.GetCount(), spaced(in.GetState()))
 		if names := in.GetGroups(); len(names) > 0 {
 			part += " (" + strings.Join(names, ", ") + when(int(in.GetCount()) > len(names), ", ...") + ")"
 		}
 		parts = append(parts, part)
 	}
-	return number(r.GetGroups()) + when(len(parts) > 0, ": ") + strings.Join(parts, ", ")
+	return strings.Join(parts, ", ")
+}
+
+// exposedGroups fetches the reason and remedy for the groups that a status names as not
+// protected. A group that cannot be read is skipped; the status still counts it.
+func exposedGroups(ctx context.Context, c *client.Client, r *forestallpb.GetStatusResponse) (lines string) {
+	for _, in := range slices.Backward(r.GetProtectionStates()) {
+		for _, id := range in.GetGroups() {
+			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
+			if p := g.GetGroup().GetProtection(); err == nil && p.GetRemedy() != "" {
+				lines += fmt.Sprintf("%s: %s\n  to fix: %s\n", id, protection(p), p.GetRemedy())
+			}
+		}
+	}
+	return when(lines != "", "\n"+lines)
 }
 
 // told is what an alert says, with the command that does what it recommends.
@@ -104,18 +126,18 @@ func told(x *forestallpb.Alert) string {
 	if x.GetName() != "Recommendation" {
 		return x.GetSummary()
 	}
-	return x.GetSummary() + "; do it: " + advised(x.GetSubject(), x.GetGroup(), "")
+	return x.GetSummary() + "; to do this, run: " + advised(x.GetSubject(), x.GetGroup(), "")
 }
 
 // quorum says whether decisions are made.
 func quorum(r *forestallpb.GetStatusResponse) string {
 	switch {
 	case r.GetQuorumLost():
-		return "LOST: nothing is decided; agents go on with what they know"
+		return "LOST: no failover is possible; agents continue with their last configuration"
 	case r.GetLeader() == "":
-		return "no leader: nothing is decided until one is elected"
+		return "no leader: no failover is possible until one is elected"
 	case r.GetQuorumAtRisk():
-		return "at risk: one more server lost would stop decisions"
+		return "at risk: losing one more server would lose quorum"
 	}
 	return "ok"
 }
@@ -144,17 +166,17 @@ func (a *app) events() *cobra.Command {
 	var watch bool
 	var after, since, group string
 	var limit int32
-	c := &cobra.Command{Use: "events", Short: "Show what happened, oldest first", Example: "  forestall events --since 10m\n  forestall events --group shop --watch"}
+	c := &cobra.Command{Use: "events", Short: "List cluster events, oldest first", Example: "  forestall events --since 10m\n  forestall events --group shop --watch"}
 	f := c.Flags()
-	f.BoolVarP(&watch, "watch", "w", false, "go on with what happens")
-	f.StringVar(&after, "after", "", "only after this revision, such as 1042 or 1042.0")
-	f.StringVar(&since, "since", "", "only those of so long ago or from a time on, such as 10m or 2026-01-31T22:00:00Z")
-	f.StringVar(&group, "group", "", "only of this `GROUP`")
+	f.BoolVarP(&watch, "watch", "w", false, "keep running and print new events")
+	f.StringVar(&after, "after", "", "show events after this revision, such as 1042 or 1042.0")
+	f.StringVar(&since, "since", "", "show events newer than a duration or a time, such as 10m or 2026-01-31T22:00:00Z")
+	f.StringVar(&group, "group", "", "show only this `GROUP`")
 	a.reads(c)
-	f.Int32Var(&limit, "limit", 100, "at most so many of the past, 1 to 1000; --since has no such limit")
+	f.Int32Var(&limit, "limit", 100, "maximum number of past events, 1 to 1000; does not apply to --since")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if since != "" && (after != "" || f.Changed("limit")) {
-			return usageError{errors.New("--since stands alone: leave out --after and --limit")}
+			return usageError{errors.New("--since cannot be combined with --after or --limit")}
 		}
 		var at convert.Revision
 		var from time.Time
@@ -218,7 +240,7 @@ func parseSince(s string, now time.Time) (time.Time, error) {
 	}
 	d, err := forestall.ParseDuration(s)
 	if err != nil || d <= 0 {
-		return time.Time{}, usageError{fmt.Errorf("--since %s: use how long ago, such as 10m or 2d, or a time such as 2026-01-31T22:00:00Z", s)}
+		return time.Time{}, usageError{fmt.Errorf("--since %s: use a duration, such as 10m or 2d, or a time, such as 2026-01-31T22:00:00Z", s)}
 	}
 	return now.Add(-time.Duration(d)), nil
 }
@@ -266,7 +288,7 @@ func (a *app) eventsOn(ctx context.Context, at convert.Revision, group string) e
 	}
 	err = c.Follow(ctx, client.Watching{After: at, Group: group, Lost: a.lost}, func(m *forestallpb.WatchResponse) error {
 		if m.GetEvent() == nil {
-			fmt.Fprintf(a.err, "some history is gone; going on from revision %d\n", m.GetResync())
+			fmt.Fprintf(a.err, "older events are no longer available; continuing from revision %d\n", m.GetResync())
 			return nil
 		}
 		a.found()
@@ -310,33 +332,21 @@ func eventRow(e *forestallpb.Event, now time.Time) []string {
 	return []string{convert.RevisionOf(e).String(), at, e.GetSeverity(), e.GetType(), cmp.Or(e.GetResource(), e.GetGroup(), e.GetNode(), "-"), e.GetMessage()}
 }
 
-// before is the revision just before o last changed.
-func before(o *forestallpb.Operation) convert.Revision {
-	if o.GetIndex() < 2 {
-		return convert.Revision{}
-	}
-	r, err := convert.ParseRevision(fmt.Sprint(o.GetIndex() - 1))
-	if err != nil {
-		panic(fmt.Sprintf("a number is no revision: %v", err))
-	}
-	return r
-}
-
 func (a *app) token() *cobra.Command {
 	var role, name, environment string
 	var ttl time.Duration
-	create := &cobra.Command{Use: "create", Short: "Make a join token for one agent, server or person; it is shown once", Example: "  forestall token create --role agent --environment west --ttl 1h\n  forestall token create --role viewer --name ann > ann.token"}
-	create.Flags().StringVar(&role, "role", "agent", "who may join with it: agent or server; or what a person may do: "+strings.Join(forestall.Accesses, ", "))
-	create.Flags().StringVar(&name, "name", "", "of the person")
-	create.Flags().StringVar(&environment, "environment", "", "`ENVIRONMENT` where the agent's node is")
-	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "how long it admits")
+	create := &cobra.Command{Use: "create", Short: "Create a single-use join token for an agent, a server or a user", Example: "  forestall token create --role agent --environment west --ttl 1h\n  forestall token create --role viewer --name ann > ann.token"}
+	create.Flags().StringVar(&role, "role", "agent", "agent, server, or a user role: "+strings.Join(forestall.Accesses, ", "))
+	create.Flags().StringVar(&name, "name", "", "user name; required for user roles")
+	create.Flags().StringVar(&environment, "environment", "", "`ENVIRONMENT` of the agent's node")
+	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "time until the token expires")
 	create.RunE = func(cmd *cobra.Command, _ []string) error {
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.CreateToken(ctx, &forestallpb.CreateTokenRequest{Role: role, Name: name, Environment: environment, Ttl: durationpb.New(ttl), RequestId: rand.Text()})
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(a.err, "token %s admits one %s until %s; it is not shown again\n", r.GetToken().GetId(), role, stamp(r.GetToken().GetExpiresAt()))
+			fmt.Fprintf(a.err, "token %s is valid for one %s until %s; it is not shown again\n", r.GetToken().GetId(), role, stamp(r.GetToken().GetExpiresAt()))
 			return a.show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
 		})
 	}
@@ -354,13 +364,13 @@ func (a *app) token() *cobra.Command {
 						by, _, used := strings.Cut(t.GetUsedBy(), " (") // by which key, -o json tells
 						rows = append(rows, []string{t.GetId(), t.GetRole(), t.GetEnvironment(), t.GetCreatedBy(), when(!used, stamp(t.GetExpiresAt())), by})
 					}
-					table(w, "TOKEN ROLE ENVIRONMENT BY ADMITS-UNTIL USED-BY", rows)
+					table(w, "TOKEN ROLE ENVIRONMENT BY EXPIRES USED-BY", rows)
 				})
 			})
 		},
 	}
-	return noun("token", "Join tokens: they admit one agent, server or person", "  forestall token create --environment west", create, list,
-		a.remove("revoke", "token", "Make a token admit nobody, and end the access of the person who used it", "7f3a", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
+	return noun("token", "Manage join tokens for agents, servers and users", "  forestall token create --environment west", create, list,
+		a.remove("revoke", "token", "Revoke a token, and the access of the user who logged in with it", "7f3a", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
 			_, err := c.RevokeToken(ctx, &forestallpb.RevokeTokenRequest{Id: id, RequestId: rand.Text()})
 			return err
 		}))
@@ -368,7 +378,7 @@ func (a *app) token() *cobra.Command {
 
 func (a *app) config() *cobra.Command {
 	validate := &cobra.Command{
-		Use: "validate FILE...", Short: "Check files of groups and environments without a cluster", Example: "  forestall config validate shop.yaml", Args: cobra.MinimumNArgs(1),
+		Use: "validate FILE...", Short: "Validate group and environment files without a cluster", Example: "  forestall config validate shop.yaml", Args: cobra.MinimumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			var faults []error
 			for _, file := range args {
@@ -377,7 +387,7 @@ func (a *app) config() *cobra.Command {
 					faults = append(faults, err)
 					continue
 				}
-				fmt.Fprintf(a.err, "%s: %s, no fault\n", file, counted(len(docs), "document"))
+				fmt.Fprintf(a.err, "%s: %s, valid\n", file, counted(len(docs), "document"))
 			}
 			return errors.Join(faults...)
 		},
@@ -394,7 +404,7 @@ func (a *app) config() *cobra.Command {
 		},
 	}
 	defaults := &cobra.Command{
-		Use: "default", Short: "Print the policy that a group has when it says nothing", Example: "  forestall config default",
+		Use: "default", Short: "Print the default group policy", Example: "  forestall config default",
 		RunE: func(*cobra.Command, []string) error {
 			data, err := json.MarshalIndent(map[string]any{"policy": forestall.GroupSpec{}.WithDefaults().Policy}, "", "  ")
 			if err != nil {
@@ -414,7 +424,7 @@ func (a *app) config() *cobra.Command {
 			return a.yaml(data)
 		},
 	}
-	return noun("config", "Files: check, schema, defaults; no cluster needed", "  forestall config validate shop.yaml", validate, schema, defaults)
+	return noun("config", "Validate spec files and print schemas and defaults, without a cluster", "  forestall config validate shop.yaml", validate, schema, defaults)
 }
 
 // seconds is a duration as the API writes it.

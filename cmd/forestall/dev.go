@@ -11,10 +11,10 @@ func (a *app) dev() *cobra.Command {
 	o := dev.Options{}
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "A local cluster, a real workload and real faults, removed at Ctrl-C",
-		Long: "Starts three servers and four agents on loopback, all state under one temporary directory, and plays\n" +
-			"scenarios: a fresh group and its reactive-only twin each, under load, with a real fault in the real process.\n" +
-			"Exit code 0: every scenario ended as it should.",
+		Short: "Run a temporary local cluster with a demo workload and injected faults",
+		Long: "Starts three servers and four agents on loopback, with all state in a temporary directory. Each scenario\n" +
+			"injects a fault into two groups under load: one with prediction and one without.\n" +
+			"The exit code is 0 if every scenario had the expected result.",
 		Example: "  forestall dev\n  forestall dev --scenario all\n  forestall dev --scenario memory-leak,kill --headless --output json --seed 7\n  forestall dev --serve",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			o.JSON = a.output == "json"
@@ -23,20 +23,20 @@ func (a *app) dev() *cobra.Command {
 		},
 	}
 	f := cmd.PersistentFlags()
-	f.BoolVar(&o.Headless, "headless", false, "lines on stderr instead of a screen")
-	f.Uint64Var(&o.Seed, "seed", 0, "of the times to failure and the load; 0: drawn, and printed")
-	f.StringVar(&o.Kit, "kit", "", "folder with a kit.yaml; default examples/shop")
+	f.BoolVar(&o.Headless, "headless", false, "log to stderr instead of drawing a dashboard")
+	f.Uint64Var(&o.Seed, "seed", 0, "random seed for failure times and load; 0 picks one and prints it")
+	f.StringVar(&o.Kit, "kit", "", "directory with a kit.yaml that defines the workload; default examples/shop")
 	f.BoolVar(&o.Keep, "keep", false, "keep the cluster's files")
-	f.DurationSliceVar(&o.Over, "over", nil, "`TIME` from a fault to the failure, or several, with commas; default drawn, 25s to 50s")
-	f.StringVar(&o.Record, "record", "", "folder for what was measured, second by second, of who failed and of who did not, with labels")
+	f.DurationSliceVar(&o.Over, "over", nil, "`TIME` from fault injection to failure, or a comma-separated list; default: random, 25s to 50s")
+	f.StringVar(&o.Record, "record", "", "directory in which to record per-second metrics and failure labels")
 	f = cmd.Flags()
-	f.StringSliceVar(&o.Scenarios, "scenario", []string{"memory-leak", "kill", "overload"}, "names, with commas; all for all of them")
-	f.BoolVar(&o.Serve, "serve", false, "play nothing: a cluster to look around in")
+	f.StringSliceVar(&o.Scenarios, "scenario", []string{"memory-leak", "kill", "overload"}, "comma-separated scenario names, or all")
+	f.BoolVar(&o.Serve, "serve", false, "start the cluster without running scenarios")
 	cmd.AddCommand(&cobra.Command{
 		Use:   "inject [KIND]",
-		Short: "One fault, or harmless look-alike, in a real process under load",
-		Long: "Starts a local cluster with a workload, lets KIND happen to it, and tells what was foreseen and done, beside a\n" +
-			"twin for which nothing is foreseen. Without KIND it lists them. Exit code 0: it ended as it should.",
+		Short: "Inject one fault, or a harmless anomaly, into a process under load",
+		Long: "Starts a local cluster with a workload, injects KIND, and compares the result with a group that has prediction off.\n" +
+			"Without KIND, it lists the available kinds. The exit code is 0 if the result is the expected one.",
 		Example: "  forestall dev inject\n  forestall dev inject descriptor-leak\n  forestall dev inject memory-leak --over 3m\n  forestall dev inject backup --headless --seed 7",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -18,7 +18,7 @@ import (
 // has nowhere to go is an error before anything is begun.
 func (a *app) drains(ctx context.Context, c *client.Client, scope, name, reason string) (moves []*forestallpb.StartOperationRequest, err error) {
 	if scope == "fleet" || scope == "group" {
-		return nil, usageError{fmt.Errorf("--drain: work cannot be moved out of %s; use it with environment, node or resource", strings.TrimSpace("the "+scope+" "+name))}
+		return nil, usageError{fmt.Errorf("--drain does not apply to %s; use it with environment, node or resource", strings.TrimSpace("the "+scope+" "+name))}
 	}
 	in := func(r *forestallpb.Resource) bool {
 		return name == map[string]string{"environment": r.GetEnvironment(), "node": r.GetNode(), "resource": r.GetId()}[scope]
@@ -52,7 +52,7 @@ func (a *app) drains(ctx context.Context, c *client.Client, scope, name, reason 
 		}
 	}
 	if len(stuck) > 0 {
-		return nil, hint{vetoed(strings.Join(stuck, "; ")), "forestall group standby add GROUP --environment ENVIRONMENT makes one; or leave --drain out"}
+		return nil, hint{vetoed(strings.Join(stuck, "; ")), "add a standby with forestall group standby add GROUP --environment ENVIRONMENT, or omit --drain"}
 	}
 	return moves, nil
 }
@@ -105,7 +105,7 @@ func (a *app) move(ctx context.Context, c *client.Client, moves []*forestallpb.S
 			err = a.attach(ctx, c, id)
 		}
 		if err != nil {
-			return hint{fmt.Errorf("group %s is not moved from %s: %w", m.GetGroup(), m.GetSource(), err), after}
+			return hint{fmt.Errorf("group %s was not moved from %s: %w", m.GetGroup(), m.GetSource(), err), after}
 		}
 	}
 	return nil

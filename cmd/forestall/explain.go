@@ -19,27 +19,61 @@ import (
 
 func (a *app) explain() *cobra.Command {
 	return &cobra.Command{
-		Use: "explain GROUP|DECISION", Short: "Say why it did what it did, and why not", Example: "  forestall explain shop", Args: cobra.ExactArgs(1),
-		Long: "Shows the decision with every guard's value and limit and what would lift it, and re-runs the planner on\nthe stored snapshot: the answer must be the same, byte for byte.",
+		Use: "explain GROUP|DECISION", Short: "Explain why Forestall is acting on a group, or why it is not", Example: "  forestall explain shop", Args: cobra.ExactArgs(1),
+		Long: "For a group, the first line is the most important fact now: a running operation, what blocks a recovery, or why\nthe group is unprotected. The planner's decision follows, with each guard's value, requirement and remedy.\nThe command also replays the decision from its stored inputs to verify that it is reproducible.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.Explain(ctx, &forestallpb.ExplainRequest{Subject: args[0]})
 				if err != nil {
 					return err
 				}
-				lately := &forestallpb.GetGroupResponse{}
+				lately, summary := &forestallpb.GetGroupResponse{}, ""
 				if a.output == "table" && r.GetDecision().GetGroup() == args[0] { // not of one decision; JSON and YAML have it in group describe
 					if lately, err = c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: args[0]}); err != nil {
 						return err
 					}
+					if summary, err = summarize(ctx, c, lately.GetGroup()); err != nil {
+						return err
+					}
 				}
 				return a.show(r, func(w io.Writer) {
+					fmt.Fprint(w, summary)
 					a.drawExplanation(w, r)
 					drawLately(w, lately)
 				})
 			})
 		},
 	}
+}
+
+// summarize returns the opening lines of explain. It asks the planner for a fresh
+// decision, because the stored one can have outdated values.
+func summarize(ctx context.Context, c *client.Client, g *forestallpb.Group) (string, error) {
+	plan, err := c.Plan(ctx, &forestallpb.PlanRequest{Group: g.GetSpec().GetId()})
+	if err != nil || len(plan.GetDecisions()) == 0 {
+		return "", err
+	}
+	var running *forestallpb.GetOperationResponse
+	if id := g.GetOperation(); id != "" {
+		if running, err = c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id}); err != nil {
+			return "", err
+		}
+	}
+	fact, remedy := headline(g, plan.GetDecisions()[0], running)
+	return fact + when(remedy != "", "\nto fix: "+remedy) + "\n\n", nil
+}
+
+// recommended returns the command that carries out d, if d is a recommendation.
+func recommended(d *forestallpb.Decision) string {
+	op, ok := strings.CutPrefix(d.GetClass(), "recommend-")
+	what := ""
+	switch forestall.OperationKind(op) {
+	case forestall.Deprovision:
+		what = d.GetDestination()
+	case forestall.PreProvision:
+		what = "--environment " + d.GetEnvironment()
+	}
+	return when(ok, advised(op, d.GetGroup(), what))
 }
 
 // drawLately says what was done for a group, newest first, why, and the way back.
@@ -58,8 +92,8 @@ func drawLately(w io.Writer, r *forestallpb.GetGroupResponse) {
 	if len(rows) == 0 {
 		return
 	}
-	fmt.Fprintln(w, "\ndone lately")
-	table(w, "OPERATION STATE ENDED BY BECAUSE", rows)
+	fmt.Fprintln(w, "\nrecent operations")
+	table(w, "OPERATION STATE ENDED BY REASON", rows)
 	if back := takeBack(r); back != "" {
 		fmt.Fprintln(w, back)
 	}
@@ -97,7 +131,7 @@ func takeBack(r *forestallpb.GetGroupResponse) string {
 				how = "forestall group standby add " + id + " --environment " + there + ", then " + how
 			}
 		}
-		return fmt.Sprintf("to take %s back: %s", o.GetId(), how)
+		return fmt.Sprintf("to revert %s: %s", o.GetId(), how)
 	}
 	return ""
 }
@@ -116,23 +150,23 @@ func (a *app) drawExplanation(w io.Writer, r *forestallpb.ExplainResponse) {
 	}
 	drawNeedless(w, r.GetNeedless())
 	if lost := r.GetLostWeights(); len(lost) > 0 {
-		fmt.Fprintln(w, "\nits route gives each endpoint a weight, and without any operation")
+		fmt.Fprintln(w, "\nadaptive load balancing")
 		drawLostWeights(w, lost)
 	}
 	if near := r.GetNear(); len(near) > 0 {
-		fmt.Fprintln(w, "\nits callers stay near where there is room")
+		fmt.Fprintln(w, "\nlocality-aware routing")
 		drawNear(w, near)
 	}
 	if o != nil && !runs {
-		fmt.Fprintf(w, "\nit started operation %s, which is %s\n", o.GetId(), o.GetState())
+		fmt.Fprintf(w, "\nthis decision started operation %s (%s)\n", o.GetId(), o.GetState())
 	}
-	again := "the planner (" + r.GetPlanner() + ") decides the same again on the stored snapshot, byte for byte"
+	again := "replay with planner " + r.GetPlanner() + " reproduces this decision"
 	switch {
 	case r.GetDecision().GetPlanner() != r.GetPlanner():
-		fmt.Fprintf(w, "\nanother planner than that of this server (%s) made it: it is not re-run\n", r.GetPlanner())
+		fmt.Fprintf(w, "\nnot replayed: the decision was made by a different planner version than this server's (%s)\n", r.GetPlanner())
 		return
 	case !r.GetIdentical():
-		again = "the planner (" + r.GetPlanner() + ") decides OTHERWISE on the stored snapshot: that is a fault; report it"
+		again = "replay with planner " + r.GetPlanner() + " gives a DIFFERENT decision; please report this bug"
 	}
 	fmt.Fprintf(w, "\n%s %s\n", a.mark(r.GetIdentical()), again)
 }
@@ -161,40 +195,33 @@ func (a *app) drawDecision(w io.Writer, d *forestallpb.Decision) {
 	}
 	waited := ""
 	if d.GetWaited() > 0 {
-		waited = fmt.Sprintf("for %s, %s", age(d.GetAt()), counted(d.GetWaited(), "look"))
+		waited = fmt.Sprintf("for %s, %s", age(d.GetAt()), counted(d.GetWaited(), "evaluation"))
 	}
 	autonomy := d.GetAutonomy()
 	if d.GetClass() == forestall.ClassByHand { // a person's word stands above it
 		autonomy = ""
 	}
-	facts(w, "group", d.GetGroup(), "decision", d.GetId(), "at", stamp(d.GetAt()), "chose", chosen(d), "because", d.GetReason(),
+	facts(w, "group", d.GetGroup(), "decision", d.GetId(), "at", stamp(d.GetAt()), "action", chosen(d), "reason", d.GetReason(),
 		"autonomy", autonomy, "benefit", weigh, "unchanged", waited, "outcome", became(d.GetOutcome()), "planner", d.GetPlanner())
-	if op, ok := strings.CutPrefix(d.GetClass(), "recommend-"); ok {
-		what := ""
-		switch forestall.OperationKind(op) {
-		case forestall.Deprovision:
-			what = d.GetDestination()
-		case forestall.PreProvision:
-			what = "--environment " + d.GetEnvironment()
-		}
-		fmt.Fprintln(w, "do it: "+advised(op, d.GetGroup(), what))
+	if command := recommended(d); command != "" {
+		fmt.Fprintln(w, "to do this, run: "+command)
 	}
 	if len(d.GetGuards()) == 0 {
 		return
 	}
 	asOf := ""
 	if at := d.GetAt(); at != nil && time.Since(at.AsTime()) > 5*time.Second { // what they saw is not what is
-		asOf = ", as they were at " + stamp(at)
+		asOf = ", as of " + stamp(at)
 	}
-	fmt.Fprintln(w, "guards"+asOf)
+	fmt.Fprintln(w, "guards"+when(routine(d), " of a predictive move (none is needed)")+asOf)
 	var rows [][]string
 	for _, g := range d.GetGuards() {
 		limit, lifts := " ", " "
 		if g.GetLimit() != "" {
-			limit = "limit " + g.GetLimit()
+			limit = "required: " + g.GetLimit()
 		}
 		if !g.GetOk() && g.GetLifts() != "" {
-			lifts = "lifts: " + g.GetLifts()
+			lifts = "to unblock: " + g.GetLifts()
 		}
 		rows = append(rows, []string{"  " + a.mark(g.GetOk()) + " " + g.GetName(), g.GetValue(), limit, lifts})
 	}
@@ -205,7 +232,7 @@ func (a *app) drawDecision(w io.Writer, d *forestallpb.Decision) {
 // standby, which the command must name.
 func advised(kind, group, what string) string {
 	if what == "" && (kind == string(forestall.Deprovision) || kind == string(forestall.PreProvision)) {
-		return "forestall explain " + group + " has the command"
+		return "forestall explain " + group + " (it shows the command)"
 	}
 	return strings.TrimSpace(asks(kind, group) + " " + what)
 }
@@ -218,7 +245,7 @@ func drawScore(w io.Writer, s *forestallpb.FailureScore) {
 	}
 	fmt.Fprintf(w, ", confidence %.0f %%, %s", s.GetConfidence()*100, s.GetModel())
 	if s.GetStale() {
-		fmt.Fprintf(w, "; %s: it says how it was, not how it is", stale(s))
+		fmt.Fprintf(w, "; %s: this is the last known score", stale(s))
 	}
 	fmt.Fprintln(w)
 	var rows [][]string
@@ -227,17 +254,17 @@ func drawScore(w io.Writer, s *forestallpb.FailureScore) {
 	}
 	table(w, "", rows)
 	if f := s.GetToFailure(); f != nil {
-		fmt.Fprintf(w, "  fails in about %s (%s to %s)\n", span(f.GetMedian()), span(f.GetLower()), span(f.GetUpper()))
+		fmt.Fprintf(w, "  failure expected in about %s (%s to %s)\n", span(f.GetMedian()), span(f.GetLower()), span(f.GetUpper()))
 	}
 	if x := s.GetShadow(); x != nil {
-		says, where := "says nothing yet", "in shadow"
+		says, where := "has no score yet", "shadow model"
 		if x.GetKnown() {
-			says = "says " + percent(x.GetPercent()) + " %"
+			says = "scores " + percent(x.GetPercent()) + " %"
 		}
 		if x.GetPromoted() {
-			where = "with a say"
+			where = "promoted model"
 		}
-		fmt.Fprintf(w, "  %s, %s %s: %s\n", where, x.GetModel(), says, x.GetReason())
+		fmt.Fprintf(w, "  %s %s %s: %s\n", where, x.GetModel(), says, x.GetReason())
 	}
 }
 
@@ -250,7 +277,7 @@ func drawNeedless(w io.Writer, n *forestallpb.NeedlessMoves) {
 		return
 	}
 	if watched < day {
-		fmt.Fprintf(w, "\nneedless moves at activate %d: known after a day; its scores have been watched for %s\n", n.GetActivate(), short(watched.Truncate(time.Minute)))
+		fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: an estimate needs one day of scores (%s so far)\n", n.GetActivate(), short(watched.Truncate(time.Minute)))
 		return
 	}
 	at := func(percent int32) (moves int32) { // at the threshold counted next below, where there are as many or more
@@ -273,13 +300,13 @@ func drawNeedless(w io.Writer, n *forestallpb.NeedlessMoves) {
 			others = append(others, fmt.Sprintf("at %d %s", p, week(p)))
 		}
 	}
-	fmt.Fprintf(w, "\nneedless moves at activate %d: %s (%d in %s); %s\n", n.GetActivate(), week(n.GetActivate()), at(n.GetActivate()), short(watched.Truncate(day)), strings.Join(others, ", "))
+	fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: %s (%d in %s); %s\n", n.GetActivate(), week(n.GetActivate()), at(n.GetActivate()), short(watched.Truncate(day)), strings.Join(others, ", "))
 }
 
 // stale says since when there is no evidence.
 func stale(s *forestallpb.FailureScore) string {
 	if s.GetAge() == nil {
-		return "STALE, never any evidence"
+		return "STALE, no data received"
 	}
 	return "STALE for " + short(s.GetAge().AsDuration().Truncate(time.Second))
 }
@@ -287,9 +314,9 @@ func stale(s *forestallpb.FailureScore) string {
 func (a *app) plan() *cobra.Command {
 	var file string
 	c := &cobra.Command{
-		Use: "plan [GROUP]", Short: "Say what the planner would do now, or under another spec", Example: "  forestall plan shop -f shop-new.yaml", Args: cobra.MaximumNArgs(1),
+		Use: "plan [GROUP]", Short: "Show what the planner would do now, optionally with a modified spec", Example: "  forestall plan shop -f shop-new.yaml", Args: cobra.MaximumNArgs(1),
 	}
-	c.Flags().StringVarP(&file, "filename", "f", "", "file with the group as it would be")
+	c.Flags().StringVarP(&file, "filename", "f", "", "file with the group spec to evaluate")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r := &forestallpb.PlanRequest{}
 		if len(args) == 1 {
@@ -308,7 +335,7 @@ func (a *app) plan() *cobra.Command {
 				return err
 			}
 			if r.GetGroup() != "" && r.GetGroup() != string(spec.ID) {
-				return usageError{fmt.Errorf("plan of %s: %s has group %s: name that one, or none", r.GetGroup(), file, spec.ID)}
+				return usageError{fmt.Errorf("plan %s: %s defines group %s; name that group or omit the argument", r.GetGroup(), file, spec.ID)}
 			}
 			r.Group = string(spec.ID)
 		}

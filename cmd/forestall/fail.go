@@ -62,9 +62,9 @@ func (a *app) reached(err error) error {
 	servers := strings.Join(a.own.Addresses, ", ")
 	switch e.Status.Code() {
 	case codes.Unavailable:
-		return unreached{fmt.Errorf("no server answers at %s: %s", servers, bare(e.Error())), e}
+		return unreached{fmt.Errorf("cannot reach a server at %s: %s", servers, bare(e.Error())), e}
 	case codes.DeadlineExceeded:
-		return unreached{fmt.Errorf("no answer within %s from %s", a.timeout, servers), e}
+		return unreached{fmt.Errorf("no response within %s from %s", a.timeout, servers), e}
 	}
 	return err
 }
@@ -117,9 +117,9 @@ func isFields(err error) bool {
 func report(w io.Writer, called *cobra.Command, err error) {
 	fmt.Fprintf(w, "%s: %s\n", called.CommandPath(), strings.ReplaceAll(err.Error(), "\n", "\n  "))
 	if running, ok := errors.AsType[runningError](err); ok {
-		fmt.Fprintf(w, "  go on watching: %s\n", running.resume)
+		fmt.Fprintf(w, "  to keep watching: %s\n", running.resume)
 		if running.stop != "" {
-			fmt.Fprintf(w, "  stop it: %s\n", running.stop)
+			fmt.Fprintf(w, "  to cancel: %s\n", running.stop)
 		}
 		return
 	}
@@ -141,9 +141,9 @@ func remedy(called *cobra.Command, err error) string {
 	case isFields(err):
 		return ""
 	case lost && way.cause.Retry != convert.RetrySafe && errors.Is(err, context.DeadlineExceeded):
-		return "look first whether it was done: forestall operation list, forestall events"
+		return "check whether the request took effect: forestall operation list, forestall events"
 	case lost:
-		return "check that the servers run, and --addr (FORESTALL_ADDR); where it names a certificate: --cacert, --cert, --key"
+		return "check that the servers are running and that --addr (FORESTALL_ADDR) is correct; for certificate errors, check --cacert, --cert and --key"
 	case errors.Is(err, forestall.ErrUnknown):
 		var lists []string
 		for _, noun := range nouns(called) {
@@ -151,21 +151,21 @@ func remedy(called *cobra.Command, err error) string {
 		}
 		return strings.Join(lists, ", ")
 	case errors.Is(err, forestall.ErrNoLeader), errors.Is(err, forestall.ErrNotLeader):
-		try := "forestall server list; a majority of the servers must be up and see each other"
+		try := "forestall server list; a majority of the servers must be running and connected to each other"
 		if f := called.Flags().Lookup("consistency"); f != nil && f.Value.String() != "stale" {
-			try += "\n  or: --consistency stale, for what the server that answers last heard"
+			try += "\n  or: --consistency stale, to read one server's local state"
 		}
 		return try
 	case errors.Is(err, forestall.ErrBusy):
 		return "forestall operation list --running; wait for it, or cancel it"
 	case errors.Is(err, forestall.ErrConflict):
-		return "read it again, then apply the change to what is there now"
+		return "the object has changed; read it again and reapply your change"
 	case errors.Is(err, forestall.ErrOutcomeUnknown), errors.Is(err, context.DeadlineExceeded):
-		return "look first whether it was done: forestall operation list, forestall events"
+		return "check whether the request took effect: forestall operation list, forestall events"
 	case errors.Is(err, forestall.ErrPermissionDenied) && (called.Name() == "login" || strings.Contains(err.Error(), "revoked")):
-		return "ask an admin for a token, made by forestall token create --role ROLE --name NAME; then forestall login FILE"
+		return "ask an admin to run forestall token create --role ROLE --name NAME, then run forestall login FILE"
 	case errors.Is(err, forestall.ErrPermissionDenied):
-		return "ask an admin for more access, by forestall token create --role ROLE --name NAME; or use another certificate (--cert, --key)"
+		return "ask an admin for a token with a higher role (forestall token create --role ROLE --name NAME), or use another certificate (--cert, --key)"
 	case errors.Is(err, forestall.ErrUnavailable):
 		return "try again in a moment"
 	}
@@ -180,9 +180,9 @@ func retrying(err error) string {
 	case e.Retry == convert.RetrySafe:
 		return "safe, nothing was done"
 	case e.Retry == convert.RetrySameRequestID:
-		return "only after a look: it may have been done"
+		return "check first; the request may have taken effect"
 	default:
-		return "the same again gets the same answer"
+		return "will not help until the cause is fixed"
 	}
 }
 
@@ -192,12 +192,12 @@ func (a *app) confirm(what string) error {
 		return nil
 	}
 	if !a.asks {
-		return usageError{fmt.Errorf("%s: add --yes: there is no terminal on which to ask", what)}
+		return usageError{fmt.Errorf("%s: add --yes to confirm without a terminal", what)}
 	}
 	fmt.Fprintf(a.err, "%s? [y/N] ", what)
 	line, err := bufio.NewReader(a.in).ReadString('\n')
 	if err != nil && line == "" {
-		return fmt.Errorf("read the answer: %w", err)
+		return fmt.Errorf("read the confirmation: %w", err)
 	}
 	if s := strings.ToLower(strings.TrimSpace(line)); s != "y" && s != "yes" {
 		return errors.New("not confirmed; nothing was done")

@@ -18,19 +18,20 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/specdiff"
 )
 
 func (a *app) group() *cobra.Command {
-	return noun("group", "Availability groups: declare, look, move", "  forestall group list",
+	return noun("group", "Configure, inspect and move availability groups", "  forestall group list",
 		a.groupList(), a.groupDescribe(), a.groupApply(), a.groupDelete(), a.groupRelease(), a.groupAccept(), a.explain(),
-		a.start("switchover", "Move the work to a standby while the source cooperates", "--to shop-west-1", true),
-		a.start("failover", "Move the work to a standby although the source is absent", "--to shop-west-1", true),
-		a.start("failback", "Move the work back home", "", true),
-		a.start("drill", "Rehearse an activation without committing it", "", false),
-		a.start("restart", "Restart a resource in place", "--from shop-east-1", true),
+		a.start("switchover", "Move a working group to a standby without data loss", "--to shop-west-1", true),
+		a.start("failover", "Fence the active instance and promote a standby", "--to shop-west-1", true),
+		a.start("failback", "Move a group back to its home environment", "", true),
+		a.start("drill", "Test a standby by starting a temporary copy of it", "", false),
+		a.groupRestart(),
 		a.redirect(),
-		noun("standby", "Standbys by hand", "  forestall group standby add shop --environment west",
-			a.start("add", "Pre-provision one more standby", "--environment west", false),
+		noun("standby", "Add or remove standbys manually", "  forestall group standby add shop --environment west",
+			a.start("add", "Provision an additional standby", "--environment west", false),
 			a.standbyRemove()),
 	)
 }
@@ -50,7 +51,7 @@ func asks(kind, group string) string {
 
 // standbyRemove takes the standby as an argument too: it is what is removed.
 func (a *app) standbyRemove() *cobra.Command {
-	c := a.start("remove", "Deprovision a standby", "shop-west-1", true)
+	c := a.start("remove", "Stop a standby and remove it", "shop-west-1", true)
 	c.Use, c.Args = "remove GROUP [RESOURCE]", cobra.RangeArgs(1, 2)
 	start := c.RunE
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -69,8 +70,8 @@ func (a *app) standbyRemove() *cobra.Command {
 
 func (a *app) groupList() *cobra.Command {
 	var watch bool
-	c := &cobra.Command{Use: "list", Short: "List groups with their state and worst score", Example: "  forestall group list --watch"}
-	c.Flags().BoolVarP(&watch, "watch", "w", false, "show again when something changes")
+	c := &cobra.Command{Use: "list", Short: "List groups with their state, protection and highest Failure Score", Example: "  forestall group list --watch"}
+	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	a.reads(c)
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		return a.watched(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
@@ -92,7 +93,7 @@ func (a *app) groupList() *cobra.Command {
 				for _, g := range all.GetGroups() {
 					rows = append(rows, append(groupRow(g), groupNotes(g, holds)))
 				}
-				table(w, "GROUP KIND HOME ACTIVE STANDBYS STATE SCORE AUTONOMY OPERATION NOTES", rows)
+				table(w, "GROUP KIND HOME ACTIVE STANDBYS STATE SCORE AUTONOMY OPERATION PROTECTION NOTES", rows)
 			})
 		})
 	}
@@ -137,24 +138,27 @@ func groupRow(g *forestallpb.Group) []string {
 	autonomy := cmp.Or(s.GetPolicy().GetAutonomy(), "recommend")
 	return []string{
 		s.GetId(), s.GetKind(), s.GetHome(), strings.Join(active, ","), number(standbys), g.GetState(),
-		score, autonomy, g.GetOperation(),
+		score, autonomy, g.GetOperation(), g.GetProtection().GetState(),
 	}
 }
 
 // groupNotes is what else there is to know about g at a glance.
 func groupNotes(g *forestallpb.Group, holds []*forestallpb.Hold) string {
 	var notes []string
+	if s := g.GetConfigStatus(); s != "" && s != string(specdiff.Applied) {
+		notes = append(notes, "config "+spaced(s))
+	}
 	if g.GetDeleting() {
 		notes = append(notes, "being deleted")
 	}
 	if m := g.GetUnitMove(); m != nil {
-		notes = append(notes, "its unit meets in "+m.GetTo())
+		notes = append(notes, "moving with its dependent groups to "+m.GetTo())
 	}
 	for _, h := range groupHolds(g, holds) {
 		notes = append(notes, over(h))
 	}
 	for _, f := range g.GetRouteFaults() {
-		notes = append(notes, "route not offered by "+f.GetNode())
+		notes = append(notes, "route not served by "+f.GetNode())
 	}
 	return strings.Join(notes, "; ")
 }
@@ -182,8 +186,8 @@ func scoreOf(g *forestallpb.Group, resource string) *forestallpb.FailureScore {
 
 func (a *app) groupDescribe() *cobra.Command {
 	var watch bool
-	c := &cobra.Command{Use: "describe GROUP", Short: "Show a group: resources, scores, route, last decision", Example: "  forestall group describe shop --watch", Args: cobra.ExactArgs(1)}
-	c.Flags().BoolVarP(&watch, "watch", "w", false, "show again when something changes")
+	c := &cobra.Command{Use: "describe GROUP", Short: "Show a group's protection, resources, replication, pending changes and route", Example: "  forestall group describe shop --watch", Args: cobra.ExactArgs(1)}
+	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	a.reads(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.watched(cmd.Context(), watch, args[0], func(ctx context.Context, c *client.Client) error {
@@ -205,31 +209,34 @@ func (a *app) drawGroup(w io.Writer, r *forestallpb.GetGroupResponse, holds []*f
 	g := r.GetGroup()
 	s := g.GetSpec()
 	facts(w,
-		"group", s.GetId(), "kind", s.GetKind()+" by driver "+s.GetDriver(), "home", s.GetHome(),
+		"group", s.GetId(), "state", g.GetState(), "protection", protection(g.GetProtection()), "to fix", g.GetProtection().GetRemedy(),
+		"config", cmp.Or(unconfirmed(g), spaced(g.GetConfigStatus())), "kind", s.GetKind()+", driver "+s.GetDriver(), "home", s.GetHome(),
 		"writers", s.GetWriterPolicy(), "epoch", number(g.GetEpoch()), "autonomy", cmp.Or(s.GetPolicy().GetAutonomy(), "recommend"),
-		"unit", strings.Join(g.GetUnit(), ", then "), "unit meets", when(g.GetUnitMove() != nil, "in "+g.GetUnitMove().GetTo()+": "+g.GetUnitMove().GetReason()),
+		"move order", strings.Join(g.GetUnit(), ", then "), "moving", when(g.GetUnitMove() != nil, "to "+g.GetUnitMove().GetTo()+": "+g.GetUnitMove().GetReason()),
 		"operation", g.GetOperation(), "moved", ago(g.GetMovedAt()), "cool-down", when(g.GetCoolDownUntil() != nil, "until "+stamp(g.GetCoolDownUntil())),
-		"drilled", ago(g.GetDrilledAt()), "etag", number(g.GetIndex()),
+		"last drill", ago(g.GetDrilledAt()), "etag", number(g.GetIndex()),
 		"commits", synchrony(g),
-		"deleting", when(g.GetDeleting(), "its resources are being stopped, or handed back; it goes with the last one"),
+		"deleting", when(g.GetDeleting(), "in progress; its resources are being stopped or released"),
 	)
 	if len(holds) > 0 {
-		fmt.Fprintln(w, "\nholds")
+		fmt.Fprintln(w, "\nautomation suspended")
 		drawHolds(w, holds)
 	}
 	fmt.Fprintln(w, "\nresources")
 	drawResources(w, g.GetResources())
+	drawReplication(w, g.GetResources()...)
+	drawPending(w, g.GetResources()...)
 	for _, score := range g.GetScores() {
 		fmt.Fprintln(w)
 		drawScore(w, score)
 	}
 	drawNeedless(w, r.GetNeedless())
 	if route := g.GetRoute(); route != nil {
-		offered := "for no address"
+		offered := "no listen address"
 		if at := route.GetListen().GetAddress(); at != "" {
-			offered = "offered at " + at + " by " + cmp.Or(strings.Join(g.GetOfferedBy(), ", "), "no node")
+			offered = "served at " + at + " by " + cmp.Or(strings.Join(g.GetOfferedBy(), ", "), "no node")
 		}
-		fmt.Fprintf(w, "\nroute %d, %s\n", route.GetVersion(), offered)
+		fmt.Fprintf(w, "\nroute version %d, %s\n", route.GetVersion(), offered)
 		var rows [][]string
 		for _, e := range route.GetEndpoints() {
 			rows = append(rows, []string{"  " + e.GetResource(), e.GetAddress(), bar(float64(e.GetWeight())), number(e.GetWeight()) + " %", when(e.GetDraining(), "draining")})
@@ -238,14 +245,18 @@ func (a *app) drawGroup(w io.Writer, r *forestallpb.GetGroupResponse, holds []*f
 		drawLostWeights(w, g.GetLostWeights())
 		drawNear(w, g.GetNear())
 		for _, place := range g.GetUnchecked() {
-			fmt.Fprintf(w, "  also followed by %s, which checks no epoch: it fences nothing\n", place)
+			fmt.Fprintf(w, "  also applied to %s, which does not check epochs and provides no fencing\n", place)
 		}
 		for _, f := range g.GetRouteFaults() {
-			fmt.Fprintf(w, "  %s node %s does not offer it: %s\n", a.mark(false), f.GetNode(), f.GetError())
+			fmt.Fprintf(w, "  %s node %s cannot serve the route: %s\n", a.mark(false), f.GetNode(), f.GetError())
 		}
 	}
 	if d := r.GetDecision(); d != nil {
 		fmt.Fprintln(w, "\nlast decision")
+		if routine(d) { // explain shows its guards
+			d = proto.CloneOf(d)
+			d.Guards = nil
+		}
 		a.drawDecision(w, d)
 	}
 	if len(r.GetOperations()) > 0 {
@@ -257,7 +268,7 @@ func (a *app) drawGroup(w io.Writer, r *forestallpb.GetGroupResponse, holds []*f
 		table(w, operationHeader, rows)
 		for _, o := range r.GetOperations() {
 			if stop := stops(o); stop != "" {
-				fmt.Fprintf(w, "to stop %s: %s\n", o.GetId(), stop)
+				fmt.Fprintf(w, "to cancel %s: %s\n", o.GetId(), stop)
 			}
 		}
 		if back := takeBack(r); back != "" {
@@ -272,14 +283,14 @@ func (a *app) drawGroup(w io.Writer, r *forestallpb.GetGroupResponse, holds []*f
 // drawLostWeights says which endpoints get less than the route gives them, and why.
 func drawLostWeights(w io.Writer, all []*forestallpb.LostWeight) {
 	for _, l := range all {
-		fmt.Fprintf(w, "  the router of %s takes %s %% of that from %s: %s\n", l.GetNode(), percent(l.GetPercent()), l.GetResource(), l.GetWhy())
+		fmt.Fprintf(w, "  the router on %[1]s reduced the weight of %[3]s by %[2]s %%: %[4]s\n", l.GetNode(), percent(l.GetPercent()), l.GetResource(), l.GetWhy())
 	}
 }
 
 // drawNear says how much of the work does not leave the environment where it comes up.
 func drawNear(w io.Writer, all []*forestallpb.NearWork) {
 	for _, n := range all {
-		fmt.Fprintf(w, "  of what callers in %s ask, %s %% is done there\n", n.GetEnvironment(), percent(n.GetPercent()))
+		fmt.Fprintf(w, "  %[2]s %% of the traffic from %[1]s is served locally\n", n.GetEnvironment(), percent(n.GetPercent()))
 	}
 }
 
@@ -296,12 +307,12 @@ func synchrony(g *forestallpb.Group) string {
 		}
 		return said.String()
 	}
-	said := "on no standby for certain: no failover by itself"
+	said := "no standby is confirmed to have all commits; automatic failover is blocked"
 	if s.GetHeld().GetK() > 0 {
-		said = "each is on " + words(s.GetHeld())
+		said = "replicated synchronously to " + words(s.GetHeld())
 	}
 	if s.GetIndex() > 0 && !s.GetSettled() {
-		said += "; " + s.GetWriter() + " begins to wait for " + words(s.GetOrdered())
+		said += "; " + s.GetWriter() + " is changing its synchronous standbys to " + words(s.GetOrdered())
 	}
 	return said
 }
@@ -315,12 +326,12 @@ type order struct {
 
 func (o *order) flags(c *cobra.Command) {
 	f := c.Flags()
-	f.StringVar(&o.from, "from", "", "`RESOURCE` to act on or move from; default: the one that carries the work")
-	f.StringVar(&o.to, "to", "", "`RESOURCE` to move to; default: the readiest standby")
-	f.StringVar(&o.environment, "environment", "", "`ENVIRONMENT`, when there is no resource yet")
-	f.StringVar(&o.reason, "reason", "by hand", "why, for the audit log")
-	f.BoolVar(&o.dry, "dry-run", false, "show every guard, start nothing; exit code 4 where it would be refused")
-	f.BoolVar(&o.detach, "detach", false, "do not wait for the end")
+	f.StringVar(&o.from, "from", "", "`RESOURCE` to act on or move from; default: the active instance")
+	f.StringVar(&o.to, "to", "", "`RESOURCE` to move to; default: the best standby")
+	f.StringVar(&o.environment, "environment", "", "`ENVIRONMENT` for a new standby")
+	f.StringVar(&o.reason, "reason", "manual request", "reason to record in the audit log")
+	f.BoolVar(&o.dry, "dry-run", false, "show the guards without starting anything; exit code 4 if the operation would be refused")
+	f.BoolVar(&o.detach, "detach", false, "return without waiting for completion")
 }
 
 func (a *app) start(verb, short, example string, disturbs bool) *cobra.Command {
@@ -333,7 +344,7 @@ func (a *app) start(verb, short, example string, disturbs bool) *cobra.Command {
 	c.Example = strings.TrimRight("  forestall "+noun+verb+" shop "+example, " ")
 	o.flags(c)
 	if slices.Contains([]string{"switchover", "failover", "failback"}, verb) {
-		c.Flags().BoolVar(&o.alone, "alone", false, "leave the other groups of its unit (depends_on) where they are")
+		c.Flags().BoolVar(&o.alone, "alone", false, "do not move the groups that are linked to this one by depends_on")
 	}
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.begin(cmd.Context(), o, disturbs, &forestallpb.StartOperationRequest{Group: args[0], Kind: cmp.Or(kinds[verb], verb), Alone: o.alone})
@@ -344,7 +355,7 @@ func (a *app) start(verb, short, example string, disturbs bool) *cobra.Command {
 func (a *app) redirect() *cobra.Command {
 	var o order
 	c := &cobra.Command{
-		Use: "redirect GROUP RESOURCE=PERCENT...", Short: "Set the weights of the route by hand", Example: "  forestall group redirect shop shop-east-1=75 shop-west-1=25",
+		Use: "redirect GROUP RESOURCE=PERCENT...", Short: "Set a route's traffic weights manually", Example: "  forestall group redirect shop shop-east-1=75 shop-west-1=25",
 		Args: cobra.MinimumNArgs(2),
 	}
 	o.flags(c)
@@ -388,7 +399,7 @@ func (a *app) begin(ctx context.Context, o order, disturbs bool, r *forestallpb.
 		return err
 	})
 	if errors.Is(err, forestall.ErrRefused) {
-		return hint{err, o.dryRun(r) + " shows every guard and what would lift it"}
+		return hint{err, o.dryRun(r) + " shows every guard and how to unblock it"}
 	}
 	if err != nil {
 		return err
@@ -420,7 +431,7 @@ func (a *app) tellUnit(ctx context.Context, c *client.Client, group string) {
 	_ = a.once(ctx, func(ctx context.Context) error {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 		if m := r.GetGroup().GetUnitMove(); m != nil {
-			fmt.Fprintf(a.err, "its unit (%s) meets in %s: forestall group describe %s --watch\n", strings.Join(r.GetGroup().GetUnit(), ", "), m.GetTo(), group)
+			fmt.Fprintf(a.err, "the dependent groups (%s) are moving to %s; to watch: forestall group describe %s --watch\n", strings.Join(r.GetGroup().GetUnit(), ", "), m.GetTo(), group)
 		}
 		return err
 	})
@@ -429,7 +440,7 @@ func (a *app) tellUnit(ctx context.Context, c *client.Client, group string) {
 // vetoed is why a dry run says that the order would be refused.
 type vetoed string
 
-func (v vetoed) Error() string { return "it would be refused: " + string(v) }
+func (v vetoed) Error() string { return "the request would be refused: " + string(v) }
 
 func (v vetoed) Unwrap() error { return forestall.ErrRefused }
 
@@ -449,14 +460,14 @@ func (a *app) weigh(ctx context.Context, c *client.Client, o order, r *forestall
 		return err
 	}
 	if answer.GetRefusal() != "" {
-		return hint{vetoed(answer.GetRefusal()), o.dryRun(r) + " shows every guard and what would lift it"}
+		return hint{vetoed(answer.GetRefusal()), o.dryRun(r) + " shows every guard and how to unblock it"}
 	}
 	if op := answer.GetOperation(); r.GetUndo() {
-		fmt.Fprintf(a.err, "%s goes back to %s, of release %s\n", op.GetGroup(), op.GetDestination(), op.GetRollout().GetArtifact())
+		fmt.Fprintf(a.err, "%s rolls back to %s, release %s\n", op.GetGroup(), op.GetDestination(), op.GetRollout().GetArtifact())
 	}
 	for _, g := range answer.GetDecision().GetGuards() {
 		if !g.GetOk() {
-			fmt.Fprintf(a.err, "%s overrides %s: %s%s\n", a.mark(false), g.GetName(), g.GetValue(), when(g.GetLimit() != "", " (limit "+g.GetLimit()+")"))
+			fmt.Fprintf(a.err, "%s overrides %s: %s%s\n", a.mark(false), g.GetName(), g.GetValue(), when(g.GetLimit() != "", " (required: "+g.GetLimit()+")"))
 		}
 	}
 	return nil

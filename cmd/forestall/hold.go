@@ -20,17 +20,17 @@ import (
 )
 
 func (a *app) maintenance() *cobra.Command {
-	return noun("maintenance", "Maintenance: no action about what is in it, and nothing learned", "  forestall maintenance start node node-3 --for 2h --reason 'new disk' --drain",
+	return noun("maintenance", "Suspend automation and failure detection for planned work", "  forestall maintenance start node node-3 --for 2h --reason 'new disk' --drain",
 		a.setHold("maintenance", "start", "maintenance", false), a.liftHold("maintenance", "stop", "maintenance"), a.holdList("maintenance", "maintenance"))
 }
 
 func (a *app) pause() *cobra.Command {
-	return noun("pause", "Pause: no new automatic operation", "  forestall pause on group shop --reason 'release'",
+	return noun("pause", "Pause automatic operations", "  forestall pause on group shop --reason 'release'",
 		a.setHold("pause", "on", "pause", false), a.liftHold("pause", "off", "pause"), a.holdList("pause", "pause"))
 }
 
 func (a *app) killSwitch() *cobra.Command {
-	return noun("kill-switch", "Kill switch: stop automation and undo what can be undone", "  forestall kill-switch on fleet --reason 'it moved what it should not'",
+	return noun("kill-switch", "Stop automation and roll back running automatic operations", "  forestall kill-switch on fleet --reason 'unexpected switchovers'",
 		a.setHold("kill-switch", "on", "kill", true), a.liftHold("kill-switch", "off", "kill"), a.holdList("kill-switch", "kill"))
 }
 
@@ -44,9 +44,9 @@ const scoped = " SCOPE [NAME]"
 func scope(_ *cobra.Command, args []string) error {
 	switch {
 	case len(args) == 0 || !slices.Contains(scopes, args[0]):
-		return usageError{fmt.Errorf("say what it is about: fleet, or environment, node, group or resource and its name")}
+		return usageError{fmt.Errorf("specify a scope: fleet, or one of environment, node, group and resource followed by a name")}
 	case (args[0] == "fleet") != (len(args) == 1) || len(args) > 2:
-		return usageError{fmt.Errorf("%s: give %s", strings.Join(args, " "), map[bool]string{true: "no name", false: "one name"}[args[0] == "fleet"])}
+		return usageError{fmt.Errorf("%s: this scope takes %s", strings.Join(args, " "), map[bool]string{true: "no name", false: "one name"}[args[0] == "fleet"])}
 	}
 	return nil
 }
@@ -56,26 +56,26 @@ func named(args []string) string { return strings.Join(args[1:], "") }
 
 // does says what each kind of hold does; docs/operate/modes.md has all of it.
 var does = map[string]string{
-	"maintenance": "Nothing is done about it by itself, nothing is learned from it, and a restart is no failure. What a person began\ngoes on, and more may be begun by hand.",
-	"pause":       "Nothing is begun there by itself, and what was waits where it can still be undone. What a person began goes on, and\nmore may be begun by hand.",
-	"kill":        "Nothing is begun there by itself, and what was is undone where that is still possible. What a person began goes on:\nforestall operation cancel stops it. Services and routes stay as they are.",
+	"maintenance": "Within the scope, Forestall starts no automatic operation and does not treat downtime or restarts as failures.\nManual operations continue, and you can start new ones.",
+	"pause":       "Within the scope, Forestall starts no automatic operation, including failover. Running automatic operations wait,\nunless they are past the point of no return. Manual operations continue, and you can start new ones.",
+	"kill":        "Within the scope, Forestall starts no automatic operation and rolls back running ones where possible. Manual\noperations continue; stop them with forestall operation cancel. Services and routes keep running.",
 }
 
 func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 	var reason string
 	var lasts time.Duration
 	var dry, drain bool
-	c := &cobra.Command{Use: verb + scoped, Short: "Put it in force", Long: does[mode], Example: "  forestall " + noun + " " + verb + " group shop --reason 'release' --for 1h", Args: scope}
-	c.Flags().StringVar(&reason, "reason", "", "why, for those who find it at night; required")
-	c.Flags().DurationVar(&lasts, "for", 0, "how long; default: until lifted")
-	c.Flags().BoolVar(&dry, "dry-run", false, "all checks, no change")
+	c := &cobra.Command{Use: verb + scoped, Short: "Enable this mode for the fleet, an environment, a node, a group or a resource", Long: does[mode], Example: "  forestall " + noun + " " + verb + " group shop --reason 'release' --for 1h", Args: scope}
+	c.Flags().StringVar(&reason, "reason", "", "reason, shown to other operators (required)")
+	c.Flags().DurationVar(&lasts, "for", 0, "duration; default: until disabled")
+	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	if mode == string(forestall.Maintenance) {
-		c.Flags().BoolVar(&drain, "drain", false, "then move all work elsewhere, and wait until that is done")
+		c.Flags().BoolVar(&drain, "drain", false, "also move all active instances out of the scope, and wait for the moves")
 	}
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		kind, name := args[0], named(args)
 		if reason == "" {
-			return usageError{fmt.Errorf("add --reason: who finds it at night must know why")}
+			return usageError{fmt.Errorf("add --reason, so that other operators know why this mode is enabled")}
 		}
 		c, err := a.connect()
 		if err != nil {
@@ -84,12 +84,12 @@ func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 		defer c.Close() //nolint:errcheck // nothing is left to lose
 		ask := ""
 		if disturbs {
-			ask = strings.TrimSpace("stop automation of "+kind+" "+name) + " and undo what it began"
+			ask = strings.TrimSpace("stop automation of "+kind+" "+name) + " and roll back its automatic operations"
 		}
 		if old := a.inForce(cmd.Context(), c, mode, kind, name); old != nil {
 			fmt.Fprintf(a.err, "%s %s by %s %s: %s\n", replaces(dry), mode, old.GetActor(), until(old), old.GetReason())
 			if lasts != 0 && (old.GetUntil() == nil || time.Now().Add(lasts).Before(old.GetUntil().AsTime())) {
-				ask = cmp.Or(ask, "let the "+over(old)+" end") + " sooner than it would, in " + short(lasts)
+				ask = cmp.Or(ask, "make the "+over(old)+" end") + " earlier, in " + short(lasts)
 			}
 		}
 		var moves []*forestallpb.StartOperationRequest
@@ -130,7 +130,7 @@ func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 		if mode != string(forestall.Maintenance) {
 			a.leaves(cmd.Context(), c, kind, name)
 		}
-		return a.move(cmd.Context(), c, moves, "the maintenance is in force; forestall maintenance start "+strings.Join(args, " ")+" --drain moves what is left")
+		return a.move(cmd.Context(), c, moves, "maintenance is enabled; forestall maintenance start "+strings.Join(args, " ")+" --drain moves the remaining groups")
 	}
 	return c
 }
@@ -145,7 +145,7 @@ func (a *app) leaves(ctx context.Context, c *client.Client, scope, name string) 
 		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: name, Running: true})
 		for _, o := range r.GetOperations() {
 			if stop := stops(o); stop != "" && o.GetRequestedBy() != "planner" {
-				fmt.Fprintf(a.err, "%s was begun by %s and goes on; to stop it: %s\n", o.GetId(), o.GetRequestedBy(), stop)
+				fmt.Fprintf(a.err, "%s was started by %s and continues; to cancel it: %s\n", o.GetId(), o.GetRequestedBy(), stop)
 			}
 		}
 		return err
@@ -177,15 +177,15 @@ func (a *app) inForce(ctx context.Context, c *client.Client, mode, scope, name s
 // until is when h ends, in words.
 func until(h *forestallpb.Hold) string {
 	if h.GetUntil() == nil {
-		return "until lifted"
+		return "until disabled"
 	}
 	return "until " + stamp(h.GetUntil())
 }
 
 func (a *app) liftHold(noun, verb, mode string) *cobra.Command {
 	var reason string
-	c := &cobra.Command{Use: verb + scoped, Short: "Lift it", Example: "  forestall " + noun + " " + verb + " group shop", Args: scope}
-	c.Flags().StringVar(&reason, "reason", "by hand", "why, for the audit log")
+	c := &cobra.Command{Use: verb + scoped, Short: "Disable this mode for a scope", Example: "  forestall " + noun + " " + verb + " group shop", Args: scope}
+	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		kind, name := args[0], named(args)
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
@@ -194,7 +194,7 @@ func (a *app) liftHold(noun, verb, mode string) *cobra.Command {
 			} else if err != nil {
 				return err
 			}
-			fmt.Fprintf(a.err, "%s of %s: lifted\n", mode, strings.TrimSpace(kind+" "+name))
+			fmt.Fprintf(a.err, "%s of %s: disabled\n", mode, strings.TrimSpace(kind+" "+name))
 			return nil
 		})
 	}
@@ -203,7 +203,7 @@ func (a *app) liftHold(noun, verb, mode string) *cobra.Command {
 
 func (a *app) holdList(noun, mode string) *cobra.Command {
 	c := &cobra.Command{
-		Use: "list", Short: "List what is in force", Example: "  forestall " + noun + " list",
+		Use: "list", Short: "List the scopes in which this mode is enabled", Example: "  forestall " + noun + " list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.fresh})
@@ -253,7 +253,7 @@ func (a *app) holds(ctx context.Context, c *client.Client) ([]*forestallpb.Hold,
 func drawHolds(w io.Writer, holds []*forestallpb.Hold) {
 	var rows [][]string
 	for _, h := range holds {
-		end := "until lifted"
+		end := "until disabled"
 		if h.GetUntil() != nil {
 			end = stamp(h.GetUntil())
 		}
@@ -279,7 +279,7 @@ func (a *app) storm() *cobra.Command {
 	a.reads(list)
 	var reason string
 	clearing := &cobra.Command{Use: "clear ENVIRONMENT", Short: "End storm mode: predictive moves are allowed again", Example: "  forestall storm clear east --reason 'switch replaced'", Args: cobra.ExactArgs(1)}
-	clearing.Flags().StringVar(&reason, "reason", "by hand", "why, for the audit log")
+	clearing.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	clearing.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if _, err := c.ClearStorm(ctx, &forestallpb.ClearStormRequest{Environment: args[0], Reason: reason, RequestId: rand.Text()}); err != nil {
@@ -289,7 +289,7 @@ func (a *app) storm() *cobra.Command {
 			return nil
 		})
 	}
-	return noun("storm", "Storm mode: too much looks bad at once", "  forestall storm list", list, clearing)
+	return noun("storm", "Manage storm mode, which stops predictive moves when many resources are unhealthy", "  forestall storm list", list, clearing)
 }
 
 func drawStorms(w io.Writer, storms []*forestallpb.Storm) {

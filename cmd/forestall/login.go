@@ -23,9 +23,9 @@ type access struct {
 func (a *app) login() *cobra.Command {
 	return &cobra.Command{
 		Use:   "login FILE",
-		Short: "Get your own certificate by a token that an admin made for you",
-		Long: "FILE has the token; - reads it from standard input. The key is made here and stays here. What is got becomes the current\n" +
-			"context of ~/.config/forestall/config.yaml, and holds for 90 days; using it in the last 30 renews it.",
+		Short: "Exchange a token from an admin for a client certificate",
+		Long: "FILE contains the token; use - for standard input. The private key is generated locally and never sent. The certificate\n" +
+			"becomes the current context in ~/.config/forestall/config.yaml. It is valid for 90 days and is renewed on use in the last 30.",
 		Example: "  forestall --addr 10.0.0.1:7400 login ann.token",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -35,7 +35,7 @@ func (a *app) login() *cobra.Command {
 			}
 			path := client.ContextFile(a.getenv)
 			if path == "" {
-				return usageError{errors.New("no place for a certificate: set HOME or XDG_CONFIG_HOME")}
+				return usageError{errors.New("cannot store the certificate: set HOME or XDG_CONFIG_HOME")}
 			}
 			known, err := client.LoadContext(a.flags, a.context, a.getenv)
 			if err != nil {
@@ -49,11 +49,11 @@ func (a *app) login() *cobra.Command {
 			}
 			for _, name := range []string{client.EnvAddr, client.EnvCACert, client.EnvCert, client.EnvKey, client.EnvContext} {
 				if a.getenv(name) != "" {
-					fmt.Fprintf(a.err, "%s is set, and stands above this: unset it\n", name)
+					fmt.Fprintf(a.err, "%s overrides the new context; unset it\n", name)
 				}
 			}
 			return a.plain(access{Cluster: id.Cluster, Name: id.Name, Access: id.Access, Addresses: own.Addresses}, func(w io.Writer) {
-				fmt.Fprintf(w, "you are %s in %s, with access %s\n", id.Name, id.Cluster, id.Access)
+				fmt.Fprintf(w, "logged in as %s to cluster %s with role %s\n", id.Name, id.Cluster, id.Access)
 			})
 		},
 	}

@@ -1,6 +1,6 @@
-// Command forestall is what people use: it asks and tells the servers what they
-// want, and draws the answers. It decides nothing, keeps no state but a file of
-// contexts, and speaks the same API as everybody else.
+// Command forestall is the command-line client of a Forestall cluster. It calls the
+// public API and prints the responses. Its only local state is a file of connection
+// contexts.
 package main
 
 import (
@@ -88,8 +88,8 @@ func run(ctx context.Context, w world, args []string) int {
 func (a *app) root() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:           "forestall",
-		Short:         "Ask and tell a Forestall cluster",
-		Long:          "Forestall moves availability groups before a failure. This command shows what it sees and\nplans, says why, and takes orders.\n\nExit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 refused by a safety check,\n5 timed out but still running, 6 no leader, or no server answers.",
+		Short:         "Manage a Forestall cluster",
+		Long:          "Forestall keeps services and databases available by moving them before their hosts fail, and by failing over\nwhen they do. Use this command to configure groups, inspect decisions and run manual operations.\n\nCommands that wait give up after 1m without a server, or after 5m without progress. The operation continues.\n\nExit codes: 0 success, 1 failure, 2 invalid usage, 3 not found, 4 refused by a safety check,\n5 timed out but still running, 6 no leader or no server reachable.",
 		Example:       "  forestall status\n  forestall group apply -f shop.yaml\n  forestall explain shop",
 		Version:       version.String(),
 		SilenceUsage:  true,
@@ -98,14 +98,14 @@ func (a *app) root() *cobra.Command {
 	cmd.SetVersionTemplate("{{.Version}}\n")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	f := cmd.PersistentFlags()
-	f.StringVarP(&a.output, "output", "o", "table", "how to write the answer: table, json or yaml")
-	f.DurationVar(&a.timeout, "timeout", 20*time.Second, "deadline of each call; where it is given, also of the wait of a verb that stays")
-	f.BoolVarP(&a.yes, "yes", "y", false, "do not ask before what disturbs or deletes")
-	f.StringVar(&a.context, "context", "", "context of ~/.config/forestall/config.yaml (FORESTALL_CONTEXT)")
-	f.StringSliceVar(&a.flags.Addresses, "addr", nil, "servers, host:port (FORESTALL_ADDR)")
+	f.StringVarP(&a.output, "output", "o", "table", "output format: table, json or yaml")
+	f.DurationVar(&a.timeout, "timeout", 20*time.Second, "timeout per API call; if set, also the total time that a command waits, with or without progress")
+	f.BoolVarP(&a.yes, "yes", "y", false, "skip the confirmation of disruptive or destructive actions")
+	f.StringVar(&a.context, "context", "", "context to use from ~/.config/forestall/config.yaml (FORESTALL_CONTEXT)")
+	f.StringSliceVar(&a.flags.Addresses, "addr", nil, "server addresses, as host:port (FORESTALL_ADDR)")
 	f.StringVar(&a.flags.CACert, "cacert", "", "CA certificate, PEM file (FORESTALL_CACERT)")
-	f.StringVar(&a.flags.Cert, "cert", "", "own certificate, PEM file (FORESTALL_CERT)")
-	f.StringVar(&a.flags.Key, "key", "", "own key, PEM file (FORESTALL_KEY)")
+	f.StringVar(&a.flags.Cert, "cert", "", "client certificate, PEM file (FORESTALL_CERT)")
+	f.StringVar(&a.flags.Key, "key", "", "client private key, PEM file (FORESTALL_KEY)")
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if cmd.Flag("timeout").Changed {
 			a.limit = a.timeout
@@ -116,7 +116,7 @@ func (a *app) root() *cobra.Command {
 		case !slices.Contains([]string{"", "default", "linearizable", "stale"}, a.fresh):
 			return usageError{fmt.Errorf("--consistency %s: use default, linearizable or stale", a.fresh)}
 		case a.timeout <= 0:
-			return usageError{fmt.Errorf("--timeout %s: use a time above 0, such as 20s", a.timeout)}
+			return usageError{fmt.Errorf("--timeout %s: use a positive duration, such as 20s", a.timeout)}
 		}
 		return nil
 	}
@@ -151,7 +151,7 @@ func strict(cmd *cobra.Command) {
 			if s := cmp.Or(meant(cmd, args), strings.Join(cmd.SuggestionsFor(args[0]), " or ")); s != "" {
 				hint = "; did you mean " + s + "?"
 			}
-			return usageError{fmt.Errorf("no verb %q%s", args[0], hint)}
+			return usageError{fmt.Errorf("unknown command %q%s", args[0], hint)}
 		}
 		return
 	}
@@ -191,7 +191,7 @@ func meant(root *cobra.Command, args []string) string {
 // reads gives verbs that only ask the choice of how fresh the answer must be.
 func (a *app) reads(verbs ...*cobra.Command) {
 	for _, c := range verbs {
-		c.Flags().StringVar(&a.fresh, "consistency", "", "how fresh: default, linearizable, or stale, which is what any server last heard and needs no leader")
+		c.Flags().StringVar(&a.fresh, "consistency", "", "read consistency: default, linearizable, or stale (the local state of any server; works without a leader)")
 	}
 }
 
@@ -215,7 +215,7 @@ func (a *app) call(ctx context.Context, fn func(context.Context, *client.Client)
 		return err
 	}
 	if err := a.own.Renew(ctx, c); err != nil {
-		fmt.Fprintf(a.err, "your certificate: %v\n", err)
+		fmt.Fprintf(a.err, "cannot renew your certificate: %v\n", err)
 	}
 	return nil
 }
@@ -231,7 +231,7 @@ func (a *app) connect() (*client.Client, error) {
 		// One line for all attempts; a connection that fails is told at the end.
 		if text := err.Error(); !silent(err) && text != told {
 			told = text
-			fmt.Fprintf(a.err, "trying again: %s\n", text)
+			fmt.Fprintf(a.err, "retrying: %s\n", text)
 		}
 	})
 }

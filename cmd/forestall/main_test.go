@@ -161,44 +161,44 @@ func TestExitCodesAndWhatToTry(t *testing.T) {
 		says  []string
 	}{
 		{args: []string{"group", "list", "--colour"}, code: 2, says: []string{"unknown flag"}},
-		{args: []string{"group", "lsit"}, code: 2, says: []string{`no verb "lsit"`, "did you mean list"}},
+		{args: []string{"group", "lsit"}, code: 2, says: []string{`unknown command "lsit"`, "did you mean list"}},
 		{args: []string{"switchover", "shop"}, code: 2, says: []string{"did you mean forestall group switchover?"}},
 		{args: []string{"get", "groups"}, code: 2, says: []string{"did you mean forestall group list?"}},
 		{args: []string{"describe", "node", "node-1"}, code: 2, says: []string{"did you mean forestall node describe?"}},
-		{args: []string{"list"}, code: 2, says: []string{`no verb "list"`}},
+		{args: []string{"list"}, code: 2, says: []string{`unknown command "list"`}},
 		{args: []string{"group", "standby", "remove", "shop", "shop-west-1", "--from", "shop-west-1", "--yes"}, code: 2, says: []string{"once"}},
 		{args: []string{"node", "describe", "node-9"}, code: 3, says: []string{"try: forestall node list\n"}},
 		{args: []string{"resource", "list", "--node", "node-9"}, code: 3, says: []string{"node-9"}},
 		{args: []string{"group", "switchover", "shop", "--to", "shop-moon-1", "--dry-run"}, code: 3, says: []string{`resource "shop-moon-1" of group shop`}},
 		{args: []string{"group", "switchover", "shop", "--to", "shop-moon-1", "--yes"}, code: 3, says: []string{`resource "shop-moon-1" of group shop`}},
-		{args: []string{"grup"}, code: 2, says: []string{`no verb "grup"`}},
+		{args: []string{"grup"}, code: 2, says: []string{`unknown command "grup"`}},
 		{args: []string{"group", "describe"}, code: 2, says: []string{"accepts 1 arg", "describe GROUP"}},
 		{args: []string{"status", "-o", "xml"}, code: 2, says: []string{"table, json or yaml"}},
 		{args: []string{"status", "extra"}, code: 2},
 		{args: []string{"status", "--timeout", "0s"}, code: 2, says: []string{"--timeout 0s", "20s"}},
 		{args: []string{"plan", "pay", "-f", "testdata/shop.yaml"}, code: 2, says: []string{"one group document"}},
-		{args: []string{"plan", "pay", "-f", "testdata/shop-alone.yaml"}, code: 2, says: []string{"plan of pay", "has group shop"}},
+		{args: []string{"plan", "pay", "-f", "testdata/shop-alone.yaml"}, code: 2, says: []string{"plan pay", "defines group shop"}},
 		{args: []string{"events", "--since", "soon"}, code: 2, says: []string{"--since soon", "10m"}},
-		{args: []string{"events", "--since", "10m", "--after", "3"}, code: 2, says: []string{"stands alone"}},
+		{args: []string{"events", "--since", "10m", "--after", "3"}, code: 2, says: []string{"cannot be combined"}},
 		{args: []string{"group", "release", "shop", "--stop-standbys", "--as-is"}, code: 2, says: []string{"either"}},
 		{args: []string{"group", "apply"}, code: 2, says: []string{"-f FILE"}},
 		{args: []string{"group", "apply", "-f", "none.yaml"}, code: 2, says: []string{"none.yaml"}},
 		{args: []string{"group", "apply", "-f", bad}, code: 2, says: []string{"bad.yaml", "activate", "activte"}},
 		{args: []string{"config", "validate", bad}, code: 2, says: []string{"line 6"}},
 		{args: []string{"config", "schema", "node"}, code: 2},
-		{args: []string{"pause", "on", "--reason", "x"}, code: 2, says: []string{"say what it is about: fleet, or environment"}},
-		{args: []string{"pause", "on", "shop", "--reason", "x"}, code: 2, says: []string{"say what it is about"}},
-		{args: []string{"pause", "on", "group", "--reason", "x"}, code: 2, says: []string{"group: give one name"}},
-		{args: []string{"pause", "on", "fleet", "shop", "--reason", "x"}, code: 2, says: []string{"fleet shop: give no name"}},
-		{args: []string{"maintenance", "start", "group", "shop", "--drain", "--reason", "x"}, code: 2, says: []string{"cannot be moved out of the group shop"}},
-		{args: []string{"maintenance", "start", "nod", "node-1", "--reason", "x"}, code: 2, says: []string{"say what it is about"}},
+		{args: []string{"pause", "on", "--reason", "x"}, code: 2, says: []string{"specify a scope: fleet, or one of environment"}},
+		{args: []string{"pause", "on", "shop", "--reason", "x"}, code: 2, says: []string{"specify a scope"}},
+		{args: []string{"pause", "on", "group", "--reason", "x"}, code: 2, says: []string{"group: this scope takes one name"}},
+		{args: []string{"pause", "on", "fleet", "shop", "--reason", "x"}, code: 2, says: []string{"fleet shop: this scope takes no name"}},
+		{args: []string{"maintenance", "start", "group", "shop", "--drain", "--reason", "x"}, code: 2, says: []string{"does not apply to the group shop"}},
+		{args: []string{"maintenance", "start", "nod", "node-1", "--reason", "x"}, code: 2, says: []string{"specify a scope"}},
 		{args: []string{"pause", "on", "fleet"}, code: 2, says: []string{"--reason"}},
 		{args: []string{"group", "redirect", "shop", "a=x", "--yes"}, code: 2, says: []string{"a=x", "RESOURCE=PERCENT"}},
-		{args: []string{"group", "redirect", "shop", "shop-east-1=60", "--yes"}, code: 2, says: []string{"60 in all", "sum to 100"}},
+		{args: []string{"group", "redirect", "shop", "shop-east-1=60", "--yes"}, code: 2, says: []string{"60 in total", "sum to 100"}},
 		{args: []string{"group", "redirect", "shop", "--yes"}, code: 2, says: []string{"at least 2"}},
 		{args: []string{"group", "redirect", "shop", "shop-east-1=60", "shop-west-1=60", "--yes"}, code: 2, says: []string{"sum to 100"}},
 		{args: []string{"group", "delete", "shop"}, code: 2, says: []string{"--yes"}},
-		{args: []string{"group", "describe", "shoop"}, code: 3, says: []string{`"shoop"`, "try: forestall group list\n", "same answer"}},
+		{args: []string{"group", "describe", "shoop"}, code: 3, says: []string{`"shoop"`, "try: forestall group list\n", "will not help"}},
 		{args: []string{"operation", "show", "op-0"}, code: 3, says: []string{"forestall operation show: operation \"op-0\"", "try: forestall operation list\n"}},
 		{args: []string{"operation", "watch", "op-0"}, code: 3, says: []string{"forestall operation watch: operation \"op-0\"", "try: forestall operation list\n"}},
 		{args: []string{"maintenance", "stop", "node", "node-1"}, code: 3, says: []string{"try: forestall maintenance list\n"}},
@@ -223,9 +223,9 @@ func TestExitCodesAndWhatToTry(t *testing.T) {
 		{args: []string{"pause", "on", "fleet", "--reason", "x"}, setup: func(s *fakeapi.Server) {
 			e := forestall.ErrOutcomeUnknown
 			s.FailNext(e, e, e, e, e)
-		}, code: 5, says: []string{"look first", "after a look"}},
+		}, code: 5, says: []string{"check whether the request took effect", "check first"}},
 		{args: []string{"group", "list"}, setup: func(s *fakeapi.Server) { s.LoseLeader(true) }, code: 6, says: []string{"no leader", "server list", "--consistency stale", "retry: safe"}},
-		{args: []string{"plan", "shop"}, setup: func(s *fakeapi.Server) { s.LoseLeader(true) }, code: 6, says: []string{"see each other\n  retry"}},
+		{args: []string{"plan", "shop"}, setup: func(s *fakeapi.Server) { s.LoseLeader(true) }, code: 6, says: []string{"connected to each other\n  retry"}},
 		{args: []string{"status"}, setup: func(s *fakeapi.Server) { s.LoseLeader(true) }, code: 6, says: []string{"no leader"}},
 		{args: []string{"model", "promote", "a1b2c3d4"}, code: 4, says: []string{"learned/a1b2c3d4", "it takes 20"}},
 		{args: []string{"model", "describe", "x"}, code: 3, says: []string{"try: forestall model list\n"}},
@@ -297,15 +297,15 @@ func TestWhoLooksAtNightFindsWhatWasDoneWhyAndTheWayBack(t *testing.T) {
 			}
 		}
 		cli(t.Context(), s, admin, "", false, "group", "switchover", "shop", "--from", "shop-east-1", "--yes", "--detach", "--reason", "disk looks bad").says(t, 0)
-		look("explain", "stop it    forestall operation cancel op-11")
-		look("describe", "to stop op-11: forestall operation cancel op-11")
-		cli(t.Context(), s, admin, "", false, "kill-switch", "on", "fleet", "--yes", "--reason", "stop").says(t, 0, "op-11 was begun by ada and goes on; to stop it: forestall operation cancel op-11")
+		look("explain", "to cancel     forestall operation cancel op-11")
+		look("describe", "to cancel op-11: forestall operation cancel op-11")
+		cli(t.Context(), s, admin, "", false, "kill-switch", "on", "fleet", "--yes", "--reason", "stop").says(t, 0, "op-11 was started by ada and continues; to cancel it: forestall operation cancel op-11")
 		advance(s, "op-11")
-		back := "to take op-11 back: forestall group standby add shop --environment east, then forestall group switchover shop\n"
+		back := "to revert op-11: forestall group standby add shop --environment east, then forestall group switchover shop\n"
 		look("explain", "op-11      succeeded  0s ago  ada  disk looks bad", back)
 		look("describe", back)
 		s.Put(forestall.Resource{ID: "shop-east-2", Group: "shop", Environment: "east", Role: forestall.RoleStandby, Phase: forestall.Steady})
-		look("describe", "to take op-11 back: forestall group switchover shop --to shop-east-2\n")
+		look("describe", "to revert op-11: forestall group switchover shop --to shop-east-2\n")
 	})
 }
 
@@ -320,7 +320,7 @@ func TestCtrlCLeavesTheOperationRunningAndSaysHowToGoOn(t *testing.T) {
 		if r := <-done; r.code != 5 || !strings.Contains(r.err, "forestall operation watch op-11") || !strings.Contains(r.err, "forestall operation cancel op-11") || r.out != "" {
 			t.Errorf("exit %d: %q %q", r.code, r.out, r.err)
 		}
-		go func() { done <- cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11") }()
+		go func() { done <- cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "2h") }()
 		advance(s, "op-11")
 		if r := <-done; r.code != 0 || !strings.Contains(r.out, "succeeded") || !strings.Contains(r.err, "activate") {
 			t.Errorf("exit %d: %q %q", r.code, r.out, r.err)

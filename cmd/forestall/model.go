@@ -16,16 +16,16 @@ import (
 )
 
 func (a *app) model() *cobra.Command {
-	return noun("model", "Models: which say how likely failures are, how each did here, and which have a say", "  forestall model list",
+	return noun("model", "Inspect, add and promote failure prediction models", "  forestall model list",
 		a.modelList(), a.modelDescribe(), a.modelAdd(),
-		a.modelStand("promote", "Give a model that runs in shadow a say in the Failure Score",
-			"It can make a score that speaks of trouble higher, never begin one. It is refused until the model's\nalarms were right more often here than those of the score that acts; forestall model describe says\nwhat is missing. One that does worse later is demoted by itself.",
-			"its alarms were right", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
+		a.modelStand("promote", "Let a shadow model contribute to the Failure Score",
+			"A promoted model can raise an elevated score, but cannot raise a normal one. Promotion is refused until the model's\npredictions in this cluster are more precise than the active score's; forestall model describe shows what is\nmissing. A model whose precision drops is demoted automatically.",
+			"higher precision", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
 				r, err := c.PromoteModel(ctx, &forestallpb.PromoteModelRequest{Version: version, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 				return r.GetModel(), err
 			}),
-		a.modelStand("demote", "Take that say away, at once", "Its score is still shown, and its alarms are still counted.",
-			"it cries wolf", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
+		a.modelStand("demote", "Return a promoted model to shadow mode", "The model stops contributing to the Failure Score immediately. Its predictions are still shown and rated.",
+			"too many false positives", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
 				r, err := c.DemoteModel(ctx, &forestallpb.DemoteModelRequest{Version: version, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 				return r.GetModel(), err
 			}))
@@ -33,7 +33,7 @@ func (a *app) model() *cobra.Command {
 
 func (a *app) modelList() *cobra.Command {
 	c := &cobra.Command{
-		Use: "list", Short: "List models with how their alarms did", Example: "  forestall model list",
+		Use: "list", Short: "List models with their precision and recall", Example: "  forestall model list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.ListModels(ctx, &forestallpb.ListModelsRequest{Consistency: a.fresh})
@@ -46,7 +46,7 @@ func (a *app) modelList() *cobra.Command {
 						t := m.GetTally()
 						rows = append(rows, []string{m.GetVersion(), m.GetStanding(), age(m.GetSince()), number(t.GetAlarms()), precision(t), recall(t)})
 					}
-					table(w, "MODEL STANDING AGE ALARMS PRECISION FORETOLD", rows)
+					table(w, "MODEL STATUS AGE PREDICTIONS PRECISION RECALL", rows)
 				})
 			})
 		},
@@ -76,8 +76,8 @@ const shownAlarms = 20
 
 func (a *app) modelDescribe() *cobra.Command {
 	c := &cobra.Command{
-		Use: "describe MODEL", Short: "Show how a model did, alarm by alarm, and what it lacks", Example: "  forestall model describe ed23e62e", Args: cobra.ExactArgs(1),
-		Long: "Shows the newest alarms of a model, and the failures that it did not foretell. Mark those that were\nright or wrong for a reason that Forestall cannot see: forestall operation mark ALARM false.",
+		Use: "describe MODEL", Short: "Show a model's predictions and its eligibility for promotion", Example: "  forestall model describe ed23e62e", Args: cobra.ExactArgs(1),
+		Long: "Shows a model's latest positive predictions (alarms) and the failures that it missed. To correct a label, run\nforestall operation mark ALARM true|false.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.GetModel(ctx, &forestallpb.GetModelRequest{Version: args[0], Consistency: a.fresh})
@@ -97,7 +97,7 @@ func (a *app) modelDescribe() *cobra.Command {
 					}
 					if len(rows) > 0 {
 						fmt.Fprintln(w)
-						table(w, "ALARM RAISED BY OUTCOME WHY", rows)
+						table(w, "ALARM RAISED BY OUTCOME REASON", rows)
 					}
 				})
 			})
@@ -115,12 +115,12 @@ func drawModel(w io.Writer, m *forestallpb.Model) {
 	}
 	over := ""
 	if p := m.GetMerit(); p != nil {
-		over = fmt.Sprintf("its newest %d alarms are right less often than %.1f %%", forestall.EnoughAlarms, float64(p.GetBar())/10)
+		over = fmt.Sprintf("the precision of its latest %d predictions falls below %.1f %%", forestall.EnoughAlarms, float64(p.GetBar())/10)
 	}
-	alarms := fmt.Sprintf("%d: %d true, %d false, %d open, %d that nobody can know", t.GetAlarms(), t.GetTrue(), t.GetFalse(), t.GetOpen(), t.GetAlarms()-t.GetTrue()-t.GetFalse()-t.GetOpen())
-	facts(w, "model", m.GetVersion(), "standing", standing, "learned from", m.GetTrained(), "came with", m.GetOrigin(), "runs here for", age(m.GetSince()),
-		"alarms", alarms, "precision", precision(t), "foretold", recall(t),
-		"beside it", beside(m), "to be promoted", m.GetLacks(), "demoted if", over)
+	alarms := fmt.Sprintf("%d: %d true, %d false, %d open, %d unverifiable", t.GetAlarms(), t.GetTrue(), t.GetFalse(), t.GetOpen(), t.GetAlarms()-t.GetTrue()-t.GetFalse()-t.GetOpen())
+	facts(w, "model", m.GetVersion(), "status", standing, "trained on", m.GetTrained(), "origin", m.GetOrigin(), "age", age(m.GetSince()),
+		"predictions", alarms, "precision", precision(t), "recall", recall(t),
+		"compared with", beside(m), "promotion blocked", m.GetLacks(), "demoted if", over)
 }
 
 // beside is how the model that makes the score did meanwhile.
@@ -128,7 +128,7 @@ func beside(m *forestallpb.Model) string {
 	if m.GetStanding() == string(forestall.Acts) || m.GetActing().GetAlarms() == 0 {
 		return ""
 	}
-	out := fmt.Sprintf("the score that acts: %d alarms", m.GetActing().GetAlarms())
+	out := fmt.Sprintf("the active score: %d predictions", m.GetActing().GetAlarms())
 	for _, more := range []string{precision(m.GetActing()), recall(m.GetActing())} {
 		if more != "" {
 			out += ", " + more
@@ -141,11 +141,11 @@ func (a *app) modelAdd() *cobra.Command {
 	var why string
 	var dry bool
 	c := &cobra.Command{
-		Use: "add FILE", Short: "Bring a model that was learned elsewhere, to run in shadow", Example: "  forestall model add ours.json.gz --reason 'learned from last year'", Args: cobra.ExactArgs(1),
-		Long: "Takes what forestall backtest --train wrote. Nothing is decided by it until somebody promotes it.",
+		Use: "add FILE", Short: "Add a trained model in shadow mode", Example: "  forestall model add ours.json.gz --reason 'trained on last year'", Args: cobra.ExactArgs(1),
+		Long: "FILE is the output of forestall backtest --train. The model affects no decision until you promote it.",
 	}
-	c.Flags().StringVar(&why, "reason", "by hand", "why, for the audit log")
-	c.Flags().BoolVar(&dry, "dry-run", false, "all checks, no change")
+	c.Flags().StringVar(&why, "reason", "manual request", "reason to record in the audit log")
+	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		file, err := os.ReadFile(args[0])
 		if err != nil {
@@ -176,8 +176,8 @@ func (a *app) modelStand(verb, short, long, reason string, do func(ctx context.C
 	var why string
 	var dry bool
 	c := &cobra.Command{Use: verb + " MODEL", Short: short, Long: long, Example: "  forestall model " + verb + " ed23e62e --reason '" + reason + "'", Args: cobra.ExactArgs(1)}
-	c.Flags().StringVar(&why, "reason", "by hand", "why, for the audit log")
-	c.Flags().BoolVar(&dry, "dry-run", false, "all checks, no change")
+	c.Flags().StringVar(&why, "reason", "manual request", "reason to record in the audit log")
+	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			m, err := do(ctx, c, args[0], why, dry)

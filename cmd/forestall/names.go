@@ -115,7 +115,7 @@ func list(ctx context.Context, c *client.Client, noun string) (names []cobra.Com
 		return names, pages(func(token string) (string, error) {
 			r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token})
 			for _, g := range r.GetGroups() {
-				add(g.GetSpec().GetId(), g.GetSpec().GetKind()+" at home in "+g.GetSpec().GetHome())
+				add(g.GetSpec().GetId(), g.GetSpec().GetKind()+", home "+g.GetSpec().GetHome())
 			}
 			return r.GetNextPageToken(), err
 		})

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io"
 
@@ -15,13 +14,13 @@ import (
 )
 
 func (a *app) operation() *cobra.Command {
-	return noun("operation", "Operations: look, approve, cancel, say whether they were right", "  forestall operation list --running",
+	return noun("operation", "Inspect, approve, cancel and label operations", "  forestall operation list --running",
 		a.operationList(), a.operationShow(), a.operationWatch(),
-		a.operationDo("approve", "Let a proposed operation run", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
+		a.operationDo("approve", "Approve a proposed operation", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
 			r, err := c.ApproveOperation(ctx, &forestallpb.ApproveOperationRequest{Id: id, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 			return r.GetOperation(), err
 		}),
-		a.operationDo("cancel", "Stop an operation and undo it; refused past the point of no return", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
+		a.operationDo("cancel", "Cancel an operation and roll it back; refused after the point of no return", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
 			r, err := c.CancelOperation(ctx, &forestallpb.CancelOperationRequest{Id: id, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 			return r.GetOperation(), err
 		}),
@@ -36,12 +35,12 @@ func (a *app) operationMark() *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{
-		Use: "mark OPERATION|DECISION|ALARM true|false|unknown", Short: "Say whether the failure that it foretold was real",
-		Long:    "Marks an operation, a recommendation by its decision (forestall explain GROUP has the id), or an alarm\n(forestall model describe MODEL). Models are judged by it, and your word stands above what Forestall saw itself.",
+		Use: "mark OPERATION|DECISION|ALARM true|false|unknown", Short: "Record whether a predicted failure was real",
+		Long:    "Labels an operation, a recommendation (by the decision ID from forestall explain GROUP) or a prediction (by the ID\nfrom forestall model describe MODEL). Labels are used to rate models. Yours overrides the automatic one.",
 		Example: "  forestall operation mark op-7 false --reason 'a backup ran'", Args: cobra.ExactArgs(2),
 	}
-	c.Flags().StringVar(&reason, "reason", "by hand", "why, for the audit log")
-	c.Flags().BoolVar(&dry, "dry-run", false, "all checks, no change")
+	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
+	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		label, ok := truths[args[1]]
 		if !ok {
@@ -73,10 +72,10 @@ func (a *app) operationList() *cobra.Command {
 	var watch, running bool
 	var group string
 	c := &cobra.Command{Use: "list", Short: "List operations, newest first", Example: "  forestall operation list --running --watch"}
-	c.Flags().BoolVarP(&watch, "watch", "w", false, "show again when something changes")
+	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	a.reads(c)
-	c.Flags().BoolVar(&running, "running", false, "only those that have not ended")
-	c.Flags().StringVar(&group, "group", "", "only of this `GROUP`")
+	c.Flags().BoolVar(&running, "running", false, "show only unfinished operations")
+	c.Flags().StringVar(&group, "group", "", "show only this `GROUP`")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		return a.watched(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
 			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Running: running, Consistency: a.fresh})
@@ -110,10 +109,10 @@ func (a *app) operationShow() *cobra.Command {
 				return a.show(r, func(w io.Writer) {
 					drawOperation(w, r.GetOperation())
 					if r.GetWaiting() != "" {
-						fmt.Fprintf(w, "waits for: %s\n", r.GetWaiting())
+						fmt.Fprintf(w, "waiting: %s\n", r.GetWaiting())
 					}
 					if d := r.GetDecision(); d != nil {
-						fmt.Fprintln(w, "\ndecided so")
+						fmt.Fprintln(w, "\ndecision")
 						a.drawDecision(w, d)
 					}
 				})
@@ -126,7 +125,7 @@ func (a *app) operationShow() *cobra.Command {
 
 func (a *app) operationWatch() *cobra.Command {
 	return &cobra.Command{
-		Use: "watch OPERATION", Short: "Stay with an operation to its end; Ctrl-C leaves it running", Example: "  forestall operation watch op-7", Args: cobra.ExactArgs(1),
+		Use: "watch OPERATION", Short: "Follow an operation until it finishes; Ctrl-C leaves it running", Example: "  forestall operation watch op-7", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.connect()
 			if err != nil {
@@ -142,8 +141,8 @@ func (a *app) operationDo(verb, short string, do func(ctx context.Context, c *cl
 	var reason string
 	var dry bool
 	c := &cobra.Command{Use: verb + " OPERATION", Short: short, Example: "  forestall operation " + verb + " op-7 --reason 'agreed with the on-call'", Args: cobra.ExactArgs(1)}
-	c.Flags().StringVar(&reason, "reason", "by hand", "why, for the audit log")
-	c.Flags().BoolVar(&dry, "dry-run", false, "all checks and the guards of its decision, no change")
+	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
+	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request and show the guards without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			o, err := do(ctx, c, args[0], reason, dry)
@@ -159,7 +158,7 @@ func (a *app) operationDo(verb, short string, do func(ctx context.Context, c *cl
 			return a.show(o, func(w io.Writer) {
 				drawOperation(w, o)
 				if d := shown.GetDecision(); d != nil {
-					fmt.Fprintln(w, "\ndecided so")
+					fmt.Fprintln(w, "\ndecision")
 					a.drawDecision(w, d)
 				}
 				if dry {
@@ -181,11 +180,11 @@ func drawOperation(w io.Writer, o *forestallpb.Operation) {
 func drawFacts(w io.Writer, o *forestallpb.Operation) {
 	back := ""
 	if o.GetNoReturn() && o.GetEndedAt() == nil {
-		back = "past the point of no return: it goes forward only"
+		back = "past the point of no return; it can no longer be rolled back"
 	}
 	facts(w, "operation", o.GetId(), "kind", o.GetKind(), "group", o.GetGroup(), "from", o.GetSource(), "to", o.GetDestination(),
-		"state", o.GetState(), "because", o.GetReason(), "asked by", o.GetRequestedBy(), "approved by", o.GetApprovedBy(), "epoch", number(o.GetEpoch()),
-		"", back, "stop it", stops(o), "let it begin", when(o.GetState() == string(forestall.AwaitingApproval), "forestall operation approve "+o.GetId()),
+		"state", o.GetState(), "reason", o.GetReason(), "requested by", o.GetRequestedBy(), "approved by", o.GetApprovedBy(), "epoch", number(o.GetEpoch()),
+		"", back, "to cancel", stops(o), "to approve", when(o.GetState() == string(forestall.AwaitingApproval), "forestall operation approve "+o.GetId()),
 		"error", o.GetError(), "outcome", became(o.GetOutcome()))
 }
 
@@ -221,71 +220,18 @@ func stepLine(s *forestallpb.StepRecord) string {
 	return line
 }
 
-// errEnded ends a watch whose operation has ended.
-var errEnded = errors.New("ended")
-
-// attach stays with an operation to its end: steps to stderr as they end, the
-// operation itself to stdout. When ctx ends before, the operation goes on.
+// attach follows an operation and prints its result. It returns an error unless the
+// operation succeeded. If ctx ends first, the operation continues.
 func (a *app) attach(ctx context.Context, c *client.Client, id string) error {
-	var last *forestallpb.Operation
-	waits, told := "", 0
-	look := func(ctx context.Context) error {
-		err := a.once(ctx, func(ctx context.Context) error {
-			r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id})
-			if err == nil {
-				last, waits = r.GetOperation(), r.GetWaiting()
-			}
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		for ; told < len(last.GetSteps()) && last.GetSteps()[told].GetEnded() != nil; told++ {
-			fmt.Fprintln(a.err, stepLine(last.GetSteps()[told]))
-		}
-		if forestall.OperationState(last.GetState()).Final() {
-			return errEnded
-		}
-		return nil
-	}
-	waiting := ctx
-	if a.limit > 0 {
-		var cancel context.CancelFunc
-		waiting, cancel = context.WithTimeout(ctx, a.limit)
-		defer cancel()
-	}
-	err := look(waiting)
-	if err == nil {
-		// From where the look was or before, so that nothing falls between.
-		err = c.Follow(waiting, client.Watching{After: before(last), Group: last.GetGroup(), Lost: a.lost}, func(m *forestallpb.WatchResponse) error {
-			a.found()
-			if e := m.GetEvent(); e != nil && e.GetOperation() != id {
-				return nil
-			}
-			return look(waiting)
-		})
-	}
-	if err != nil && waiting.Err() != nil && ctx.Err() == nil { // what it waits for now, and not at the last event
-		err = look(ctx)
-	}
-	resume := "forestall operation watch " + id
-	switch {
-	case errors.Is(err, errEnded):
-	case ctx.Err() != nil:
-		return runningError{what: "operation " + id + " goes on without this command", resume: resume, stop: stops(last)}
-	case waiting.Err() != nil:
-		if waits == "" {
-			waits = "the end of step " + last.GetStep()
-		}
-		return runningError{what: fmt.Sprintf("operation %s has not ended after %s: it waits for %s; it goes on without this command", id, short(a.limit), waits), resume: resume, stop: stops(last)}
-	default:
+	last, err := a.follow(ctx, c, id)
+	if err != nil {
 		return err
 	}
 	if err := a.show(last, func(w io.Writer) { drawFacts(w, last) }); err != nil { // its steps were told as they ended
 		return err
 	}
 	if s := forestall.OperationState(last.GetState()); s != forestall.Succeeded {
-		return fmt.Errorf("operation %s: it ended %s: %s", id, s, last.GetError())
+		return fmt.Errorf("operation %s did not succeed (%s): %s", id, s, last.GetError())
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ func TestADryRunOfAnOrderThatWouldBeRefusedShowsTheGuardsAndExitsAsTheOrderDoes(
 			s := shop(t)
 			s.Put(forestall.Resource{ID: "shop-west-1", Group: "shop", Role: forestall.RoleNone, Phase: forestall.Steady})
 			dry := cli(t.Context(), s, admin, "", false, append(order, "--dry-run")...)
-			dry.says(t, 4, "it would be refused", "guard destination")
+			dry.says(t, 4, "the request would be refused", "guard destination")
 			if !strings.Contains(dry.out, "✗ destination") || !strings.Contains(dry.out, "nothing was started") {
 				t.Errorf("%v: %s", order, dry.out)
 			}
@@ -59,10 +59,10 @@ func TestTheQuestionComesAfterWhatTheOrderOverrides(t *testing.T) {
 		s := shop(t)
 		s.Overrides(forestall.Guard{Name: "cool-down", Value: "moved 12m ago", Limit: "1h", Lifts: "overridden by ada: by hand"})
 		r := cli(t.Context(), s, admin, "n\n", true, "group", "switchover", "shop")
-		r.says(t, 1, "✗ overrides cool-down: moved 12m ago (limit 1h)\nstart a switchover of group shop? [y/N] ")
+		r.says(t, 1, "✗ overrides cool-down: moved 12m ago (required: 1h)\nstart a switchover of group shop? [y/N] ")
 		s.Put(forestall.Resource{ID: "shop-west-1", Group: "shop", Role: forestall.RoleNone, Phase: forestall.Steady})
 		r = cli(t.Context(), s, admin, "y\n", true, "group", "switchover", "shop", "--from", "shop-east-1")
-		r.says(t, 4, "it would be refused", "try: forestall group switchover shop --from shop-east-1 --dry-run")
+		r.says(t, 4, "the request would be refused", "try: forestall group switchover shop --from shop-east-1 --dry-run")
 		if strings.Contains(r.err, "[y/N]") {
 			t.Errorf("it asked about what cannot be: %s", r.err)
 		}
@@ -78,17 +78,17 @@ func TestTheWaitForAnOperationEndsWithTheTimeoutThatIsGiven(t *testing.T) {
 		}()
 		time.Sleep(time.Second)
 		s.Waits("op-11", "the agent of node-1")
-		(<-done).says(t, 5, "op-11 has not ended after 10s: it waits for the agent of node-1", "go on watching: forestall operation watch op-11")
+		(<-done).says(t, 5, "op-11 has not finished after 10s", "claim: the agent of node-1", "to keep watching: forestall operation watch op-11")
 		cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "1m").says(t, 5, "after 1m")
 		s.Waits("op-11", "")
-		cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "1s").says(t, 5, "the end of step claim")
-		go func() { done <- cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11") }()
-		time.Sleep(time.Hour) // without one it stays as long as it takes
+		cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "1s").says(t, 5, "claim: in progress")
+		go func() { done <- cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "2h") }()
+		time.Sleep(time.Hour) // an explicit timeout replaces the limit on progress
 		advance(s, "op-11")
 		(<-done).says(t, 0)
 	})
 	synctest.Test(t, func(t *testing.T) {
-		cli(t.Context(), shop(t), admin, "", false, "group", "delete", "shop", "--stop", "--yes", "--timeout", "5s").says(t, 5, "not gone after 5s", "shop-east-1 is Degraded")
+		cli(t.Context(), shop(t), admin, "", false, "group", "delete", "shop", "--stop", "--yes", "--timeout", "5s").says(t, 5, "not deleted after 5s", "shop-east-1 is Degraded")
 	})
 }
 
@@ -101,10 +101,10 @@ func TestASecondHoldSaysWhatItReplacesAndAsksBeforeItEndsSooner(t *testing.T) {
 		pause("", false, "--for", "1h").says(t, 0)
 		pause("", false, "--for", "2h").says(t, 0, "replaces pause by ada until 2000-01-01T01:00:00Z: again\n")
 		pause("", false, "--for", "1h", "--dry-run").says(t, 0, "would replace pause by ada until 2000-01-01T02:00:00Z")
-		pause("n\n", true, "--for", "1h").says(t, 1, "let the pause of group shop end sooner than it would, in 1h? [y/N]")
+		pause("n\n", true, "--for", "1h").says(t, 1, "make the pause of group shop end earlier, in 1h? [y/N]")
 		pause("", false, "--for", "1h").says(t, 2, "add --yes")
 		pause("", false).says(t, 0, "replaces pause") // until lifted is longer than any
-		pause("y\n", true, "--for", "3h").says(t, 0, "until lifted", "? [y/N]")
+		pause("y\n", true, "--for", "3h").says(t, 0, "until disabled", "? [y/N]")
 		if n := len(s.Writes()); n != 5 {
 			t.Errorf("%d writes", n)
 		}
@@ -149,7 +149,7 @@ func TestARecommendationComesWithItsCommand(t *testing.T) {
 			c.d.ID, c.d.Group, c.d.Class = "d-9", "shop", "recommend-"+string(c.d.Operation)
 			s.Put(c.d)
 			r := cli(t.Context(), s, admin, "", false, "explain", "shop")
-			if r.says(t, 0); !strings.Contains(r.out, "do it: "+c.want+"\n") {
+			if r.says(t, 0); !strings.Contains(r.out, "to do this, run: "+c.want+"\n") {
 				t.Error(r.out)
 			}
 			words := strings.Fields(c.want)[1:]
@@ -161,7 +161,7 @@ func TestARecommendationComesWithItsCommand(t *testing.T) {
 func TestWhoRemovesANodeReadsWhatGoesWithIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
-		cli(t.Context(), s, admin, "n\n", true, "node", "remove", "node-1").says(t, 1, "remove node node-1: forgotten with it: shop-east-1 of shop (Degraded)? [y/N]")
+		cli(t.Context(), s, admin, "n\n", true, "node", "remove", "node-1").says(t, 1, "remove node node-1 and the records of its resources: shop-east-1 of shop (Degraded)? [y/N]")
 		r := cli(t.Context(), s, admin, "", false, "resource", "list", "--node", "node-1")
 		if r.says(t, 0); !strings.Contains(r.out, "shop-east-1") || strings.Contains(r.out, "shop-west-1") {
 			t.Error(r.out)
@@ -223,7 +223,7 @@ func TestAWatchThatIsCutOffSaysSoOnce(t *testing.T) {
 		s.LoseLeader(false)
 		time.Sleep(time.Minute)
 		cancel()
-		if r := <-done; strings.Count(r.err, "connection lost") != 1 || strings.Count(r.err, "resumed after ") != 1 {
+		if r := <-done; strings.Count(r.err, "connection lost") != 1 || strings.Count(r.err, "reconnected after ") != 1 {
 			t.Error(r.err)
 		}
 	})
@@ -264,7 +264,7 @@ func TestMaintenanceMovesTheWorkAwayWhenItIsAskedTo(t *testing.T) {
 		cli(t.Context(), s, admin, "", false, "maintenance", "start", "node", "node-2", "--reason", "x", "--drain").says(t, 0)
 		s.Put(forestall.Resource{ID: "shop-west-1", Group: "shop", Role: forestall.RoleNone, Phase: forestall.Steady})
 		n := len(written(s))
-		cli(t.Context(), s, admin, "", false, "maintenance", "start", "node", "node-1", "--reason", "x", "--drain", "--yes").says(t, 4, "shop-east-1 of group shop: it has no standby elsewhere", "try: forestall group standby add")
+		cli(t.Context(), s, admin, "", false, "maintenance", "start", "node", "node-1", "--reason", "x", "--drain", "--yes").says(t, 4, "shop-east-1 of group shop: it has no standby elsewhere", "try: add a standby with forestall group standby add")
 		if len(written(s)) != n {
 			t.Error("it was put in force all the same")
 		}

@@ -49,7 +49,7 @@ func (a *app) show(m proto.Message, draw func(io.Writer)) error {
 	}
 	var b bytes.Buffer // protojson varies its spaces on purpose
 	if err := json.Indent(&b, data, "", "  "); err != nil {
-		return fmt.Errorf("write the answer: %w", err)
+		return fmt.Errorf("format the response: %w", err)
 	}
 	_, err = fmt.Fprintln(a.out, b.String())
 	return err
@@ -60,7 +60,7 @@ func (a *app) show(m proto.Message, draw func(io.Writer)) error {
 func object(m proto.Message) ([]byte, error) {
 	data, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
 	if err != nil {
-		return nil, fmt.Errorf("write the answer: %w", err)
+		return nil, fmt.Errorf("format the response: %w", err)
 	}
 	var empty []string
 	r := m.ProtoReflect()
@@ -98,7 +98,7 @@ func (a *app) changes(text string) error {
 func (a *app) yaml(data []byte) error {
 	text, err := yaml.JSONToYAML(data)
 	if err != nil {
-		return fmt.Errorf("write the answer: %w", err)
+		return fmt.Errorf("format the response: %w", err)
 	}
 	_, err = fmt.Fprintf(a.out, "---\n%s", text)
 	return err
@@ -115,7 +115,7 @@ func (a *app) line(m proto.Message) error {
 	}
 	var b bytes.Buffer
 	if err := json.Compact(&b, data); err != nil {
-		return fmt.Errorf("write the answer: %w", err)
+		return fmt.Errorf("format the response: %w", err)
 	}
 	_, err = fmt.Fprintln(a.out, b.String())
 	return err
@@ -220,14 +220,14 @@ func pause(ctx context.Context, d time.Duration) {
 // lost tells once that a watch hears nothing; found counts.
 func (a *app) lost(err error) {
 	if a.losses++; a.losses == 1 {
-		fmt.Fprintf(a.err, "connection lost, resuming: %v\n", err)
+		fmt.Fprintf(a.err, "connection lost, reconnecting: %v\n", err)
 	}
 }
 
 // found tells that a watch goes on.
 func (a *app) found() {
 	if a.losses > 1 {
-		fmt.Fprintf(a.err, "resumed after %d attempts\n", a.losses)
+		fmt.Fprintf(a.err, "reconnected after %d attempts\n", a.losses)
 	}
 	a.losses = 0
 }

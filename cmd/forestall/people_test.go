@@ -67,7 +67,7 @@ func TestAWaitingApplyEndsWhenTheGroupIsServed(t *testing.T) {
 		if took := time.Since(began); r.code != 0 || took < 50*time.Second || took > 60*time.Second {
 			t.Errorf("exit %d after %s: %s", r.code, took, r.err)
 		}
-		for _, want := range []string{"0 of 1 instances Active", "shop-1 is provisioning: not ready yet", "node node-2 does not offer its route: address in use", "no leader"} {
+		for _, want := range []string{"0 of 1 instances Active", "shop-1 is provisioning: not ready yet", "node node-2 cannot serve the route: address in use", "no leader"} {
 			if strings.Count(r.err, want) == 0 {
 				t.Errorf("progress does not say %q: %s", want, r.err)
 			}
@@ -83,24 +83,24 @@ func TestAWaitThatIsOverSaysWhatIsMissing(t *testing.T) {
 		code   int
 		says   []string
 	}{
-		{"nothing was started", func(*fakeapi.Server) {}, nil, 5, []string{"not served after 2m", "group shop: 0 of 1 instances Active", "the planner has not looked yet", "group describe shop --watch"}},
+		{"nothing was started", func(*fakeapi.Server) {}, nil, 5, []string{"not ready after 2m", "group shop: 0 of 1 instances Active", "the planner has not evaluated the group yet", "group describe shop --watch"}},
 		{"placed in vain", func(s *fakeapi.Server) {
 			s.Put(forestall.Operation{ID: "op-1", Kind: forestall.PreProvision, Group: "shop", State: forestall.FailedOperation, Error: "exec /bin/shop: no such file"})
-		}, []string{"--timeout", "40s"}, 5, []string{"not served after 40s", "pre-provision failed: exec /bin/shop: no such file"}},
+		}, []string{"--timeout", "40s"}, 5, []string{"not ready after 40s", "pre-provision failed: exec /bin/shop: no such file"}},
 		{"not routed", func(s *fakeapi.Server) {
 			g, res := served(true)
 			g.Route = forestall.Route{}
 			s.Put(g, res)
-		}, []string{"--timeout", "10s"}, 5, []string{"no route leads to it"}},
+		}, []string{"--timeout", "10s"}, 5, []string{"the route has no endpoint"}},
 		{"not offered", func(s *fakeapi.Server) {
 			g, res := served(true)
 			s.Put(g, res)
-		}, []string{"--timeout", "10s"}, 5, []string{"not yet offered by node-2"}},
+		}, []string{"--timeout", "10s"}, 5, []string{"not yet served by node-2"}},
 		{"observed only", func(s *fakeapi.Server) {
 			g, _ := served(true)
 			g.Spec.Policy.Autonomy = forestall.Observe
 			s.Put(g)
-		}, nil, 4, []string{"group shop is in observe", "policy.autonomy"}},
+		}, nil, 4, []string{"group shop has autonomy observe", "policy.autonomy"}},
 		{"gone meanwhile", func(s *fakeapi.Server) { s.Gone("shop") }, nil, 3, []string{`group "shop"`}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -135,7 +135,7 @@ func TestAGroupIsStoppedOrReleasedAsAsked(t *testing.T) {
 		}
 		time.Sleep(time.Minute) // as long as it takes
 		s.Gone("shop")
-		if r := <-done; r.code != 0 || r.out != "group shop deleted\n127.0.0.1:7000 is no longer offered\n" || !strings.Contains(r.err, "shop-east-1 is Degraded; shop-west-1 is Standby") {
+		if r := <-done; r.code != 0 || r.out != "group shop deleted\n127.0.0.1:7000 is no longer served\n" || !strings.Contains(r.err, "shop-east-1 is Degraded; shop-west-1 is Standby") {
 			t.Errorf("exit %d: %q %s", r.code, r.out, r.err)
 		}
 		s = shop(t)
@@ -146,7 +146,7 @@ func TestAGroupIsStoppedOrReleasedAsAsked(t *testing.T) {
 		go func() { done <- cli(ctx, s, admin, "", false, "group", "delete", "shop", "--stop", "--yes") }()
 		time.Sleep(time.Second)
 		cancel()
-		if r := <-done; r.code != 5 || !strings.Contains(r.err, "goes on without this command") {
+		if r := <-done; r.code != 5 || !strings.Contains(r.err, "continues in the background") {
 			t.Errorf("exit %d: %s", r.code, r.err)
 		}
 	})
@@ -271,14 +271,14 @@ func TestServersThatAreNotThereAreNamedOnceWithTheRemedy(t *testing.T) {
 		code int
 		want string
 	}{
-		{"read", refused, []string{"group", "list"}, 6, "forestall group list: no server answers at 10.0.0.1:7400, 10.0.0.2:7400: connection refused\n" +
-			"  try: check that the servers run, and --addr (FORESTALL_ADDR); where it names a certificate: --cacert, --cert, --key\n  retry: safe, nothing was done\n"},
-		{"write", refused, []string{"pause", "on", "fleet", "--reason", "x"}, 6, "forestall pause on: no server answers at 10.0.0.1:7400, 10.0.0.2:7400: connection refused\n" +
-			"  try: check that the servers run, and --addr (FORESTALL_ADDR); where it names a certificate: --cacert, --cert, --key\n  retry: only after a look: it may have been done\n"},
-		{"slow read", silence, []string{"status", "--timeout", "2s"}, 6, "forestall status: no answer within 2s from 10.0.0.1:7400, 10.0.0.2:7400\n" +
-			"  try: check that the servers run, and --addr (FORESTALL_ADDR); where it names a certificate: --cacert, --cert, --key\n  retry: safe, nothing was done\n"},
-		{"slow write", silence, []string{"pause", "off", "fleet", "--timeout", "2s"}, 5, "forestall pause off: no answer within 2s from 10.0.0.1:7400, 10.0.0.2:7400\n" +
-			"  try: look first whether it was done: forestall operation list, forestall events\n  retry: only after a look: it may have been done\n"},
+		{"read", refused, []string{"group", "list"}, 6, "forestall group list: cannot reach a server at 10.0.0.1:7400, 10.0.0.2:7400: connection refused\n" +
+			"  try: check that the servers are running and that --addr (FORESTALL_ADDR) is correct; for certificate errors, check --cacert, --cert and --key\n  retry: safe, nothing was done\n"},
+		{"write", refused, []string{"pause", "on", "fleet", "--reason", "x"}, 6, "forestall pause on: cannot reach a server at 10.0.0.1:7400, 10.0.0.2:7400: connection refused\n" +
+			"  try: check that the servers are running and that --addr (FORESTALL_ADDR) is correct; for certificate errors, check --cacert, --cert and --key\n  retry: check first; the request may have taken effect\n"},
+		{"slow read", silence, []string{"status", "--timeout", "2s"}, 6, "forestall status: no response within 2s from 10.0.0.1:7400, 10.0.0.2:7400\n" +
+			"  try: check that the servers are running and that --addr (FORESTALL_ADDR) is correct; for certificate errors, check --cacert, --cert and --key\n  retry: safe, nothing was done\n"},
+		{"slow write", silence, []string{"pause", "off", "fleet", "--timeout", "2s"}, 5, "forestall pause off: no response within 2s from 10.0.0.1:7400, 10.0.0.2:7400\n" +
+			"  try: check whether the request took effect: forestall operation list, forestall events\n  retry: check first; the request may have taken effect\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -295,7 +295,7 @@ func TestAnElectionIsToldInOneLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.LoseLeader(true)
-		if r := cli(t.Context(), s, admin, "", false, "group", "list"); r.code != 6 || strings.Count(r.err, "trying again") != 1 {
+		if r := cli(t.Context(), s, admin, "", false, "group", "list"); r.code != 6 || strings.Count(r.err, "retrying") != 1 {
 			t.Errorf("exit %d: %s", r.code, r.err)
 		}
 	})
@@ -356,7 +356,7 @@ func TestAFileThatFailsHalfwaySaysWhatWasDone(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		r := cli(t.Context(), fakeapi.Serve(t), admin, "", false, "group", "apply", "-f", file)
-		want := "forestall group apply: home: moon: name an environment that exists\n  applied: environment east, group a\n  failed: group b\n  left alone: group c\n"
+		want := "forestall group apply: home: moon: name an environment that exists\n  applied: environment east, group a\n  failed: group b\n  skipped: group c\n"
 		if r.code != 2 || r.err != want {
 			t.Errorf("exit %d: %s", r.code, cmp.Diff(want, r.err))
 		}
@@ -368,7 +368,7 @@ func TestTheShellCompletesWhatIsThere(t *testing.T) {
 		line []string
 		want string
 	}{
-		{[]string{"group", "describe", ""}, "shop\tservice at home in east"},
+		{[]string{"group", "describe", ""}, "shop\tservice, home east"},
 		{[]string{"explain", ""}, "shop\t"},
 		{[]string{"plan", ""}, "shop\t"},
 		{[]string{"group", "switchover", "shop", "--to", ""}, "shop-west-1\tStandby in west"},

@@ -17,7 +17,7 @@ import (
 )
 
 func (a *app) environment() *cobra.Command {
-	return noun("environment", "Environments: where resources run", "  forestall environment list",
+	return noun("environment", "Manage environments, such as datacenters or zones", "  forestall environment list",
 		a.environmentList(), a.environmentApply(), a.environmentDelete())
 }
 
@@ -33,7 +33,7 @@ func (a *app) environmentList() *cobra.Command {
 				return a.show(r, func(w io.Writer) {
 					var rows [][]string
 					for _, e := range r.GetEnvironments() {
-						capacity := "by nodes"
+						capacity := "node slots"
 						if e.GetCapacity() > 0 {
 							capacity = number(e.GetCapacity())
 						}
@@ -53,20 +53,20 @@ func (a *app) environmentApply() *cobra.Command {
 	var dry bool
 	var e forestallpb.Environment
 	c := &cobra.Command{
-		Use: "apply [ENVIRONMENT]", Short: "Declare an environment, by flags or from a file", Example: "  forestall environment apply west --failure-domain eu,west --capacity 8 --hourly-cost 0.12", Args: cobra.MaximumNArgs(1),
+		Use: "apply [ENVIRONMENT]", Short: "Create or update an environment, from flags or a file", Example: "  forestall environment apply west --failure-domain eu,west --capacity 8 --hourly-cost 0.12", Args: cobra.MaximumNArgs(1),
 	}
 	f := c.Flags()
-	f.StringVarP(&file, "filename", "f", "", "file with environments; - is standard input")
-	f.StringSliceVar(&e.FailureDomain, "failure-domain", nil, "path from large to small: region,site,rack")
-	f.Int32Var(&e.Capacity, "capacity", 0, "resources it may hold; 0: as many as its nodes say")
-	f.Float64Var(&e.HourlyCost, "hourly-cost", 0, "of one resource")
-	f.BoolVar(&dry, "dry-run", false, "all checks, no change")
+	f.StringVarP(&file, "filename", "f", "", "YAML file with environments; - for standard input")
+	f.StringSliceVar(&e.FailureDomain, "failure-domain", nil, "failure domain, from largest to smallest: region,site,rack")
+	f.Int32Var(&e.Capacity, "capacity", 0, "maximum number of resources; 0 means the sum of its nodes' slots")
+	f.Float64Var(&e.HourlyCost, "hourly-cost", 0, "hourly cost of one resource")
+	f.BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if file != "" && len(args) == 0 {
 			return a.applyFile(cmd.Context(), file, dry, 0)
 		}
 		if file != "" || len(args) == 0 {
-			return usageError{fmt.Errorf("give either ENVIRONMENT with flags, or -f FILE")}
+			return usageError{fmt.Errorf("specify either ENVIRONMENT with flags, or -f FILE")}
 		}
 		e.Id = args[0]
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error { return a.applyEnvironment(ctx, c, &e, dry) })
@@ -75,7 +75,7 @@ func (a *app) environmentApply() *cobra.Command {
 }
 
 func (a *app) environmentDelete() *cobra.Command {
-	return a.remove("delete", "environment", "Forget an environment that no node or group names", "west", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
+	return a.remove("delete", "environment", "Delete an environment that no node or group uses", "west", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
 		_, err := c.DeleteEnvironment(ctx, &forestallpb.DeleteEnvironmentRequest{Id: id, RequestId: rand.Text()})
 		return err
 	})
@@ -86,7 +86,7 @@ func (a *app) environmentDelete() *cobra.Command {
 func (a *app) remove(verb, noun, short, example string, costs func(ctx context.Context, c *client.Client, id string) (string, error), do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
 	var reason string
 	c := &cobra.Command{Use: verb + " " + strings.ToUpper(noun), Short: short, Example: "  forestall " + noun + " " + verb + " " + example, Args: cobra.ExactArgs(1)}
-	c.Flags().StringVar(&reason, "reason", "by hand", "why, for the audit log")
+	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		with := ""
 		if costs != nil && a.asks && !a.yes {
@@ -113,7 +113,7 @@ func (a *app) remove(verb, noun, short, example string, costs func(ctx context.C
 
 func (a *app) node() *cobra.Command {
 	list := &cobra.Command{
-		Use: "list", Short: "List nodes with what is seen of their agents", Example: "  forestall node list",
+		Use: "list", Short: "List nodes and the status of their agents", Example: "  forestall node list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.ListNodes(ctx, &forestallpb.ListNodesRequest{Consistency: a.fresh})
@@ -139,18 +139,18 @@ func (a *app) node() *cobra.Command {
 	}
 	a.reads(list)
 	var lost bool
-	remove := a.remove("remove", "node", "Forget a node that holds nothing or is gone; its certificate is void", "node-3", casualties, func(ctx context.Context, c *client.Client, id, reason string) error {
+	remove := a.remove("remove", "node", "Remove an empty or lost node and revoke its certificate", "node-3", casualties, func(ctx context.Context, c *client.Client, id, reason string) error {
 		_, err := c.RemoveNode(ctx, &forestallpb.RemoveNodeRequest{Id: id, Reason: reason, RequestId: rand.Text(), Lost: lost})
 		return err
 	})
-	remove.Flags().BoolVar(&lost, "lost", false, "its host is lost, on your word: whatever others see of what was on it")
-	return noun("node", "Nodes: hosts with an agent", "  forestall node list", list, a.nodeDescribe(), remove, a.nodeWaive())
+	remove.Flags().BoolVar(&lost, "lost", false, "confirm that the host is permanently lost, even if its resources still appear reachable")
+	return noun("node", "Manage nodes, the hosts that run an agent", "  forestall node list", list, a.nodeDescribe(), remove, a.nodeWaive())
 }
 
 func (a *app) nodeDescribe() *cobra.Command {
 	var watch bool
-	c := &cobra.Command{Use: "describe NODE", Short: "Show a node: what is on it, what holds for it, what its router offers", Example: "  forestall node describe node-3", Args: cobra.ExactArgs(1)}
-	c.Flags().BoolVarP(&watch, "watch", "w", false, "show again when something changes")
+	c := &cobra.Command{Use: "describe NODE", Short: "Show a node's resources, routes and maintenance status", Example: "  forestall node describe node-3", Args: cobra.ExactArgs(1)}
+	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	a.reads(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.watched(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
@@ -168,12 +168,12 @@ func (a *app) drawNode(w io.Writer, r *forestallpb.GetNodeResponse) {
 	n := r.GetNode()
 	facts(w, "node", n.GetId(), "environment", n.GetEnvironment(), "address", n.GetAddress(), "slots", fmt.Sprintf("%d, of which %d used", n.GetSlots(), len(r.GetResources())),
 		"alive", yesNo(n.GetAlive()), "connected", measured(n.Connected, yesNo), "reported", ago(n.GetLastReport()), "joined", stamp(n.GetJoinedAt()), "version", n.GetVersion(),
-		"silent", when(n.Connected != nil && !n.GetConnected(), "its agent does not report: what is shown of it is how it was"), "offers", strings.Join(r.GetOffers(), ", "))
+		"warning", when(n.Connected != nil && !n.GetConnected(), "the agent is not reporting; this is its last known state"), "routes", strings.Join(r.GetOffers(), ", "))
 	for _, f := range n.GetRouteFaults() {
-		fmt.Fprintf(w, "%s it does not offer the route of %s: %s\n", a.mark(false), f.GetGroup(), f.GetError())
+		fmt.Fprintf(w, "%s cannot serve the route of %s: %s\n", a.mark(false), f.GetGroup(), f.GetError())
 	}
 	if len(r.GetHolds()) > 0 {
-		fmt.Fprintln(w, "\nholds")
+		fmt.Fprintln(w, "\nautomation suspended")
 		drawHolds(w, r.GetHolds())
 	}
 	if len(r.GetResources()) > 0 {
@@ -192,7 +192,7 @@ func casualties(ctx context.Context, c *client.Client, id string) (string, error
 	for _, x := range r.GetResources() {
 		lost = append(lost, fmt.Sprintf("%s of %s (%s)", x.GetId(), x.GetGroup(), x.GetState()))
 	}
-	return ": forgotten with it: " + strings.Join(lost, ", "), nil
+	return " and the records of its resources: " + strings.Join(lost, ", "), nil
 }
 
 // nodeNotes is what else there is to know about n at a glance.
@@ -204,7 +204,7 @@ func nodeNotes(n *forestallpb.Node, holds []*forestallpb.Hold) string {
 		notes = append(notes, over(h))
 	}
 	for _, f := range n.GetRouteFaults() {
-		notes = append(notes, fmt.Sprintf("does not offer %s: %s", f.GetGroup(), f.GetError()))
+		notes = append(notes, fmt.Sprintf("cannot serve %s: %s", f.GetGroup(), f.GetError()))
 	}
 	return strings.Join(notes, "; ")
 }
@@ -223,11 +223,11 @@ func (a *app) server() *cobra.Command {
 		},
 	}
 	var to, reason string
-	transfer := &cobra.Command{Use: "transfer", Short: "Hand the leadership to another server", Example: "  forestall server transfer --to server-2"}
-	transfer.Flags().StringVar(&to, "to", "", "`SERVER` that is to lead; default: any that is caught up")
-	transfer.Flags().StringVar(&reason, "reason", "by hand", "why, for the audit log")
+	transfer := &cobra.Command{Use: "transfer", Short: "Transfer leadership to another server", Example: "  forestall server transfer --to server-2"}
+	transfer.Flags().StringVar(&to, "to", "", "`SERVER` to make the leader; default: any server that is caught up")
+	transfer.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	transfer.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := a.confirm("hand the leadership to " + cmp.Or(to, "another server")); err != nil {
+		if err := a.confirm("transfer leadership to " + cmp.Or(to, "another server")); err != nil {
 			return err
 		}
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
@@ -235,11 +235,11 @@ func (a *app) server() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { fmt.Fprintf(w, "%s leads\n", r.GetLeader()) })
+			return a.show(r, func(w io.Writer) { fmt.Fprintf(w, "%s is the leader\n", r.GetLeader()) })
 		})
 	}
-	return noun("server", "Servers: the control plane's own members", "  forestall server list", list, transfer,
-		a.remove("remove", "server", "Take a server out of the Raft configuration", "server-3", nil, func(ctx context.Context, c *client.Client, id, reason string) error {
+	return noun("server", "Manage the control plane's servers", "  forestall server list", list, transfer,
+		a.remove("remove", "server", "Remove a server from the Raft configuration", "server-3", nil, func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.RemoveServer(ctx, &forestallpb.RemoveServerRequest{Id: id, Reason: reason})
 			return err
 		}))
@@ -286,9 +286,9 @@ func (a *app) resource() *cobra.Command {
 	var group, node string
 	list := &cobra.Command{Use: "list", Short: "List resources", Example: "  forestall resource list --group shop\n  forestall resource list --node node-1"}
 	a.reads(list)
-	list.Flags().StringVar(&node, "node", "", "only those on this `NODE`")
-	list.Flags().BoolVarP(&watch, "watch", "w", false, "show again when something changes")
-	list.Flags().StringVar(&group, "group", "", "only of this `GROUP`")
+	list.Flags().StringVar(&node, "node", "", "show only resources on this `NODE`")
+	list.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
+	list.Flags().StringVar(&group, "group", "", "show only this `GROUP`")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
 		return a.watched(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
 			all := &forestallpb.ListResourcesResponse{}
@@ -308,13 +308,13 @@ func (a *app) resource() *cobra.Command {
 			return a.show(all, func(w io.Writer) { drawResources(w, all.GetResources()) })
 		})
 	}
-	return noun("resource", "Resources: instances of a group's workload", "  forestall resource list", list, a.resourceDescribe())
+	return noun("resource", "Inspect resources, the instances of a group", "  forestall resource list", list, a.resourceDescribe())
 }
 
 func (a *app) resourceDescribe() *cobra.Command {
 	var watch bool
-	c := &cobra.Command{Use: "describe RESOURCE", Short: "Show a resource: score, evidence, what its agent sees", Example: "  forestall resource describe shop-east-1 --watch", Args: cobra.ExactArgs(1)}
-	c.Flags().BoolVarP(&watch, "watch", "w", false, "show again when something changes")
+	c := &cobra.Command{Use: "describe RESOURCE", Short: "Show a resource's status, Failure Score and evidence", Example: "  forestall resource describe shop-east-1 --watch", Args: cobra.ExactArgs(1)}
+	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	a.reads(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.watched(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
@@ -333,10 +333,12 @@ func drawResource(w io.Writer, r *forestallpb.GetResourceResponse) {
 	facts(w, "resource", s.GetId(), "group", s.GetGroup(), "state", s.GetState(), "role", s.GetRole(), "tier", s.GetTier(), "health", s.GetHealth(), "phase", s.GetPhase(),
 		"reason", s.GetReason(), "environment", s.GetEnvironment(), "node", s.GetNode(), "address", s.GetAddress(), "release", s.GetArtifact(), "epoch", number(s.GetEpoch()),
 		"claimed by", s.GetClaim(), "proven ready", ago(s.GetReadyAt()), "restarts", when(s.GetRestarts() > 0, number(s.GetRestarts())),
-		"not eligible", when(s.GetHoldDownUntil() != nil, "until "+stamp(s.GetHoldDownUntil())))
+		"hold-down", when(s.GetHoldDownUntil() != nil, "until "+stamp(s.GetHoldDownUntil())))
 	if o := r.GetObserved(); o != nil {
-		fmt.Fprintf(w, "\nits agent, %s: running %s, %s, ready %s\n", ago(o.GetAt()), o.GetRunning(), counted(o.GetPids(), "process"), strings.TrimSpace(yesNo(o.GetReady())+" "+o.GetReadyWhy()))
+		fmt.Fprintf(w, "\nagent report, %s: running %s, %s, ready %s\n", ago(o.GetAt()), o.GetRunning(), counted(o.GetPids(), "process"), strings.TrimSpace(yesNo(o.GetReady())+" "+o.GetReadyWhy()))
 	}
+	drawReplication(w, s)
+	drawPending(w, s)
 	if r.GetScore() != nil {
 		fmt.Fprintln(w)
 		drawScore(w, r.GetScore())

@@ -17,17 +17,17 @@ import (
 )
 
 func (a *app) rollout() *cobra.Command {
-	return noun("rollout", "Bring another release, step by step, judged beside the old one", "  forestall rollout start shop --artifact /opt/shop/1.4 --steps 1,5,25,50,100",
+	return noun("rollout", "Deploy a new release gradually, with canary analysis", "  forestall rollout start shop --artifact /opt/shop/1.4 --steps 1,5,25,50,100",
 		a.rolloutStart(), a.rolloutStatus(),
-		a.rolloutDo("pause", "Keep a rollout where it is", func(ctx context.Context, c *client.Client, id, reason string) error {
+		a.rolloutDo("pause", "Pause a rollout at its current step", func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.PauseOperation(ctx, &forestallpb.PauseOperationRequest{Id: id, Reason: reason})
 			return err
 		}),
-		a.rolloutDo("promote", "Let a rollout go on that is paused, or whose next step waits for a person or a window", func(ctx context.Context, c *client.Client, id, reason string) error {
+		a.rolloutDo("promote", "Resume a rollout that is paused, or waiting for approval or a time window", func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.ApproveOperation(ctx, &forestallpb.ApproveOperationRequest{Id: id, Reason: reason})
 			return err
 		}),
-		a.rolloutDo("abort", "Give the old release its work back, and end the new one", func(ctx context.Context, c *client.Client, id, reason string) error {
+		a.rolloutDo("abort", "Return all traffic to the old release and stop the new one", func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.CancelOperation(ctx, &forestallpb.CancelOperationRequest{Id: id, Reason: reason})
 			return err
 		}),
@@ -41,22 +41,22 @@ func (a *app) rolloutStart() *cobra.Command {
 	var steps, approve []int32
 	var windows []string
 	spec := &forestallpb.RolloutSpec{}
-	c := &cobra.Command{Use: "start GROUP", Short: "Start a rollout and stay with it to its end; Ctrl-C leaves it running", Args: cobra.ExactArgs(1)}
+	c := &cobra.Command{Use: "start GROUP", Short: "Start a rollout and follow it; Ctrl-C leaves it running", Args: cobra.ExactArgs(1)}
 	c.Example = "  forestall rollout start shop --artifact /opt/shop/1.4 --steps 1,5,25,50,100 --approve 25"
 	f := c.Flags()
-	f.StringVar(&spec.Artifact, "artifact", "", "the release: what ${artifact} in process.command stands for")
-	f.Int32SliceVar(&steps, "steps", []int32{1, 5, 25, 50, 100}, "`PERCENTAGES` of the old release's work, rising to 100")
-	f.DurationVar(&soak, "soak", time.Minute, "how long each step lasts at least; without a verdict it lasts up to a minute more than twice that")
-	f.DurationVar(&mirror, "mirror", 0, "how long, before the first step, the new release gets copies of reads, whose answers nobody gets; for groups with listen.protocol http")
+	f.StringVar(&spec.Artifact, "artifact", "", "release to deploy; replaces ${artifact} in process.command")
+	f.Int32SliceVar(&steps, "steps", []int32{1, 5, 25, 50, 100}, "`PERCENTAGES` of the old instance's traffic to shift at each step, increasing to 100")
+	f.DurationVar(&soak, "soak", time.Minute, "minimum duration of each step; an inconclusive step lasts up to twice this, plus one minute")
+	f.DurationVar(&mirror, "mirror", 0, "how long to mirror read requests to the new release before the first step; requires listen.protocol http")
 	f.Int32SliceVar(&approve, "approve", nil, "`PERCENTAGES` of steps that wait for forestall rollout promote")
-	f.StringArrayVar(&windows, "window", nil, "`TIME` of each week, in UTC, in which steps after the first begin by themselves, such as 'mon,tue,wed 09:00-16:00'; may be repeated; default: always")
-	f.StringVar(&spec.Gate, "gate", "", "`URL` that steps after the first wait for, until it answers with a status of 2xx; asked by the new release's host")
-	f.BoolVar(&spec.Baseline, "baseline", false, "compare it with a new copy of the old release, which begins with it on another host and has as much work up to 50 %; takes a further free slot")
-	f.StringVar(&o.from, "from", "", "`RESOURCE` to replace; default: the one that carries the work")
-	f.StringVar(&o.environment, "environment", "", "`ENVIRONMENT` of the new release; default: that of the old one")
-	f.StringVar(&o.reason, "reason", "by hand", "why, for the audit log")
-	f.BoolVar(&o.dry, "dry-run", false, "show every guard, start nothing; exit code 4 where it would be refused")
-	f.BoolVar(&o.detach, "detach", false, "do not wait for the end")
+	f.StringArrayVar(&windows, "window", nil, "weekly `TIME` window (UTC) in which steps after the first may start, such as 'mon,tue,wed 09:00-16:00'; repeatable; default: always")
+	f.StringVar(&spec.Gate, "gate", "", "`URL` that must return a 2xx status before each step after the first; requested from the new release's host")
+	f.BoolVar(&spec.Baseline, "baseline", false, "compare with a fresh instance of the old release on another host, which gets equal traffic up to 50 %; needs one more free slot")
+	f.StringVar(&o.from, "from", "", "`RESOURCE` to replace; default: the active instance")
+	f.StringVar(&o.environment, "environment", "", "`ENVIRONMENT` of the new release; default: the same as the old one")
+	f.StringVar(&o.reason, "reason", "manual request", "reason to record in the audit log")
+	f.BoolVar(&o.dry, "dry-run", false, "show the guards without starting anything; exit code 4 if the operation would be refused")
+	f.BoolVar(&o.detach, "detach", false, "return without waiting for completion")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		spec.Steps, spec.Approve, spec.Soak, spec.Windows = steps, approve, durationpb.New(soak), nil
 		if mirror != 0 {
@@ -65,7 +65,7 @@ func (a *app) rolloutStart() *cobra.Command {
 		for _, w := range windows {
 			spec.Windows = append(spec.Windows, window(w))
 		}
-		o.asks = fmt.Sprintf("bring release %s to group %s", spec.GetArtifact(), args[0])
+		o.asks = fmt.Sprintf("deploy release %s to group %s", spec.GetArtifact(), args[0])
 		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Rollout: spec})
 	}
 	return c
@@ -87,14 +87,14 @@ func window(s string) *forestallpb.Window {
 
 func (a *app) rolloutUndo() *cobra.Command {
 	var o order
-	c := &cobra.Command{Use: "undo GROUP", Short: "Go back at once to the release before, while its copy is kept", Example: "  forestall rollout undo shop --reason 'orders are missing'", Args: cobra.ExactArgs(1)}
+	c := &cobra.Command{Use: "undo GROUP", Short: "Roll back to the previous release, if its instance is still in quarantine", Example: "  forestall rollout undo shop --reason 'orders are missing'", Args: cobra.ExactArgs(1)}
 	f := c.Flags()
-	f.StringVar(&o.to, "to", "", "`RESOURCE` that is kept in quarantine; default: the one that had the work before")
-	f.StringVar(&o.reason, "reason", "by hand", "why, for the audit log")
-	f.BoolVar(&o.dry, "dry-run", false, "show every guard, start nothing; exit code 4 where it would be refused")
-	f.BoolVar(&o.detach, "detach", false, "do not wait for the end")
+	f.StringVar(&o.to, "to", "", "quarantined `RESOURCE` to roll back to; default: the previously active one")
+	f.StringVar(&o.reason, "reason", "manual request", "reason to record in the audit log")
+	f.BoolVar(&o.dry, "dry-run", false, "show the guards without starting anything; exit code 4 if the operation would be refused")
+	f.BoolVar(&o.detach, "detach", false, "return without waiting for completion")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		o.asks = "take back the newest rollout of group " + args[0]
+		o.asks = "roll back the latest rollout of group " + args[0]
 		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Undo: true})
 	}
 	return c
@@ -102,8 +102,8 @@ func (a *app) rolloutUndo() *cobra.Command {
 
 func (a *app) rolloutStatus() *cobra.Command {
 	var watch bool
-	c := &cobra.Command{Use: "status GROUP", Short: "Show the newest rollout of a group, its steps and verdicts", Example: "  forestall rollout status shop --watch", Args: cobra.ExactArgs(1)}
-	c.Flags().BoolVarP(&watch, "watch", "w", false, "show again when something changes")
+	c := &cobra.Command{Use: "status GROUP", Short: "Show a group's latest rollout with its steps and verdicts", Example: "  forestall rollout status shop --watch", Args: cobra.ExactArgs(1)}
+	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	a.reads(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.watched(cmd.Context(), watch, args[0], func(ctx context.Context, c *client.Client) error {
@@ -136,20 +136,20 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 	}
 	drawOperation(w, shown)
 	if r.GetWaiting() != "" {
-		fmt.Fprintf(w, "waits for: %s\n", r.GetWaiting())
+		fmt.Fprintf(w, "waiting: %s\n", r.GetWaiting())
 	}
 	release := map[string]string{}
 	for _, m := range g.GetResources() {
 		release[m.GetId()] = m.GetArtifact()
 	}
-	fmt.Fprintln(w, "\nwork")
+	fmt.Fprintln(w, "\ntraffic")
 	var rows [][]string
 	for _, e := range g.GetRoute().GetEndpoints() {
-		rows = append(rows, []string{"  " + e.GetResource(), release[e.GetResource()], bar(float64(e.GetWeight())), number(e.GetWeight()) + " %", when(e.GetDraining(), "draining") + when(e.GetMirror(), "copies of reads")})
+		rows = append(rows, []string{"  " + e.GetResource(), release[e.GetResource()], bar(float64(e.GetWeight())), number(e.GetWeight()) + " %", when(e.GetDraining(), "draining") + when(e.GetMirror(), "mirrored requests")})
 	}
 	table(w, "", rows)
 	if m := release[o.GetSource()]; o.GetState() == string(forestall.Succeeded) && m != "" {
-		fmt.Fprintf(w, "\nthe way back: forestall rollout undo %s, as long as %s of %s is kept\nnow write process.artifact: %s into the group's file\n", o.GetGroup(), o.GetSource(), m, o.GetRollout().GetArtifact())
+		fmt.Fprintf(w, "\nto roll back: forestall rollout undo %s (possible while %s, release %s, is in quarantine)\nnow set process.artifact: %s in the group spec\n", o.GetGroup(), o.GetSource(), m, o.GetRollout().GetArtifact())
 	}
 }
 
@@ -169,7 +169,7 @@ func baseline(o *forestallpb.Operation, g *forestallpb.Group) string {
 		}
 		return said
 	}
-	return o.GetBaseline() + when(o.GetBaseline() != "", ", which is removed by now")
+	return o.GetBaseline() + when(o.GetBaseline() != "", " (removed)")
 }
 
 // rollouts of a group, newest first.
@@ -194,7 +194,7 @@ func (a *app) newestRollout(ctx context.Context, c *client.Client, group string)
 	}
 	if len(all) == 0 {
 		if err = exists(ctx, c, group); err == nil {
-			err = fmt.Errorf("rollout of group %s: %w: none is kept; start one: forestall rollout start %s --artifact RELEASE", group, forestall.ErrUnknown, group)
+			err = fmt.Errorf("rollout of group %s: %w: none is recorded; to start one: forestall rollout start %s --artifact RELEASE", group, forestall.ErrUnknown, group)
 		}
 		return "", err
 	}
@@ -205,7 +205,7 @@ func (a *app) newestRollout(ctx context.Context, c *client.Client, group string)
 func (a *app) rolloutDo(verb, short string, do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
 	var reason string
 	c := &cobra.Command{Use: verb + " GROUP", Short: short, Example: "  forestall rollout " + verb + " shop --reason 'agreed with the on-call'", Args: cobra.ExactArgs(1)}
-	c.Flags().StringVar(&reason, "reason", "by hand", "why, for the audit log")
+	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			id, err := a.newestRollout(ctx, c, args[0])

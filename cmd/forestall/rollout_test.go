@@ -16,14 +16,14 @@ func TestARolloutIsStartedLookedAtPausedPromotedAndAborted(t *testing.T) {
 		do := func(verb string, more ...string) result {
 			return cli(t.Context(), s, admin, "", false, append([]string{"rollout", verb, "shop"}, more...)...)
 		}
-		do("status").says(t, 3, "none is kept; start one: forestall rollout start shop")
+		do("status").says(t, 3, "none is recorded; to start one: forestall rollout start shop")
 		do("start", "--yes").says(t, 2, "rollout.artifact")
 		do("start", "--artifact", "v2", "--steps", "60,100", "--yes").says(t, 2, "rollout.steps: [60 100]: ")
 		do("start", "--artifact", "v2", "--window", "monday 9-16", "--yes").says(t, 2, "rollout.windows[0].days: monday: ", "rollout.windows[0].start: 9: ")
 		do("start", "--artifact", "v2", "--gate", "gate.example", "--yes").says(t, 2, "rollout.gate: gate.example: ")
 		do("start", "--artifact", "v2", "--yes", "--detach").says(t, 0)
 		s.Waits("op-11", "soak at 5 %: 3s of 1m0s")
-		if r := do("status"); !strings.Contains(r.out, "1 5 25 50 100 %") || !strings.Contains(r.out, "release  v2\n") || !strings.Contains(r.out, "waits for: soak at 5 %") {
+		if r := do("status"); !strings.Contains(r.out, "1 5 25 50 100 %") || !strings.Contains(r.out, "release  v2\n") || !strings.Contains(r.out, "waiting: soak at 5 %") {
 			t.Errorf("exit %d: %s%s", r.code, r.out, r.err)
 		}
 		for _, c := range []struct{ verb, want string }{{"pause", "pause"}, {"promote", "resume"}, {"abort", string(forestall.Cancelled)}} {
@@ -58,7 +58,7 @@ func TestTheStatusOfARolloutSaysHowItsBaselineIs(t *testing.T) {
 		"baseline  shop-4-base of v1 on e3, failed: it is gone\n":    {Resources: []*forestallpb.Resource{{Id: "shop-4-base", Artifact: "v1", Node: "e3", Health: "failed", Phase: "baseline", Reason: "it is gone"}}},
 		"baseline  shop-4-base of v1 on e3, healthy\n":               {Resources: []*forestallpb.Resource{copied}},
 		"baseline  shop-4-base of v1 on e3, unknown, provisioning\n": {Resources: []*forestallpb.Resource{{Id: "shop-4-base", Artifact: "v1", Node: "e3", Health: "unknown", Phase: "provisioning"}}},
-		"baseline  shop-4-base, which is removed by now\n":           {},
+		"baseline  shop-4-base (removed)\n":           {},
 	} {
 		var out strings.Builder
 		if drawRollout(&out, r, g); !strings.Contains(out.String(), want) {

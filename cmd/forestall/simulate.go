@@ -34,19 +34,19 @@ func (a *app) simulate() *cobra.Command {
 		kinds = append(kinds, fmt.Sprintf("  %-17s %s", x.Kind, x.Means))
 	}
 	c := &cobra.Command{
-		Use: "simulate -f FILE", Short: "Try a group's policy against fault, in fake time",
-		Long: "Runs the group of FILE as three servers and some agents would, with the very planner, operations and leases that\nlead a cluster, and lets one fault after the other befall it. With --years it lives that long, and each fault comes\nabout once a month, at any time. It needs no server and changes nothing.\n\n" +
-			"Databases of driver postgres only; the routers are not played, so callers wait a little longer than it says. The\nstandbys that the file asks for are there when a fault comes, whoever had to buy them.\n\nFaults:\n" +
-			strings.Join(kinds, "\n") + "\n\nExit codes: 0 the group gets over all of it by itself, 4 it waits for a person or for the fault's end.",
+		Use: "simulate -f FILE", Short: "Test a group's policy against simulated faults",
+		Long: "Simulates the group in FILE with three servers and their agents, using the real planner, operations and leases, and\ninjects one fault at a time. With --years, each fault occurs at random about once a month for that long.\nThe command needs no cluster and changes nothing.\n\n" +
+			"Only the postgres driver is supported. Routers are not simulated, so real clients wait slightly longer. The standbys\nin the spec exist before each fault, even if an operator would have to add them.\n\nFaults:\n" +
+			strings.Join(kinds, "\n") + "\n\nExit codes: 0 if the group recovers from every fault automatically, 4 if it needs an operator or stays down during a fault.",
 		Example: "  forestall simulate -f orders.yaml\n  forestall simulate -f orders.yaml --inject power-cut,island --runs 50 -o json\n  forestall simulate -f orders.yaml --inject fail:east-1\n  forestall simulate -f orders.yaml --years 10",
 	}
 	f := c.Flags()
-	f.StringVarP(&file, "filename", "f", "", "file with the group; - is standard input")
-	f.StringSliceVar(&inject, "inject", nil, "which faults, as FAULT, FAULT:NODE, or fail:NODE for a loss of power; nodes are called ENVIRONMENT-1 and so on; default all, of the writer's node")
-	f.IntVar(&nodes, "nodes", 2, "nodes in each environment that the group names, 1 to 20; a failure must be seen from two others (policy.on_failure.observers)")
-	f.IntVar(&runs, "runs", 10, "how often each fault comes, 1 to 1000")
-	f.IntVar(&years, "years", 0, "let it live for so many years instead, 1 to 100; a person looks half an hour after each fault, and does what is recommended")
-	f.Uint64Var(&seed, "seed", 1, "the same seed gives the same answer")
+	f.StringVarP(&file, "filename", "f", "", "file with the group spec; - for standard input")
+	f.StringSliceVar(&inject, "inject", nil, "faults to inject, as FAULT, FAULT:NODE, or fail:NODE for a power loss; nodes are named ENVIRONMENT-1 and so on; default: every fault, on the primary's node")
+	f.IntVar(&nodes, "nodes", 2, "nodes per environment, 1 to 20")
+	f.IntVar(&runs, "runs", 10, "runs per fault, 1 to 1000")
+	f.IntVar(&years, "years", 0, "simulate this many years instead, 1 to 100; an operator follows the recommendation 30 minutes after each fault")
+	f.Uint64Var(&seed, "seed", 1, "random seed; the same seed gives the same result")
 	f.DurationVar(&ttl, "lease-ttl", 4*time.Second, "lease_ttl of the servers, 1s to 1m")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch {
@@ -75,7 +75,7 @@ func (a *app) simulate() *cobra.Command {
 				continue
 			}
 			if doc.Group.Postgres == nil {
-				fmt.Fprintf(a.err, "%s is left out: groups of driver %s cannot be simulated yet\n", doc.Group.ID, doc.Group.Driver)
+				fmt.Fprintf(a.err, "skipping %s: driver %s cannot be simulated yet\n", doc.Group.ID, doc.Group.Driver)
 				continue
 			}
 			s, err := a.simulateOne(cmd.Context(), *doc.Group, sim.Question{Runs: runs, Seed: seed, LeaseTTL: ttl, Kinds: faults(inject)}, places, nodes, years)
@@ -92,10 +92,10 @@ func (a *app) simulate() *cobra.Command {
 		}
 		for _, s := range out {
 			if s.Life != nil && s.Life.Helped > 0 {
-				return notAlone(fmt.Sprintf("%s needed a person after %d of %d faults: %s", s.Group, s.Life.Helped, s.Life.Faults, s.Life.Why))
+				return notAlone(fmt.Sprintf("%s needed an operator after %d of %d faults: %s", s.Group, s.Life.Helped, s.Life.Faults, s.Life.Why))
 			}
 			if i := slices.IndexFunc(s.Answers, func(x sim.Answer) bool { return !x.ByItself() }); i >= 0 {
-				return notAlone(fmt.Sprintf("%s does not get over this by itself: %s", s.Group, s.Answers[i].Means))
+				return notAlone(fmt.Sprintf("%s does not recover automatically from this fault: %s", s.Group, s.Answers[i].Means))
 			}
 		}
 		return nil
@@ -157,7 +157,7 @@ func (a *app) simulateOne(ctx context.Context, spec forestall.GroupSpec, q sim.Q
 func paused(d forestall.Duration, waited bool) string {
 	switch {
 	case waited:
-		return "until over"
+		return "whole fault"
 	case d.D() < 150*time.Millisecond:
 		return "none"
 	}
@@ -171,7 +171,7 @@ func drawSimulated(w io.Writer, all []simulated) {
 		}
 		if l := s.Life; l != nil {
 			fmt.Fprintf(w, "%s in %d years, with each fault about once a month\n", s.Group, l.Years)
-			table(w, "FAULTS MOVED UNAVAILABLE LONGEST AVAILABLE LOST PERSON", [][]string{{
+			table(w, "FAULTS MOVED UNAVAILABLE LONGEST AVAILABLE LOST MANUAL", [][]string{{
 				fmt.Sprint(l.Faults), fmt.Sprint(l.Moved), l.Unavailable.String(), l.Longest.String(), fmt.Sprintf("%.4f %%", l.Available()), fmt.Sprint(l.Lost), counted(l.Helped, "time"),
 			}})
 			fmt.Fprintln(w)
@@ -179,12 +179,12 @@ func drawSimulated(w io.Writer, all []simulated) {
 			for _, x := range l.Shares {
 				rows = append(rows, []string{x.Means, fmt.Sprint(x.Times), fmt.Sprint(x.Moved), x.Unavailable.String(), x.Longest.String(), fmt.Sprint(x.Lost), fmt.Sprint(x.Helped)})
 			}
-			table(w, "FAULT TIMES MOVED UNAVAILABLE LONGEST LOST PERSON", rows)
+			table(w, "FAULT TIMES MOVED UNAVAILABLE LONGEST LOST MANUAL", rows)
 			continue
 		}
 		var rows [][]string
 		for _, x := range s.Answers {
-			lost, then := fmt.Sprint(x.Lost), "over by itself"
+			lost, then := fmt.Sprint(x.Lost), "recovered in place"
 			if x.Lost == 0 && x.MayLose {
 				lost = "possible"
 			}
@@ -193,15 +193,15 @@ func drawSimulated(w io.Writer, all []simulated) {
 			}
 			switch {
 			case x.Waited > 0 && x.Moved == 0:
-				then = "waits until it is over: " + x.Why
+				then = "down until the fault ends: " + x.Why
 			case x.Stuck > 0:
-				then = fmt.Sprintf("%d of %d wait for a person: %s", x.Stuck, x.Runs, x.Why)
+				then = fmt.Sprintf("%d of %d need an operator: %s", x.Stuck, x.Runs, x.Why)
 			case x.Waited > 0:
 				then += ": " + x.Why
 			}
 			rows = append(rows, []string{x.Means, paused(x.Typical, 2*x.Waited >= x.Runs), paused(x.Longest, x.Waited > 0), lost, then})
 		}
-		fmt.Fprintf(w, "%s, each %s: how long callers elsewhere had no write acknowledged, and how many acknowledged ones were lost\n", s.Group, counted(s.Answers[0].Runs, "time"))
-		table(w, "FAULT MEDIAN LONGEST LOST THEN", rows)
+		fmt.Fprintf(w, "%s, each fault injected %s: write downtime for remote clients, and acknowledged writes lost\n", s.Group, counted(s.Answers[0].Runs, "time"))
+		table(w, "FAULT MEDIAN LONGEST LOST RESULT", rows)
 	}
 }

@@ -22,13 +22,13 @@ import (
 )
 
 func (a *app) snapshot() *cobra.Command {
-	return noun("snapshot", "Snapshots: what the cluster has agreed on, in a file", "  forestall snapshot save monday.snapshot",
+	return noun("snapshot", "Back up and restore the cluster state", "  forestall snapshot save monday.snapshot",
 		a.snapshotSave(), a.snapshotInspect(), a.snapshotRestore())
 }
 
 func (a *app) snapshotSave() *cobra.Command {
 	return &cobra.Command{
-		Use: "save FILE", Short: "Save what the cluster has agreed on, without keys and tokens", Example: "  forestall snapshot save monday.snapshot", Args: cobra.ExactArgs(1),
+		Use: "save FILE", Short: "Save the cluster state to a file, without keys and tokens", Example: "  forestall snapshot save monday.snapshot", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				stream, err := c.SaveSnapshot(ctx, &forestallpb.SaveSnapshotRequest{})
@@ -43,7 +43,7 @@ func (a *app) snapshotSave() *cobra.Command {
 				}
 				m, err := described(data)
 				if err != nil {
-					return fmt.Errorf("save %s: what came cannot be restored: %w", args[0], err)
+					return fmt.Errorf("save %s: the received snapshot is invalid: %w", args[0], err)
 				}
 				if err := durable.WriteFile(args[0], data, 0o600); err != nil {
 					return fmt.Errorf("save %s: %w", args[0], err)
@@ -67,7 +67,7 @@ func described(data []byte) (*forestallpb.Snapshot, error) {
 
 func (a *app) snapshotInspect() *cobra.Command {
 	return &cobra.Command{
-		Use: "inspect FILE", Short: "Check a snapshot's file and show what is in it; no cluster needed", Example: "  forestall snapshot inspect monday.snapshot -o json", Args: cobra.ExactArgs(1),
+		Use: "inspect FILE", Short: "Verify a snapshot file and show its contents, without a cluster", Example: "  forestall snapshot inspect monday.snapshot -o json", Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			data, err := os.ReadFile(args[0])
 			if err != nil {
@@ -93,17 +93,17 @@ func drawSnapshot(w io.Writer, m *forestallpb.Snapshot) {
 	for _, g := range m.GetGroups() {
 		rows = append(rows, []string{g.GetId(), number(g.GetEpoch()), number(g.GetResources()), strings.Join(g.GetCarriers(), ", ")})
 	}
-	table(w, "GROUP EPOCH RESOURCES CARRIED-BY", rows)
+	table(w, "GROUP EPOCH RESOURCES ACTIVE", rows)
 }
 
 func (a *app) snapshotRestore() *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{
-		Use: "restore FILE", Short: "Take up the state in a file, into a new or a running cluster; what runs goes on", Example: "  forestall snapshot restore monday.snapshot --dry-run\n  forestall snapshot restore monday.snapshot --reason \"all servers burnt\"", Args: cobra.ExactArgs(1),
+		Use: "restore FILE", Short: "Restore a snapshot into a new or running cluster; workloads keep running", Example: "  forestall snapshot restore monday.snapshot --dry-run\n  forestall snapshot restore monday.snapshot --reason \"all servers lost\"", Args: cobra.ExactArgs(1),
 	}
-	c.Flags().StringVar(&reason, "reason", "by hand", "why, for the audit log")
-	c.Flags().BoolVar(&dry, "dry-run", false, "all checks, no change")
+	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
+	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		data, err := os.ReadFile(args[0])
 		if err != nil {
@@ -167,10 +167,10 @@ func (a *app) groupAccept() *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{
-		Use: "accept GROUP", Short: "Go by what runs for a group, after servers took up an older state", Example: "  forestall group accept shop --dry-run\n  forestall group accept shop", Args: cobra.ExactArgs(1),
+		Use: "accept GROUP", Short: "Accept a group's running state after a restore and resume automation", Example: "  forestall group accept shop --dry-run\n  forestall group accept shop", Args: cobra.ExactArgs(1),
 	}
-	c.Flags().StringVar(&reason, "reason", "by hand", "why, for the audit log")
-	c.Flags().BoolVar(&dry, "dry-run", false, "only show what is known, and what it comes to")
+	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
+	c.Flags().BoolVar(&dry, "dry-run", false, "show the differences and the result without accepting them")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := a.connect()
 		if err != nil {
@@ -201,7 +201,7 @@ func (a *app) groupAccept() *cobra.Command {
 		if a.asks && !a.yes {
 			draw(a.err)
 		}
-		if err := a.confirm("accept that for group " + args[0]); err != nil {
+		if err := a.confirm("accept the running state of group " + args[0]); err != nil {
 			return err
 		}
 		r.ValidateOnly = false
@@ -218,18 +218,18 @@ func drawFindings(w io.Writer, group string, r *forestallpb.AcceptGroupResponse)
 		fmt.Fprintf(w, "group %s: there is nothing to accept\n", group)
 		return
 	}
-	fmt.Fprintf(w, "group %s: %s; its epoch is %d once that is accepted\n", group, r.GetCause(), r.GetEpoch())
+	fmt.Fprintf(w, "group %s: %s; its epoch after acceptance is %d\n", group, r.GetCause(), r.GetEpoch())
 	var rows [][]string
 	for _, f := range r.GetFindings() {
 		rows = append(rows, []string{f.GetResource(), f.GetNode(), f.GetRecovered(), f.GetFound(), f.GetBecomes()})
 	}
-	table(w, "RESOURCE NODE STATE-SAYS NODE-SAYS BECOMES", rows)
+	table(w, "RESOURCE NODE RESTORED REPORTED RESULT", rows)
 }
 
 func (a *app) nodeWaive() *cobra.Command {
-	return a.remove("waive", "node", "Have nobody wait for a node to say what it has, after servers took up an older state", "node-3",
+	return a.remove("waive", "node", "Exclude a lost node from recovery after a restore", "node-3",
 		func(context.Context, *client.Client, string) (string, error) {
-			return ": nothing of what it had may run there any more", nil
+			return ": none of its resources may still be running", nil
 		},
 		func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.WaiveNode(ctx, &forestallpb.WaiveNodeRequest{Id: id, Reason: reason, RequestId: rand.Text()})

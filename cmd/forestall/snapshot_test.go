@@ -51,7 +51,7 @@ func TestASnapshotIsReadWithoutAClusterAndADamagedOneIsRefused(t *testing.T) {
 			}
 		}
 		path += ".2" // what this server gives is none
-		if r := cli(t.Context(), s, admin, "", false, "snapshot", "save", path); r.code != 1 || !strings.Contains(r.err, "cannot be restored") {
+		if r := cli(t.Context(), s, admin, "", false, "snapshot", "save", path); r.code != 1 || !strings.Contains(r.err, "the received snapshot is invalid") {
 			t.Errorf("%+v", r)
 		}
 		if _, err := os.Stat(path); err == nil {
