@@ -1,8 +1,10 @@
-// Package agent is one node's part of Forestall. It samples the host and the
-// node's resources, probes them and others' from here, carries out the leader's
-// tasks through drivers, routes, and reports to the leader. Without servers it
-// goes on probing, routing and watching by its last assignment; it never
-// decides to move anything.
+// Package agent implements the daemon that runs on each node. It collects metrics,
+// probes local and remote resources, runs the leader's tasks through drivers, routes
+// client traffic and reports to the leader.
+//
+// While the servers are unreachable, the agent keeps working from its last assignment.
+// It never decides to move a resource. Call [Run] with a [Config] and the concrete
+// drivers and probes in [Parts].
 package agent
 
 import (
@@ -39,7 +41,7 @@ import (
 	"github.com/forestall/forestall/routing"
 )
 
-// Router is a sink that has work of its own between routes.
+// Router is a routing.Sink with a background loop.
 type Router interface {
 	routing.Sink
 	Run(ctx context.Context) error
@@ -51,7 +53,8 @@ type remover interface {
 	Remove(ctx context.Context, group forestall.GroupID) error
 }
 
-// Guardian keeps epochs and leases: agent/guardian, in a process of its own.
+// Guardian stores epochs and enforces leases. Package agent/guardian implements it in
+// a separate process.
 type Guardian interface {
 	act.Admitter
 	lease.Guardian
@@ -62,41 +65,41 @@ type Guardian interface {
 	Acquit(ctx context.Context, group forestall.GroupID, round uint64) error
 }
 
-// Parts is what cmd/agent puts in: the concrete technologies.
+// Parts holds the implementations that the agent uses, such as drivers and probes.
 type Parts struct {
 	Drivers map[string]drivers.Driver
 	Probes  map[string]probes.Probe
 	Ask     act.Ask
-	// Router makes the node's router, which keeps its routes in file. stands says
-	// whether what was chosen in an epoch of a group may still answer; advise, what there
-	// is to know of a route besides its weights.
+	// Router creates the node's router, which persists its routes in file. stands reports
+	// whether a group's epoch is still valid. advise returns load-balancing hints for a
+	// route.
 	Router func(file string, stands func(forestall.GroupID, uint64) bool, advise func(forestall.Route) routing.Advice) (Router, error)
-	// Guardian returns the guardian that keeps its file below dir, and what must
-	// run for it to be there.
+	// Guardian returns the guardian whose state is in dir, and a function that keeps it
+	// running.
 	Guardian func(dir string) (Guardian, func(ctx context.Context) error, error)
 	// LeaseHolder is the command line of a process that calls TakeOverLeases. The
 	// agent starts it when it is stopped while it holds a lease. If it is empty,
 	// renewals end with the agent.
 	LeaseHolder []string
-	// Layout tells where in a resource's directory its data and its log lie;
-	// nil: neither is watched.
+	// Layout returns the data directory and log file of a resource. If it is nil, neither
+	// is monitored.
 	Layout  func(dir string, spec forestall.GroupSpec) (data, log string)
 	Log     *slog.Logger
-	Level   *slog.LevelVar // set when the configuration is read again; nil: fixed
+	Level   *slog.LevelVar // updated on reload; nil means a fixed level
 	Metrics *prometheus.Registry
-	// Reload delivers the configuration when it was read again: log level and
-	// metrics address take effect, the rest asks for a restart.
+	// Reload delivers reloaded configurations. Only the log level and metrics address take
+	// effect without a restart.
 	Reload <-chan Config
-	// Dial and Listen replace TCP to servers and other agents, in tests; Gossip and
-	// Collect change what touches the network and the host.
+	// Dial and Listen replace TCP in tests. Gossip and Collect let tests adjust those
+	// components' configurations.
 	Dial    func(ctx context.Context, address string) (net.Conn, error)
 	Listen  func(address string) (net.Listener, error)
-	Clock   func() guardian.Clock // nil: the host's
+	Clock   func() guardian.Clock // nil means the host's clocks
 	Gossip  func(*gossip.Config)
 	Collect func(*collect.Config)
 }
 
-// Agent is one node. Run makes it.
+// Agent is the state of a running agent. It is created by Run.
 type Agent struct {
 	cfg      Config
 	parts    Parts
@@ -126,8 +129,8 @@ type Agent struct {
 	epochs   epochs
 }
 
-// Run is the agent: it starts every goroutine that it has and returns only after
-// the last of them has ended. A cancelled ctx is no error.
+// Run runs the agent until ctx is cancelled or it fails, and waits for all of its
+// goroutines. It returns nil after a cancellation.
 func Run(ctx context.Context, cfg Config, parts Parts) error {
 	if err := cfg.Check(); err != nil {
 		return err
@@ -171,10 +174,10 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 	ec := evidence.Config{Node: cfg.Node, TTL: a.ttl()}
 	a.evidence, a.unusual = evidence.New(ec), evidence.NewUnusual(ec)
 	a.probed = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "forestall_probes_total", Help: "How many probes ran from this node, by verdict?",
+		Name: "forestall_probes_total", Help: "Number of probes run from this node, by verdict.",
 	}, []string{"verdict"})
 	a.ends = prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Name: "forestall_probe_certificate_end_timestamp_seconds", Help: "When does the first certificate end that a probe was shown, in Unix time?",
+		Name: "forestall_probe_certificate_end_timestamp_seconds", Help: "Unix time at which the first certificate in a probed TLS chain expires.",
 	}, []string{"group", "resource", "probe"})
 	parts.Metrics.MustRegister(a.probed, a.ends)
 	cc := collect.Config{Dir: cfg.DataDir, RTT: a.rtt, Logger: a.log, Metrics: parts.Metrics}
@@ -240,7 +243,7 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { a.keeper.Renew(ctx, a.renewal); return nil })
 	group.Go(func() error { return a.serveStatus(ctx) })
 	group.Go(func() error { return a.notify(ctx) })
-	a.log.Info("agent runs", "node", a.cfg.Node, "environment", a.node.Environment, "reason", version.String())
+	a.log.Info("agent started", "node", a.cfg.Node, "environment", a.node.Environment, "reason", version.String())
 	return group.Wait()
 }
 
@@ -263,7 +266,7 @@ func (a *Agent) dial(address string) (*grpc.ClientConn, error) {
 
 func (a *Agent) newUplink() *uplink {
 	up := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "forestall_uplink_connected", Help: "Does the leader take this agent's reports (1) or is it looked for (0)?",
+		Name: "forestall_uplink_connected", Help: "Whether the leader is accepting this agent's reports (1) or not (0).",
 	})
 	a.parts.Metrics.MustRegister(up)
 	return &uplink{
@@ -415,14 +418,14 @@ func (a *Agent) steer(ctx context.Context) error {
 			m = keeping(m, a.current.Load().message)
 			next, err := readAssignment(m)
 			if err != nil {
-				a.log.Error("the assignment cannot be read; keeping the last", "err", err)
+				a.log.Error("cannot decode the assignment; keeping the previous one", "err", err)
 				continue
 			}
 			a.removeRoutes(ctx, next)
 			a.inForce(ctx, next, &probers)
 			a.outbox.wake() // a move waits for the word that its route is in force
 			if err := a.home.keepAssignment(m); err != nil {
-				a.log.Error("the assignment is not on disk: after a restart without servers the last one would hold", "err", err)
+				a.log.Error("cannot save the assignment; after a restart without servers, the previous one would apply", "err", err)
 			}
 			a.current.Store(next)
 			a.outbox.wake()
@@ -484,7 +487,7 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 		if w == nil || w.assigned().Spec.Driver != as.Spec.Driver {
 			driver := a.parts.Drivers[as.Spec.Driver]
 			if driver == nil {
-				a.log.Error("this agent has no such driver; the resource is not watched", "group", as.Resource.Group, "resource", id, "reason", as.Spec.Driver)
+				a.log.Error("driver not supported by this agent; the resource is not monitored", "group", as.Resource.Group, "resource", id, "reason", as.Spec.Driver)
 				continue
 			}
 			w = newWatcher(a, as.Resource.ID, driver)

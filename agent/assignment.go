@@ -19,29 +19,30 @@ import (
 	"github.com/forestall/forestall/internal/durable"
 )
 
-// Assigned is one resource that this node has to do with.
+// Assigned is a resource that this node hosts or probes.
 type Assigned struct {
 	Resource forestall.Resource
 	Spec     forestall.GroupSpec
-	Own      bool // on this node: watched whole; else only probed, from here
+	Own      bool // true if the resource runs on this node; otherwise it is only probed
 }
 
-// Assignment is all that this node has to do. It replaces the one before it,
-// and is kept on disk, so that it holds with every server down. A value that is
-// never changed once made.
+// Assignment lists everything that this node monitors and routes. It replaces the
+// previous assignment and is stored on disk for use while the servers are down. It
+// must not be modified.
 type Assignment struct {
 	Revision    uint64
 	Resources   []Assigned
 	Routes      []forestall.Route
 	EvidenceTTL time.Duration
-	// Leased are the groups of Routes with a single writer, whose answers count
-	// only while its epoch stands.
+	// Leased is the set of routed single-writer groups, whose responses need an epoch
+	// check.
 	Leased map[forestall.GroupID]bool
-	// Adaptive are the groups of Routes whose endpoints may get less than their weight.
+	// Adaptive is the set of routed groups that use adaptive load balancing.
 	Adaptive map[forestall.GroupID]bool
-	// Members are the nodes of groups with a single writer, for when no server answers.
+	// Members lists the nodes of each single-writer group, for use while the servers are
+	// unreachable.
 	Members map[forestall.GroupID][]lease.Member
-	// Servers are the addresses of all there were then.
+	// Servers lists the addresses of all servers at the time of the assignment.
 	Servers []string
 
 	message *forestallpb.Assignment // that it was read from; nil: there is none yet
@@ -190,7 +191,7 @@ func (h home) loadAssignment() (*Assignment, error) {
 func (h home) keepAssignment(m *forestallpb.Assignment) error {
 	data, err := proto.Marshal(m)
 	if err != nil {
-		return fmt.Errorf("keep the assignment: %w", err)
+		return fmt.Errorf("save the assignment: %w", err)
 	}
 	return durable.WriteFile(h.path(assignmentFile), durable.Seal(data), 0o600)
 }

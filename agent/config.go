@@ -16,95 +16,105 @@ import (
 // SchemaConfig is the version of the agent's configuration file.
 const SchemaConfig = "forestall.agent/v1"
 
-// Config is all that one agent is told. Unknown keys in its file are refused.
+// Config is an agent's configuration. Unknown keys in the file are rejected.
 type Config struct {
-	Schema string           `json:"schema"`
-	Node   forestall.NodeID `json:"node"`
-	// Environment is where the node stands; empty: the join token's.
+	// Schema is the document type. Default: forestall.agent/v1.
+	Schema string `json:"schema"`
+	// Node is the node's name, unique in the cluster. Required.
+	Node forestall.NodeID `json:"node"`
+	// Environment is the node's environment. It must match the join token. Default: the
+	// token's environment.
 	Environment forestall.EnvironmentID `json:"environment,omitempty"`
-	// Address is the host, without port, at which this node's resources are reached.
+	// Address is the host name or IP address, without a port, at which other hosts reach
+	// this node's resources. Required.
 	Address string `json:"address"`
-	Slots   int    `json:"slots,omitempty"` // resources it may hold; default 8
-	// DataDir holds the node's identity, its last assignment and its resources.
+	// Slots is the maximum number of resources on the node. Default: 8.
+	Slots int `json:"slots,omitempty"`
+	// DataDir is the directory for the node's identity, its state and the data of its
+	// resources. Required.
 	DataDir string `json:"data_dir"`
-	// Servers are API addresses, host:port; any of them leads to the leader.
+	// Servers lists the API addresses (host:port) of the servers. Required.
 	Servers []string `json:"servers"`
-	// JoinToken admits the node, once; JoinTokenFile names a file with it. Without
-	// both, FORESTALL_JOIN_TOKEN is used. None is needed once the node has joined.
-	JoinToken     string `json:"join_token,omitempty"`
+	// JoinToken is the single-use token for joining the cluster. It is not needed after
+	// the first start.
+	JoinToken string `json:"join_token,omitempty"`
+	// JoinTokenFile is a file that contains the join token. If neither key is set, the
+	// agent reads FORESTALL_JOIN_TOKEN.
 	JoinTokenFile string `json:"join_token_file,omitempty"`
-	// Gossip is the host:port of serf, TCP and UDP; GossipAdvertise what others
-	// dial. Empty: no gossip, so that nothing is known of the paths to other nodes,
-	// and the node counts as alive while it reports to the leader.
-	Gossip          string `json:"gossip,omitempty"`
+	// Gossip is the host:port for gossip, over TCP and UDP. Without it, round-trip times
+	// to other nodes are unknown, and the node counts as alive while it reports to the
+	// leader.
+	Gossip string `json:"gossip,omitempty"`
+	// GossipAdvertise is the gossip address that other hosts connect to. Default: the
+	// value of gossip.
 	GossipAdvertise string `json:"gossip_advertise,omitempty"`
-	// Peer is the host:port at which other agents ask this one when no server
-	// answers; default port 7600 of Address. Without a host, or with 0.0.0.0, it
-	// listens everywhere, and others use Address.
+	// Peer is the host:port for requests from other agents while the servers are
+	// unreachable. A wildcard host is advertised as the node's address. Default: port
+	// 7600.
 	Peer string `json:"peer,omitempty"`
-	// Cgroup is a cgroup v2 directory that is delegated to this agent: each
-	// resource then gets a group of its own below it, which none of its processes
-	// can leave. Empty: none, and limits are rlimits.
+	// Cgroup is a cgroup v2 directory delegated to the agent. Each service instance gets
+	// its own cgroup below it. Without it, limits are rlimits.
 	Cgroup string `json:"cgroup,omitempty"`
-	// Watchdog is a watchdog device, such as /dev/watchdog, that resets the host
-	// where a writer outlives its lease: for when agent, guardian and its mate are
-	// all killed or frozen. Armed only while this node has a writer. Empty: none.
+	// Watchdog is a device, such as /dev/watchdog, that resets the host if the guardian
+	// fails to stop a writer in time. It is armed only while the node has a writer.
 	Watchdog string `json:"watchdog,omitempty"`
 	// RestartGrace is how long writers on this node keep running after the agent is
-	// stopped with SIGTERM or SIGINT. It does not delay a failover. Default 5m, at
-	// most 1h; with 0s a writer is stopped when its lease expires.
+	// stopped with SIGTERM or SIGINT, up to 1h. It does not delay a failover. With 0s, a
+	// writer is stopped when its lease expires. Default: 5m.
 	RestartGrace forestall.Duration `json:"restart_grace"`
-	// HAProxy names what of an HAProxy on this host follows routes, beside the
-	// agent's own router. Empty: nothing.
+	// HAProxy publishes routes to an HAProxy on this host.
 	HAProxy HAProxy `json:"haproxy,omitzero"`
-	// DNS is a zone in which this agent answers for groups. Empty: none.
+	// DNS serves routes as a DNS zone.
 	DNS DNS `json:"dns,omitzero"`
-	// XDS tells gRPC clients on this host where groups are. Empty: none.
+	// XDS serves routes to gRPC clients on this host.
 	XDS XDS `json:"xds,omitzero"`
-	// DNSUpdates are names that follow routes in zones that others serve.
+	// DNSUpdates lists names to keep current on an external name server.
 	DNSUpdates []DNSUpdate `json:"dns_updates,omitempty"`
-	// VirtualIPs are addresses that this host has while routes lead to it.
+	// VirtualIPs lists addresses that this host takes while it runs a group's active
+	// resource.
 	VirtualIPs []VirtualIP `json:"virtual_ips,omitempty"`
-	// Hooks are programs and webhooks that are told of routes.
+	// Hooks lists programs and webhooks to call when a route changes.
 	Hooks []Hook `json:"hooks,omitempty"`
-	// Metrics is a loopback address for /metrics and /healthz; empty: none.
-	Metrics  string `json:"metrics,omitempty"`
-	LogLevel string `json:"log_level,omitempty"` // debug, info (default), warn, error
-	// MemoryLimit is the Go runtime's soft limit of the agent's own memory;
-	// default 32MiB. GCPercent is its GOGC; default 50.
+	// Metrics is a loopback host:port that serves /metrics and /healthz without TLS.
+	// SIGHUP reloads it.
+	Metrics string `json:"metrics,omitempty"`
+	// LogLevel is one of debug, info, warn and error. SIGHUP reloads it. Default: info.
+	LogLevel string `json:"log_level,omitempty"`
+	// MemoryLimit is the soft memory limit of the agent process (GOMEMLIMIT). Default:
+	// 32MiB.
 	MemoryLimit forestall.Bytes `json:"memory_limit,omitempty"`
-	GCPercent   int             `json:"gc_percent,omitempty"`
+	// GCPercent is the garbage collection target of the agent process (GOGC). Default: 50.
+	GCPercent int `json:"gc_percent,omitempty"`
 }
 
-// DefaultConfig is what holds where the file is silent.
+// DefaultConfig returns the default configuration.
 func DefaultConfig() Config {
 	return Config{Schema: SchemaConfig, Slots: 8, LogLevel: "info", MemoryLimit: 32 << 20, GCPercent: 50, RestartGrace: forestall.Duration(5 * time.Minute)}
 }
 
-// Load reads a configuration file over the defaults. Its faults come as
-// forestall.FieldErrors, with lines; Check is for afterwards, when flags have
-// been laid over it.
+// Load reads a configuration file and applies defaults. Decoding errors are returned
+// as forestall.FieldErrors. Call Check after applying any command-line overrides.
 func Load(name string) (Config, error) {
 	c := DefaultConfig()
 	err := conf.ReadFile(name, &c)
 	return c, err
 }
 
-// Check returns every fault of c as forestall.FieldErrors, or nil. It changes
-// nothing and opens nothing.
+// Check returns all validation errors of c as forestall.FieldErrors, or nil. It has no
+// side effects.
 func (c Config) Check() error {
 	var faults forestall.FieldErrors
 	fault := func(field, value, remedy string) {
 		faults = append(faults, &forestall.FieldError{Field: field, Value: value, Remedy: remedy})
 	}
 	if c.Schema != SchemaConfig {
-		fault("schema", c.Schema, "this release reads "+SchemaConfig)
+		fault("schema", c.Schema, "this release supports "+SchemaConfig)
 	}
 	if forestall.CheckName("node", string(c.Node)) != nil {
-		fault("node", string(c.Node), "name the node: 1 to 63 of a-z, 0-9, '-' and '.'")
+		fault("node", string(c.Node), "name the node, using 1 to 63 characters from a-z, 0-9, '-' and '.'")
 	}
 	if c.Environment != "" && forestall.CheckName("environment", string(c.Environment)) != nil {
-		fault("environment", string(c.Environment), "use the id of an environment: 1 to 63 of a-z, 0-9, '-' and '.'")
+		fault("environment", string(c.Environment), "use an environment ID of 1 to 63 characters from a-z, 0-9, '-' and '.'")
 	}
 	if _, _, err := net.SplitHostPort(c.Address); c.Address == "" || err == nil {
 		fault("address", c.Address, "give the host name or IP address, without a port, at which this node is reached")
@@ -113,7 +123,7 @@ func (c Config) Check() error {
 		fault("slots", fmt.Sprint(c.Slots), "use 1 to 10000: how many resources the node may hold")
 	}
 	if c.DataDir == "" {
-		fault("data_dir", "", "give a directory of its own, such as /var/lib/forestall-agent")
+		fault("data_dir", "", "give a dedicated directory, such as /var/lib/forestall-agent")
 	}
 	if len(c.Servers) == 0 {
 		fault("servers", "", "list the servers' addresses, host:port")
@@ -129,7 +139,7 @@ func (c Config) Check() error {
 		}
 	}
 	if host, _, _ := net.SplitHostPort(c.Metrics); c.Metrics != "" && !loopback(host) {
-		fault("metrics", c.Metrics, "use a loopback address, such as 127.0.0.1:9101: it is served without a certificate")
+		fault("metrics", c.Metrics, "use a loopback address, such as 127.0.0.1:9101; this endpoint has no authentication")
 	}
 	if c.Cgroup != "" && !filepath.IsAbs(c.Cgroup) {
 		fault("cgroup", c.Cgroup, "use the absolute path of a delegated cgroup v2 directory, such as /sys/fs/cgroup/forestall.slice")
@@ -189,7 +199,7 @@ func loopback(host string) bool {
 }
 
 // errNoToken is what an agent without identity and without token gets.
-var errNoToken = errors.New("this node has not joined a cluster yet: make a token with `forestall token create --role agent` and give it as join_token, join_token_file or FORESTALL_JOIN_TOKEN")
+var errNoToken = errors.New("this node has not joined a cluster yet: create a token with `forestall token create --role agent` and set join_token, join_token_file or FORESTALL_JOIN_TOKEN")
 
 // token finds the join token: in the file of flags and keys, then the
 // environment.

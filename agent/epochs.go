@@ -34,8 +34,8 @@ type epochs struct {
 // admitFor is how long an order waits for a guardian that is being started.
 const admitFor = 5 * time.Second
 
-// Admit asks the guardian: act.Admitter. One that does not answer is being
-// started, so it is asked again for a while.
+// Admit implements act.Admitter. It retries for up to admitFor while the guardian is
+// starting.
 func (e *epochs) Admit(ctx context.Context, group forestall.GroupID, epoch uint64, glass string) error {
 	began := time.Now()
 	for try := 0; ; try++ {
@@ -114,9 +114,9 @@ func (e *epochs) of(g forestall.GroupID) uint64 {
 // one that was killed is back before a lease of a second ends.
 const guardianEvery = 250 * time.Millisecond
 
-// GuardianProcess is a Parts.Guardian: a process of its own, started by argv in
-// its own session, that outlives the agent. An agent that starts finds the one
-// that runs. argv gets the guardian's directory and the socket to answer on.
+// GuardianProcess returns a Parts.Guardian that runs the guardian as a separate
+// process, which outlives the agent. A running guardian is reused. argv returns the
+// command line for a given state directory and socket.
 func GuardianProcess(log *slog.Logger, argv func(dir, socket string) []string) func(dir string) (Guardian, func(context.Context) error, error) {
 	return func(dir string) (Guardian, func(context.Context) error, error) {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -157,7 +157,7 @@ func keepGuardian(ctx context.Context, client *guardian.Client, dir string, argv
 		} else if ctx.Err() == nil {
 			next, err := startGuardian(dir, argv)
 			if err != nil {
-				log.Error("the guardian cannot be started: no order is carried out without it", "err", err)
+				log.Error("cannot start the guardian; tasks cannot run without it", "err", err)
 			} else {
 				started = append(started, next)
 				log.Info("guardian started")

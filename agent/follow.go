@@ -14,75 +14,103 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// HAProxy is the part of an HAProxy that follows routes, by its runtime API.
+// HAProxy configures publishing routes through HAProxy's runtime API.
 type HAProxy struct {
-	Socket   string           `json:"socket"` // its stats socket, of level admin
+	// Socket is the path of HAProxy's stats socket, which needs level admin. Required.
+	Socket string `json:"socket"`
+	// Backends lists the backends to manage. Required.
 	Backends []HAProxyBackend `json:"backends"`
 }
 
-// HAProxyBackend is the backend that follows a group's route. Nothing else of
-// HAProxy is touched, nor servers in it with other names.
+// HAProxyBackend maps a group to an HAProxy backend. Only servers with the Slots
+// prefix are modified.
 type HAProxyBackend struct {
-	Group   forestall.GroupID `json:"group"`
-	Backend string            `json:"backend"`
-	Slots   string            `json:"slots,omitempty"` // prefix of its servers' names; default slot, for slot1, slot2 ...
-	// OnDrift is what is done about the changes of others: report (default), or
-	// reassert, which undoes them within a second.
+	// Group is the group whose route is published. Required.
+	Group forestall.GroupID `json:"group"`
+	// Backend is the name of the backend in haproxy.cfg. Required.
+	Backend string `json:"backend"`
+	// Slots is the name prefix of the backend's server-template. Default: slot.
+	Slots string `json:"slots,omitempty"`
+	// OnDrift is the response to an outside change: report, or reassert to revert it.
+	// Default: report.
 	OnDrift string `json:"on_drift,omitempty"`
 }
 
-// The ways to answer the changes of others.
+// Values of the OnDrift fields.
 const (
 	DriftReport   = "report"
 	DriftReassert = "reassert"
 )
 
-// DNS is a zone in which the agent answers for groups.
+// DNS configures the agent's authoritative DNS server.
 type DNS struct {
-	Listen string              `json:"listen"` // host:port, for UDP and TCP
-	Zone   string              `json:"zone"`   // such as db.example.com
-	Groups []forestall.GroupID `json:"groups"` // each is a name in the zone
-	// TTL is for how long an answer may be kept, also that there is none; default 1s.
+	// Listen is the host:port to serve on, over UDP and TCP. Required.
+	Listen string `json:"listen"`
+	// Zone is the name of the zone, such as db.example.com. Required.
+	Zone string `json:"zone"`
+	// Groups lists the groups to publish as GROUP.ZONE. Required.
+	Groups []forestall.GroupID `json:"groups"`
+	// TTL is the time to live of records and negative responses. Default: 1s.
 	TTL forestall.Duration `json:"ttl,omitempty"`
-	// Hosts are the name servers of the zone, where another zone delegates it.
+	// Hosts lists the zone's name servers, for its NS records.
 	Hosts []string `json:"hosts,omitempty"`
 }
 
-// XDS is where clients that speak xDS are told of groups.
+// XDS configures the agent's xDS server.
 type XDS struct {
-	Listen string              `json:"listen"` // host:port on loopback
-	Groups []forestall.GroupID `json:"groups"` // each is xds:///GROUP
+	// Listen is the loopback host:port to serve on. Required.
+	Listen string `json:"listen"`
+	// Groups lists the groups to publish as xds:///GROUP. Required.
+	Groups []forestall.GroupID `json:"groups"`
 }
 
-// VirtualIP is an IP address that follows a group's route from host to host.
+// VirtualIP configures an IP address that moves with a group's active resource.
 type VirtualIP struct {
-	Group     forestall.GroupID `json:"group"`
-	Address   string            `json:"address"`            // without a network
-	Interface string            `json:"interface"`          // such as eth0
-	OnDrift   string            `json:"on_drift,omitempty"` // report (default) or reassert
-}
-
-// DNSUpdate is a name in a zone that others serve, which follows a group's route by
-// dynamic updates (RFC 2136).
-type DNSUpdate struct {
-	Group  forestall.GroupID `json:"group"`
-	Server string            `json:"server"` // the zone's primary, host:port
-	Zone   string            `json:"zone"`   // such as example.com
-	Name   string            `json:"name"`   // in the zone, such as shop.example.com
-	// KeyFile has the key that the server lets change the name, as tsig-keygen writes it.
-	KeyFile string             `json:"key_file"`
-	TTL     forestall.Duration `json:"ttl,omitempty"`      // of the records; default 5s
-	OnDrift string             `json:"on_drift,omitempty"` // report (default) or reassert
-}
-
-// Hook is a program or a webhook that follows a group's route.
-type Hook struct {
+	// Group is the group whose active host takes the address. Required.
 	Group forestall.GroupID `json:"group"`
-	Exec  []string          `json:"exec,omitempty"` // a program by its absolute path, and its arguments
-	URL   string            `json:"url,omitempty"`  // of a webhook
-	// TokenFile has a token that URL is asked with (Authorization: Bearer).
+	// Address is the IP address, without a prefix length. Required.
+	Address string `json:"address"`
+	// Interface is the network interface, such as eth0. Required.
+	Interface string `json:"interface"`
+	// OnDrift is the response to an outside change: report, or reassert to revert it.
+	// Default: report.
+	OnDrift string `json:"on_drift,omitempty"`
+}
+
+// DNSUpdate configures a name that is kept current through dynamic updates (RFC 2136).
+type DNSUpdate struct {
+	// Group is the group whose route is published. Required.
+	Group forestall.GroupID `json:"group"`
+	// Server is the host:port of the zone's primary name server. Required.
+	Server string `json:"server"`
+	// Zone is the name of the zone, such as example.com. Required.
+	Zone string `json:"zone"`
+	// Name is the name to update, such as shop.example.com. Required.
+	Name string `json:"name"`
+	// KeyFile is the path of a TSIG key in the format of tsig-keygen. Required.
+	KeyFile string `json:"key_file"`
+	// TTL is the time to live of the records. Default: 5s.
+	TTL forestall.Duration `json:"ttl,omitempty"`
+	// OnDrift is the response to an outside change: report, or reassert to revert it.
+	// Default: report.
+	OnDrift string `json:"on_drift,omitempty"`
+}
+
+// Hook configures a program or webhook that receives a group's route.
+type Hook struct {
+	// Group is the group whose route is published. Required.
+	Group forestall.GroupID `json:"group"`
+	// Exec is the absolute path of a program, followed by its arguments. Set either this
+	// or url.
+	Exec []string `json:"exec,omitempty"`
+	// URL is the address of a webhook. It must use https unless the host is a loopback
+	// address.
+	URL string `json:"url,omitempty"`
+	// TokenFile is the path of a file with a bearer token for the webhook.
 	TokenFile string `json:"token_file,omitempty"`
-	OnDrift   string `json:"on_drift,omitempty"` // report (default) or reassert
+	// OnDrift is the response to an outside change: report, or reassert to revert it.
+	// Default: report.
+	OnDrift string `json:"on_drift,omitempty"`
 }
 
 // faulter notes a fault of the configuration.
@@ -91,7 +119,7 @@ type faulter = func(field, value, remedy string)
 func checkGroup(g forestall.GroupID, again bool, field string, fault faulter) {
 	switch {
 	case forestall.CheckName("group", string(g)) != nil:
-		fault(field, string(g), "name a group: 1 to 63 of a-z, 0-9, '-' and '.'")
+		fault(field, string(g), "use a group ID of 1 to 63 characters from a-z, 0-9, '-' and '.'")
 	case again:
 		fault(field, string(g), "name each group once")
 	}
@@ -114,7 +142,7 @@ func (h HAProxy) check(fault faulter) {
 		fault("haproxy.socket", h.Socket, "use the absolute path of HAProxy's stats socket, such as /run/haproxy/admin.sock")
 	}
 	if len(h.Backends) == 0 {
-		fault("haproxy.backends", "", "name the group and the backend that follows its route")
+		fault("haproxy.backends", "", "list at least one group with its HAProxy backend")
 	}
 	for i, b := range h.Backends {
 		at := func(field string) string { return fmt.Sprintf("haproxy.backends[%d].%s", i, field) }
@@ -153,19 +181,19 @@ func (d DNS) check(fault faulter) {
 		fault("dns.listen", d.Listen, "use host:port, such as 10.0.1.1:53")
 	}
 	if !domain(d.Zone) {
-		fault("dns.zone", d.Zone, "use a domain of up to 63 characters in lower case that is served by agents alone, such as db.example.com")
+		fault("dns.zone", d.Zone, "use a lowercase domain of up to 63 characters that only agents serve, such as db.example.com")
 	}
 	if len(d.Groups) == 0 {
-		fault("dns.groups", "", "name the groups that have a name in the zone")
+		fault("dns.groups", "", "list the groups to publish in the zone")
 	}
 	for i, g := range d.Groups {
 		at := fmt.Sprintf("dns.groups[%d]", i)
 		checkGroup(g, slices.Contains(d.Groups[:i], g), at, fault)
 		if strings.Contains(string(g), "..") {
-			fault(at, string(g), "leave it out: it cannot be a name in a domain")
+			fault(at, string(g), "remove this group: its ID is not a valid DNS name")
 		}
 		if j := slices.IndexFunc(d.Groups, func(of forestall.GroupID) bool { return strings.HasSuffix(string(g), "."+string(of)) }); j >= 0 {
-			fault(at, string(g), fmt.Sprintf("leave it out: resources of %s have names that end so", d.Groups[j]))
+			fault(at, string(g), fmt.Sprintf("remove this group: its name could collide with the records of the resources of %s", d.Groups[j]))
 		}
 	}
 	checkTTL(d.TTL, "dns.ttl", "1s", fault)
@@ -181,10 +209,10 @@ func (x XDS) check(fault faulter) {
 		return
 	}
 	if host, _, _ := net.SplitHostPort(x.Listen); !hostPort(x.Listen) || !loopback(host) {
-		fault("xds.listen", x.Listen, "use a loopback address, such as 127.0.0.1:7610: it is served without a certificate")
+		fault("xds.listen", x.Listen, "use a loopback address, such as 127.0.0.1:7610; this endpoint has no authentication")
 	}
 	if len(x.Groups) == 0 {
-		fault("xds.groups", "", "name the groups that clients are told of")
+		fault("xds.groups", "", "list the groups to publish to xDS clients")
 	}
 	for i, g := range x.Groups {
 		checkGroup(g, slices.Contains(x.Groups[:i], g), fmt.Sprintf("xds.groups[%d]", i), fault)
@@ -201,7 +229,7 @@ func checkVirtualIPs(all []VirtualIP, fault faulter) {
 		checkGroup(v.Group, slices.ContainsFunc(before, func(x VirtualIP) bool { return x.Group == v.Group }), at("group"), fault)
 		switch ip, err := netip.ParseAddr(v.Address); {
 		case err != nil || ip.Is4In6() || ip.Zone() != "" || !ip.IsGlobalUnicast():
-			fault(at("address"), v.Address, "use an IP address that no host has for itself, without a network, such as 10.0.1.100")
+			fault(at("address"), v.Address, "use an unassigned IP address without a prefix length, such as 10.0.1.100")
 		case slices.ContainsFunc(before, func(x VirtualIP) bool { return x.Address == v.Address }):
 			fault(at("address"), v.Address, "give each group an address of its own")
 		}
@@ -220,7 +248,7 @@ func checkDNSUpdates(all []DNSUpdate, fault faulter) {
 			fault(at("server"), u.Server, "use host:port of the zone's primary, such as 10.0.0.53:53")
 		}
 		if !domain(u.Zone) {
-			fault(at("zone"), u.Zone, "use the domain that the server has the zone of, such as example.com")
+			fault(at("zone"), u.Zone, "use the name of a zone on that server, such as example.com")
 		}
 		switch name := strings.TrimSuffix(u.Name, "."); {
 		case !domain(u.Name) || !strings.HasSuffix(name, "."+strings.TrimSuffix(u.Zone, ".")):
@@ -250,7 +278,7 @@ func checkHooks(all []Hook, fault faulter) {
 			fault(at("url"), h.URL, "use https://, or http:// on a loopback address")
 		}
 		if h.TokenFile != "" && (h.URL == "" || !filepath.IsAbs(h.TokenFile)) {
-			fault(at("token_file"), h.TokenFile, "use the absolute path of a file, with url")
+			fault(at("token_file"), h.TokenFile, "use an absolute path, and only together with url")
 		}
 		checkDrift(h.OnDrift, at("on_drift"), fault)
 	}

@@ -25,16 +25,16 @@ const (
 	activateFor = time.Minute     // as a server gives it for a failover
 )
 
-// BreakGlass makes a resource here its group's writer while no server answers, by
-// a person's word (docs/adr/0115). What is known to forbid it is refused; what is
-// not known is said, and is that person's to judge.
+// BreakGlass promotes a local resource at an operator's request while the servers are
+// unreachable (docs/adr/0115). It refuses if it finds a leader or a running writer,
+// and returns the assumptions that it could not verify.
 func (p *peers) BreakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest) (*forestallpb.BreakGlassResponse, error) {
 	node, key, err := p.caller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if node != p.a.cfg.Node || key != tlsx.KeyID(p.a.keeper.Certificate().Leaf) {
-		return nil, convert.Status(fmt.Errorf("glass is broken on the node itself: %w", forestall.ErrPermissionDenied)).Err()
+		return nil, convert.Status(fmt.Errorf("break-glass must be run on the standby's own node: %w", forestall.ErrPermissionDenied)).Err()
 	}
 	answer, err := p.breakGlass(ctx, r)
 	if err != nil {
@@ -49,7 +49,7 @@ func (p *peers) breakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest
 		return nil, err
 	}
 	if strings.TrimSpace(r.GetReason()) == "" {
-		return nil, fmt.Errorf("say why, for who reads it later: -reason: %w", forestall.ErrInvalid)
+		return nil, fmt.Errorf("-reason is required: %w", forestall.ErrInvalid)
 	}
 	group := as.Resource.Group
 	epoch := max(p.a.epochs.read(ctx)[group], as.Resource.Epoch)
@@ -68,7 +68,7 @@ func (p *peers) breakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest
 		return nil, err
 	}
 	p.a.epochs.look(ctx)
-	p.a.log.Warn("glass broken: a writer without any server", "group", group, "resource", b.Resource, "epoch", b.Epoch, "reason", b.String())
+	p.a.log.Warn("break-glass promotion: promoting a writer without a server", "group", group, "resource", b.Resource, "epoch", b.Epoch, "reason", b.String())
 	res, err := p.write(ctx, as, b)
 	if err != nil {
 		return nil, err
@@ -84,11 +84,11 @@ func (a *Assignment) here(group forestall.GroupID, resource forestall.ResourceID
 	})
 	switch {
 	case len(own) == 0:
-		return Assigned{}, fmt.Errorf("this node has no such resource of group %q, as far as its last assignment says: %w", group, forestall.ErrUnknown)
+		return Assigned{}, fmt.Errorf("this node's last assignment has no such resource of group %q: %w", group, forestall.ErrUnknown)
 	case len(own) > 1:
 		return Assigned{}, fmt.Errorf("this node has %d resources of group %s: name one with -resource: %w", len(own), group, forestall.ErrInvalid)
 	case own[0].Spec.WriterPolicy != forestall.Single:
-		return Assigned{}, fmt.Errorf("group %s has many writers, and none of them needs a server: %w", group, forestall.ErrRefused)
+		return Assigned{}, fmt.Errorf("group %s has writer_policy multi and needs no promotion: %w", group, forestall.ErrRefused)
 	}
 	return own[0], nil
 }
@@ -104,10 +104,10 @@ func (p *peers) around(ctx context.Context, as Assigned, epoch uint64, answer *f
 	ctx, cancel := context.WithTimeout(ctx, askServers)
 	defer cancel()
 	if _, err := p.servers(ctx, group, epoch); err == nil {
-		return fmt.Errorf("the servers answer and have a leader: use forestall group failover %s: %w", group, forestall.ErrRefused)
+		return fmt.Errorf("the servers are reachable and have a leader: use forestall group failover %s: %w", group, forestall.ErrRefused)
 	}
-	known("no server answers this node, or none that knows a leader")
-	unproven("no server leads elsewhere either: if this node is cut off from them, they may keep the writer, or make another")
+	known("this node cannot reach a server that has a leader")
+	unproven("the servers are really down; if this node is only partitioned from them, they may keep the primary or promote another standby")
 	members := p.a.current.Load().Members[group]
 	left, errs := make([]time.Duration, len(members)), make([]error, len(members))
 	var wg sync.WaitGroup
@@ -118,21 +118,21 @@ func (p *peers) around(ctx context.Context, as Assigned, epoch uint64, answer *f
 	for i, m := range members {
 		switch {
 		case left[i] > 0:
-			return fmt.Errorf("the writer of %s is on %s and goes on without servers: %w", group, m.Node, forestall.ErrRefused)
+			return fmt.Errorf("the primary of %s is still running on %s: %w", group, m.Node, forestall.ErrRefused)
 		case errs[i] != nil:
-			unproven("%s is down, or has no writer of %s: its agent does not answer", m.Node, group)
+			unproven("%s is down or has no primary of %s; its agent is not responding", m.Node, group)
 		case m.Node != p.a.cfg.Node:
-			known("%s answers and has no writer", m.Node)
+			known("%s is reachable and has no primary", m.Node)
 		}
 	}
 	seen, err := p.a.parts.Drivers[as.Spec.Driver].Monitor(ctx, as.ref(p.a))
 	switch {
 	case err != nil:
-		return fmt.Errorf("%s cannot be looked at: %w", as.Resource.ID, err)
+		return fmt.Errorf("cannot check the status of %s: %w", as.Resource.ID, err)
 	case seen.Data != nil:
 		known("%s has data up to %s", as.Resource.ID, seen.Data.Received)
 	}
-	unproven("%s has all that the writer acknowledged, and no other standby has more", as.Resource.ID)
+	unproven("%s has all acknowledged writes, and no other standby is further ahead", as.Resource.ID)
 	return nil
 }
 
@@ -146,7 +146,7 @@ func (p *peers) letGo(ctx context.Context, group forestall.GroupID, epoch uint64
 	case <-time.After(left):
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("the writer before may go on by this node's promise for %s: %w", left.Round(time.Millisecond), ctx.Err())
+		return fmt.Errorf("this node's lease grant to the former primary is valid for another %s: %w", left.Round(time.Millisecond), ctx.Err())
 	}
 }
 
@@ -177,9 +177,9 @@ func (p *peers) write(ctx context.Context, as Assigned, b forestall.BrokenGlass)
 	return res, nil
 }
 
-// BreakGlass asks the agent of cfg's node, as that node itself, which takes its
-// certificate. No agent there is a forestall.ErrUnavailable. dial replaces TCP, in
-// tests; nil: it does not.
+// BreakGlass sends a break-glass request to the local agent, using the node's own
+// certificate. It returns forestall.ErrUnavailable if the agent is not running. If
+// dial is nil, it uses TCP.
 func BreakGlass(ctx context.Context, cfg Config, dial func(context.Context, string) (net.Conn, error), r *forestallpb.BreakGlassRequest) (*forestallpb.BreakGlassResponse, error) {
 	keeper, err := tlsx.Load(filepath.Join(cfg.DataDir, "tls"), slog.New(slog.DiscardHandler))
 	if err != nil {

@@ -58,7 +58,7 @@ type node struct {
 func openHome(dir string) (home, error) {
 	// A workload of another user passes through to its own; it lists and reads nothing of ours.
 	if err := os.MkdirAll(dir, 0o711); err != nil {
-		return home{}, fmt.Errorf("make the data directory: %w", err)
+		return home{}, fmt.Errorf("create the data directory: %w", err)
 	}
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR|unix.O_CLOEXEC, 0o600)
 	if err != nil {
@@ -69,7 +69,7 @@ func openHome(dir string) (home, error) {
 	}
 	for sub, mode := range map[string]fs.FileMode{"tls": 0o700, "resources": 0o711} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), mode); err != nil {
-			return home{}, errors.Join(fmt.Errorf("make the data directory: %w", err), f.Close())
+			return home{}, errors.Join(fmt.Errorf("create the data directory: %w", err), f.Close())
 		}
 	}
 	return home{dir: dir, lock: f}, nil
@@ -84,7 +84,7 @@ func (h home) identify(cfg Config) (node, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if tlsx.HasIdentity(h.path("tls")) {
-			return n, fmt.Errorf("data directory %s has a certificate but no node.json: it is not whole; restore it, or start with an empty one and a new join token", h.dir)
+			return n, fmt.Errorf("data directory %s has a certificate but no node.json: restore the file, or start with an empty directory and a new join token", h.dir)
 		}
 		n = node{Node: cfg.Node, InstanceID: rand.Text(), Environment: cfg.Environment}
 		return n, h.write("node.json", n)
@@ -131,11 +131,11 @@ func (h home) trust(ctx context.Context, cfg Config, n *node, dial dialer, log *
 	id := keeper.Identity()
 	switch end := keeper.Certificate().Leaf.NotAfter; {
 	case time.Now().After(end):
-		return nil, fmt.Errorf("the certificate in %s ended at %s, while the agent was away: remove that directory and join again with a new token (forestall token create --role agent)", h.path("tls"), end.Format(time.RFC3339))
+		return nil, fmt.Errorf("the certificate in %s expired at %s: remove that directory and join again with a new token (forestall token create --role agent)", h.path("tls"), end.Format(time.RFC3339))
 	case id.Role != tlsx.RoleAgent || id.Name != string(n.Node):
-		return nil, fmt.Errorf("the certificate in %s is that of %s, not of agent %s", h.path("tls"), id, n.Node)
+		return nil, fmt.Errorf("the certificate in %s belongs to %s, not to agent %s", h.path("tls"), id, n.Node)
 	case n.Cluster != "" && id.Cluster != n.Cluster:
-		return nil, fmt.Errorf("the certificate in %s is of cluster %s, but the node joined %s", h.path("tls"), id.Cluster, n.Cluster)
+		return nil, fmt.Errorf("the certificate in %s belongs to cluster %s, but the node joined %s", h.path("tls"), id.Cluster, n.Cluster)
 	}
 	n.Cluster = id.Cluster
 	return keeper, nil
@@ -155,7 +155,7 @@ func (h home) sameCluster(text string) error {
 	if hash, err := tlsx.CAHash(ca); err != nil {
 		return fmt.Errorf("read the cluster's CA: %w", err)
 	} else if hash != t.CAHash {
-		return fmt.Errorf("the join token is of another cluster than the one this node belongs to: remove the token to stay, or start with an empty data directory to move")
+		return fmt.Errorf("the join token is for another cluster: remove the token to stay in the current cluster, or use an empty data directory to join the other one")
 	}
 	return nil
 }
@@ -205,15 +205,15 @@ func (h home) join(ctx context.Context, cfg Config, n *node, dial dialer, log *s
 				return fmt.Errorf("join the cluster: %w", ctx.Err())
 			}
 			if errors.Is(err, forestall.ErrPermissionDenied) {
-				return fmt.Errorf("join the cluster by %s: %w; give it another token: forestall token create --role agent --environment ENVIRONMENT", server, err)
+				return fmt.Errorf("join the cluster through %s: %w; create another token: forestall token create --role agent --environment ENVIRONMENT", server, err)
 			}
 			if !retryable(err) {
-				return fmt.Errorf("join the cluster by %s: %w", server, err)
+				return fmt.Errorf("join the cluster through %s: %w", server, err)
 			}
 			log.Warn("cannot join yet; trying the next server", "peer", server, "err", err)
 		}
 		if strangers == len(cfg.Servers) { // no waiting makes them ours
-			return fmt.Errorf("join the cluster by %s: %w", strings.Join(cfg.Servers, ", "), *stranger.Load())
+			return fmt.Errorf("join the cluster through %s: %w", strings.Join(cfg.Servers, ", "), *stranger.Load())
 		}
 		if err := reconnect.Wait(ctx, try); err != nil {
 			return fmt.Errorf("join the cluster: %w", err)
@@ -233,7 +233,7 @@ func (a *Agent) renewal(ctx context.Context, request []byte) ([]byte, error) {
 		if err == nil {
 			return reply.GetCertificate(), nil
 		}
-		errs = append(errs, fmt.Errorf("renew the certificate by %s: %w", server, err))
+		errs = append(errs, fmt.Errorf("renew the certificate through %s: %w", server, err))
 	}
 	return nil, errors.Join(errs...)
 }
@@ -323,7 +323,7 @@ func (c *connections[K]) to(k K, dial func() (*grpc.ClientConn, error)) (*grpc.C
 		return conn, nil
 	}
 	if c.closed { // a question that had begun before
-		return nil, fmt.Errorf("this agent stops: %w", forestall.ErrUnavailable)
+		return nil, fmt.Errorf("the agent is shutting down: %w", forestall.ErrUnavailable)
 	}
 	conn, err := dial() // connects when it is used
 	if err != nil {

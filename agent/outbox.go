@@ -57,7 +57,7 @@ func newOutbox(metrics prometheus.Registerer) *outbox {
 		seen:  map[forestall.ResourceID]forestall.Observed{},
 		last:  map[forestall.ResourceID]forestall.Observed{},
 		dropped: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "forestall_uplink_dropped_total", Help: "How many pieces of evidence and task results were dropped because the leader was away for too long?",
+			Name: "forestall_uplink_dropped_total", Help: "Number of evidence items and task results dropped because the leader was unreachable for too long.",
 		}),
 	}
 	if metrics != nil {

@@ -49,7 +49,7 @@ func (a *Agent) listen() (l net.Listener, told string) {
 	}
 	l, err := open(at)
 	if err != nil {
-		a.log.Warn("other agents cannot ask this one, so no writer of its groups goes on without servers (policy.on_control_loss): set peer in the agent's file", "peer", at, "err", err)
+		a.log.Warn("cannot listen for other agents, so primaries of this node's groups will stop if the servers become unreachable (policy.on_control_loss); set peer in the agent configuration", "peer", at, "err", err)
 		return nil, ""
 	}
 	return l, told
@@ -69,7 +69,7 @@ func (p *peers) serve(ctx context.Context, l net.Listener) error {
 	stop := context.AfterFunc(ctx, func() { defer close(stopped); s.Stop() })
 	err := s.Serve(l)
 	if stop() {
-		return fmt.Errorf("answer other agents: %w", err)
+		return fmt.Errorf("serve other agents: %w", err)
 	}
 	<-stopped
 	return nil
@@ -85,10 +85,10 @@ func (p *peers) caller(ctx context.Context) (forestall.NodeID, string, error) {
 			}
 		}
 	}
-	return "", "", convert.Status(fmt.Errorf("only agents of the cluster may ask: %w", forestall.ErrPermissionDenied)).Err()
+	return "", "", convert.Status(fmt.Errorf("the caller is not an agent of this cluster: %w", forestall.ErrPermissionDenied)).Err()
 }
 
-// Promise binds this node to a writer on another node of the same group.
+// Promise grants a peer lease to the group's writer on another node.
 func (p *peers) Promise(ctx context.Context, r *forestallpb.PromiseRequest) (*forestallpb.PromiseResponse, error) {
 	node, key, err := p.caller(ctx)
 	if err != nil {
@@ -97,20 +97,21 @@ func (p *peers) Promise(ctx context.Context, r *forestallpb.PromiseRequest) (*fo
 	group, ttl := forestall.GroupID(r.GetGroup()), r.GetTtl().AsDuration()
 	switch {
 	case !p.a.current.Load().has(group, node, key):
-		err = fmt.Errorf("node %s has nothing of group %s, as far as is known here: %w", node, group, forestall.ErrPermissionDenied)
+		err = fmt.Errorf("node %s is not a known member of group %s: %w", node, group, forestall.ErrPermissionDenied)
 	case ttl <= 0 || ttl > longestLease || r.GetRound() == 0:
-		err = fmt.Errorf("a promise for %s, round %d: %w", ttl, r.GetRound(), forestall.ErrInvalid)
+		err = fmt.Errorf("peer lease request with duration %s and round %d: %w", ttl, r.GetRound(), forestall.ErrInvalid)
 	default:
 		err = p.guard.Promise(ctx, group, r.GetEpoch(), ttl, r.GetRound())
 	}
 	if err != nil {
 		return nil, convert.Status(err).Err()
 	}
-	p.a.log.Debug("promised not to take over while no server answers", "group", group, "peer", node, "epoch", r.GetEpoch())
+	p.a.log.Debug("granted a peer lease", "group", group, "peer", node, "epoch", r.GetEpoch())
 	return &forestallpb.PromiseResponse{}, nil
 }
 
-// Acquit takes a promise back; who knows its round was given it.
+// Acquit releases the grant with the given random round ID, which only its holder
+// knows.
 func (p *peers) Acquit(ctx context.Context, r *forestallpb.AcquitRequest) (*forestallpb.AcquitResponse, error) {
 	if _, _, err := p.caller(ctx); err != nil {
 		return nil, err
@@ -121,7 +122,7 @@ func (p *peers) Acquit(ctx context.Context, r *forestallpb.AcquitRequest) (*fore
 	return &forestallpb.AcquitResponse{}, nil
 }
 
-// Stands says for how long a writer here may go on.
+// Stands returns the time left on the local writer's lease.
 func (p *peers) Stands(ctx context.Context, r *forestallpb.StandsRequest) (*forestallpb.StandsResponse, error) {
 	if _, _, err := p.caller(ctx); err != nil {
 		return nil, err
@@ -199,7 +200,7 @@ func (p peersOf) stands(ctx context.Context, group forestall.GroupID, epoch uint
 		}
 		errs = append(errs, a.err)
 	}
-	return lease.Answer{Reason: "no agent of the group has its writer"}, errors.Join(errs...)
+	return lease.Answer{Reason: "no agent of the group reports a running writer"}, errors.Join(errs...)
 }
 
 func (p peersOf) ask(ctx context.Context, m lease.Member, group forestall.GroupID, epoch uint64) (time.Duration, error) {
@@ -207,7 +208,7 @@ func (p peersOf) ask(ctx context.Context, m lease.Member, group forestall.GroupI
 	case m.Node == p.a.cfg.Node:
 		return p.left(ctx, group, epoch)
 	case m.Peer == "":
-		return 0, fmt.Errorf("the agent of %s has no address for others: %w", m.Node, forestall.ErrUnavailable)
+		return 0, fmt.Errorf("the agent on %s has no peer address: %w", m.Node, forestall.ErrUnavailable)
 	}
 	c, err := p.to(m)
 	if err != nil {

@@ -49,7 +49,7 @@ func probings(a *Assignment) map[string]probing {
 func (a *Agent) probe(ctx context.Context, p probing) {
 	check := a.parts.Probes[p.Probe.Type]
 	if check == nil {
-		a.log.Error("this agent has no such probe; it is not run", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Type)
+		a.log.Error("probe type not supported by this agent; skipping the probe", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Type)
 		return
 	}
 	every := max(p.Probe.Interval.D(), 100*time.Millisecond)
@@ -80,7 +80,7 @@ func (a *Agent) probe(ctx context.Context, p probing) {
 		}
 		if was := unclear; result.Verdict == probes.Inconclusive != was {
 			if unclear = !was; unclear { // it gives no evidence, so nobody would learn of it
-				a.log.Warn("a probe says nothing about its resource", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Name+": "+result.Reason)
+				a.log.Warn("probe is inconclusive", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Name+": "+result.Reason)
 			}
 		}
 		if !result.Ends.IsZero() {

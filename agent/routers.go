@@ -13,11 +13,11 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Routers is a router that gives its routes to several: to the node's own first, which
-// keeps them on disk, then to those of others on this host, all at once.
+// Routers applies each route to several routers. The first is the built-in router,
+// which persists the route. The others are then updated concurrently.
 type Routers []Router
 
-// Run runs all.
+// Run runs all routers until ctx is cancelled or one fails.
 func (rs Routers) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, r := range rs {
@@ -26,8 +26,8 @@ func (rs Routers) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Apply gives route to all; neither the fault of one nor its slowness keeps it from
-// another.
+// Apply applies route to all routers and joins their errors. A slow or failing
+// integration does not block the others.
 func (rs Routers) Apply(ctx context.Context, route forestall.Route) error {
 	faults := make([]error, len(rs))
 	var others sync.WaitGroup
@@ -42,7 +42,7 @@ func (rs Routers) Apply(ctx context.Context, route forestall.Route) error {
 	return errors.Join(faults...)
 }
 
-// Remove has all forget the group's route that can.
+// Remove removes the group's route from every router that supports removal.
 func (rs Routers) Remove(ctx context.Context, group forestall.GroupID) error {
 	var faults []error
 	for _, r := range rs {
@@ -53,8 +53,8 @@ func (rs Routers) Remove(ctx context.Context, group forestall.GroupID) error {
 	return errors.Join(faults...)
 }
 
-// Status is one for each group: in force is what all have that route it, and
-// connections are added up.
+// Status returns one status per group, with the lowest applied version and the summed
+// connection counts of all routers.
 func (rs Routers) Status() []forestall.RouterStatus {
 	groups := map[forestall.GroupID]forestall.RouterStatus{}
 	for _, r := range rs {

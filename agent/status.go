@@ -59,7 +59,7 @@ func (a *Agent) serveOn(ctx context.Context, l net.Listener, address string) (ne
 		go func() { served <- server.Serve(l) }()
 		defer func() {
 			if err := errors.Join(server.Close(), <-served); !errors.Is(err, http.ErrServerClosed) {
-				a.log.Warn("metrics server", "err", err)
+				a.log.Warn("metrics server failed", "err", err)
 			}
 		}()
 	}
@@ -73,7 +73,7 @@ func (a *Agent) serveOn(ctx context.Context, l net.Listener, address string) (ne
 					a.log.Warn("log level not changed", "err", err)
 				}
 			}
-			a.log.Info("configuration read again: log level and metrics address are in force; the rest needs a restart")
+			a.log.Info("configuration reloaded: log_level and metrics applied; other changes need a restart")
 			if cfg.Metrics != address {
 				return cfg.Metrics, nil
 			}
@@ -116,13 +116,13 @@ func (a *Agent) notify(ctx context.Context) error {
 	}
 	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: socket, Net: "unixgram"})
 	if err != nil {
-		a.log.Warn("systemd cannot be told that the agent runs", "err", err)
+		a.log.Warn("cannot connect to the systemd notification socket", "err", err)
 		return nil
 	}
 	defer conn.Close() //nolint:errcheck // a datagram socket holds nothing back
 	say := func(what string) {
 		if _, err := conn.Write([]byte(what)); err != nil {
-			a.log.Warn("systemd was not told", "reason", what, "err", err)
+			a.log.Warn("cannot notify systemd", "reason", what, "err", err)
 		}
 	}
 	say("READY=1")

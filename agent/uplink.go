@@ -54,9 +54,9 @@ type errElsewhere struct{ leader string }
 
 func (e errElsewhere) Error() string {
 	if e.leader == "" {
-		return "this server does not lead, and knows no leader"
+		return "this server is not the leader and knows of none"
 	}
-	return "this server does not lead; " + e.leader + " does"
+	return "this server is not the leader; " + e.leader + " is"
 }
 
 // hunt says where to look for the leader next. Every dial costs a TLS handshake
@@ -90,7 +90,7 @@ func (h *hunt) after(address, hint string, found bool) (to string, wait bool) {
 	return h.servers[h.next], true
 }
 
-// Run holds sessions, one after another, until ctx ends.
+// Run stays connected to the leader, reconnecting as needed, until ctx is cancelled.
 func (u *uplink) Run(ctx context.Context) error {
 	h := hunt{servers: u.servers()}
 	address, wait, tries := h.servers[0], false, 0
@@ -105,12 +105,12 @@ func (u *uplink) Run(ctx context.Context) error {
 		switch {
 		case found:
 			refused = ""
-			u.log.Info("leader lost; looking for it", "peer", address, "took", took, "err", err)
+			u.log.Info("lost the connection to the leader; reconnecting", "peer", address, "took", took, "err", err)
 		case errors.Is(err, forestall.ErrPermissionDenied) && err.Error() != refused:
 			refused = err.Error()
-			u.log.Error("the cluster does not take this agent", "peer", address, "err", err)
+			u.log.Error("the cluster rejected this agent", "peer", address, "err", err)
 		default:
-			u.log.Debug("no session", "peer", address, "err", err)
+			u.log.Debug("connection attempt failed", "peer", address, "err", err)
 		}
 		if found && took > silentFor { // one that lets go at once is no end of the search
 			tries = 0
@@ -192,7 +192,7 @@ func (s *session) send(ctx context.Context) error {
 			}
 			if ids := s.outbox.ack(acked); len(ids) > 0 {
 				if err := s.known(ids...); err != nil {
-					s.log.Warn("cannot note which results are known; they will be sent again", "err", err)
+					s.log.Warn("cannot record acknowledged task results; they will be sent again", "err", err)
 				}
 			}
 			continue
@@ -200,7 +200,7 @@ func (s *session) send(ctx context.Context) error {
 		case <-ticks.C:
 		}
 		if seq > acked && time.Since(heard) > silentFor {
-			return fmt.Errorf("no answer to report %d for %v", acked+1, time.Since(heard).Round(time.Millisecond))
+			return fmt.Errorf("report %d was not acknowledged within %v", acked+1, time.Since(heard).Round(time.Millisecond))
 		}
 		if seq == acked {
 			heard = time.Now() // nothing was owed

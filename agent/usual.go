@@ -28,7 +28,7 @@ func (a *Agent) loadUsual() {
 		err = a.unusual.Load(data, time.Now())
 	}
 	if err != nil {
-		a.log.Warn("what is usual here cannot be read, and is learned anew", "reason", a.home.path(usualFile), "err", err)
+		a.log.Warn("cannot read the metric baselines; they will be learned again", "reason", a.home.path(usualFile), "err", err)
 	}
 }
 
@@ -38,6 +38,6 @@ func (a *Agent) keepUsual() {
 		err = durable.WriteFile(a.home.path(usualFile), durable.Seal(data), 0o600)
 	}
 	if err != nil {
-		a.log.Warn("what is usual here is not on disk: after a restart it is learned anew", "err", err)
+		a.log.Warn("cannot save the metric baselines; they will be learned again after a restart", "err", err)
 	}
 }

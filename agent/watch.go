@@ -188,12 +188,12 @@ func (w *watcher) tellGone(as Assigned, seen forestall.Observed, expected bool) 
 	w.mu.Unlock()
 	switch {
 	case gone && expected && seen.Running == "no":
-		e.Value, e.Hard, e.Reason = 1, true, "the whole process set is gone, as its own agent sees"
+		e.Value, e.Hard, e.Reason = 1, true, "the local agent reports that all processes have exited"
 		if !said {
-			w.a.log.Warn("the process set is gone", "group", as.Resource.Group, "resource", w.id)
+			w.a.log.Warn("all processes of the resource have exited", "group", as.Resource.Group, "resource", w.id)
 		}
 	case said && !gone:
-		e.Reason = fmt.Sprintf("%d processes run again", seen.PIDs)
+		e.Reason = fmt.Sprintf("running again with %d processes", seen.PIDs)
 	default:
 		return
 	}

@@ -21,44 +21,49 @@ const SchemaConfig = "forestall.server/v1"
 
 // Config is a server's configuration. Unknown keys in the file are rejected.
 type Config struct {
-	// Schema is the file format version: forestall.server/v1.
+	// Schema is the document type. Default: forestall.server/v1.
 	Schema string `json:"schema"`
-	// ID is the server's unique name. It must match its certificate. Required.
+	// ID is the server's name. It must match the server's certificate. Required.
 	ID forestall.ServerID `json:"id"`
 	// DataDir is the directory for the Raft log and snapshots. Each server needs its own.
 	// Required.
 	DataDir string `json:"data_dir"`
-	// TLSDir holds ca.crt, ca.key, node.crt, node.key and gossip.key, created by
-	// `forestall-server init` or by joining with a token. The default is the tls directory
-	// in data_dir.
+	// TLSDir is the directory with ca.crt, ca.key, node.crt, node.key and gossip.key,
+	// created by `forestall-server init` or by joining. The server must be able to write
+	// to it. Default: tls in data_dir.
 	TLSDir string `json:"tls_dir,omitempty"`
 	// Listen is the host:port for Raft, gRPC and REST. Required.
 	Listen string `json:"listen"`
-	// Advertise is the host:port at which others reach this server. The default is the
-	// listen address.
+	// Advertise is the host:port that other hosts connect to. Default: the value of
+	// listen.
 	Advertise string `json:"advertise,omitempty"`
 	// Gossip is the host:port for gossip, over TCP and UDP. Required.
 	Gossip string `json:"gossip"`
-	// GossipAdvertise is the gossip host:port that others use. The default is the gossip
-	// address.
+	// GossipAdvertise is the gossip address that other hosts connect to. Default: the
+	// value of gossip.
 	GossipAdvertise string `json:"gossip_advertise,omitempty"`
 	// Join lists gossip addresses of other servers.
 	Join []string `json:"join,omitempty"`
 	// BootstrapExpect is the number of servers that must discover each other to form a new
-	// cluster. The default, 0, joins an existing cluster.
+	// cluster. Default: 0 (join an existing cluster).
 	BootstrapExpect int `json:"bootstrap_expect,omitempty"`
 	// JoinToken is a single-use token for joining a running cluster through the addresses
 	// in servers.
 	JoinToken string `json:"join_token,omitempty"`
-	// Servers lists the API addresses of existing servers. Required with join_token.
+	// Servers lists the API addresses (host:port) of running servers, for use with
+	// join_token.
 	Servers []string `json:"servers,omitempty"`
-	// Storage is the Raft log backend: bolt (default) or wal (experimental).
+	// Storage is the Raft log backend: bolt or wal (experimental). Default: bolt.
 	Storage string `json:"storage,omitempty"`
-	// Profile selects the Raft election timeout: lan (1 s, the default) or fast (500 ms).
-	Profile  string             `json:"profile,omitempty"`
-	LeaseTTL forestall.Duration `json:"lease_ttl,omitempty"` // duration of a writer's lease, from 1s to 1m; default 4s
-	LogLevel string             `json:"log_level,omitempty"` // debug, info (default), warn or error
-	// Webhooks receive a POST request whenever an alert fires or is resolved.
+	// Profile selects the Raft election timeout: lan (1 s) or fast (500 ms). Default: lan.
+	Profile string `json:"profile,omitempty"`
+	// LeaseTTL is the duration of a writer's lease, from 1s to 1m. It is read when the
+	// cluster is created. Default: 4s.
+	LeaseTTL forestall.Duration `json:"lease_ttl,omitempty"`
+	// LogLevel is one of debug, info, warn and error. SIGHUP reloads it. Default: info.
+	LogLevel string `json:"log_level,omitempty"`
+	// Webhooks lists receivers that get a POST request whenever an alert fires or is
+	// resolved.
 	Webhooks []Webhook `json:"webhooks,omitempty"`
 	// Metrics is a loopback address that serves /metrics without a client certificate, for
 	// a local Prometheus. By default, metrics are served only on the listen address.
@@ -67,8 +72,10 @@ type Config struct {
 
 // Webhook is one receiver of alerts.
 type Webhook struct {
-	URL     string             `json:"url"`               // http or https URL; required
-	Timeout forestall.Duration `json:"timeout,omitempty"` // timeout per request; default 5s
+	// URL is the address of the receiver. Required.
+	URL string `json:"url"`
+	// Timeout is the timeout of each request. Default: 5s.
+	Timeout forestall.Duration `json:"timeout,omitempty"`
 }
 
 // DefaultConfig returns the default configuration.

@@ -1,9 +1,10 @@
-// Package evidence turns what an agent's collectors and probes measure into the
-// few pieces of evidence that travel to the leader: forecasts against limits,
-// rates of errors, levels unlike the usual, probes. It goes by what a series
-// means (collect.Role) and never by the name of a workload, and says which
-// class of cause it blames. It judges signals, not resources: the score is the
-// leader's.
+// Package evidence turns an agent's samples and probe results into evidence for the
+// leader: forecasts against limits, error rates, deviations from baselines and probe
+// verdicts.
+//
+// Detectors are chosen by a series' collect.Role, never by the workload's name. Each
+// piece of evidence covers one signal and names a likely cause. The leader combines
+// them into a Failure Score.
 package evidence
 
 import (
@@ -20,21 +21,21 @@ import (
 	"github.com/forestall/forestall/scoring/forecast"
 )
 
-// MaxSeries bounds the series watched per resource (2 KiB each). What is over
-// it is not watched, and counted by Pipeline.Refused.
+// MaxSeries is the maximum number of series tracked per resource, at 2 KiB each.
+// Pipeline.Refused counts the samples of further series.
 const MaxSeries = 512
 
 // forgetAfter is how long a series that is not seen any more is remembered.
 const forgetAfter = 15 * time.Minute
 
-// Config of a Pipeline, and of an Unusual.
+// Config configures a Pipeline or an Unusual.
 type Config struct {
-	Node forestall.NodeID // the vantage point; the server sets it again from the certificate
-	TTL  time.Duration    // of evidence; default 5 s
+	Node forestall.NodeID // the observing node; the server overwrites it from the certificate
+	TTL  time.Duration    // lifetime of evidence; default 5 s
 }
 
-// Pipeline holds the detectors of one agent. Its methods may be called concurrently;
-// of Observe see there.
+// Pipeline holds the detectors of one agent. It is safe for concurrent use, except as
+// noted for Observe.
 type Pipeline struct {
 	cfg Config
 
@@ -82,21 +83,21 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// New makes an empty pipeline.
+// New returns an empty Pipeline.
 func New(cfg Config) *Pipeline {
 	return &Pipeline{cfg: cfg.withDefaults(), resources: map[forestall.ResourceID]*resource{}}
 }
 
-// Forget drops all that is known of a resource: it was started, restarted or
-// removed, and begins anew. The agent calls it when the process changes.
+// Forget discards the detector state of a resource. The agent calls it when the
+// resource starts, restarts or is removed.
 func (p *Pipeline) Forget(id forestall.ResourceID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.resources, id)
 }
 
-// CPUs is how many processors the resource uses, by about the last three samples, and
-// how many it may; 0 of 0 where that is not known.
+// CPUs returns the cores that the resource uses, averaged over about three samples,
+// and the cores available to it. Both are 0 if unknown.
 func (p *Pipeline) CPUs(id forestall.ResourceID) (used, of float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -107,7 +108,7 @@ func (p *Pipeline) CPUs(id forestall.ResourceID) (used, of float64) {
 	return 0, 0
 }
 
-// Refused counts samples of series over MaxSeries.
+// Refused returns the number of samples dropped because of MaxSeries.
 func (p *Pipeline) Refused() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -168,10 +169,11 @@ func (r *resource) drop(name string) {
 	}
 }
 
-// Observe takes one second of a resource and returns what it says about it; the next
-// call writes over it, so that one goroutine at a time may use Observe. A batch of the
-// host (no resource) returns nothing: what it says is returned with each resource of the
-// node, as host.<signal>, while it is fresh.
+// Observe processes one batch of samples and returns the evidence for its resource.
+// The next call reuses the returned slice, so only one goroutine may call Observe.
+//
+// A host batch has no resource and returns nothing. While it is fresh, its evidence is
+// included for each resource as host.<signal>.
 func (p *Pipeline) Observe(b collect.Batch, spec forestall.GroupSpec) []forestall.Evidence {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -267,10 +269,9 @@ func (p *Pipeline) learn(r *resource, t float64, at time.Time, in *collect.Sampl
 	}
 }
 
-// ObserveProbe takes one probe's result, and returns what it says. An
-// inconclusive one says nothing. How long passing probes take is forecast
-// against the callers' time limit, from the newest failure on, and so are figures
-// against the limits that the group's file sets them.
+// ObserveProbe returns the evidence for one probe result, or none if the result is
+// inconclusive. It also forecasts the latency since the last failure against
+// caller_timeout, and measured values against their expectations.
 func (p *Pipeline) ObserveProbe(id forestall.ResourceID, ps forestall.ProbeSpec, res probes.Result, at time.Time, spec forestall.GroupSpec) []forestall.Evidence {
 	if res.Verdict == probes.Inconclusive {
 		return nil

@@ -20,11 +20,10 @@ const (
 	maxWatched = 64 // resources
 )
 
-// Unusual watches all that is measured of each own resource together, its host's
-// metrics included, and gives the signals that learned models read. It takes one row
-// for each thirtieth of the group's horizon, the mean of what was measured meanwhile
-// (docs/adr/0220). What is usual outlives a restart of the workload, and of the agent
-// where Save and Load are called. One goroutine at a time may use it.
+// Unusual computes the anomaly signals for learned models from all metrics of a local
+// resource and its host. It averages samples into one row per thirtieth of the group's
+// horizon. Baselines survive a restart of the workload and, through Save and Load, of
+// the agent. It is not safe for concurrent use.
 type Unusual struct {
 	cfg Config
 	of  map[forestall.ResourceID]*watched
@@ -50,13 +49,14 @@ type metric struct {
 	sum, n float64 // of the row in course
 }
 
-// NewUnusual remembers nothing.
+// NewUnusual returns an Unusual with no baselines.
 func NewUnusual(cfg Config) *Unusual {
 	return &Unusual{cfg: cfg.withDefaults(), of: map[forestall.ResourceID]*watched{}}
 }
 
-// Observe takes one second of a resource that carries work, or does not, and of its
-// host, and returns what is to be told; false where there is no room to watch it.
+// Observe processes one batch each from a resource and its host, and returns the
+// resulting evidence. carries tells whether the resource is active. Observe returns
+// false if too many resources are already tracked.
 func (u *Unusual) Observe(host, b collect.Batch, carries bool, horizon time.Duration) (forestall.Evidence, bool) {
 	every := max(time.Second, (horizon / detect.Ahead).Round(time.Second))
 	w := u.of[b.Resource]
@@ -151,14 +151,14 @@ func (w *watched) learns() {
 	if w.vector != nil {
 		rows = min(w.vector.Rows(), detect.Enough-1) // known, but not looked at since the agent began
 	}
-	w.reason = text(nil, "its usual is being learned, for ", span(time.Duration(detect.Enough-rows)*w.every), " more")
+	w.reason = text(nil, "learning the baseline, ", span(time.Duration(detect.Enough-rows)*w.every), " remaining")
 }
 
 // words says what lies furthest from its usual; below some five typical distances
 // something always does.
 func (w *watched) words(o detect.Oddity) string {
 	if math.Abs(o.Distance) < 5 {
-		return "each metric is near its usual"
+		return "all metrics are near their baselines"
 	}
 	m := w.metrics[o.Metric]
 	by := ""
@@ -177,7 +177,7 @@ type kept struct {
 	Usual    []byte               `json:"usual"` // detect.Vector
 }
 
-// Save returns what Load takes.
+// Save encodes the baselines for Load.
 func (u *Unusual) Save() ([]byte, error) {
 	all := []kept{}
 	for id, w := range u.of {
@@ -188,7 +188,7 @@ func (u *Unusual) Save() ([]byte, error) {
 	return json.Marshal(all)
 }
 
-// Load goes on from what Save returned, at now. After an error nothing is remembered.
+// Load restores baselines encoded by Save. After an error, u has no baselines.
 func (u *Unusual) Load(data []byte, now time.Time) error {
 	var all []kept
 	if err := json.Unmarshal(data, &all); err != nil {

@@ -41,7 +41,7 @@ func (w *writer) errors() {
 	ratio := w.load.Ratio()
 	e := forestall.Evidence{Signal: detect.SignalLoad, Measure: ratio, Unit: "ratio", Cause: forestall.CauseWorkload}
 	if s := &w.r.said; !s.holds(now, usual, 0.05*usual) {
-		if s.reason = text(nil, "load ", rate(now), "; the usual is being learned"); usual > 0 {
+		if s.reason = text(nil, "load ", rate(now), "; learning the baseline"); usual > 0 {
 			s.reason = text(nil, "load ", rate(now), ", ", figure(ratio, ""), " times the usual ", rate(usual))
 		}
 	}
@@ -82,7 +82,7 @@ func (w *writer) series(s *series) {
 		if v := s.sample.Value; s.on || s.ended {
 			w.add(forestall.Evidence{
 				Signal: s.level, Value: 1 - math.Exp(-math.Max(0, v)/3), Measure: v, Unit: s.sample.Unit,
-				Reason: text(nil, words(s.sample.Series), " ", figure(v, ""), " since the last look"),
+				Reason: text(nil, words(s.sample.Series), " ", figure(v, ""), " since the last sample"),
 			})
 		}
 	case collect.RolePath:
@@ -136,7 +136,7 @@ func (w *writer) reach(s *series, signal string) {
 	switch {
 	case !ok:
 		if !s.said.holds(v, limit, 0.02*limit) {
-			s.said.reason = text(nil, words(s.sample.Series), " ", of(v, limit, s.sample.Unit), ", not nearing it")
+			s.said.reason = text(nil, words(s.sample.Series), " ", of(v, limit, s.sample.Unit), ", not approaching the limit")
 		}
 		e.Reason = s.said.reason
 	case f.Median == 0 && f.Probability == 1:
@@ -174,7 +174,7 @@ func (w *writer) ends(signal string, end time.Time) {
 	}
 	w.add(forestall.Evidence{
 		Signal: signal, Value: f.Probability, Cause: forestall.CauseWorkload, ToLimit: &f,
-		Reason: text(nil, "a certificate ends in ", span(left), ", at ", end.UTC().Format(time.DateTime)),
+		Reason: text(nil, "a certificate expires in ", span(left), ", at ", end.UTC().Format(time.DateTime)),
 	})
 }
 
@@ -241,7 +241,7 @@ func (w *writer) stall(s *series) {
 		since, _ := s.shift.Up()
 		e.Value = math.Min(1, (now-base-0.05)/0.5)
 		e.Cause = w.explained(s, since)
-		e.Reason = text(nil, words(s.sample.Series), ": work waits ", percent(now), " of the time, usually ", percent(base))
+		e.Reason = text(nil, words(s.sample.Series), ": stalled ", percent(now), " of the time, usually ", percent(base))
 	}
 	w.add(e)
 }

@@ -50,12 +50,12 @@ type figures struct {
 	Services         int     `json:"services"`
 	CPUPerMinute     float64 `json:"cpu_seconds_per_minute"`
 	CorePercent      float64 `json:"percent_of_a_core"`
-	Memory           int64   `json:"memory_bytes"`          // at the end; of pages that several processes share, each has its part (PSS)
-	MaxRSS           int64   `json:"max_rss_bytes"`         // highest since it began, shared pages and all
-	GuardianMemory   int64   `json:"guardian_memory_bytes"` // its guardian and the guardian's mate
+	Memory           int64   `json:"memory_bytes"`          // proportional set size (PSS) at the end
+	MaxRSS           int64   `json:"max_rss_bytes"`         // peak resident set size
+	GuardianMemory   int64   `json:"guardian_memory_bytes"` // the guardian and its backup process
 	GuardianCPU      float64 `json:"guardian_cpu_seconds_per_minute"`
 	SamplesPerSecond float64 `json:"samples_per_second"`
-	MicrosPerSample  float64 `json:"cpu_microseconds_per_sample"` // of everything: collecting, scoring, probing, reporting
+	MicrosPerSample  float64 `json:"cpu_microseconds_per_sample"` // includes collecting, scoring, probing and reporting
 	Reports          int     `json:"reports"`
 	Evidence         int     `json:"evidence"`
 	Load             string  `json:"load_average"`
@@ -71,7 +71,7 @@ const (
 func bench(ctx context.Context, args []string, out io.Writer) error {
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
 	seconds := fs.Int("seconds", 60, "how long to measure, after 10 s of warming up")
-	metrics := fs.Int("metrics", 0, "how many metrics to watch at least; 0: those of one service and the host")
+	metrics := fs.Int("metrics", 0, "minimum number of metrics to collect; 0 means one service and the host")
 	asJSON := fs.Bool("json", false, "print JSON")
 	if err := fs.Parse(args); err != nil || *seconds < 1 || *metrics < 0 || *metrics > maxBenchMetrics {
 		return usageError{fmt.Errorf("bench: give -seconds of at least 1, and -metrics of at most %d", maxBenchMetrics)}
@@ -386,7 +386,7 @@ func serverTrust(ca *tlsx.CA) (*tls.Config, error) {
 // Enroll admits whoever has the token.
 func (b *benchLeader) Enroll(_ context.Context, r *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
 	if r.GetToken() != b.token.String() {
-		return nil, status.Error(codes.PermissionDenied, "another token")
+		return nil, status.Error(codes.PermissionDenied, "invalid token")
 	}
 	chain, err := b.ca.Issue(r.GetCsr(), tlsx.Identity{Cluster: "bench", Role: tlsx.RoleAgent, Name: r.GetName()}, nil, nil, time.Hour)
 	if err != nil {
@@ -528,12 +528,12 @@ func benchWorkload(ctx context.Context, args []string) error {
 	}
 	runtime.GOMAXPROCS(1)
 	metrics := prometheus.NewRegistry()
-	done := prometheus.NewCounter(prometheus.CounterOpts{Name: "work_total", Help: "How much was done?"})
-	took := prometheus.NewHistogram(prometheus.HistogramOpts{Name: "work_seconds", Help: "How long did it take?"})
+	done := prometheus.NewCounter(prometheus.CounterOpts{Name: "work_total", Help: "Number of completed work items."})
+	took := prometheus.NewHistogram(prometheus.HistogramOpts{Name: "work_seconds", Help: "Duration of work items in seconds."})
 	metrics.MustRegister(done, took, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	pools := make([]prometheus.Gauge, many)
 	for i := range pools {
-		pools[i] = prometheus.NewGauge(prometheus.GaugeOpts{Name: gaugeName(i), Help: "How much of it is used?"})
+		pools[i] = prometheus.NewGauge(prometheus.GaugeOpts{Name: gaugeName(i), Help: "Number of pool entries in use."})
 		metrics.MustRegister(pools[i])
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))

@@ -20,14 +20,15 @@ import (
 
 const glassUsage = `usage: forestall-agent break-glass -config FILE -group GROUP -reason TEXT [-resource ID] [-yes] [-json]
 
-Makes this host's standby of GROUP its writer while no server answers, and keeps
-it so until a person decides what becomes of it, with the servers back. Before
-that it says what it knows and what it cannot prove; without -yes it then asks.
+Promote this host's standby of GROUP while the servers are unreachable. This bypasses
+fencing and can cause split brain. The command lists what it could and could not verify,
+and asks for confirmation unless -yes is given. When the servers return, an operator
+must decide which writes to keep.
 
 example:
-  sudo forestall-agent break-glass -config /etc/forestall/agent.yaml -group orders -reason "site east burnt down"
+  sudo forestall-agent break-glass -config /etc/forestall/agent.yaml -group orders -reason "site east is lost"
 
-Exit codes: 0 it writes, 1 failed, 2 the command line is wrong, 4 refused by a safety check.
+Exit codes: 0 promoted, 1 failed, 2 invalid command line, 4 refused by a safety check.
 `
 
 // breakGlass is run by a person on the host of a standby.
@@ -57,9 +58,9 @@ func breakGlass(ctx context.Context, args []string, in io.Reader, out, tell io.W
 	if err != nil {
 		return noAgent(err)
 	}
-	fmt.Fprintf(tell, "Known:\n%sNot proven, and yours to judge:\n%s", lines(answer.GetKnown()), lines(answer.GetUnproven())) //nolint:errcheck // as above
+	fmt.Fprintf(tell, "Verified:\n%sNot verified; confirm these yourself:\n%s", lines(answer.GetKnown()), lines(answer.GetUnproven())) //nolint:errcheck // as above
 	if !*yes {
-		fmt.Fprintf(tell, "If one of these is wrong, two servers take writes, and those of one will be lost.\nType %s to make %s the writer: ", r.Group, answer.GetResource()) //nolint:errcheck // as above
+		fmt.Fprintf(tell, "If any of these is false, writes can be lost or two primaries can run at once.\nType %s to promote %s: ", r.Group, answer.GetResource()) //nolint:errcheck // as above
 		said, err := bufio.NewReader(in).ReadString('\n')
 		if strings.TrimSpace(said) != r.Group {
 			return errors.Join(fmt.Errorf("nothing was changed: %w", forestall.ErrRefused), notEOF(err))
@@ -72,10 +73,10 @@ func breakGlass(ctx context.Context, args []string, in io.Reader, out, tell io.W
 	if *asJSON {
 		return json.NewEncoder(out).Encode(answer)
 	}
-	_, err = fmt.Fprintf(out, `%s writes at %s: point its callers there.
-With the servers back, nothing is moved or stopped in %s until a person has decided:
-  forestall group failover %s --to %s        keeps what is written here
-  forestall group standby remove %s %s       gives it up
+	_, err = fmt.Fprintf(out, `%s is now the primary at %s. Point clients at that address.
+When the servers return, automation for %s stays off until you run one of these:
+  forestall group failover %s --to %s     keep the writes made here
+  forestall group standby remove %s %s    discard them
 `, answer.GetResource(), answer.GetAddress(), r.Group, r.Group, answer.GetResource(), r.Group, answer.GetResource())
 	return err
 }
@@ -89,7 +90,7 @@ func notEOF(err error) error {
 
 func noAgent(err error) error {
 	if errors.Is(err, forestall.ErrUnavailable) {
-		return fmt.Errorf("%w: the agent must run on this host (systemctl start forestall-agent): it needs no server for that", err)
+		return fmt.Errorf("%w: start the agent on this host (systemctl start forestall-agent); it can start without servers", err)
 	}
 	return err
 }

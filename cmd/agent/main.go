@@ -1,6 +1,6 @@
-// Command forestall-agent is one node's part of Forestall: it watches, probes,
-// routes and carries out the leader's orders. The tables of drivers and probes
-// (probes.go) are here; a new technology is one line.
+// Command forestall-agent runs on each workload host. It monitors and probes
+// resources, routes client traffic and runs the leader's tasks. Drivers are registered
+// in drivers.go, and probes in probes.go.
 package main
 
 import (
@@ -39,23 +39,23 @@ import (
 )
 
 const usage = `usage:
-  forestall-agent -config FILE [flags]          run
-  forestall-agent -config FILE -check-config    say what is wrong with FILE, and stop
+  forestall-agent -config FILE [flags]         run the agent
+  forestall-agent -config FILE -check-config   validate FILE and exit
   forestall-agent probe -group FILE -address HOST:PORT [-name PROBE] [-json]
-                                                run the probes of a group's file once, from here
+                                               run a group spec's probes once from this host
   forestall-agent bench [-seconds N] [-metrics N] [-json]
-                                                what the agent itself costs, on this host
-  forestall-agent break-glass -help             make a standby here the writer while no server answers
-  forestall-agent hold-leases -config FILE      keep writers running while you upgrade an agent
-                                                that does not support restart_grace
+                                               measure the agent's CPU and memory use
+  forestall-agent break-glass -help            promote a local standby while the servers are down
+  forestall-agent hold-leases -config FILE     keep writers running while you upgrade an agent
+                                               that does not support restart_grace
   forestall-agent version
 
 flags that override FILE:
   -node ID  -environment ID  -address HOST  -data-dir DIR  -servers HOST:PORT,...
-  -join-token TOKEN (better: join_token_file, or FORESTALL_JOIN_TOKEN)
+  -join-token TOKEN (prefer join_token_file or FORESTALL_JOIN_TOKEN)
 
-SIGHUP reads log_level and metrics from FILE again. Exit codes: 0 ended by a signal,
-1 failed, 2 the command line or the file is wrong, 4 refused by a safety check.
+SIGHUP reloads log_level and metrics from FILE. Exit codes: 0 stopped by a signal,
+1 failed, 2 invalid command line or configuration, 4 refused by a safety check.
 `
 
 // hidden are the programs that this one is for itself.
@@ -150,7 +150,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 		return o, err
 	}
 	if fs.NArg() > 0 {
-		return o, fmt.Errorf("%q is no command of forestall-agent; see -help", fs.Arg(0))
+		return o, fmt.Errorf("unknown command %q; see -help", fs.Arg(0))
 	}
 	given := map[string]bool{}
 	fs.Visit(func(f *flag.Flag) { given[f.Name] = true })
@@ -191,7 +191,7 @@ func (o options) config() (agent.Config, error) {
 func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVar, log *slog.Logger) error {
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find the own program: %w", err)
+		return fmt.Errorf("locate the executable: %w", err)
 	}
 	if cfg.Cgroup != "" {
 		if err := process.Delegate(cfg.Cgroup); err != nil {
@@ -271,7 +271,7 @@ func runGuardian(ctx context.Context, args []string) error {
 	}
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find the own program: %w", err)
+		return fmt.Errorf("locate the executable: %w", err)
 	}
 	return g.run(ctx, func(ctx context.Context, log *slog.Logger) error {
 		guardian.Harden("forestall-guard", *g.cgroup, log)

@@ -29,7 +29,7 @@ type tried struct {
 // says: to try them before the group is applied.
 func probe(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("probe", flag.ContinueOnError)
-	file := flags.String("group", "", "the group's `FILE`")
+	file := flags.String("group", "", "group spec `FILE`")
 	address := flags.String("address", "", "`HOST:PORT` of a resource")
 	only := flags.String("name", "", "`PROBE` to run; default all")
 	asJSON := flags.Bool("json", false, "print JSON")

@@ -31,7 +31,7 @@ type Cluster struct {
 	Dir     string
 	API     forestallpb.ControlPlaneClient
 	Servers []string // addresses
-	Secret  string   // file with a random line, which every node can read
+	Secret  string   // path of a random password file that every node can read
 
 	bin     string
 	name    string
@@ -44,12 +44,13 @@ type Cluster struct {
 	agents  []*local.Process
 }
 
-// Up starts a cluster: certificates, servers, environments, agents; what runs on
-// each node has a file system of the size disk, 0: that of all; through is what
-// starts the agent whose data are in a folder. The caller calls Down, also after an error.
+// Up starts a cluster with its certificates, servers, environments and agents. If disk
+// is not 0, each node gets a separate file system of that size for its resources.
+// through returns a wrapper command for the agent with the given data directory. The
+// caller must call Down, even after an error.
 func Up(ctx context.Context, bin string, ends Ends, disk forestall.Bytes, through func(folder string) []string, log io.Writer) (*Cluster, error) {
 	if disk > 0 && os.Getuid() != 0 {
-		return nil, errors.New("a disk that can be filled is a file system of its own, which only root may mount: run it as root, or leave scenarios with disk out")
+		return nil, errors.New("this scenario mounts a file system, which only root may do: run as root, or choose a scenario without disk")
 	}
 	dir, err := os.MkdirTemp("", "forestall-dev-")
 	if err != nil {
@@ -86,7 +87,7 @@ func (c *Cluster) startServers(ports []string) error {
 	trust := filepath.Join(c.Dir, "trust")
 	init := exec.Command(filepath.Join(c.bin, "forestall-server"), "init", "-cluster", c.name, "-servers", strings.Join(ids, ","), "-out", trust)
 	if out, err := init.CombinedOutput(); err != nil {
-		return fmt.Errorf("make certificates: %w: %s", err, out)
+		return fmt.Errorf("create certificates: %w: %s", err, out)
 	}
 	c.Servers = ports[:len(ids)]
 	for i, id := range ids {
@@ -105,10 +106,10 @@ func (c *Cluster) startServers(ports []string) error {
 	return nil
 }
 
-// Operator is the folder with the certificate of an admin.
+// Operator returns the directory that contains the admin certificate.
 func (c *Cluster) Operator() string { return filepath.Join(c.Dir, "trust", "operator") }
 
-// Exports is the line that shows another shell the way to the cluster.
+// Exports returns a shell command that configures the CLI for the cluster.
 func (c *Cluster) Exports() string {
 	return fmt.Sprintf("export FORESTALL_ADDR=%s FORESTALL_CACERT=%s FORESTALL_CERT=%s FORESTALL_KEY=%s",
 		strings.Join(c.Servers, ","), filepath.Join(c.Operator(), "ca.crt"), filepath.Join(c.Operator(), "node.crt"), filepath.Join(c.Operator(), "node.key"))
@@ -210,7 +211,7 @@ func (c *Cluster) until(ctx context.Context, limit time.Duration, what string, f
 	return nil
 }
 
-// Leader is the process that leads now.
+// Leader returns the process of the current leader.
 func (c *Cluster) Leader(ctx context.Context) (*local.Process, error) {
 	s, err := c.API.GetStatus(ctx, &forestallpb.GetStatusRequest{})
 	if err != nil {
@@ -221,10 +222,10 @@ func (c *Cluster) Leader(ctx context.Context) (*local.Process, error) {
 			return p, nil
 		}
 	}
-	return nil, fmt.Errorf("the leader %q is no process of ours", s.Leader)
+	return nil, fmt.Errorf("leader %q was not started by this command", s.Leader)
 }
 
-// Down stops everything, in the order that leaves nothing behind.
+// Down stops all processes and, unless keep is true, deletes the cluster's files.
 func (c *Cluster) Down(keep bool) {
 	var wg sync.WaitGroup
 	for _, p := range append(slices.Clone(c.agents), c.servers...) {

@@ -24,34 +24,34 @@ import (
 // Options are the flags of `forestall dev`.
 type Options struct {
 	Scenarios []string        // names, or all
-	Kind      string          // one of Kinds, in place of Scenarios
-	Kit       string          // folder with kit.yaml; empty: examples/shop beside the programs, or of Kind
-	Over      []time.Duration // from a fault to its failure, each in turn; empty: drawn
-	Record    string          // folder that gets what was measured of who failed, or did not; empty: none
+	Kind      string          // a single fault from Kit.Kinds; overrides Scenarios
+	Kit       string          // directory with kit.yaml; defaults to a bundled example
+	Over      []time.Duration // times from fault to failure, one run each; random if empty
+	Record    string          // optional directory for recorded metrics
 	Headless  bool
 	JSON      bool
-	Seed      uint64 // 0: drawn, and printed
-	Keep      bool   // the cluster's files
-	Serve     bool   // no scenario: the cluster stays until ctx ends
+	Seed      uint64 // 0 picks a random seed and prints it
+	Keep      bool   // keep the cluster's files
+	Serve     bool   // run no scenario, and keep the cluster up until ctx is cancelled
 	Out, Err  io.Writer
 }
 
-// Result is the whole report.
+// Result is the report of all scenarios.
 type Result struct {
 	Version   string    `json:"version"`
 	Seed      uint64    `json:"seed"`
 	ClusterUp float64   `json:"cluster_up_seconds"`
 	Passed    bool      `json:"passed"`
-	Faults    int       `json:"faults"`   // that were to be averted
-	Averted   int       `json:"averted"`  // of them, without a failed request
-	Harmless  int       `json:"harmless"` // groups that had nothing to fear
-	Moved     int       `json:"moved"`    // of them
+	Faults    int       `json:"faults"`   // faults that prediction was expected to avert
+	Averted   int       `json:"averted"`  // faults averted without a failed request
+	Harmless  int       `json:"harmless"` // groups that were expected not to move
+	Moved     int       `json:"moved"`    // groups among Harmless that moved anyway
 	Scenarios []*Report `json:"scenarios"`
 	Departs   []string  `json:"policy_departs_from_defaults"`
 }
 
-// Run brings a cluster up, plays the scenarios, reports, and takes it all down
-// again, whatever happens. It returns an error when a scenario did not pass.
+// Run starts a cluster, runs the scenarios, prints a report and always shuts the
+// cluster down. It returns an error if a scenario fails.
 func Run(ctx context.Context, o Options) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -95,9 +95,9 @@ func Run(ctx context.Context, o Options) error {
 	if o.Serve {
 		return serve(ctx, c, o)
 	}
-	scr.say("to look around: %s", c.Exports())
+	scr.say("to use the CLI: %s", c.Exports())
 	for _, d := range res.Departs {
-		scr.say("policy departs from the default: %s", d)
+		scr.say("non-default policy: %s", d)
 	}
 	r := &runner{c: c, kit: kit, rand: rand.New(rand.NewPCG(o.Seed, 0)), seed: o.Seed, screen: scr, record: o.Record, played: map[string]int{}}
 	for _, sc := range scenarios {
@@ -108,7 +108,7 @@ func Run(ctx context.Context, o Options) error {
 					return err
 				}
 				r.c = c
-				scr.say("other hosts, in %s", c.Dir)
+				scr.say("started a fresh cluster in %s", c.Dir)
 			}
 			rep, err := r.play(ctx, sc, over)
 			res.Scenarios = append(res.Scenarios, rep)
@@ -143,7 +143,7 @@ func busy(loadavg []byte) string {
 	if n, _ := fmt.Sscan(string(loadavg), &load); n == 0 || load < float64(2*runtime.NumCPU()) {
 		return ""
 	}
-	return fmt.Sprintf("; this machine is busy, with a load of %.0f on %d processors: requests may have failed for that alone, so try again when it is idle", load, runtime.NumCPU())
+	return fmt.Sprintf("; this machine is busy (load %.0f on %d cores), which can make requests fail; try again when it is idle", load, runtime.NumCPU())
 }
 
 // pick finds what is to be played.
@@ -173,7 +173,7 @@ func (o Options) pick(bin string) (*Kit, []Scenario, error) {
 			}
 		}
 	}
-	return nil, nil, fmt.Errorf("%s: there is no such kind: `forestall dev inject` lists them", o.Kind)
+	return nil, nil, fmt.Errorf("unknown fault %s: `forestall dev inject` lists the available ones", o.Kind)
 }
 
 // kits are the one that was named, or all that came with the programs, the shop first.
@@ -211,10 +211,10 @@ func there(path string) bool {
 
 // noKit says what to do where the program was taken away from its sources.
 func noKit(bin string) error {
-	return fmt.Errorf("there is no workload to try in %s: run bin/forestall in the folder where `make build` made it, or name one: --kit", filepath.Join(bin, "..", "examples"))
+	return fmt.Errorf("no example workload found in %s: run bin/forestall from the source tree after `make build`, or pass --kit", filepath.Join(bin, "..", "examples"))
 }
 
-// List prints what can be injected.
+// List prints the available faults.
 func List(o Options) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -268,7 +268,7 @@ func serve(ctx context.Context, c *Cluster, o Options) error {
 	if _, err := fmt.Fprintln(o.Out, c.Exports()); err != nil {
 		return err
 	}
-	fmt.Fprintln(o.Err, "paste that line into another terminal; Ctrl-C here ends the cluster")
+	fmt.Fprintln(o.Err, "paste that line into another terminal; press Ctrl-C here to stop the cluster")
 	<-ctx.Done()
 	return nil
 }
@@ -302,13 +302,13 @@ func table(w io.Writer, res *Result) {
 		}
 	}
 	_ = t.Flush()
-	fmt.Fprintf(w, "\n%d of %d faults averted without a failed request; %d of %d groups that had nothing to fear were moved\n", res.Averted, res.Faults, res.Moved, res.Harmless)
+	fmt.Fprintf(w, "\n%d of %d faults averted without a failed request; %d of %d groups were moved unnecessarily\n", res.Averted, res.Faults, res.Moved, res.Harmless)
 	for _, rep := range res.Scenarios {
 		for _, l := range rep.Lives {
 			if len(l.Steps) == 0 {
 				continue
 			}
-			fmt.Fprintf(w, "\nwhat %d moves of %s took, ms:\n", len(l.Pauses), l.Group)
+			fmt.Fprintf(w, "\nstep durations over %d moves of %s, in ms:\n", len(l.Pauses), l.Group)
 			s := tabwriter.NewWriter(w, 2, 0, 2, ' ', tabwriter.AlignRight)
 			fmt.Fprintln(s, "\tp50\tp99\t")
 			fmt.Fprintf(s, "write pause\t%.0f\t%.0f\t\n", quantile(l.Pauses, 50), quantile(l.Pauses, 99))
@@ -318,7 +318,7 @@ func table(w io.Writer, res *Result) {
 			_ = s.Flush()
 		}
 	}
-	fmt.Fprintln(w, "\nwhat the planner said:")
+	fmt.Fprintln(w, "\nplanner decisions:")
 	for _, rep := range res.Scenarios {
 		for _, l := range rep.Lives {
 			fmt.Fprintf(w, "  %s: %s\n", l.Group, l.Said)

@@ -1,8 +1,9 @@
-// Package dev is `forestall dev`: a whole local cluster of separate processes,
-// a real workload under load, and real gradual faults in it, told live and as a
-// report. It knows no workload: a kit (a folder with kit.yaml and a group file)
-// says how to load one, hurt it and see it fail. It departs from production by
-// nothing but the policy in that group file, which it prints.
+// Package dev implements `forestall dev`. It starts a local cluster of real processes,
+// runs a workload under load, injects faults and reports the results.
+//
+// The workload comes from a [Kit]: a directory with kit.yaml and a group spec, which
+// defines how to generate load, inject faults and detect a failure. Any non-default
+// policy in that spec is printed.
 package dev
 
 import (
@@ -32,24 +33,25 @@ const (
 
 // passes says it to people.
 var passes = map[string]string{
-	movedEarly: "the work was moved before the failure, and no request failed",
-	recovered:  "it serves again, and nothing that was acknowledged is lost",
-	unmoved:    "nothing was moved",
-	moved:      "each move went without a failed request",
+	movedEarly: "the group moves before the failure, and no request fails",
+	recovered:  "the group recovers without losing an acknowledged write",
+	unmoved:    "the group does not move",
+	moved:      "no request fails during any move",
 }
 
-// Kit is a workload to try Forestall on.
+// Kit describes a demo workload and its fault scenarios.
 type Kit struct {
 	Schema       string   `json:"schema"`
 	Binary       string   `json:"binary"`
-	Group        string   `json:"group"` // file, beside kit.yaml
+	Group        string   `json:"group"` // group spec file, relative to kit.yaml
 	Environments Ends     `json:"environments"`
-	Load         []string `json:"load"`  // prints a Tally a second, and a last one at SIGTERM
-	Watch        []string `json:"watch"` // ends when the instance has failed, and prints when
-	// Node starts each node's agent, whose command line follows; empty: nothing does.
+	Load         []string `json:"load"`  // load generator; prints a Tally every second and on SIGTERM
+	Watch        []string `json:"watch"` // command that waits for the instance to fail and prints the time
+	// Node is an optional wrapper command. Each agent's command line is appended to it.
 	Node []string `json:"node,omitempty"`
 	Rate int      `json:"rate"` // requests per second
-	// Inject begins a fault: ${fault} is one of a scenario's.
+	// Inject is the command that starts a fault. ${fault} expands to an entry of
+	// Scenario.Faults.
 	Inject    []string   `json:"inject,omitempty"`
 	Words     Words      `json:"words,omitempty"`
 	Scenarios []Scenario `json:"scenarios"`
@@ -58,10 +60,10 @@ type Kit struct {
 	bin string
 }
 
-// Words stand for ${word} in a kit's group file and commands.
+// Words holds the values of ${name} variables in a kit's group spec and commands.
 type Words map[string]string
 
-// Ends are the two environments.
+// Ends names the source and destination environments.
 type Ends struct {
 	Source      string `json:"source"`
 	Destination string `json:"destination"`
@@ -72,20 +74,20 @@ type Scenario struct {
 	Name   string `json:"name"`
 	Says   string `json:"says"`
 	Expect string `json:"expect"`
-	// Faults are injected as the kit does, Inject by commands of its own, each into a
-	// group of its own; it may last until it is told to end.
+	// Faults lists faults for the kit's Inject command, and Inject gives custom commands.
+	// Each fault gets its own group. A command may keep running until the scenario ends.
 	Faults     []string   `json:"faults,omitempty"`
-	Each       []string   `json:"each,omitempty"` // what Says is of each fault, where there are several
+	Each       []string   `json:"each,omitempty"` // description of each fault, if there are several
 	Inject     [][]string `json:"inject,omitempty"`
-	Surge      int        `json:"surge,omitempty"` // multiple of the load from the fault on
+	Surge      int        `json:"surge,omitempty"` // factor by which the load increases when the fault starts
 	KillLeader bool       `json:"kill_leader,omitempty"`
-	Moves      int        `json:"moves,omitempty"` // asked for by hand, one after the other
-	Alone      bool       `json:"alone,omitempty"` // without a reactive-only twin
-	Words      Words      `json:"words,omitempty"` // these, where the kit has others
-	// Disk gives what runs on each node a file system of its own, of this size: one
-	// that can be filled. Needs root.
+	Moves      int        `json:"moves,omitempty"` // number of consecutive manual switchovers
+	Alone      bool       `json:"alone,omitempty"` // run no control group with prediction off
+	Words      Words      `json:"words,omitempty"` // overrides the kit's variables
+	// Disk gives each node a separate file system of this size, which a fault can fill. It
+	// requires root.
 	Disk forestall.Bytes `json:"disk,omitempty"`
-	Root bool            `json:"root,omitempty"` // its fault does
+	Root bool            `json:"root,omitempty"` // the fault requires root
 }
 
 // speeds are the times from the fault to the failure with which s is played.
@@ -112,7 +114,7 @@ func ReadKit(dir, bin string) (*Kit, error) {
 		return nil, err
 	}
 	if k.Schema != SchemaKit {
-		return nil, fmt.Errorf("%s: schema: %s: this release reads %s", path, k.Schema, SchemaKit)
+		return nil, fmt.Errorf("%s: schema: %s: this release supports %s", path, k.Schema, SchemaKit)
 	}
 	for i, s := range k.Scenarios {
 		for _, f := range s.Faults {
@@ -123,7 +125,7 @@ func ReadKit(dir, bin string) (*Kit, error) {
 			k.Scenarios[i].Inject = append(k.Scenarios[i].Inject, inject)
 		}
 		if len(s.Faults) > 1 && len(s.Each) != len(s.Faults) {
-			return nil, fmt.Errorf("%s: scenarios: %s: each: say what each of its %d faults is", path, s.Name, len(s.Faults))
+			return nil, fmt.Errorf("%s: scenarios: %s: each: give a description for each of the %d faults", path, s.Name, len(s.Faults))
 		}
 		switch s.Expect {
 		case movedEarly, recovered, unmoved, moved:
@@ -137,8 +139,8 @@ func ReadKit(dir, bin string) (*Kit, error) {
 	return k, nil
 }
 
-// Pick returns the named scenarios in the order asked for; "all" is all, but for an
-// ordinary user those that need root.
+// Pick returns the named scenarios in order. The name "all" selects every scenario
+// that the current user has the privileges to run.
 func (k *Kit) Pick(names []string) ([]Scenario, error) {
 	if len(names) == 1 && names[0] == "all" {
 		return slices.DeleteFunc(slices.Clone(k.Scenarios), func(s Scenario) bool {
@@ -160,8 +162,7 @@ func (k *Kit) Pick(names []string) ([]Scenario, error) {
 	return out, nil
 }
 
-// Kinds are the scenarios with one fault each: of one that has several, side by
-// side, each by itself.
+// Kinds returns one scenario per fault, splitting scenarios that have several.
 func (k *Kit) Kinds() []Scenario {
 	var out []Scenario
 	for _, s := range k.Scenarios {
@@ -179,7 +180,7 @@ func (k *Kit) Kinds() []Scenario {
 	return out
 }
 
-// Spec is the group's spec with words filled in.
+// Spec returns the group spec with its variables expanded.
 func (k *Kit) Spec(sc Scenario, words Words) (forestall.GroupSpec, error) {
 	path := filepath.Join(k.dir, k.Group)
 	data, err := os.ReadFile(path)

@@ -46,7 +46,7 @@ type Tally struct {
 	Slow         int        `json:"slow"`
 	Wrong        int        `json:"wrong"`
 	Lost         int        `json:"lost"`
-	Unread       bool       `json:"unread,omitempty"` // nobody could be asked at the end: Lost is the most it can be
+	Unread       bool       `json:"unread,omitempty"` // the final verification was impossible, so Lost is an upper bound
 	Doubled      int        `json:"doubled"`
 	P50MS        float64    `json:"p50_ms"`
 	P99MS        float64    `json:"p99_ms"`
@@ -57,23 +57,23 @@ type Tally struct {
 	Error        string     `json:"error,omitempty"`
 }
 
-// Life is one group's way through one fault.
+// Life is the result of one fault for one group.
 type Life struct {
 	Group      string   `json:"group"`
 	Prediction string   `json:"prediction"` // on, or off: reactive only
 	Load       Tally    `json:"load"`
-	Moved      bool     `json:"moved"` // the work is carried elsewhere than before the fault
+	Moved      bool     `json:"moved"` // the active resource changed
 	LeadTimeS  *float64 `json:"lead_time_seconds,omitempty"`
-	FailedS    *float64 `json:"source_failed_after_seconds,omitempty"` // from the fault
-	MovedS     *float64 `json:"moved_after_seconds,omitempty"`         // from the fault
+	FailedS    *float64 `json:"source_failed_after_seconds,omitempty"` // seconds since the fault began
+	MovedS     *float64 `json:"moved_after_seconds,omitempty"`         // seconds since the fault began
 	Operations []string `json:"operations"`
 	PeakScore  float64  `json:"peak_score_percent"`
 	PeakCause  string   `json:"peak_cause,omitempty"`
 	Said       string   `json:"planner_said"`
-	Identical  bool     `json:"explained_identically"` // the re-run of the stored decision
+	Identical  bool     `json:"explained_identically"` // rerunning the stored decision reproduced it
 	Note       string   `json:"note,omitempty"`
-	// Pauses are the longest gaps between good answers around each move that was
-	// asked for, in milliseconds; Steps are how long each step of those moves took.
+	// Pauses holds the longest gap between successful responses for each manual move, in
+	// milliseconds. Steps holds the durations of those moves' steps.
 	Pauses []float64            `json:"pauses_ms,omitempty"`
 	Steps  map[string][]float64 `json:"steps_ms,omitempty"`
 
@@ -92,15 +92,15 @@ type Life struct {
 	events  []string
 }
 
-// Report is one scenario as it went.
+// Report is the result of one scenario.
 type Report struct {
 	Name    string  `json:"name"`
 	Says    string  `json:"says"`
 	Expect  string  `json:"expect"`
-	Seconds float64 `json:"seconds_to_failure,omitempty"` // drawn
+	Seconds float64 `json:"seconds_to_failure,omitempty"` // planned time from fault to failure
 	TookS   float64 `json:"took_seconds"`
 	Passed  bool    `json:"passed"`
-	Why     string  `json:"why,omitempty"` // it did not pass
+	Why     string  `json:"why,omitempty"` // why the scenario failed
 	Leader  string  `json:"leader_killed,omitempty"`
 	Lives   []*Life `json:"lives"`
 }
@@ -373,7 +373,7 @@ func (r *runner) moves(ctx context.Context, l *Life, n int) error {
 		var began *forestallpb.StartOperationResponse
 		if err := r.c.until(ctx, serveIn, fmt.Sprintf("start of move %d", i+1), func(ctx context.Context) (_ bool, err error) { // another may be quicker
 			began, err = r.c.API.StartOperation(ctx, &forestallpb.StartOperationRequest{
-				Group: l.Group, Kind: string(forestall.Switchover), Reason: "demonstrated by hand", RequestId: fmt.Sprintf("dev-%s-%d", l.Group, i),
+				Group: l.Group, Kind: string(forestall.Switchover), Reason: "manual switchover in a demo", RequestId: fmt.Sprintf("dev-%s-%d", l.Group, i),
 			})
 			return err == nil, err
 		}); err != nil {
@@ -481,7 +481,7 @@ func (r *runner) untilFailed(ctx context.Context, sc Scenario, l *Life, fault ti
 // result, not a fault of the run.
 func (l *Life) recovery(err error) {
 	if err != nil {
-		l.Note = fmt.Sprintf("not back %s after the failure", recoverIn)
+		l.Note = fmt.Sprintf("not recovered %s after the failure", recoverIn)
 	}
 }
 
@@ -538,7 +538,7 @@ func (r *runner) killLeader(ctx context.Context, rep *Report, lasts time.Duratio
 	}
 	p.Kill()
 	rep.Leader = p.Name
-	r.screen.say("killed %s, which led, in the middle of the switchover", p.Name)
+	r.screen.say("killed the leader %s during the switchover", p.Name)
 	if err := sleep(ctx, 5*time.Second); err != nil {
 		return err
 	}
@@ -605,7 +605,7 @@ func (rep *Report) spared() {
 			if twin.Prediction == "off" && twin.FailedS != nil {
 				lead := round(*twin.FailedS - *l.MovedS)
 				l.LeadTimeS = &lead
-				l.Note = "the source lived on without its callers: the lead is that over its twin's failure"
+				l.Note = "the source survived without traffic; lead time is measured against the control group's failure"
 			}
 		}
 	}
@@ -615,7 +615,7 @@ func (rep *Report) spared() {
 func judge(rep *Report) string {
 	for _, l := range rep.Lives {
 		if l.Load.Wrong > 0 || l.Load.Doubled > 0 {
-			return fmt.Sprintf("%s: %d wrong and %d doubled answers", l.Group, l.Load.Wrong, l.Load.Doubled)
+			return fmt.Sprintf("%s: %d incorrect and %d duplicate responses", l.Group, l.Load.Wrong, l.Load.Doubled)
 		}
 		if l.Prediction == "off" {
 			continue // it is here to compare with
@@ -698,7 +698,7 @@ func (g *generator) finish() (Tally, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if err == nil && !g.last.Final {
-		err = errors.New("the load generator ended without its last line")
+		err = errors.New("the load generator exited without a final report")
 	}
 	return g.last, err
 }
