@@ -38,11 +38,11 @@ func TestWhatIsUnlikeItsUsualIsSaidOnceTheUsualIsKnown(t *testing.T) {
 	u := NewUnusual(Config{Node: "east-1"})
 	const row = 2 // seconds: a thirtieth of the horizon
 	e := hours(u, 0, 300*row, true, 0.3)
-	if e.Signals != nil || e.Reason != "its usual is being learned, for 11 min more" || e.Value != 0 || e.Signal != detect.SignalUnusual || e.Vantage != "east-1" {
+	if e.Signals != nil || e.Reason != "learning the baseline, 11 min remaining" || e.Value != 0 || e.Signal != detect.SignalUnusual || e.Vantage != "east-1" {
 		t.Errorf("after 300 rows: %+v", e)
 	}
 	e = hours(u, 300*row, 2000*row, true, 0.3)
-	if len(e.Signals) != len(detect.Signals()) || e.Reason != "each metric is near its usual" {
+	if len(e.Signals) != len(detect.Signals()) || e.Reason != "all metrics are near their baselines" {
 		t.Errorf("after 2300 rows: %+v", e)
 	}
 	e = hours(u, 2300*row, 2*row, true, 0.95)

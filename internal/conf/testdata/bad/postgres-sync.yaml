@@ -3,7 +3,7 @@
 # line 16: postgres.settings.synchronous_commit: local: use on or remote_apply; weaker values defeat postgres.sync
 # line 17: postgres.veto[0]: may-move: use an absolute path
 # line 18: postgres.adopt.node: name the node on which the server runs
-# line 18: postgres.adopt.data_dir: data: use the absolute path that SHOW data_directory gives
+# line 18: postgres.adopt.data_dir: data: use the absolute path that SHOW data_directory returns
 schema: forestall.group/v1
 id: orders
 kind: database

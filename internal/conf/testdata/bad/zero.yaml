@@ -1,5 +1,5 @@
-# line 10: policy.cool_down: 0s: zero would be taken for the default (1h): leave it out, or use another value
-# line 11: policy.on_failure.restarts: 0: zero would be taken for the default (2): leave it out, or use another value
+# line 10: policy.cool_down: 0s: zero would be replaced by the default (1h); omit the key, or use another value
+# line 11: policy.on_failure.restarts: 0: zero would be replaced by the default (2); omit the key, or use another value
 schema: forestall.group/v1
 id: shop
 kind: service
