@@ -82,6 +82,9 @@ func (k *look) take(m message) {
 		case "user":
 			k.user, k.role = row[1], row[2]
 		default:
+			if ended[row[0]] == "" { // the reason becomes a metric label, and an invalid label panics
+				row[0] = "unknown"
+			}
 			bind(row[0])
 		}
 	case 'E':

@@ -47,7 +47,11 @@ func newWeb(ctx context.Context, rt *route) *web {
 	w := &web{rt: rt, came: make(chan net.Conn), over: ctx.Done(), end: end, retries: retriesMax}
 	w.to = &http.Transport{DialContext: w.dial, DisableKeepAlives: true, DisableCompression: true}
 	w.beside = &http.Transport{DisableKeepAlives: true, DisableCompression: true, DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-		return rt.p.cfg.Dial(ctx, address)
+		c, err := rt.p.cfg.Dial(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		return newBackendConn(c), nil
 	}}
 	w.aside = func(work func(context.Context)) {
 		rt.p.conns.Go(func() {
@@ -58,13 +62,10 @@ func newWeb(ctx context.Context, rt *route) *web {
 	}
 	quiet := slog.NewLogLogger(rt.p.cfg.Log.Handler(), slog.LevelDebug)
 	base := func(net.Listener) context.Context { return ctx }
-	w.server = &http.Server{BaseContext: base, ReadHeaderTimeout: headersWithin, MaxHeaderBytes: headersMax, ErrorLog: quiet, Handler: &httputil.ReverseProxy{
-		Rewrite: func(r *httputil.ProxyRequest) {
-			r.Out.URL.Scheme, r.Out.URL.Host = "http", string(rt.group)
-			r.SetXForwarded()
-		},
-		Transport: w, ErrorHandler: w.fail, ErrorLog: quiet, BufferPool: buffers{},
-	}}
+	w.server = &http.Server{
+		BaseContext: base, ReadHeaderTimeout: headersWithin, MaxHeaderBytes: headersMax, ErrorLog: quiet, DisableGeneralOptionsHandler: true,
+		Handler: w.transparent(httputil.ReverseProxy{Transport: w, ErrorHandler: w.fail, ErrorLog: quiet, BufferPool: buffers{}}),
+	}
 	context.AfterFunc(ctx, func() { w.server.Close() }) //nolint:errcheck // closing is all that is wanted
 	rt.p.conns.Go(func() { w.server.Serve(w) })         //nolint:errcheck // it ends with ctx
 	return w
@@ -93,6 +94,8 @@ type visitor struct {
 	once sync.Once
 	gone chan struct{}
 }
+
+func (v *visitor) CloseWrite() error { finish(v.Conn); return nil }
 
 func (v *visitor) Close() error {
 	v.once.Do(func() { close(v.gone) })
@@ -300,6 +303,7 @@ func (w *web) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	if l == nil {
 		return nil, unserved(reason)
 	}
+	l.Conn = newBackendConn(l.Conn)
 	c := &exchange{link: l, rt: w.rt, call: callOf(ctx)}
 	if w.rt.adapts.Load() {
 		c.meter = l.e.seen.meter(l.dialled, time.Now())
@@ -353,6 +357,8 @@ func (c *exchange) tell(first []byte) {
 		c.meter.end(true)
 	}
 }
+
+func (c *exchange) CloseWrite() error { finish(c.Conn); return nil }
 
 func (c *exchange) Close() error {
 	c.once.Do(func() {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -33,6 +34,9 @@ func (rt *route) listen(ctx context.Context, now time.Time) time.Time {
 	if want != "" {
 		l, err = rt.p.cfg.Listen(want)
 	}
+	if errors.Is(err, syscall.EADDRINUSE) && samePort(want, bound) {
+		l, err = rt.rebind(ctx, want, bound)
+	}
 	if err != nil {
 		return rt.fail(err, now)
 	}
@@ -40,6 +44,30 @@ func (rt *route) listen(ctx context.Context, now time.Time) time.Time {
 		old.Close() //nolint:errcheck // it was only listened on
 	}
 	return time.Time{}
+}
+
+func samePort(a, b string) bool {
+	_, p, _ := net.SplitHostPort(a)
+	_, q, _ := net.SplitHostPort(b)
+	return p == q
+}
+
+// rebind closes the current listener before it opens the new one, as a change
+// from 127.0.0.1:80 to 0.0.0.0:80 requires. If that fails, it reopens the old address.
+func (rt *route) rebind(ctx context.Context, want, bound string) (net.Listener, error) {
+	rt.deafen()
+	l, err := rt.p.cfg.Listen(want)
+	if err == nil {
+		return l, nil
+	}
+	old, reopenErr := rt.p.cfg.Listen(bound)
+	if reopenErr == nil {
+		rt.mu.Lock()
+		rt.listener, rt.bound = old, bound
+		rt.mu.Unlock()
+		rt.p.conns.Go(func() { rt.accept(ctx, old) })
+	}
+	return nil, errors.Join(err, reopenErr)
 }
 
 // fail notes why there is no listener and returns when to try again.

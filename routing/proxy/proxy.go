@@ -229,6 +229,11 @@ func (p *Proxy) Apply(ctx context.Context, r forestall.Route) error {
 		}
 	}
 	if news {
+		if file := r.Listen.PassFile; file != "" {
+			if _, err := os.ReadFile(file); err != nil {
+				p.cfg.Log.Warn("cannot read listen.pass_file; sessions that need a password will not be migrated", "group", r.Group, "err", err)
+			}
+		}
 		if err := p.store(); err != nil {
 			return fmt.Errorf("route of %s is in force, but not on disk: %w", r.Group, err)
 		}

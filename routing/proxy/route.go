@@ -19,13 +19,14 @@ var relisten = backoff.Policy{Min: 500 * time.Millisecond, Max: 5 * time.Second}
 
 // route is one group's listener, endpoints and connections.
 type route struct {
-	p       *Proxy
-	group   forestall.GroupID
-	waiting atomic.Int64
-	poll    chan struct{} // holds one: the right to try endpoints while connections are held
-	weighed atomic.Int64  // when the balance was asked last, unix nanoseconds
-	adapts  atomic.Bool   // who does worse gets less than the route says
-	asked   atomic.Uint64 // connections of clients, or requests by HTTP
+	p         *Proxy
+	group     forestall.GroupID
+	waiting   atomic.Int64
+	poll      chan struct{} // holds one: the right to try endpoints while connections are held
+	weighed   atomic.Int64  // when the balance was asked last, unix nanoseconds
+	adapts    atomic.Bool   // who does worse gets less than the route says
+	asked     atomic.Uint64 // connections of clients, or requests by HTTP
+	warnedTLS atomic.Uint64 // route version of the last TLS warning
 
 	mu        sync.Mutex // guards what follows; never held across I/O
 	now       forestall.Route

@@ -83,6 +83,8 @@ func (rt *route) converse(ctx context.Context, client net.Conn) {
 	case err != nil:
 		if errors.Is(err, errProtocol) {
 			rt.p.refused.WithLabelValues(string(rt.group), "protocol").Inc()
+		} else if h.wantedTLS && ctx.Err() == nil {
+			rt.warnTLS()
 		}
 		client.Close() //nolint:errcheck // closing is all that is wanted
 		return
@@ -131,6 +133,15 @@ func (rt *route) converse(ctx context.Context, client net.Conn) {
 	s.server.Close() //nolint:errcheck // closing is all that is wanted
 	<-s.server.done
 	s.end(ctx)
+}
+
+// warnTLS records that a login failed after the router had declined TLS. It logs
+// once for each version of the route.
+func (rt *route) warnTLS() {
+	rt.p.refused.WithLabelValues(string(rt.group), "tls").Inc()
+	if v := rt.spec().Version; rt.warnedTLS.Swap(v) != v {
+		rt.p.cfg.Log.Warn("a PostgreSQL login failed after the router declined TLS; if clients or pg_hba.conf require TLS, set listen.tls to pass", "group", rt.group)
+	}
 }
 
 func (s *session) attach(l *link) *server {
@@ -535,7 +546,7 @@ func (s *session) ours(kind byte) bool {
 }
 
 // heardKeep are the bodies that hear looks at.
-const heardKeep = answeredKeep + "KS"
+const heardKeep = answeredKeep + "EKS"
 
 // hear takes a message that is the client's.
 func (s *session) hear(b *server, m message) {
@@ -555,6 +566,9 @@ func (s *session) hear(b *server, m message) {
 		}
 	}
 	s.mu.Unlock()
+	if m.kind == 'E' && s.hello.wantedTLS && bytes.Contains(m.body, []byte("pg_hba.conf")) && errorFields(m.body)['C'] == "28000" {
+		s.rt.warnTLS()
+	}
 	if boundary && !b.e.takes.Load() {
 		s.settle()
 	}

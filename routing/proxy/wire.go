@@ -153,23 +153,26 @@ const (
 
 // hello is the first message of a client that is not about encryption.
 type hello struct {
-	raw    []byte            // as it came
-	params map[string]string // of a startup
-	cancel []byte            // the key of a request to cancel; nil: it is a startup
-	sealed bool              // encryption was asked for and is the server's to answer: raw is the request
+	raw       []byte            // as it came
+	params    map[string]string // of a startup
+	cancel    []byte            // the key of a request to cancel; nil: it is a startup
+	sealed    bool              // encryption was asked for and is the server's to answer: raw is the request
+	wantedTLS bool              // the client asked for TLS and the router declined; also set with a read error
 }
 
 // greet reads what a client says first, and answers a request for encryption
 // with no, unless it is passed on.
 func greet(client net.Conn, pass bool) (hello, error) {
+	wantedTLS := false
 	for range 3 { // one request for GSS, one for TLS, then the startup
 		raw, code, err := first(client)
 		switch {
 		case err != nil:
-			return hello{}, err
+			return hello{wantedTLS: wantedTLS}, err
 		case pass && (raw[0] == 0x16 || code == helloSSL || code == helloGSS):
 			return hello{raw: raw, sealed: true}, nil
 		case code == helloSSL || code == helloGSS:
+			wantedTLS = wantedTLS || code == helloSSL
 			if _, err := client.Write([]byte{'N'}); err != nil {
 				return hello{}, err
 			}
@@ -177,7 +180,7 @@ func greet(client net.Conn, pass bool) (hello, error) {
 			return hello{raw: raw, cancel: raw[8:]}, nil
 		case code>>16 == helloVersion>>16:
 			params, err := parameters(raw[8:])
-			return hello{raw: raw, params: params}, err
+			return hello{raw: raw, params: params, wantedTLS: wantedTLS}, err
 		default:
 			return hello{}, fmt.Errorf("first message has code %d: %w", code, errProtocol)
 		}

@@ -1,0 +1,205 @@
+package proxy
+
+import (
+	"bufio"
+	"bytes"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
+)
+
+// This file undoes the changes that net/http and httputil.ReverseProxy make to a
+// message by default. TestHTTPRouterIsTransparent checks the result.
+
+// forwardingHeaders are accepted only from listen.trusted_proxies.
+var forwardingHeaders = []string{"X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "Forwarded"}
+
+// continueWithin is how long a request with "Expect: 100-continue" waits for the
+// backend's decision before the router asks the client for the body.
+const continueWithin = time.Second
+
+// transparent returns a handler that forwards requests with a copy of base.
+func (w *web) transparent(base httputil.ReverseProxy) http.HandlerFunc {
+	return func(rw http.ResponseWriter, r *http.Request) {
+		_ = http.NewResponseController(rw).EnableFullDuplex() // always supported by HTTP/1
+		out, proxy := &responseRelay{ResponseWriter: rw}, base
+		proxy.FlushInterval = -1
+		proxy.Rewrite = func(r *httputil.ProxyRequest) {
+			w.rewrite(r)
+			if r.Out.Body != nil {
+				out.upload = newUpload(r)
+				r.Out.Body = out.upload
+			}
+		}
+		proxy.ServeHTTP(out, r)
+	}
+}
+
+// rewrite restores the client's request target and sets the forwarding headers.
+func (w *web) rewrite(r *httputil.ProxyRequest) {
+	u, in, out := r.Out.URL, r.In.Header, r.Out.Header
+	u.Scheme, u.Host, u.RawQuery = "http", string(w.rt.group), r.In.URL.RawQuery
+	if path, _, _ := strings.Cut(r.In.RequestURI, "?"); strings.HasPrefix(path, "/") {
+		u.Opaque = path // sent as it is, whereas Path would be escaped again
+	}
+	if agents := out["User-Agent"]; len(agents) > 1 || slices.Contains(agents, "") {
+		respell(out, "User-Agent")
+	}
+	// Requests inside an HTTP/2 tunnel would bypass balancing and the header checks.
+	if httpguts.HeaderValuesContainsToken(out["Upgrade"], "h2c") {
+		out.Del("Upgrade")
+		out.Del("Connection")
+	}
+	if from, err := netip.ParseAddrPort(r.In.RemoteAddr); err != nil || !w.rt.spec().Listen.Trusts(from.Addr()) {
+		r.SetXForwarded()
+		return
+	}
+	out["X-Forwarded-For"] = in["X-Forwarded-For"]
+	r.SetXForwarded() // appends to X-Forwarded-For
+	for _, name := range forwardingHeaders[1:] {
+		if values, ok := in[name]; ok {
+			out[name] = values
+		}
+	}
+}
+
+// respell stores a header under its lower-case name, which net/http sends unchanged.
+func respell(h http.Header, name string) {
+	h[strings.ToLower(name)] = h[name]
+	delete(h, name)
+}
+
+// upload is a request body on its way to the backend.
+type upload struct {
+	io.ReadCloser
+	in       *http.Request
+	trailer  http.Header // of the outgoing request
+	expects  bool        // the next Read waits for decided
+	decided  chan struct{}
+	complete atomic.Bool
+}
+
+func newUpload(r *httputil.ProxyRequest) *upload {
+	if r.Out.Trailer == nil {
+		r.Out.Trailer = http.Header{}
+	}
+	return &upload{ReadCloser: r.Out.Body, in: r.In, trailer: r.Out.Trailer, expects: r.In.Header.Get("Expect") != "", decided: make(chan struct{}, 1)}
+}
+
+func (u *upload) Read(b []byte) (int, error) {
+	if u.expects { // reading would make net/http send its own 100 Continue
+		u.expects = false
+		select {
+		case <-u.decided:
+		case <-u.in.Context().Done():
+		case <-time.After(continueWithin):
+		}
+	}
+	n, err := u.ReadCloser.Read(b)
+	if err == io.EOF && !u.complete.Swap(true) {
+		maps.Copy(u.trailer, u.in.Trailer)
+		for _, name := range forwardingHeaders {
+			delete(u.trailer, name)
+		}
+	}
+	return n, err
+}
+
+// responseRelay writes a backend's response without adding or dropping headers.
+type responseRelay struct {
+	http.ResponseWriter
+	upload *upload // nil if the request has no body
+}
+
+func (r *responseRelay) Unwrap() http.ResponseWriter { return r.ResponseWriter }
+
+func (r *responseRelay) WriteHeader(status int) {
+	h, final := r.Header(), status >= http.StatusOK
+	if status == http.StatusNotModified {
+		respell(h, "Content-Type")
+		respell(h, "Content-Length")
+	}
+	for _, name := range []string{"Content-Type", "Date"} {
+		if _, ok := h[name]; !ok {
+			h[name] = nil // stops net/http from generating it
+		}
+	}
+	if final && r.upload != nil && !r.upload.complete.Load() {
+		h.Set("Connection", "close") // the rest of the body may never be read
+	}
+	r.ResponseWriter.WriteHeader(status)
+	if r.upload != nil && (final || status == http.StatusContinue) {
+		select {
+		case r.upload.decided <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Hijack keeps the bytes that the client sent right after its upgrade request.
+func (r *responseRelay) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	c, rw, err := http.NewResponseController(r.ResponseWriter).Hijack()
+	if err != nil {
+		return nil, nil, err
+	}
+	return &upgraded{c, io.MultiReader(io.LimitReader(rw, int64(rw.Reader.Buffered())), c)}, rw, nil
+}
+
+// upgraded is a client connection after a protocol switch. It has no CloseWrite,
+// so the tunnel ends with the backend and an idle client cannot delay a drain.
+type upgraded struct {
+	net.Conn
+	in io.Reader
+}
+
+func (u *upgraded) Read(b []byte) (int, error) { return u.in.Read(b) }
+
+// backendConn is a connection that carries one request to a backend.
+type backendConn struct {
+	net.Conn
+	begun  bool
+	once   sync.Once
+	closed chan struct{}
+}
+
+func newBackendConn(c net.Conn) *backendConn {
+	return &backendConn{Conn: c, closed: make(chan struct{})}
+}
+
+func (c *backendConn) Write(b []byte) (int, error) {
+	out := b
+	if !c.begun { // net/url puts the scheme before an opaque path that begins with two slashes
+		c.begun = true
+		if i := bytes.IndexByte(b, ' ') + 1; bytes.HasPrefix(b[i:], []byte("http://")) {
+			out = slices.Concat(b[:i], b[i+len("http:"):])
+		}
+	}
+	n, err := c.Conn.Write(out)
+	if err == nil {
+		return len(b), nil
+	}
+	// A backend that rejects an upload responds and closes. The transport would
+	// discard that response if it saw the write error first.
+	select {
+	case <-c.closed:
+	case <-time.After(lateAnswer):
+	}
+	return n, err
+}
+
+func (c *backendConn) CloseWrite() error { finish(c.Conn); return nil }
+
+func (c *backendConn) Close() error {
+	c.once.Do(func() { close(c.closed) })
+	return c.Conn.Close()
+}
