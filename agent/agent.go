@@ -567,7 +567,7 @@ func (a *Agent) openGossip() (*gossip.Gossip, error) {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
 	gc := gossip.Config{
-		Name: gossipName(a.cfg.Node), Cluster: a.node.Cluster, Bind: a.cfg.Gossip, Advertise: a.cfg.GossipAdvertise, Key: key,
+		Name: gossipName(a.cfg.Node), Cluster: a.node.Cluster, Bind: a.cfg.Gossip, Advertise: a.cfg.GossipAdvertise, Host: a.cfg.Address, Key: key,
 		Tags: map[string]string{
 			gossip.TagRole: "agent", gossip.TagEnvironment: string(a.node.Environment), gossip.TagID: string(a.cfg.Node),
 		},

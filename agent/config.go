@@ -11,6 +11,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/internal/gossip"
 )
 
 // SchemaConfig is the version of the agent's configuration file.
@@ -132,6 +133,9 @@ func (c Config) Check() error {
 		if !hostPort(s) {
 			fault(fmt.Sprintf("servers[%d]", i), s, "use host:port of a server's listen address")
 		}
+	}
+	if gossip.Wildcard(c.GossipAdvertise) {
+		fault("gossip_advertise", c.GossipAdvertise, "use a host and port that other nodes can reach, or leave it out")
 	}
 	for _, a := range []struct{ field, value string }{{"gossip", c.Gossip}, {"gossip_advertise", c.GossipAdvertise}, {"peer", c.Peer}, {"metrics", c.Metrics}} {
 		if a.value != "" && !hostPort(a.value) {

@@ -39,6 +39,9 @@ type Ref struct {
 	LetGo func(ctx context.Context) error
 	// Progress may be called from the verb's goroutine, as often as it likes.
 	Progress func(percent int, message string)
+	// Restarting is set during a rolling restart. Fence must then preserve data that
+	// the resource holds only in memory, or fail and leave it running.
+	Restarting bool
 }
 
 // Report calls Progress, where there is one.

@@ -30,7 +30,7 @@ const (
 var fields = map[Effect]string{
 	Immutable: `
 		schema id driver writer_policy
-		process.os_user postgres.os_user postgres.user redis.os_user`,
+		postgres.os_user postgres.user redis.os_user`,
 
 	Replace: `home process.artifact standbys.environment standbys.tier`,
 
@@ -39,7 +39,7 @@ var fields = map[Effect]string{
 		instances
 		process.command process.env process.port
 		process.limits.memory process.limits.disk process.limits.open_files
-		postgres.bin_dir postgres.port redis.server redis.port`,
+		process.os_user postgres.bin_dir postgres.port redis.server redis.port`,
 
 	Reload: `
 		postgres.password_file postgres.password_command postgres.sslmode
