@@ -144,5 +144,5 @@ func (p place) hasPreparedTransactions() (bool, error) {
 // lowering reports whether the postmaster q was started by lowerLimits. One is left
 // over if the agent dies in that function.
 func lowering(q procset.Proc) bool {
-	return strings.Contains(commandLine(q), "\x00hot_standby=off\x00")
+	return strings.Contains(commandLine(q), "\x00hot_standby=off\x00-c\x00listen_addresses=\x00")
 }

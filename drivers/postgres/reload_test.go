@@ -55,6 +55,7 @@ func issueCertificate(t *testing.T, ref drivers.Ref, name string) {
 
 func TestReload(t *testing.T) {
 	b := newBench(t)
+	b.Spec.Postgres.Settings["shared_preload_libraries"] = "pg_stat_statements, pg_prewarm" // must load during validation
 	one, two := b.pair(t)
 	must(t, one, "CREATE ROLE app LOGIN PASSWORD 'app'; CREATE ROLE banned LOGIN PASSWORD 'app'")
 	address := b.Observe(t, one).Address

@@ -63,7 +63,7 @@ func (d *Driver) validateConfig(ctx context.Context, ref drivers.Ref, p place, r
 	switch log := string(out); {
 	case strings.Contains(log, `required WAL directory "pg_wal" does not exist`):
 		return nil
-	case ctx.Err() == nil && (log == "" || strings.Contains(log, "No space left on device")):
+	case ctx.Err() == nil && (!strings.Contains(log, "FATAL") || strings.Contains(log, "No space left on device")):
 		return fmt.Errorf("validate the configuration: %w: %s", err, last(log))
 	default:
 		return invalid(errors.New(last(log)))
@@ -72,7 +72,7 @@ func (d *Driver) validateConfig(ctx context.Context, ref drivers.Ref, p place, r
 
 // makeStub creates the least that a postmaster accepts as a data directory.
 func makeStub(p, stub place, a owned.Account) error {
-	for _, name := range []string{"global", "pg_notify", "pg_dynshmem"} {
+	for _, name := range []string{"base", "global", "pg_dynshmem", "pg_notify", "pg_stat_tmp", "pg_tblspc"} {
 		dir := filepath.Join(stub.Data(), name)
 		if err := errors.Join(os.MkdirAll(dir, 0o700), a.Own(dir)); err != nil {
 			return err
