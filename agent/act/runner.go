@@ -289,7 +289,7 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 		return no(err)
 	}
 	ref := drivers.Ref{
-		Task: t.ID, Group: t.Group, Resource: t.Resource, Epoch: t.Epoch, Spec: spec.WithDefaults(),
+		Task: t.ID, Node: r.cfg.Node, Group: t.Group, Resource: t.Resource, Epoch: t.Epoch, Spec: spec.WithDefaults(),
 		Dir: r.cfg.Dirs(t.Resource), Host: r.cfg.Host, Tier: t.Tier, Source: t.Source, From: t.From, How: t.How, MinPosition: t.MinPosition, Progress: r.progress(t.ID),
 	}
 	verb, err := r.verbOf(d, t)

@@ -17,10 +17,10 @@ import (
 )
 
 func (a *app) preflight() *cobra.Command {
-	return noun("preflight", "Look, before Forestall takes something over", "  forestall preflight postgres", a.preflightPostgres())
+	return noun("preflight", "Check a running server before adopting it", "  forestall preflight postgres", a.preflightPostgres())
 }
 
-// preflighted is the answer of preflight postgres.
+// preflighted is the output of preflight postgres.
 type preflighted struct {
 	DataDir  string             `json:"data_dir"`
 	Version  int                `json:"version"` // as server_version_num
@@ -31,22 +31,24 @@ type preflighted struct {
 func (a *app) preflightPostgres() *cobra.Command {
 	var dsn, role, size, file, dir string
 	var sync int
-	var sql bool
+	var sql, async, replica bool
 	c := &cobra.Command{
 		Use:   "postgres",
-		Short: "Look at a running PostgreSQL and list what adoption would meet; changes nothing",
-		Long: "Run it on the server's own host, as its operating system user: sudo -u postgres forestall preflight postgres. It needs no\nForestall server and changes nothing: its transactions are read-only. Each finding says what\nits remedy needs of the running server: reload (also a statement: no session notices), restart, or\nnot possible.\n\n" +
-			"Exit codes: 0 nothing stands in the way of adoption, 4 something does, 1 the server cannot be asked.",
+		Short: "Check whether a running PostgreSQL server can be adopted",
+		Long: "Run this on the database host as the server's user: sudo -u postgres forestall preflight postgres.\nIt changes nothing and needs no Forestall server. Each finding has a remedy and its impact:\nreload (sessions are not affected), restart, or not possible.\n\n" +
+			"Exit codes: 0 if the server can be adopted, 4 if a finding blocks adoption, 1 if the server cannot be queried.",
 		Example: "  forestall preflight postgres\n  forestall preflight postgres --conninfo user=postgres --sync 1 -o json\n  forestall preflight postgres --sql\n  forestall preflight postgres -f orders.yaml",
 	}
 	f := c.Flags()
-	f.StringVar(&dsn, "conninfo", "host=/var/run/postgresql dbname=postgres", "how to connect, as libpq's; a password belongs into PGPASSFILE")
-	f.StringVar(&role, "role", "forestall", "the role by which Forestall will come in: postgres.user of the group")
-	f.IntVar(&sync, "sync", 0, "how many standbys a commit will wait for: postgres.sync of the group")
-	f.StringVar(&size, "max-slot-wal", "4GiB", "WAL kept for a standby that is away: postgres.max_slot_wal of the group")
-	f.StringVarP(&file, "filename", "f", "", "file with a group that has postgres.adopt: print exactly what adopting would change, as root, and change nothing")
-	f.StringVar(&dir, "dir", "/var/lib/forestall/agent/resources/NAME", "with -f: the directory that the agent will give the resource")
-	f.BoolVar(&sql, "sql", false, "print the statements that give the role its rights, for psql, and look at nothing")
+	f.StringVar(&dsn, "conninfo", "host=/var/run/postgresql dbname=postgres", "libpq connection string; put any password in PGPASSFILE")
+	f.StringVar(&role, "role", "forestall", "database role that Forestall will use (postgres.user)")
+	f.IntVar(&sync, "sync", 0, "number of standbys that each commit will wait for (postgres.sync)")
+	f.BoolVar(&async, "adopt-async", false, "accept that commits will wait for fewer standbys than now (postgres.adopt_async)")
+	f.BoolVar(&replica, "replica", false, "check the server as a replica to adopt (postgres.adopt_replicas)")
+	f.StringVar(&size, "max-slot-wal", "4GiB", "maximum WAL retained for a disconnected standby (postgres.max_slot_wal)")
+	f.StringVarP(&file, "filename", "f", "", "group spec with postgres.adopt: print the changes that adoption would make on this host (run as root)")
+	f.StringVar(&dir, "dir", "/var/lib/forestall/agent/resources/NAME", "with -f: resource directory to show in the output")
+	f.BoolVar(&sql, "sql", false, "print the SQL that creates the role, and exit")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !forestall.PlainRole(role) {
 			return usageError{fmt.Errorf("--role %s: use a-z, 0-9 and '_'", role)}
@@ -58,7 +60,7 @@ func (a *app) preflightPostgres() *cobra.Command {
 		if file != "" {
 			return a.adoption(cmd.Context(), file, dir)
 		}
-		w := postgres.Wanted{Role: role, Sync: sync}
+		w := postgres.Wanted{Role: role, Sync: sync, Async: async, Replica: replica}
 		if err := json.Unmarshal([]byte(`"`+size+`"`), &w.MaxSlotWAL); err != nil {
 			return usageError{fmt.Errorf("--max-slot-wal %s: %w", size, err)}
 		}
@@ -81,7 +83,7 @@ func (a *app) preflightPostgres() *cobra.Command {
 			return err
 		}
 		if r.Blocking > 0 {
-			return fmt.Errorf("%d of %d findings stand in the way of adoption: %w", r.Blocking, len(r.Findings), forestall.ErrRefused)
+			return fmt.Errorf("%d of %d findings block adoption: %w", r.Blocking, len(r.Findings), forestall.ErrRefused)
 		}
 		return nil
 	}
@@ -112,36 +114,45 @@ func (a *app) adoption(ctx context.Context, file, dir string) error {
 				fmt.Fprintf(w, "%s:\n  %s\n", f.Path, strings.Join(f.Lines, "\n  "))
 			}
 			fmt.Fprintf(w, "roles:\n  %s\nslots:\n  %s\nthe server:\n  %s\n", said.Roles, said.Slots, said.Server)
+			drawFindings(w, said.Findings)
 		})
 		if err != nil {
 			return err
 		}
+		for _, f := range said.Findings {
+			if f.Blocks {
+				return fmt.Errorf("%s blocks adoption: %w", f.Check, forestall.ErrRefused)
+			}
+		}
 	}
 	if !found {
-		return usageError{fmt.Errorf("%s: no group in it has postgres.adopt", file)}
+		return usageError{fmt.Errorf("%s has no group with postgres.adopt", file)}
 	}
 	return nil
 }
 
 func drawPreflight(w io.Writer, r preflighted) {
 	facts(w, "server", r.DataDir, "version", fmt.Sprintf("%d.%d", r.Version/10000, r.Version%10000))
-	for _, f := range r.Findings {
-		way := ""
-		if f.Blocks {
-			way = ", in the way"
-		}
-		needs := string(f.Needs)
-		if needs == "" {
-			needs = "to know"
-		}
-		fmt.Fprintf(w, "\n%s (%s%s)\n  found: %s\n  do:    %s\n", f.Check, needs, way, f.Found, f.Remedy)
-	}
+	drawFindings(w, r.Findings)
 	if len(r.Findings) == 0 {
-		fmt.Fprintln(w, "\nnothing was found that adoption would meet")
+		fmt.Fprintln(w, "\nNo findings: the server can be adopted.")
 	}
 }
 
-// plain is show for an answer that no API gives.
+func drawFindings(w io.Writer, findings []postgres.Finding) {
+	for _, f := range findings {
+		kind := string(f.Needs)
+		if kind == "" {
+			kind = "information"
+		}
+		if f.Blocks {
+			kind += ", blocks adoption"
+		}
+		fmt.Fprintf(w, "\n%s (%s)\n  found:  %s\n  remedy: %s\n", f.Check, kind, f.Found, f.Remedy)
+	}
+}
+
+// plain prints a result that is not an API message, in the selected output format.
 func (a *app) plain(v any, draw func(io.Writer)) error {
 	if a.output == "table" {
 		draw(a.out)
@@ -152,7 +163,7 @@ func (a *app) plain(v any, draw func(io.Writer)) error {
 	e.SetEscapeHTML(false)
 	e.SetIndent("", "  ")
 	if err := e.Encode(v); err != nil {
-		return fmt.Errorf("write the answer: %w", err)
+		return fmt.Errorf("write the output: %w", err)
 	}
 	if a.output == "yaml" {
 		return a.yaml(b.Bytes())

@@ -5,12 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -20,30 +18,37 @@ import (
 	"github.com/forestall/forestall/internal/procset"
 )
 
-// adopted is where a server that was there before us has its things. They stay
-// there; our own are in the resource's directory, with a link to its data and one
-// to its socket.
+// adopted locates the files of a server that Forestall did not create. They stay where
+// they are; the resource's directory has links to the data and the socket.
 type adopted struct {
 	Data    string `json:"data"`
 	Config  string `json:"config"` // its postgresql.conf, pg_hba.conf and pg_ident.conf
 	HBA     string `json:"hba"`
 	Ident   string `json:"ident"`
 	Sockets string `json:"sockets"` // directory of its socket
-	Taken   bool   `json:"taken"`   // whole; else what we did so far is undone
+	Taken   bool   `json:"taken"`   // the adoption is complete; otherwise it is reverted
+	// Standby is true if the server had a standby.signal before the adoption.
+	Standby bool `json:"standby,omitempty"`
+	// Displaced holds the settings that adoption removed from postgresql.auto.conf.
+	Displaced map[string]string `json:"displaced,omitempty"`
+	// Copied is true once a new copy has replaced the operator's data.
+	Copied bool `json:"copied,omitempty"`
 }
 
-// include is the line by which it reads our settings.
+// include returns the line that makes the server read Forestall's settings.
 func (ad adopted) include(p place) string {
 	return fmt.Sprintf("include %s %s", setting(filepath.Join(p.Conf(), ourConf)), ourMark)
 }
 
-// The lines of ours in files that are its owner's stand between these.
+// These lines enclose Forestall's block in the operator's files. They are stored on
+// disk and must not change.
 const (
 	blockBegin = "# Forestall begins: adoption put these lines here, release takes them away.\n"
 	blockEnd   = "# Forestall ends.\n"
 )
 
-// headed is content with block as its head, and no other of ours; empty: none.
+// headed returns content with Forestall's block replaced by block and placed first. An
+// empty block removes it.
 func headed(content, block string) string {
 	before, rest, found := strings.Cut(content, blockBegin)
 	if _, after, ended := strings.Cut(rest, blockEnd); found && ended {
@@ -55,49 +60,7 @@ func headed(content, block string) string {
 	return blockBegin + block + blockEnd + content
 }
 
-// change is what becomes of a file that is its owner's.
-type change struct{ path, before, after string }
-
-// lines are those that come and go, as `diff` has them without its context.
-func (c change) lines() (out []string) {
-	was, is := slices.Collect(strings.Lines(c.before)), slices.Collect(strings.Lines(c.after))
-	for _, l := range was {
-		if !slices.Contains(is, l) {
-			out = append(out, "- "+strings.TrimSuffix(l, "\n"))
-		}
-	}
-	for _, l := range is {
-		if !slices.Contains(was, l) {
-			out = append(out, "+ "+strings.TrimSuffix(l, "\n"))
-		}
-	}
-	return out
-}
-
-// entrance are the changes by which we may come in; reading, that by which the
-// server reads our settings. out: they are taken back.
-func (ad adopted) entrance(spec *forestall.PostgresSpec, a owned.Account, out bool) ([]change, error) {
-	hba, ident, err := entrance(spec, a)
-	if err != nil {
-		return nil, err
-	}
-	if out {
-		hba, ident = "", ""
-	}
-	// Whoever else came in by local peer authentication does so by its own lines.
-	hba = strings.ReplaceAll(hba, "local all all peer\n", "")
-	var list []change
-	for path, block := range map[string]string{ad.HBA: hba, ad.Ident: ident} {
-		was, err := os.ReadFile(path)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
-		}
-		list = append(list, change{path, string(was), headed(string(was), block)})
-	}
-	slices.SortFunc(list, func(a, b change) int { return strings.Compare(a.path, b.path) })
-	return list, nil
-}
-
+// reading returns the edit that makes the server read Forestall's settings, or stop reading them.
 func (ad adopted) reading(p place, out bool) (change, error) {
 	was, err := os.ReadFile(ad.Config)
 	line := ad.include(p)
@@ -107,43 +70,17 @@ func (ad adopted) reading(p place, out bool) (change, error) {
 	return change{ad.Config, string(was), included(string(was), line)}, err
 }
 
-// apply replaces the file, whose owner and mode stay. The server's user may own
-// its directory, so that nothing here leaves it.
-func (c change) apply(a owned.Account) error {
-	if c.before == c.after {
-		return nil
-	}
-	path := procset.Resolved(c.path)
-	st, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	owner, ok := st.Sys().(*syscall.Stat_t)
-	if !ok || int(owner.Uid) != a.UID && owner.Uid != 0 {
-		return fmt.Errorf("%s belongs neither to %s nor to root: %w", path, a.Name, forestall.ErrRefused)
-	}
-	if int(owner.Uid) != a.UID {
-		return durable.WriteFile(path, []byte(c.after), st.Mode().Perm())
-	}
-	if err := a.Write(filepath.Dir(path), filepath.Base(path), []byte(c.after)); err != nil {
-		return err
-	}
-	root, err := os.OpenRoot(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(root.Chmod(filepath.Base(path), st.Mode().Perm()), root.Close())
-}
-
-// links names the ways from our directory to its data and its socket.
+// links lists the symbolic links to the data and the socket, as pairs of name and
+// target.
 func (ad adopted) links(p place, port int) [][2]string {
 	socket := fmt.Sprintf(".s.PGSQL.%d", port)
 	return [][2]string{{p.Data(), ad.Data}, {filepath.Join(p.Run(), socket), filepath.Join(ad.Sockets, socket)}}
 }
 
-// changes are all of them.
+// changes returns the edits that add Forestall's lines to the operator's files or,
+// with out, remove them.
 func (ad adopted) changes(spec *forestall.PostgresSpec, p place, a owned.Account, out bool) ([]change, error) {
-	list, err := ad.entrance(spec, a, out)
+	list, err := ad.files().accessBlocks(spec, a, out)
 	if err != nil {
 		return nil, err
 	}
@@ -151,151 +88,18 @@ func (ad adopted) changes(spec *forestall.PostgresSpec, p place, a owned.Account
 	return append(list, reads), err
 }
 
-// arrange makes what its next start needs of us, or, out, takes our lines out of
-// its owner's files.
+// arrange applies the edits that changes returns.
 func (ad adopted) arrange(spec *forestall.PostgresSpec, p place, a owned.Account, out bool) error {
 	list, err := ad.changes(spec, p, a, out)
 	if err != nil {
 		return err
 	}
-	for _, c := range list {
-		if err := c.apply(a); err != nil {
-			return err
-		}
-	}
-	return nil
+	return ad.files().apply(a, false, list...)
 }
 
-// find looks for the server that is to be adopted, and refuses it by name where
-// something else is in charge of it. It changes nothing.
-func (d *Driver) find(ctx context.Context, ref drivers.Ref, p place, a owned.Account) (adopted, int, error) {
-	spec := ref.Spec.Postgres.Adopt
-	ad := adopted{Data: procset.Resolved(spec.DataDir)}
-	b, err := os.ReadFile(filepath.Join(ad.Data, "postmaster.pid"))
-	if err != nil {
-		return ad, 0, fmt.Errorf("no server runs on %s here: %w", spec.DataDir, err)
-	}
-	lines := strings.Split(string(b), "\n")
-	if len(lines) < 5 {
-		return ad, 0, fmt.Errorf("%s/postmaster.pid is not whole: %w", spec.DataDir, forestall.ErrUnavailable)
-	}
-	pid, err := strconv.Atoi(lines[0])
-	if err != nil {
-		return ad, 0, fmt.Errorf("%s/postmaster.pid: %w", spec.DataDir, err)
-	}
-	q, ok := procset.Look(pid)
-	if !ok || q.Dead() || q.Directory() != ad.Data || filepath.Base(q.Program()) != "postgres" {
-		return ad, 0, fmt.Errorf("no server runs on %s here, and adoption starts none: %w", spec.DataDir, forestall.ErrRefused)
-	}
-	if port := strings.TrimSpace(lines[3]); port != strconv.Itoa(spec.Port) {
-		return ad, 0, fmt.Errorf("the server on %s has port %s, not postgres.adopt.port %d: %w", spec.DataDir, port, spec.Port, forestall.ErrRefused)
-	}
-	if ad.Sockets, _, _ = strings.Cut(lines[4], ","); !filepath.IsAbs(ad.Sockets) {
-		return ad, 0, fmt.Errorf("the server on %s has no socket (unix_socket_directories), by which it is watched: %w", spec.DataDir, forestall.ErrRefused)
-	}
-	st, err := os.Stat(ad.Data)
-	if err != nil {
-		return ad, 0, err
-	}
-	if owner, ok := st.Sys().(*syscall.Stat_t); !ok || int(owner.Uid) != a.UID {
-		return ad, 0, fmt.Errorf("%s does not belong to postgres.os_user %s: %w", spec.DataDir, a.Name, forestall.ErrRefused)
-	}
-	self, _ := readProcess(pid)
-	ad.Config = configOf(self.args, ad.Data)
-	for name, into := range map[string]*string{"hba_file": &ad.HBA, "ident_file": &ad.Ident} {
-		out, err := run(d.command(ctx, ref, p, a, "postgres", "-C", name, "-D", ad.Data, "-c", "config_file="+ad.Config))
-		if err != nil {
-			return ad, 0, err
-		}
-		*into = strings.TrimSpace(out)
-	}
-	h, _ := lookAround(pid, ad.Data, ad.Config)
-	return ad, spec.Port, inCharge(managersOf(h, nil, nil))
-}
-
-// configOf is the configuration that a postmaster's command line names.
-func configOf(args []string, data string) string {
-	for _, arg := range args {
-		arg = strings.ReplaceAll(strings.TrimPrefix(arg, "--"), "config-file=", "config_file=")
-		if path, ok := strings.CutPrefix(arg, "config_file="); ok && filepath.IsAbs(path) {
-			return path
-		}
-	}
-	return filepath.Join(data, mainConf)
-}
-
-// inCharge refuses a server of which other managers are in charge, by name.
-func inCharge(managers []Manager) error {
-	var said []string
-	for _, m := range managers {
-		if !m.Rests {
-			said = append(said, fmt.Sprintf("%s is in charge of it (%s): %s", m.Name, m.How, m.Remedy))
-		}
-	}
-	if len(said) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%s: %w", strings.Join(said, "; "), forestall.ErrRefused)
-}
-
-// Adoption is exactly what adopting a server would change.
-type Adoption struct {
-	Files  []FileChange `json:"files"`
-	Roles  string       `json:"roles"`
-	Slots  string       `json:"slots"`
-	Server string       `json:"server"` // what it goes through
-}
-
-// FileChange is what comes and goes in one file, in lines as `diff` has them.
-type FileChange struct {
-	Path  string   `json:"path"`
-	Lines []string `json:"lines"`
-}
-
-// Adoption says what adopting the server of ref.Spec.Postgres.Adopt would change,
-// and changes nothing.
-func (d *Driver) Adoption(ctx context.Context, ref drivers.Ref) (Adoption, error) {
-	out, err := d.adoption(ctx, ref)
-	return out, ref.Wrap("adopt", err)
-}
-
-func (d *Driver) adoption(ctx context.Context, ref drivers.Ref) (Adoption, error) {
-	p, spec := placeOf(ref), ref.Spec.Postgres
-	out := Adoption{
-		Roles:  fmt.Sprintf("none is made or changed: %s must have its rights before (forestall preflight postgres --sql)", spec.User),
-		Slots:  fmt.Sprintf("none now; %sNAME for each standby when it is made, which keeps at most %s of WAL", slotPrefix, spec.MaxSlotWAL),
-		Server: "is reloaded twice, and not restarted: no session ends",
-	}
-	a, err := accountOf(spec)
-	if err != nil {
-		return out, err
-	}
-	ad, port, err := d.find(ctx, ref, p, a)
-	if err != nil {
-		return out, err
-	}
-	list, err := ad.changes(spec, p, a, false)
-	if err != nil {
-		return out, err
-	}
-	ours, err := d.settings(ref, p, record{Entry: owned.Entry{Port: port}, Adopted: &ad}, mode{})
-	if err != nil {
-		return out, err
-	}
-	list = append(list, change{filepath.Join(p.Conf(), ourConf), "", ours}, change{filepath.Join(ad.Data, standbySignal), "", "(an empty file: each start is that of a standby)\n"})
-	for _, c := range list {
-		out.Files = append(out.Files, FileChange{c.path, c.lines()})
-	}
-	for _, l := range ad.links(p, port) {
-		out.Files = append(out.Files, FileChange{l[0], []string{"+ (a link to " + l[1] + ")"}})
-	}
-	return out, nil
-}
-
-// adopt takes over the server of ref.Spec.Postgres.Adopt while it runs: two
-// reloads, no restart. Where something is in the way it is named, and what was
-// done so far is undone.
-func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+// adopt takes over a running primary, or with ref.Source a running replica, by reloading
+// it twice. If anything blocks the adoption, adopt reverts its changes.
+func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, p place, r *record, target forestall.AdoptSpec) error {
 	if r.Adopted != nil && r.Adopted.Taken {
 		return d.start(ctx, ref, p, r, mode{})
 	}
@@ -303,86 +107,109 @@ func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, p place, r *record)
 	if err != nil {
 		return err
 	}
-	if r.Adopted != nil { // cut short
+	if r.Adopted != nil { // an interrupted attempt
 		if err := d.undo(ctx, ref, p, r); err != nil {
 			return err
 		}
 	}
-	ad, port, err := d.find(ctx, ref, p, a)
+	ad, err := d.find(ctx, ref, p, a, target)
 	if err != nil {
 		return err
 	}
-	if err := r.change(p, func(r *record) { r.Adopted, r.Port = &ad, port }); err != nil {
+	if err := r.change(p, func(r *record) { r.Adopted, r.Port = &ad, target.Port }); err != nil {
 		return err
 	}
-	if err := d.takeOver(ctx, ref, p, r); err != nil {
+	facts, err := d.examine(ctx, ref, p, *r)
+	if err == nil {
+		err = d.takeOver(ctx, ref, p, r, a, facts)
+	}
+	if err != nil {
 		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
 		defer cancel()
 		return errors.Join(err, d.undo(after, ref, p, r))
 	}
-	ad.Taken = true
-	return r.change(p, func(r *record) { r.Adopted = &ad })
+	taken := *r.Adopted
+	taken.Taken = true
+	if err := r.change(p, func(r *record) { r.Adopted = &taken }); err != nil || ref.Source == "" {
+		return err
+	}
+	return d.alignReplica(ctx, ref, p, r, facts.Settings["primary_slot_name"])
 }
 
-func (d *Driver) takeOver(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+// examine admits Forestall's role to the server and repeats the preflight checks.
+func (d *Driver) examine(ctx context.Context, ref drivers.Ref, p place, r record) (f Facts, err error) {
 	a, err := d.layOut(ctx, ref, p)
 	if err != nil {
-		return err
+		return f, err
 	}
 	for _, l := range r.Adopted.links(p, r.Port) {
 		if to, err := os.Readlink(l[0]); err == nil && to == l[1] {
 			continue
 		}
 		if err := os.Symlink(l[1], l[0]); err != nil {
-			return err
+			return f, err
 		}
 	}
-	list, err := r.Adopted.entrance(ref.Spec.Postgres, a, false)
-	if err != nil {
-		return err
+	if err := d.checkVersion(ctx, ref, p); err != nil {
+		return f, err
 	}
-	for _, c := range list {
-		if err := c.apply(a); err != nil {
-			return err
-		}
+	if err := r.files(p).admitAgent(ref.Spec.Postgres, a); err != nil {
+		return f, err
 	}
 	if err := reload(p); err != nil {
-		return err
+		return f, err
 	}
-	ref.Report(20, "coming in as "+ref.Spec.Postgres.User)
+	ref.Report(20, "connecting as role "+ref.Spec.Postgres.User)
 	if err := d.admitted(ctx, ref, p, r.Port); err != nil {
-		return err
+		return f, err
 	}
 	cfg, err := inside(ref, p, r.Port)
 	if err != nil {
-		return err
+		return f, err
 	}
-	seen, err := survey(ctx, cfg, ref.Spec.Postgres.User)
+	if f, err = survey(ctx, cfg, ref.Spec.Postgres.User); err != nil {
+		return f, err
+	}
+	var blocking []string
+	for _, g := range Findings(f, wantedBy(ref)) {
+		if g.Blocks {
+			blocking = append(blocking, fmt.Sprintf("%s: %s (%s): %s", g.Check, g.Found, g.Needs, g.Remedy))
+		}
+	}
+	if len(blocking) > 0 {
+		return f, fmt.Errorf("adoption is blocked: %s: %w", strings.Join(blocking, "; "), forestall.ErrRefused)
+	}
+	if ref.Source != "" {
+		err = d.checkReplica(ctx, ref, p, r, a)
+	}
+	return f, err
+}
+
+// takeOver puts Forestall's settings into effect on the running server.
+func (d *Driver) takeOver(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, f Facts) error {
+	err := r.change(p, func(r *record) {
+		if r.Source = ref.Source; r.Source == "" {
+			r.SyncHandover = handover(ref.Spec.Postgres, f.Settings["synchronous_standby_names"])
+		}
+	})
+	if err == nil && r.Source != "" {
+		err = makeSlot(ctx, ref)
+	}
 	if err != nil {
 		return err
 	}
-	var said []string
-	for _, f := range Findings(seen, Wanted{Role: ref.Spec.Postgres.User, Sync: ref.Spec.Postgres.Sync, MaxSlotWAL: ref.Spec.Postgres.MaxSlotWAL}) {
-		if f.Blocks {
-			said = append(said, fmt.Sprintf("%s: %s (%s): %s", f.Check, f.Found, f.Needs, f.Remedy))
-		}
-	}
-	if len(said) > 0 {
-		return fmt.Errorf("in the way: %s: %w", strings.Join(said, "; "), forestall.ErrRefused)
-	}
-	// In this order: from here on a start is that of a standby, and then a
-	// promotion is ours only.
+	// The order matters: first every start becomes a standby's, then only the agent
+	// can promote.
 	if err := a.Write(p.Data(), standbySignal, nil); err != nil {
 		return err
 	}
 	if err := d.configure(ref, p, *r, a, mode{}); err != nil {
 		return err
 	}
-	reads, err := r.Adopted.reading(p, false)
-	if err != nil {
+	if err := r.Adopted.arrange(ref.Spec.Postgres, p, a, false); err != nil {
 		return err
 	}
-	if err := reads.apply(a); err != nil {
+	if err := d.takeSettings(ctx, ref, p, r, a); err != nil {
 		return err
 	}
 	if err := reload(p); err != nil {
@@ -391,13 +218,18 @@ func (d *Driver) takeOver(ctx context.Context, ref drivers.Ref, p place, r *reco
 	if err := d.inForce(ctx, ref, p, r.Port, d.lastly(p, *r)); err != nil {
 		return err
 	}
-	// An epoch that another life of it with us wrote, under other servers perhaps, is
-	// over: it must not refuse those of this one.
-	var old int
-	return ask(ctx, ref, p, r.Port, "WITH old AS (DELETE FROM forestall.writer RETURNING one) SELECT count(*) FROM old", &old)
+	if r.Source != "" {
+		return awaitOwnSlot(ctx, ref, p, r.Port)
+	}
+	if _, err := d.publish(ctx, ref, p, r); err != nil {
+		return err
+	}
+	// An epoch from an earlier adoption, perhaps by another cluster, must not block
+	// the epochs of this one.
+	return d.statement(ctx, ref, p, r.Port, "SET LOCAL synchronous_commit = local; DELETE FROM forestall.writer")
 }
 
-// admitted waits, for a moment, until a reload has let us in.
+// admitted waits briefly until the reloaded access rules admit Forestall's role.
 func (d *Driver) admitted(ctx context.Context, ref drivers.Ref, p place, port int) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -408,7 +240,7 @@ func (d *Driver) admitted(ctx context.Context, ref drivers.Ref, p place, port in
 			return nil
 		}
 		if owned.Sleep(ctx, 10*time.Millisecond) != nil {
-			return fmt.Errorf("come in as %s, which must have its rights before (forestall preflight postgres --sql): %w", ref.Spec.Postgres.User, err)
+			return fmt.Errorf("connect as role %s (create it with the SQL from: forestall preflight postgres --sql): %w", ref.Spec.Postgres.User, err)
 		}
 	}
 }
@@ -424,26 +256,38 @@ func (d *Driver) inForce(ctx context.Context, ref drivers.Ref, p place, port int
 				break
 			}
 			if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
-				return fmt.Errorf("%s is %q, to be %q: %w", s[0], is, s[1], err)
+				return fmt.Errorf("%s is %q, expected %q: %w", s[0], is, s[1], err)
 			}
 		}
 	}
 	return nil
 }
 
-// leave takes our lines out of its owner's files.
+// leave removes Forestall's lines from the operator's files and restores the displaced
+// settings.
 func (d *Driver) leave(ref drivers.Ref, p place, r record) error {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return err
 	}
+	if len(r.Adopted.Displaced) > 0 {
+		if err := r.files(p).edit(a, func(_, system map[string]string) { maps.Copy(system, r.Adopted.Displaced) }); err != nil {
+			return err
+		}
+	}
 	return r.Adopted.arrange(ref.Spec.Postgres, p, a, true)
 }
 
-// undo gives back a server that was not wholly taken.
+// undo reverts an adoption while the server keeps running.
 func (d *Driver) undo(ctx context.Context, ref drivers.Ref, p place, r *record) error {
-	if err := os.Remove(filepath.Join(r.Adopted.Data, standbySignal)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	ours := []string{sharedFile}
+	if !r.Adopted.Standby { // without the signal, a replica would restart as a primary
+		ours = append(ours, standbySignal)
+	}
+	for _, name := range ours {
+		if err := os.RemoveAll(filepath.Join(r.Adopted.Data, name)); err != nil {
+			return err
+		}
 	}
 	if err := d.leave(ref, p, *r); err != nil {
 		return err
@@ -458,19 +302,22 @@ func (d *Driver) undo(ctx context.Context, ref drivers.Ref, p place, r *record) 
 			return err
 		}
 	}
-	return r.change(p, func(r *record) { r.Adopted = nil })
+	source := r.Source
+	if err := r.change(p, func(r *record) { r.Adopted, r.Source, r.SyncHandover = nil, "", "" }); err != nil || source == "" {
+		return err
+	}
+	return dropSlot(ctx, ref, source)
 }
 
-// Release implements drivers.Releaser: ref's server is its owner's again as it
-// runs: no restart, no session ends. A writer waits for no standby any more, and
-// the next start is that of a writer; a standby goes on as one. The server is in
-// nobody's care then, and its directory is refused to every verb but a new
-// provision of an adopted one.
+// Release implements drivers.Releaser. It stops managing the server without restarting
+// it or closing a session. A primary stops waiting for Forestall's standbys and starts
+// as a primary from then on. A standby keeps replicating. Afterwards the driver
+// rejects every task for the directory except a new adoption.
 func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if !Owns(ref.Dir) {
-		return drivers.Result{Message: "it is its owner's already"}, nil
+		return drivers.Result{Message: "the server is already unmanaged"}, nil
 	}
-	r, err := book.Admit(ref)
+	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("release", err)
 	}
@@ -479,12 +326,12 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 }
 
 func (d *Driver) release(ctx context.Context, ref drivers.Ref, p place, r *record) (said string, err error) {
-	if said = "it was handed back by the order that was cut short"; !r.Released {
+	if said = "an earlier attempt released the server"; !r.Released {
 		if said, err = d.handBack(ctx, ref, p, r); err != nil {
 			return "", err
 		}
 	}
-	alone := r.Adopted != nil && (r.Source == "" || r.Writer) // else it needs our settings, to follow or at all
+	alone := r.Adopted != nil && (r.Source == "" || r.Writer) // otherwise it still needs Forestall's settings
 	if _, runs := p.server(); alone && runs {
 		if err := reload(p); err != nil {
 			return "", err
@@ -505,11 +352,11 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p place, r *recor
 	return said, durable.Remove(p.At(string(book)))
 }
 
-// handBack has the server run, and start, as its owner's, and notes that. It may
-// be cut short and repeated.
+// handBack makes the server independent of Forestall and records that. It is
+// idempotent.
 func (d *Driver) handBack(ctx context.Context, ref drivers.Ref, p place, r *record) (string, error) {
 	if !p.exists() || r.Rewinding {
-		return "", fmt.Errorf("there is no whole data in %s to hand back: deprovision it: %w", p.Data(), forestall.ErrRefused)
+		return "", fmt.Errorf("%s has no complete data directory to release; deprovision the resource instead: %w", p.Data(), forestall.ErrRefused)
 	}
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
@@ -522,13 +369,13 @@ func (d *Driver) handBack(ctx context.Context, ref drivers.Ref, p place, r *reco
 	if err := d.configure(ref, p, *r, a, mode{released: true}); err != nil {
 		return "", err
 	}
-	said := []string{"it was not running"}
+	said := []string{"the server was not running"}
 	if runs {
 		if said, err = d.letGo(ctx, ref, p, r); err != nil {
 			return "", err
 		}
 	}
-	// `pg_ctl restart` would start it as we did, gate and all.
+	// Otherwise `pg_ctl restart` would reuse the options that block a promotion.
 	opts := fmt.Sprintf("%s \"-D\" \"%s\"", filepath.Join(ref.Spec.Postgres.BinDir, "postgres"), procset.Resolved(p.Data()))
 	if r.Adopted != nil {
 		opts += fmt.Sprintf(" \"-c\" \"config_file=%s\"", r.Adopted.Config)
@@ -536,19 +383,29 @@ func (d *Driver) handBack(ctx context.Context, ref drivers.Ref, p place, r *reco
 	if err := a.Write(p.Data(), "postmaster.opts", []byte(opts+"\n")); err != nil {
 		return "", err
 	}
-	if r.Writer || r.theirs() {
+	if r.Writer || r.theirs() && !r.Adopted.Standby {
 		if err := os.Remove(filepath.Join(p.Data(), standbySignal)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", err
 		}
 	}
 	switch {
 	case r.Adopted == nil:
-		said = append(said, fmt.Sprintf("its data is in %s, its settings in %s", p.Data(), filepath.Join(p.Conf(), ourConf)))
+		said = append(said, fmt.Sprintf("its data is in %s and its settings are in %s", p.Data(), filepath.Join(p.Conf(), ourConf)))
 	case r.Source == "" || r.Writer:
-		said = append(said, "its files are as before adoption")
-		err = d.leave(ref, p, *r) // comes into force when that is noted: until then we must be let in
+		said = append(said, "Forestall's lines were removed from its files")
+		// This takes effect at the reload after the release is recorded. Until then
+		// the agent must be able to connect.
+		err = errors.Join(d.leave(ref, p, *r), os.RemoveAll(filepath.Join(r.Adopted.Data, sharedFile)))
+		if err == nil && len(ref.Spec.Postgres.AdoptReplicas) > 0 && r.SyncHandover == "" {
+			// The replicas no longer use the names that commits would wait for.
+			said = append(said, "commits are asynchronous until you set synchronous_standby_names")
+			err = r.files(p).edit(a, func(settings, system map[string]string) {
+				delete(settings, "synchronous_standby_names")
+				delete(system, "synchronous_standby_names")
+			})
+		}
 	default:
-		said = append(said, "it follows its source by the settings in "+p.Conf())
+		said = append(said, "it keeps replicating with the settings in "+p.Conf())
 	}
 	if err != nil {
 		return "", err
@@ -556,13 +413,13 @@ func (d *Driver) handBack(ctx context.Context, ref drivers.Ref, p place, r *reco
 	return strings.Join(said, "; "), r.change(p, func(r *record) { r.Released = true })
 }
 
-// letGo has the running server wait for nobody and drops our slots that nobody
-// uses: with nobody to bound them they would fill its disk.
+// letGo stops the server from waiting for Forestall's standbys, and drops their unused
+// slots so that they cannot fill the disk.
 func (d *Driver) letGo(ctx context.Context, ref drivers.Ref, p place, r *record) ([]string, error) {
 	if err := reload(p); err != nil {
 		return nil, err
 	}
-	if err := d.inForce(ctx, ref, p, r.Port, [][2]string{{"synchronous_standby_names", ""}}); err != nil {
+	if err := d.inForce(ctx, ref, p, r.Port, [][2]string{{"synchronous_standby_names", r.handover(ref.Spec.Postgres)}}); err != nil {
 		return nil, err
 	}
 	if err := dropSlotsOf(ctx, ref, p, r.Port); err != nil {
@@ -574,12 +431,12 @@ func (d *Driver) letGo(ctx context.Context, ref drivers.Ref, p place, r *record)
 	if err != nil {
 		return nil, err
 	}
-	said := []string{"it runs on"}
+	said := []string{"the server keeps running"}
 	if used > 0 {
-		said = append(said, fmt.Sprintf("%d slots of standbys are in use, and are now its owner's to drop", used))
+		said = append(said, fmt.Sprintf("%d standby slots are still in use; drop them when you remove those standbys", used))
 	}
 	if crash == "off" { // on its command line
-		said = append(said, "until its next restart restart_after_crash stays off, and so a crash of one session stops it")
+		said = append(said, "restart_after_crash stays off until the next restart, so a backend crash stops the server")
 	}
 	return said, nil
 }

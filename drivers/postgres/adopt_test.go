@@ -109,7 +109,7 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 	if err := os.WriteFile(planted, []byte("{}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	refused("Patroni is in charge of it")
+	refused("Patroni manages this server")
 	if err := os.Remove(planted); err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +127,7 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 		planned[f.Path] = strings.Join(f.Lines, "\n")
 	}
 	for path, line := range map[string]string{
-		"pg_hba.conf": "+ host replication forestall all scram-sha-256", mainConf: "+ include '" + placeOf(one).Conf() + "/forestall.conf' ", standbySignal: "+ (an empty file", "pg_ident.conf": "forestall",
+		"pg_hba.conf": "+ host replication forestall all scram-sha-256", mainConf: "+ include '" + placeOf(one).Conf() + "/forestall.conf' ", standbySignal: "+ (empty file", "pg_ident.conf": "forestall",
 	} {
 		if got := planned[filepath.Join(s.data, path)]; !strings.Contains(got, line) || strings.Contains(got, "- ") {
 			t.Errorf("the plan for %s: %q", path, got)

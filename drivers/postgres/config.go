@@ -7,29 +7,27 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/durable"
 )
 
-// mode says which configuration a server gets.
+// mode selects a variant of the generated configuration.
 type mode struct {
-	armed bool // a start fails: a promotion is under way, and standby.signal away for a moment
-	drill bool // nobody but us reaches it, and it reaches nobody
-	// released: its owner has it, and may promote it.
+	armed bool // block any start: standby.signal is briefly absent during a promotion
+	drill bool // isolate the server from the network
+	// released lets the operator promote the server.
 	released bool
-	// between is a synchronous_standby_names on the way to another; empty: none.
+	// between is an intermediate value of synchronous_standby_names, if not empty.
 	between string
 }
 
-// settings is the content of our configuration.
+// settings returns the content of forestall.conf.
 func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, error) {
 	spec := ref.Spec.Postgres
 	var b strings.Builder
@@ -39,23 +37,33 @@ func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, e
 	set("track_wal_io_timing", "on")           // the agent watches how long commits wait for the disk
 	set("wal_receiver_timeout", "10s")
 	set("wal_sender_timeout", "10s")
+	if r.SlotSync {
+		set("sync_replication_slots", "on")
+		set("hot_standby_feedback", "on")
+	}
+	if r.StandbySlots != "" && r.Writer && !m.released {
+		set("synchronized_standby_slots", r.StandbySlots)
+	}
 	for _, name := range slices.Sorted(maps.Keys(spec.Settings)) {
 		set(name, spec.Settings[name])
 	}
-	if r.Adopted == nil { // else these are its owner's
-		set("wal_level", "replica")
+	if r.Adopted == nil { // an adopted server keeps its own
 		set("listen_addresses", ref.Host)
 		set("port", strconv.Itoa(r.Port))
 		set("unix_socket_directories", "../run")
-		set("hba_file", filepath.Join(p.Conf(), "pg_hba.conf"))
-		set("ident_file", filepath.Join(p.Conf(), "pg_ident.conf"))
+		rules := filesIn(p.Conf())
+		if r.InheritsRules {
+			rules = r.files(p)
+		}
+		set("hba_file", rules.hba)
+		set("ident_file", rules.ident)
 		set("cluster_name", string(ref.Resource))
 	}
 	set("hot_standby", "on")
 	set("wal_log_hints", "on") // pg_rewind needs it, or checksums
 	set("recovery_target_timeline", "latest")
 	set("max_slot_wal_keep_size", fmt.Sprintf("%dMB", int64(spec.MaxSlotWAL)>>20))
-	set("synchronous_standby_names", cmp.Or(m.between, anyOf(r.Sync)))
+	set("synchronous_standby_names", cmp.Or(m.between, anyOf(r.Sync), r.handover(spec)))
 	if !m.released {
 		for _, s := range d.lastly(p, r) {
 			set(s[0], s[1])
@@ -79,7 +87,7 @@ func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, e
 			return "", err
 		}
 		set("primary_slot_name", slotName(ref.Resource))
-		set("primary_conninfo", conninfo("host", host, "port", strconv.Itoa(int(port)), "user", spec.User, "application_name", string(ref.Resource),
+		set("primary_conninfo", conninfo("host", host, "port", strconv.Itoa(int(port)), "user", spec.User, "dbname", database, "application_name", string(ref.Resource),
 			"passfile", filepath.Join(p.Run(), passFile), "sslmode", spec.SSLMode, "connect_timeout", "2"))
 	}
 	if m.armed {
@@ -89,17 +97,22 @@ func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, e
 	return b.String(), nil
 }
 
-// configure writes what the server reads: our settings, and who may connect.
+// configure writes Forestall's settings and access rules. It is idempotent.
 func (d *Driver) configure(ref drivers.Ref, p place, r record, a owned.Account, m mode) error {
 	ours, err := d.settings(ref, p, r, m)
 	if err != nil {
 		return err
 	}
-	hba, ident, err := entrance(ref.Spec.Postgres, a)
+	if r.operatorRules() {
+		if err := r.files(p).admitAgent(ref.Spec.Postgres, a); err != nil {
+			return err
+		}
+	}
+	hba, ident, err := agentRules(ref.Spec.Postgres, a, "")
 	if err != nil {
 		return err
 	}
-	hba += strings.Join(ref.Spec.Postgres.HBA, "\n") + "\n"
+	hba += "local all all peer\n" + strings.Join(ref.Spec.Postgres.HBA, "\n") + "\n"
 	for _, f := range []struct{ name, content string }{{"pg_hba.conf", hba}, {"pg_ident.conf", ident}, {ourConf, ours}} {
 		path := filepath.Join(p.Conf(), f.name)
 		if was, err := os.ReadFile(path); err == nil && string(was) == f.content {
@@ -110,16 +123,6 @@ func (d *Driver) configure(ref drivers.Ref, p place, r record, a owned.Account, 
 		}
 	}
 	return nil
-}
-
-// entrance is how we come in: lines of pg_hba.conf and pg_ident.conf.
-func entrance(spec *forestall.PostgresSpec, a owned.Account) (hba, ident string, err error) {
-	self, err := user.Current()
-	if err != nil {
-		return "", "", err
-	}
-	hba = fmt.Sprintf("local all %[1]s peer map=forestall\nlocal replication %[1]s peer map=forestall\nlocal all all peer\nhost replication %[1]s all scram-sha-256\nhost all %[1]s all scram-sha-256\n", spec.User)
-	return hba, fmt.Sprintf("forestall \"%s\" %[3]s\nforestall \"%[2]s\" %[3]s\n", self.Username, a.Name, spec.User), nil
 }
 
 // include makes our file the last that postgresql.conf reads.
@@ -170,7 +173,7 @@ var decided = []string{
 func overruled(auto string, names []string) []string {
 	var out []string
 	for line := range strings.Lines(auto) {
-		name, _, _ := strings.Cut(strings.TrimSpace(line), " ")
+		name, _, _ := parseConfLine(line)
 		if slices.Contains(names, name) {
 			out = append(out, name)
 		}

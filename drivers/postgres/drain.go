@@ -104,7 +104,11 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	if vetoes := d.vetoes(ctx, ref, p, r); len(vetoes) > 0 {
 		return drivers.Result{}, ref.Wrap("prepare", inTheWay(vetoes))
 	}
-	warning := d.checkArchiver(ctx, ref, p)
+	warning, err := d.checkDestination(ctx, ref, p, &r)
+	if err != nil {
+		return drivers.Result{}, ref.Wrap("prepare", err)
+	}
+	warning += d.checkArchiver(ctx, ref, p)
 	began := time.Now()
 	soon, cancel := context.WithTimeout(ctx, aheadFor)
 	defer cancel()

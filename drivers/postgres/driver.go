@@ -310,8 +310,8 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (said string, err 
 		said += fmt.Sprintf("; the data that was there before is left in %s, read-only for as long as %s is in it", r.Adopted.Data, standbySignal)
 	}
 	paths := []string{p.copy(), p.Drill().String(), p.Run(), p.Conf(), p.Log()}
-	if r.OwnData || r.Adopted != nil { // an adopted one's is only a link
-		paths = append([]string{p.Data()}, paths...)
+	if err := discardData(ref, p, &r); err != nil {
+		return "", err
 	}
 	d.endHandoff(r.Address(ref.Host))
 	d.launched.delete(p)

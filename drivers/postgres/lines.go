@@ -13,17 +13,18 @@ import (
 	"github.com/forestall/forestall/internal/pglogin"
 )
 
-// A login costs a server a process: what looks each second keeps its connection.
+// Each login forks a backend, so periodic status checks reuse their connections.
 const (
-	lineFor  = 10 * time.Second // then a new one: that somebody gets in is part of being ready
-	lineIdle = 3 * time.Second  // unused, it is closed: nobody looks any more
+	lineFor  = 10 * time.Second // then it is replaced, which checks that logins still work
+	lineIdle = 3 * time.Second  // an unused connection is closed after this time
 )
 
-// spare is how many are kept for one server: an order's verb asks while Monitor does.
+// spare is the number of idle connections kept per server: a task may run beside
+// Monitor.
 const spare = 2
 
-// lines are the connections of Monitor and of the verbs that ask, by data directory
-// and port of the server. The zero value is ready; it may be used concurrently.
+// lines is a pool of read-only connections to local servers. The zero value is ready
+// for concurrent use.
 type lines struct {
 	mu   sync.Mutex // guards idle
 	idle map[string][]*line
@@ -35,13 +36,13 @@ type line struct {
 	rest  *time.Timer // closes it
 }
 
-// use gives f a session with the server in p, for what changes nothing: the one of
-// before, or a new one where there is none or it has ended, also while f used it.
+// use calls f with a read-only session on the server in p. If a pooled connection
+// turns out to be closed, it calls f again with a new one.
 func (l *lines) use(ctx context.Context, ref drivers.Ref, p place, port int, f func(*pgx.Conn) error) error {
 	key := keyOf(p, port)
 	c := l.take(key)
 	if c != nil && !time.Now().Before(c.until) {
-		// Somebody new may have taken the last place: then the old one goes on.
+		// If no connection slot is free, the old connection stays in use.
 		fresh, err := here(ctx, ref, p, port)
 		if pglogin.Code(err) != tooManyConnections {
 			go pglogin.Close(c.Conn)
@@ -59,7 +60,7 @@ func (l *lines) use(ctx context.Context, ref drivers.Ref, p place, port int, f f
 			l.put(key, c)
 			return err
 		}
-		if ctx.Err() != nil || pglogin.Code(err) == adminShutdown { // a stop waits for whoever comes meanwhile
+		if ctx.Err() != nil || pglogin.Code(err) == adminShutdown { // a new connection would delay the shutdown
 			return err
 		}
 	}
@@ -75,7 +76,7 @@ func (l *lines) use(ctx context.Context, ref drivers.Ref, p place, port int, f f
 	return err
 }
 
-// What a server says to those it does not let in, and to those it sends away.
+// SQLSTATE codes.
 const (
 	tooManyConnections = "53300"
 	adminShutdown      = "57P01"
@@ -90,8 +91,8 @@ func newLine(ctx context.Context, c *pgx.Conn) (*line, error) {
 	return &line{Conn: c, until: time.Now().Add(lineFor)}, nil
 }
 
-// open gives a session with the server in p to whoever closes it: the one that
-// Monitor has, or a new one. It takes a login out of what clients wait for.
+// open returns a read-write session that the caller closes. It prefers a pooled one,
+// which saves a login during a promotion.
 func (l *lines) open(ctx context.Context, ref drivers.Ref, p place, port int) (*pgx.Conn, error) {
 	if c := l.take(keyOf(p, port)); c != nil {
 		if _, err := c.Exec(ctx, "RESET default_transaction_read_only"); err == nil {
@@ -117,7 +118,7 @@ func (l *lines) take(key string) *line {
 	return c
 }
 
-// keep has these be idle; the mutex is held.
+// keep sets the idle connections of a server. The caller holds mu.
 func (l *lines) keep(key string, all []*line) {
 	if l.idle == nil {
 		l.idle = map[string][]*line{}
@@ -127,7 +128,7 @@ func (l *lines) keep(key string, all []*line) {
 	}
 }
 
-// put keeps c for the next who asks, unless there are enough.
+// put returns c to the pool, or closes it if the pool is full.
 func (l *lines) put(key string, c *line) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -143,7 +144,7 @@ func (l *lines) put(key string, c *line) {
 	})
 }
 
-// drop reports whether c was idle still.
+// drop removes c from the pool and reports whether it was there.
 func (l *lines) drop(key string, c *line) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

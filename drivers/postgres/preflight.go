@@ -12,68 +12,78 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Finding is one thing about a running server that somebody should know before
-// Forestall takes it over.
+// Finding is the result of a preflight check that an operator should see before
+// adopting a server.
 type Finding struct {
-	Check  string `json:"check"`           // what was looked at, such as settings.wal_level
-	Found  string `json:"found"`           // what was seen
-	Needs  Needs  `json:"needs,omitempty"` // of this server; empty: nothing, it is to be known
+	Check  string `json:"check"`           // the name of the check, such as settings.wal_level
+	Found  string `json:"found"`           // the observed value or condition
+	Needs  Needs  `json:"needs,omitempty"` // the impact of the remedy; empty for information only
 	Remedy string `json:"remedy"`          // what to do
-	// Blocks: adoption refuses while it is so.
+	// Blocks is true if adoption is refused until the remedy is applied.
 	Blocks bool `json:"blocks,omitempty"`
 }
 
-// Needs says what a remedy costs the running server.
+// Needs describes the impact of a remedy on the running server.
 type Needs string
 
-// The costs.
+// Values of Needs.
 const (
-	NeedsReload  Needs = "reload"       // a reload, or a statement: no session notices
-	NeedsRestart Needs = "restart"      // each session is ended
+	NeedsReload  Needs = "reload"       // a reload or an SQL statement; sessions are not affected
+	NeedsRestart Needs = "restart"      // a restart, which closes all sessions
 	NotPossible  Needs = "not possible" // there is no remedy on this server
 )
 
-// Wanted is what a group would ask of the server.
+// Wanted holds the parts of a group spec that the preflight checks depend on.
 type Wanted struct {
 	Role       string          // postgres.user
 	Sync       int             // postgres.sync
 	MaxSlotWAL forestall.Bytes // postgres.max_slot_wal
+	Async      bool            // postgres.adopt_async
+	Replica    bool            // the server is to be adopted as a standby
+	PassesTLS  bool            // clients can use TLS at the group's address
 }
 
-// Facts are what Survey saw. What it could not see is in Unseen, and never taken
-// for good or bad.
+// Facts holds the results of Survey. Anything that could not be read is listed in
+// Unseen and neither passes nor fails a check.
 type Facts struct {
 	DataDir, ConfigFile, HBAFile string
 	Version                      int // server_version_num
 	Recovering                   bool
 	Settings                     map[string]string
-	Pending                      []string // settings that were changed and wait for a restart
-	Overruled                    []string // settings of ours that ALTER SYSTEM has set
+	Pending                      []string // changed settings that take effect at the next restart
+	Overruled                    []string // settings that Forestall manages but ALTER SYSTEM overrides
 	Role                         *RoleFacts
 	Collations                   []Collation
 	Extensions                   []Extension
 	Tablespaces                  []string // "name at /path"
-	Unlogged                     []string // "database: n tables"
+	Unlogged                     []string // "n tables in database name"
 	LogicalSlots, Prepared       []string
-	Senders, Slots               int // in use
+	Senders, Slots               int // WAL senders and replication slots in use
 	HBA                          []HBARule
-	Overrides                    []string // weaker synchronous_commit, as in forestall.DataState
+	Overrides                    []string // roles, databases and functions with a weaker synchronous_commit
 	Managers                     []Manager
-	DataBytes, FreeBytes         forestall.Bytes // of the data, and of its file system; 0: unknown
-	ClockWrong                   string          // why the host's clock cannot be trusted; empty: it can, or is not seen
+	DataBytes, FreeBytes         forestall.Bytes // size of the databases and free disk space; 0 if unknown
+	ClockWrong                   string          // why the host's clock is unreliable; empty if no problem was found
 	Unseen                       []string
+	Replicas                     []string // physical replication connections, each with its address, sync state and slot
+	IdleSlots                    []string // physical slots that are not in use
+	FailoverSlots                []string // the LogicalSlots that have the failover option
+	Options                      []string // settings from the command line or the environment
+	WALDir                       string   // the target of pg_wal, if it is a link
 }
 
-// RoleFacts are what the role of postgres.user is and may do.
+// RoleFacts describes the attributes and privileges of the role named by
+// postgres.user.
 type RoleFacts struct {
 	Exists, Super, Replication, Login bool
-	Missing                           []string // rights, as GRANT statements have them
+	Missing                           []string // missing privileges, in GRANT syntax
 }
 
-// Collation is one that sorts the indexes of a database.
+// Collation is a collation that a database uses, with its recorded version and the
+// version installed on the host.
 type Collation struct{ Database, Name, Recorded, Actual string }
 
-// Extension is one that a database has.
+// Extension is an extension installed in a database.
 type Extension struct{ Database, Name, Version string }
 
 // HBARule is a line of pg_hba.conf.
@@ -82,26 +92,28 @@ type HBARule struct {
 	Databases, Users      []string
 }
 
-// Manager is something else that starts, stops or promotes the server.
+// Manager is another tool that can start, stop or promote the server.
 type Manager struct {
 	Name   string // such as Patroni
-	How    string // by what it was known
-	Remedy string // how to take the server out of its care
-	// Rests: it is there, and starts nothing by itself.
+	How    string // how it was detected
+	Remedy string // how to stop it from managing the server
+	// Rests is true if the tool never starts the server automatically. It then does not
+	// block adoption.
 	Rests bool
 }
 
-// Findings judges facts. It is a pure function; what blocks comes first, then in
-// the order of the checks.
+// Findings runs the preflight checks on f. Blocking findings come first; otherwise the
+// order is that of the checks. It has no side effects.
 func Findings(f Facts, w Wanted) []Finding {
 	var out []Finding
 	for _, check := range []func(Facts, Wanted) []Finding{
-		versionFindings, managerFindings, settingFindings, roleFindings, hbaFindings, dataFindings, hostFindings, promiseFindings,
+		versionFindings, managerFindings, settingFindings, syncFindings, roleFindings, hbaFindings, tlsFindings,
+		replicaFindings, dataFindings, hostFileFindings, hostFindings, promiseFindings,
 	} {
 		out = append(out, check(f, w)...)
 	}
 	for _, u := range f.Unseen {
-		out = append(out, Finding{Check: "unseen", Found: u, Remedy: "look as a member of pg_monitor, on the server's host, as root or its own user"})
+		out = append(out, Finding{Check: "unseen", Found: u, Remedy: "this was not checked; run preflight on the server's host as root or the server's user, and connect as a member of pg_monitor"})
 	}
 	slices.SortStableFunc(out, func(a, b Finding) int { return cmp.Compare(rank(a), rank(b)) })
 	return out
@@ -114,16 +126,17 @@ func rank(f Finding) int {
 	return 1
 }
 
-// supported is the major version that this release runs.
-const supported = 15
-
-func versionFindings(f Facts, _ Wanted) []Finding {
+func versionFindings(f Facts, w Wanted) []Finding {
 	var out []Finding
-	if major := f.Version / 10000; major != supported {
-		out = append(out, Finding{"version", fmt.Sprintf("PostgreSQL %d", major), NotPossible, fmt.Sprintf("upgrade to %d first: the gate rests on the order in which that version ends recovery", supported), true})
+	major := f.Version / 10000
+	if err := supportedVersion(major); err != nil {
+		out = append(out, Finding{"version", fmt.Sprintf("PostgreSQL %d", major), NotPossible, err.Error(), true})
 	}
-	if f.Recovering {
-		out = append(out, Finding{"recovery", "it is a standby", NotPossible, "adopt its primary; Forestall makes the standbys", true})
+	switch {
+	case f.Recovering && !w.Replica:
+		out = append(out, Finding{"recovery", "the server is a standby", NotPossible, "name its primary in postgres.adopt, and this server in postgres.adopt_replicas (check it with --replica)", true})
+	case !f.Recovering && w.Replica:
+		out = append(out, Finding{"recovery", "the server is a primary", NotPossible, "remove it from postgres.adopt_replicas", true})
 	}
 	return out
 }
@@ -147,14 +160,14 @@ func settingFindings(f Facts, w Wanted) []Finding {
 		out = append(out, Finding{"settings." + name, cmp.Or(is(name), "''"), needs, fmt.Sprintf(format, args...), blocks})
 	}
 	if is("wal_level") == "minimal" {
-		add(true, "wal_level", NeedsRestart, "wal_level = replica")
+		add(true, "wal_level", NeedsRestart, "set wal_level to replica or logical")
 	}
 	if is("wal_log_hints") == "off" && is("data_checksums") == "off" {
-		add(false, "wal_log_hints", NeedsRestart, "wal_log_hints = on: without it, and without checksums, an old writer comes back by a whole copy, never by pg_rewind")
+		add(false, "wal_log_hints", NeedsRestart, "Forestall turns it on at the next restart; until then pg_rewind cannot be used, so this server may need a full copy after a failover")
 	}
 	for name, used := range map[string]int{"max_wal_senders": f.Senders, "max_replication_slots": f.Slots} {
 		if n, err := strconv.Atoi(is(name)); err == nil && n < used+3 {
-			add(n < used+2, name, NeedsRestart, "%s = %d: %d are in use, a standby and its base backup take 2, and one more while it moves", name, used+3, used)
+			add(n < used+2, name, NeedsRestart, "set %s = %d: %d are in use, a new standby needs 2 for its base backup, and a move needs 1 more", name, used+3, used)
 		}
 	}
 	if a := is("listen_addresses"); a == "" || a == "localhost" || a == "127.0.0.1" {
@@ -162,23 +175,20 @@ func settingFindings(f Facts, w Wanted) []Finding {
 	}
 	for _, name := range []string{"fsync", "full_page_writes"} {
 		if is(name) == "off" {
-			add(name == "fsync", name, NeedsReload, "%s = on: else a host that crashes loses or tears what was acknowledged", name)
+			add(name == "fsync", name, NeedsReload, "set %s = on; otherwise a host crash can lose or corrupt acknowledged writes", name)
 		}
 	}
 	if v := is("synchronous_commit"); w.Sync > 0 && (v == "off" || v == "local" || v == "remote_write") {
-		add(true, "synchronous_commit", NeedsReload, "synchronous_commit = on: else no commit waits for a standby's disk")
-	}
-	if is("synchronous_standby_names") != "" {
-		add(false, "synchronous_standby_names", NeedsReload, "Forestall sets it by postgres.sync; leave it out of your own files")
+		add(true, "synchronous_commit", NeedsReload, "set synchronous_commit = on; otherwise commits do not wait until a standby has flushed them")
 	}
 	if v := is("hot_standby"); v == "off" {
-		add(false, "hot_standby", NeedsRestart, "hot_standby = on: Forestall asks a standby how far it is")
+		add(false, "hot_standby", NeedsRestart, "set hot_standby = on; Forestall queries standbys for their replication position")
 	}
 	for _, name := range f.Overruled {
-		out = append(out, Finding{"settings." + name, "set by ALTER SYSTEM", NeedsReload, fmt.Sprintf("ALTER SYSTEM RESET %s: it would overrule what Forestall decides", name), true})
+		out = append(out, Finding{"settings." + name, "set by ALTER SYSTEM", NeedsReload, fmt.Sprintf("run ALTER SYSTEM RESET %s; Forestall manages this setting", name), true})
 	}
 	for _, name := range f.Pending {
-		out = append(out, Finding{"settings." + name, "changed, and not in force before a restart", NeedsRestart, "know that the first restart, or move, will put it in force", false})
+		out = append(out, Finding{"settings." + name, "changed, pending a restart", NeedsRestart, "check the new value; it takes effect at the next restart or move", false})
 	}
 	slices.SortStableFunc(out, func(a, b Finding) int { return cmp.Compare(a.Check, b.Check) })
 	return out
@@ -190,17 +200,17 @@ func roleFindings(f Facts, w Wanted) []Finding {
 	case r == nil:
 		return nil
 	case !r.Exists:
-		return []Finding{{"role", "there is no role " + w.Role, NeedsReload, "run, as a superuser, what `forestall preflight postgres --sql` prints", true}}
+		return []Finding{{"role", "there is no role " + w.Role, NeedsReload, "run the SQL from `forestall preflight postgres --sql` as a superuser", true}}
 	}
 	var out []Finding
 	if r.Super {
-		out = append(out, Finding{"role", w.Role + " is a superuser", NeedsReload, fmt.Sprintf("ALTER ROLE %s NOSUPERUSER: Forestall needs no superuser, and a stolen password would be one", w.Role), true})
+		out = append(out, Finding{"role", w.Role + " is a superuser", NeedsReload, fmt.Sprintf("run ALTER ROLE %s NOSUPERUSER; Forestall does not need a superuser, and its password is stored on every node", w.Role), true})
 	}
 	if missing := slices.Clone(r.Missing); len(missing) > 0 || !r.Replication || !r.Login {
 		if !r.Replication || !r.Login {
 			missing = append(missing, "LOGIN REPLICATION")
 		}
-		out = append(out, Finding{"role", fmt.Sprintf("%s lacks %s", w.Role, strings.Join(missing, ", ")), NeedsReload, "run, as a superuser, what `forestall preflight postgres --sql` prints; it may be repeated", true})
+		out = append(out, Finding{"role", fmt.Sprintf("%s lacks %s", w.Role, strings.Join(missing, ", ")), NeedsReload, "run the SQL from `forestall preflight postgres --sql` as a superuser; it is safe to repeat", true})
 	}
 	return out
 }
@@ -211,11 +221,11 @@ func hbaFindings(f Facts, w Wanted) []Finding {
 		return strings.HasPrefix(r.Type, "host") && r.Method != "reject" && slices.Contains(r.Databases, "replication") && (slices.Contains(r.Users, w.Role) || slices.Contains(r.Users, "all"))
 	})
 	if len(f.HBA) > 0 && !comes {
-		out = append(out, Finding{"hba.replication", "no line lets " + w.Role + " replicate", NeedsReload, "adoption puts its own lines before the first of " + f.HBAFile, false})
+		out = append(out, Finding{"hba.replication", "no rule allows " + w.Role + " to replicate", NeedsReload, "no action needed: adoption admits this role from any address, by password, at the top of " + f.HBAFile, false})
 	}
 	for _, r := range f.HBA {
 		if strings.HasPrefix(r.Type, "host") && r.Method == "trust" && !loopback(r.Address) {
-			out = append(out, Finding{"hba.trust", fmt.Sprintf("%s may come in as %s from %s without a password", strings.Join(r.Databases, ","), strings.Join(r.Users, ","), cmp.Or(r.Address, "anywhere")), NeedsReload, "use scram-sha-256: whoever comes in so can stop or promote what Forestall runs", false})
+			out = append(out, Finding{"hba.trust", fmt.Sprintf("role %[2]s can connect to database %[1]s from %[3]s without a password", strings.Join(r.Databases, ","), strings.Join(r.Users, ","), cmp.Or(r.Address, "anywhere")), NeedsReload, "use scram-sha-256; the server sees the router's address, so a trust rule for a Forestall node admits every client of its router", false})
 		}
 	}
 	return out
@@ -231,7 +241,7 @@ func dataFindings(f Facts, _ Wanted) []Finding {
 	for _, c := range f.Collations {
 		if c.Recorded != c.Actual && c.Recorded != "" && c.Actual != "" {
 			out = append(out, Finding{
-				"collation." + c.Name, fmt.Sprintf("database %s was sorted by version %s, this host has %s", c.Database, c.Recorded, c.Actual), NeedsReload,
+				"collation." + c.Name, fmt.Sprintf("database %s was created with collation version %s, but this host has %s", c.Database, c.Recorded, c.Actual), NeedsReload,
 				fmt.Sprintf("REINDEX DATABASE %[1]s, then ALTER DATABASE %[1]s REFRESH COLLATION VERSION (or ALTER COLLATION, where it is not the database's own)", c.Database), false,
 			})
 		}
@@ -241,7 +251,7 @@ func dataFindings(f Facts, _ Wanted) []Finding {
 		}
 	}
 	for _, at := range slices.Sorted(maps.Keys(kinds)) {
-		out = append(out, Finding{"collation", fmt.Sprintf("%s sorts %s", at, strings.Join(slices.Compact(slices.Sorted(slices.Values(kinds[at]))), ", ")), "", "the same version of libc and ICU must be on each node that may have it: else indexes are wrong after a move", false})
+		out = append(out, Finding{"collation", fmt.Sprintf("%s is used by %s", at, strings.Join(slices.Compact(slices.Sorted(slices.Values(kinds[at]))), ", ")), "", "install the same libc and ICU versions on every database host; otherwise indexes can return wrong results after a move", false})
 	}
 	var names []string
 	for _, e := range f.Extensions {
@@ -255,19 +265,13 @@ func dataFindings(f Facts, _ Wanted) []Finding {
 		}
 	}
 	if names = slices.Compact(slices.Sorted(slices.Values(names))); len(names) > 0 {
-		out = append(out, Finding{"extensions", strings.Join(names, ", "), "", "install the same packages on each node that may have it", false})
-	}
-	for _, t := range f.Tablespaces {
-		out = append(out, Finding{"tablespace", t, NotPossible, "make the same empty path on each node; a drill refuses, and with it `auto` without drill_age: 0s; better move its tables to pg_default", false})
+		out = append(out, Finding{"extensions", strings.Join(names, ", "), "", "install the same packages on every database host", false})
 	}
 	for _, u := range f.Unlogged {
 		out = append(out, Finding{"unlogged", u, NeedsReload, "ALTER TABLE ... SET LOGGED: unlogged tables are empty after each move", false})
 	}
-	for _, s := range f.LogicalSlots {
-		out = append(out, Finding{"slots.logical", s, NotPossible, "its consumer must begin anew after each move: PostgreSQL 15 carries no logical slot over", false})
-	}
 	for _, p := range f.Prepared {
-		out = append(out, Finding{"prepared", p, NeedsReload, "COMMIT or ROLLBACK PREPARED: it refuses each planned move", false})
+		out = append(out, Finding{"prepared", p, NeedsReload, "run COMMIT PREPARED or ROLLBACK PREPARED; a prepared transaction blocks switchovers", false})
 	}
 	return out
 }
@@ -275,10 +279,10 @@ func dataFindings(f Facts, _ Wanted) []Finding {
 func hostFindings(f Facts, w Wanted) []Finding {
 	var out []Finding
 	if f.FreeBytes > 0 && f.FreeBytes < max(w.MaxSlotWAL, f.DataBytes/10) {
-		out = append(out, Finding{"disk", fmt.Sprintf("%s are free at %s", f.FreeBytes, f.DataDir), NeedsReload, fmt.Sprintf("free some, or lower postgres.max_slot_wal (%s): that much WAL is kept for a standby that is away", w.MaxSlotWAL), false})
+		out = append(out, Finding{"disk", fmt.Sprintf("%s free in %s", f.FreeBytes, f.DataDir), NeedsReload, fmt.Sprintf("free disk space or lower postgres.max_slot_wal (%s), which is how much WAL is retained for a disconnected standby", w.MaxSlotWAL), false})
 	}
 	if f.ClockWrong != "" {
-		out = append(out, Finding{"clock", f.ClockWrong, NeedsReload, "run chrony or systemd-timesyncd: leases need no clock time, but logs, windows and recovery targets do", false})
+		out = append(out, Finding{"clock", f.ClockWrong, NeedsReload, "run chrony or systemd-timesyncd; leases do not depend on the time of day, but logs, maintenance windows and recovery targets do", false})
 	}
 	return out
 }
@@ -286,7 +290,7 @@ func hostFindings(f Facts, w Wanted) []Finding {
 func promiseFindings(f Facts, _ Wanted) []Finding {
 	var out []Finding
 	for _, o := range f.Overrides {
-		out = append(out, Finding{"synchrony", o, NeedsReload, "ALTER ROLE or DATABASE ... RESET synchronous_commit, or know that these commits are outside the promise of postgres.sync", false})
+		out = append(out, Finding{"synchrony", o, NeedsReload, "run ALTER ROLE, DATABASE or FUNCTION ... RESET synchronous_commit; otherwise a failover can lose these commits despite postgres.sync", false})
 	}
 	return out
 }
@@ -346,7 +350,7 @@ func managersOf(h host, settings map[string]string, extensions []Extension) []Ma
 	case auto != "":
 		in("Patroni", "patroni.dynamic.json is in the data directory", patroni, true)
 	default:
-		in("Patroni", "it runs here, and wrote postgresql.conf", patroni, here("patroni") && strings.Contains(conf, "Patroni"))
+		in("Patroni", "it runs on this host and wrote postgresql.conf", patroni, here("patroni") && strings.Contains(conf, "Patroni"))
 	}
 	repmgr := "stop and disable repmgrd, then DROP EXTENSION repmgr and take it out of shared_preload_libraries"
 	switch hasExtension := slices.ContainsFunc(extensions, func(e Extension) bool { return e.Name == "repmgr" }); {
@@ -365,16 +369,17 @@ func managersOf(h host, settings map[string]string, extensions []Extension) []Ma
 		switch unit := h.procs[at].unit; {
 		case unit == "" || len(out) > 0: // a manager's own unit
 		case slices.Contains(h.started, unit):
-			in("systemd unit "+unit, "the host starts it by itself", fmt.Sprintf("systemctl disable %s, which leaves it running; on Debian also say manual in start.conf", unit), true)
+			in("systemd unit "+unit, "it starts at boot", fmt.Sprintf("run systemctl disable %s, which leaves the server running; on Debian, also set manual in the cluster's start.conf and run systemctl daemon-reload", unit), true)
 		default:
-			out = append(out, Manager{Name: "systemd unit " + unit, How: "its processes live there, and nothing starts it by itself", Remedy: "never systemctl stop it: that stops the server under Forestall", Rests: true})
+			out = append(out, Manager{Name: "systemd unit " + unit, How: "the server runs in this unit, which does not start at boot", Remedy: "do not stop or restart the unit after adoption; use forestall group restart", Rests: true})
 		}
 	}
 	if strings.Contains(conf, strings.TrimSpace(ourMark)) {
-		out = append(out, Manager{Name: "Forestall", How: "its include is in postgresql.conf", Remedy: "release it from the group that has it", Rests: false})
+		out = append(out, Manager{Name: "Forestall", How: "its include is in postgresql.conf", Remedy: "run forestall group release for the group that manages it", Rests: false})
 	}
 	return out
 }
 
-// ourMark is in the line by which a server reads our settings.
+// ourMark ends the line that includes Forestall's settings. It is stored on disk and
+// must not change.
 const ourMark = "# keep this the last line: Forestall's settings win\n"

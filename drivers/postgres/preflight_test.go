@@ -39,7 +39,7 @@ func TestEachFindingSaysWhatItNeedsAndWhetherItIsInTheWay(t *testing.T) {
 		{"", "", false, func(*Facts) {}},
 		{"", "", false, func(f *Facts) { f.Extensions = []Extension{{"shop", "plpgsql", "1.0"}} }},
 		{"", "", false, func(f *Facts) { f.Settings["wal_log_hints"], f.Settings["data_checksums"] = "off", "on" }},
-		{"version", NotPossible, true, func(f *Facts) { f.Version = 160004 }},
+		{"version", NotPossible, true, func(f *Facts) { f.Version = 140004 }},
 		{"recovery", NotPossible, true, func(f *Facts) { f.Recovering = true }},
 		{"manager", NeedsReload, true, func(f *Facts) { f.Managers = []Manager{{Name: "Patroni"}} }},
 		{"manager", "", false, func(f *Facts) { f.Managers = []Manager{{Name: "systemd unit x", Rests: true}} }},
@@ -53,6 +53,11 @@ func TestEachFindingSaysWhatItNeedsAndWhetherItIsInTheWay(t *testing.T) {
 		{"settings.full_page_writes", NeedsReload, false, set("full_page_writes", "off")},
 		{"settings.synchronous_commit", NeedsReload, true, set("synchronous_commit", "remote_write")},
 		{"settings.synchronous_standby_names", NeedsReload, false, set("synchronous_standby_names", "*")},
+		{"", "", false, func(f *Facts) { f.Version = 180001 }},
+		{"settings.synchronous_standby_names", NeedsReload, true, set("synchronous_standby_names", "any 2 (a, b)")},
+		{"replica", "", false, func(f *Facts) { f.Replicas = []string{"w1 at 10.0.0.2 (sync, slot w1)"} }},
+		{"hba.hostssl", "", false, func(f *Facts) { f.HBA = append(f.HBA, parseHBA("hostssl all app 10.0.0.0/8 md5")...) }},
+		{"slots.logical", NeedsReload, false, func(f *Facts) { f.Version, f.LogicalSlots = 170002, []string{"feed of shop"} }},
 		{"settings.hot_standby", NeedsRestart, false, set("hot_standby", "off")},
 		{"settings.port", NeedsReload, true, func(f *Facts) { f.Overruled = []string{"port"} }},
 		{"settings.shared_buffers", NeedsRestart, false, func(f *Facts) { f.Pending = []string{"shared_buffers"} }},
@@ -70,7 +75,7 @@ func TestEachFindingSaysWhatItNeedsAndWhetherItIsInTheWay(t *testing.T) {
 		{"collation", "", false, func(f *Facts) { f.Collations = []Collation{{"shop", "en_US.utf8", "2.36", "2.36"}} }},
 		{"extensions", "", false, func(f *Facts) { f.Extensions = []Extension{{"shop", "postgis", "3.3"}} }},
 		{"extensions", "", false, set("shared_preload_libraries", "auto_explain")},
-		{"tablespace", NotPossible, false, func(f *Facts) { f.Tablespaces = []string{"fast at /ssd"} }},
+		{"tablespace", "", false, func(f *Facts) { f.Tablespaces = []string{"fast at /ssd"} }},
 		{"unlogged", NeedsReload, false, func(f *Facts) { f.Unlogged = []string{"1 tables in database shop"} }},
 		{"slots.logical", NotPossible, false, func(f *Facts) { f.LogicalSlots = []string{"feed of shop"} }},
 		{"prepared", NeedsReload, false, func(f *Facts) { f.Prepared = []string{"'x' of app"} }},
@@ -253,7 +258,7 @@ func TestPreflightSeesARealServerAndChangesNothing(t *testing.T) {
 	}
 	s.sql(t, "REVOKE pg_checkpoint FROM forestall; REVOKE ALL ON FUNCTION pg_backup_stop(boolean) FROM forestall")
 	s.sql(t, "CREATE DATABASE shop")
-	s.sql(t, "CREATE ROLE app; ALTER ROLE app IN DATABASE shop SET synchronous_commit = off; ALTER ROLE app SET synchronous_commit = remote_apply")
+	s.sql(t, "CREATE ROLE app; ALTER ROLE app IN DATABASE shop SET synchronous_commit = 'OFF'; ALTER ROLE app SET synchronous_commit = remote_apply")
 	s.sql(t, "CREATE UNLOGGED TABLE u (); CREATE EXTENSION IF NOT EXISTS plpgsql")
 	s.sql(t, "ALTER SYSTEM SET restart_after_crash = off")
 	s.sql(t, "BEGIN; CREATE TABLE p (); PREPARE TRANSACTION 'left';")
@@ -264,6 +269,7 @@ func TestPreflightSeesARealServerAndChangesNothing(t *testing.T) {
 	if d := cmp.Diff([]string{"settings.wal_log_hints", "unlogged", "prepared", "synchrony"}, others); d != "" {
 		t.Error(d)
 	}
+	s.sql(t, "REVOKE CONNECT ON DATABASE shop FROM PUBLIC")
 	// One who may not read everything is told what was not seen.
 	blocks, others = checks(strings.Replace(s.dsn, "user=postgres", "user=forestall", 1))
 	if !slices.Contains(others, "unseen") || !slices.Contains(blocks, "role") {

@@ -70,8 +70,8 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) erro
 	if _, err := os.Lstat(p.Data()); err == nil && !r.OwnData && r.Adopted == nil {
 		return fmt.Errorf("%s was there before Forestall: %w", p.Data(), forestall.ErrRefused)
 	}
-	if ref.Spec.Postgres.Adopt != nil && ref.Source == "" && !r.OwnData {
-		return d.adopt(ctx, ref, p, r) // never an empty system in its place
+	if target := adoptionTarget(ref, *r); target != nil {
+		return d.adopt(ctx, ref, p, r, *target) // never an empty system in its place
 	}
 	if !p.exists() {
 		if err := d.create(ctx, ref, p, r); err != nil {
@@ -82,7 +82,21 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) erro
 			return err
 		}
 	}
-	return d.start(ctx, ref, p, r, mode{})
+	share := func() { // Reload retries and reports a failure
+		if err := d.shareConfig(ctx, ref, p, r); err != nil {
+			d.cfg.Log.Warn("configuration is not in sync", "group", ref.Group, "resource", ref.Resource, "err", err)
+		}
+	}
+	if ref.Source != "" {
+		share()
+	}
+	if err := d.start(ctx, ref, p, r, mode{}); err != nil {
+		return err
+	}
+	if ref.Source == "" {
+		share()
+	}
+	return dropLogicalSlots(ctx, ref, p, r)
 }
 
 // join makes existing data that of a standby of ref.Source.
@@ -134,7 +148,7 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record) 
 	if err := d.stop(ctx, p, 0); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(p.Data()); err != nil {
+	if err := discardData(ref, p, r); err != nil {
 		return err
 	}
 	return d.create(ctx, ref, p, r)
@@ -193,6 +207,7 @@ func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p place, r *record
 	}
 	before := r.Source
 	if err := r.change(p, func(r *record) {
+		r.StaleSlots, r.SyncHandover = r.StaleSlots || r.Fenced || r.Writer, ""
 		r.Source, r.Fenced, r.Writer, r.RestedAt, r.RestsAt = ref.Source, false, false, time.Time{}, forestall.Position{}
 	}); err != nil {
 		return err
@@ -240,6 +255,9 @@ func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record
 	if err := checkpoint(ctx, ref); err != nil {
 		return fmt.Errorf("checkpoint at the source: %w", err)
 	}
+	if err := saveHostFiles(p, r.files(p), a); err != nil {
+		return err
+	}
 	if err := r.change(p, func(r *record) { r.Rewinding, r.Source, r.Writer = true, ref.Source, false }); err != nil {
 		return err
 	}
@@ -269,6 +287,9 @@ func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record
 	if err := a.Write(p.Data(), standbySignal, nil); err != nil {
 		return err
 	}
+	if err := restoreHostFiles(p, p.Data(), a); err != nil {
+		return err
+	}
 	return r.change(p, func(r *record) { r.Rewinding, r.Fenced = false, false })
 }
 
@@ -285,21 +306,27 @@ func (d *Driver) create(ctx context.Context, ref drivers.Ref, p place, r *record
 	if err := os.RemoveAll(p.copy()); err != nil {
 		return err
 	}
+	ad := r.Adopted
+	if ad != nil {
+		if err := ad.stageCopy(p, a); err != nil {
+			d.cfg.Log.Warn("cannot replace the adopted data directory; copying to the agent's directory", "resource", ref.Resource, "err", err)
+			ad = nil
+		}
+	}
 	if err := r.change(p, func(r *record) {
-		r.OwnData, r.Adopted, r.Source, r.Writer, r.Fenced, r.Rewinding = true, nil, ref.Source, false, false, false
+		r.OwnData, r.Adopted, r.Source, r.Writer, r.Fenced, r.Rewinding, r.InheritsRules = true, ad, ref.Source, false, false, false, false
 	}); err != nil {
 		return err
 	}
-	if err := os.Mkdir(p.copy(), 0o700); err != nil {
-		return err
-	}
-	if err := a.Own(p.copy()); err != nil {
-		return err
+	if ad == nil {
+		if err := errors.Join(os.RemoveAll(p.savedFiles()), os.Mkdir(p.copy(), 0o700), a.Own(p.copy())); err != nil {
+			return err
+		}
 	}
 	if ref.Source == "" {
 		err = d.first(ctx, ref, p, a)
 	} else {
-		err = d.copyFrom(ctx, ref, p, a)
+		err = d.copyWithConfig(ctx, ref, p, r, a)
 	}
 	if err != nil {
 		return err
@@ -307,17 +334,16 @@ func (d *Driver) create(ctx context.Context, ref drivers.Ref, p place, r *record
 	if err := a.Write(p.copy(), standbySignal, nil); err != nil {
 		return err
 	}
+	if ad != nil {
+		return installCopy(p, r, a)
+	}
 	if err := include(p.copy(), a); err != nil {
 		return err
 	}
 	if err := os.Rename(p.copy(), p.Data()); err != nil {
 		return err
 	}
-	dir, err := os.Open(p.String())
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return syncDir(p.String())
 }
 
 // first makes a new and empty system, with our role in it. No server listens
@@ -352,7 +378,7 @@ const bootstrap = `CREATE ROLE ${role} LOGIN REPLICATION PASSWORD '${verifier}';
 
 // copyFrom brings a base backup of ref.Source, and leaves no slot behind when it
 // cannot.
-func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p place, a owned.Account) (err error) {
+func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, walDir string) (err error) {
 	if err := makeSlot(ctx, ref); err != nil {
 		return fmt.Errorf("ask the source %s: %w", ref.Source, err)
 	}
@@ -370,17 +396,22 @@ func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p place, a owned
 		return d.hook(ctx, ref, p, a, hook)
 	}
 	if ref.From != "" { // the slot at the source keeps what comes after the copy
-		err := d.baseBackup(ctx, ref, p, a, ref.From)
+		err := d.baseBackup(ctx, ref, p, r, a, ref.From, walDir)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
 		d.cfg.Log.Warn("not copied from a standby: copying from the writer", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "node", ref.From, "err", err)
 	}
-	return d.baseBackup(ctx, ref, p, a, ref.Source, "-S", slotName(ref.Resource))
+	return d.baseBackup(ctx, ref, p, r, a, ref.Source, walDir, "-S", slotName(ref.Resource))
 }
 
 // baseBackup copies the server at address, at the rate that the group allows.
-func (d *Driver) baseBackup(ctx context.Context, ref drivers.Ref, p place, a owned.Account, address string, more ...string) error {
+func (d *Driver) baseBackup(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, address, walDir string, more ...string) error {
+	volumes, err := claimVolumes(ctx, ref, p, r, a, address, walDir)
+	if err != nil {
+		return err
+	}
+	more = append(more, volumes...)
 	host, port, err := split(address)
 	if err != nil {
 		return err

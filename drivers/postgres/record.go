@@ -56,12 +56,25 @@ type record struct {
 	// of a later one that did not.
 	Accepted *userConfig `json:"accepted,omitempty"`
 	Rejected string      `json:"rejected,omitempty"`
+	// InheritsRules is true if the access rules come from an adopted primary.
+	InheritsRules bool `json:"inherits_rules,omitempty"`
+	// SyncHandover is the synchronous_standby_names of an adopted primary until the
+	// group has synchronous standbys of its own.
+	SyncHandover string `json:"sync_handover,omitempty"`
+	// Volumes lists the tablespace and WAL directories that the driver filled.
+	Volumes []string `json:"volumes,omitempty"`
+	// SlotSync is true while the primary has logical failover slots. StandbySlots
+	// lists the physical slots that their consumers wait for.
+	SlotSync     bool   `json:"slot_sync,omitempty"`
+	StandbySlots string `json:"standby_slots,omitempty"`
+	// StaleSlots is true if the server may have logical slots from its time as primary.
+	StaleSlots bool `json:"stale_slots,omitempty"`
 }
 
 // theirs reports that the server was adopted, and that no order has made it a
 // writer or stopped it since: it is as it was, and not ours to stop.
 func (r *record) theirs() bool {
-	return r.Adopted != nil && !r.Writer && !r.Fenced && r.Source == ""
+	return r.Adopted != nil && !r.Writer && !r.Fenced && (r.Source == "" || r.Adopted.Standby && !r.Adopted.Taken)
 }
 
 func (r *record) change(p place, edit func(*record)) error { return book.Edit(p.Place, r, edit) }

@@ -120,7 +120,7 @@ func (d *Driver) applySpec(ctx context.Context, ref drivers.Ref, p place, r *rec
 		}
 		last = reloaded{inputs: inputs, err: err, at: time.Now()}
 	}
-	return errors.Join(last.err, d.applyPassword(ctx, ref, p, *r, a, &last))
+	return errors.Join(last.err, d.applyPassword(ctx, ref, p, *r, a, &last), d.shareConfig(ctx, r.usable(ref), p, r))
 }
 
 // reloadInputs returns a string that changes when the server must be reloaded.

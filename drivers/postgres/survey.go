@@ -20,9 +20,9 @@ import (
 	"github.com/forestall/forestall/internal/procset"
 )
 
-// Rights is the SQL, to be run once by a superuser in database postgres, after
-// which role may do what Forestall does: not more, and no superuser. It may be
-// repeated. The password is not in it: \password sets it.
+// Rights returns the SQL that creates role with the privileges that Forestall needs. A
+// superuser runs it in the database postgres. It is idempotent and does not set a
+// password.
 func Rights(role string) string {
 	return strings.ReplaceAll(`DO $$ BEGIN
 	IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = '${role}') THEN CREATE ROLE ${role}; END IF;
@@ -39,6 +39,10 @@ const grants = `GRANT pg_monitor, pg_signal_backend, pg_checkpoint TO ${role};
 
 GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), pg_read_binary_file(text),
 	pg_read_binary_file(text, bigint, bigint, boolean), pg_backup_start(text, boolean), pg_backup_stop(boolean) TO ${role};
+
+GRANT SELECT ON pg_hba_file_rules TO ${role};
+
+GRANT EXECUTE ON FUNCTION pg_hba_file_rules() TO ${role};
 
 CREATE SCHEMA IF NOT EXISTS forestall AUTHORIZATION ${role};
 
@@ -61,11 +65,10 @@ UNION ALL SELECT 'its table forestall.writer' WHERE NOT EXISTS (SELECT FROM pg_c
 // standby's disk. A session that sets it for itself is seen by nobody else.
 const weakerQuery = `SELECT coalesce('role ' || quote_ident(r.rolname), 'every role') || coalesce(' in database ' || quote_ident(b.datname), '') || ' has ' || c
 	FROM pg_db_role_setting s LEFT JOIN pg_roles r ON r.oid = s.setrole LEFT JOIN pg_database b ON b.oid = s.setdatabase, unnest(s.setconfig) c
-	WHERE c ~ '^synchronous_commit=(off|local|remote_write|false|no|0)$' ORDER BY 1`
+	WHERE c ~* '^synchronous_commit=(off|local|remote_write|false|no|0)$' ORDER BY 1`
 
-// Survey looks at a running server and, where it runs here, at its host. It
-// changes nothing: every transaction is read-only. What it may not read it says
-// in Unseen.
+// Survey inspects a running server, and its host if the server is local. It uses only
+// read-only transactions. Anything that it cannot read is listed in Facts.Unseen.
 func Survey(ctx context.Context, dsn, role string) (Facts, error) {
 	cfg, err := pgx.ParseConfig(dsn)
 	if err != nil {
@@ -89,9 +92,9 @@ func survey(ctx context.Context, cfg *pgx.ConnConfig, role string) (Facts, error
 	err = c.QueryRow(ctx, `SELECT current_setting('server_version_num')::int, pg_is_in_recovery(), pg_backend_pid(), coalesce(inet_server_addr() <<= '127.0.0.0/8' OR inet_server_addr() = '::1', true),
 		(SELECT count(*) FROM pg_stat_replication), (SELECT count(*) FROM pg_replication_slots)`).Scan(&f.Version, &f.Recovering, &backend, &local, &f.Senders, &f.Slots)
 	if err != nil {
-		return f, fmt.Errorf("ask the server: %w", err)
+		return f, fmt.Errorf("query the server: %w", err)
 	}
-	if err := f.settings(ctx, c); err != nil {
+	if err := f.settings(ctx, c); err != nil || supportedVersion(f.Version/10000) != nil { // the catalogs of other versions differ
 		return f, err
 	}
 	for _, part := range []struct {
@@ -103,6 +106,11 @@ func survey(ctx context.Context, cfg *pgx.ConnConfig, role string) (Facts, error
 		{"pending restarts", "SELECT name FROM pg_settings WHERE pending_restart ORDER BY 1", nil, &f.Pending},
 		{"tablespaces", "SELECT spcname || ' at ' || pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) <> '' ORDER BY 1", nil, &f.Tablespaces},
 		{"logical slots", "SELECT slot_name || ' of ' || database FROM pg_replication_slots WHERE slot_type = 'logical' ORDER BY 1", nil, &f.LogicalSlots},
+		{"failover slots", "SELECT slot_name || ' of ' || database FROM pg_replication_slots s WHERE to_jsonb(s) ->> 'failover' = 'true'", nil, &f.FailoverSlots},
+		{"physical slots", "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active ORDER BY 1", nil, &f.IdleSlots},
+		{"replicas", `SELECT format('%s at %s (%s, %s)', r.application_name, coalesce(host(r.client_addr), 'this host'), sync_state, coalesce('slot ' || slot_name, 'no slot'))
+			FROM pg_stat_replication r LEFT JOIN pg_replication_slots ON active_pid = pid WHERE slot_type IS DISTINCT FROM 'logical' ORDER BY 1`, nil, &f.Replicas},
+		{"command-line settings", "SELECT name FROM pg_settings WHERE source IN ('command line', 'environment variable') ORDER BY 1", nil, &f.Options},
 		{"prepared transactions", "SELECT quote_literal(gid) || ' of ' || owner || ' in ' || database || ', since ' || date_trunc('second', prepared) FROM pg_prepared_xacts ORDER BY prepared", nil, &f.Prepared},
 		{"overrides of synchronous_commit", weakerQuery, nil, &f.Overrides},
 	} {
@@ -111,7 +119,7 @@ func survey(ctx context.Context, cfg *pgx.ConnConfig, role string) (Facts, error
 		}
 	}
 	if err := f.role(ctx, c, role); err != nil {
-		f.unseen("the rights of "+role, err)
+		f.unseen("the privileges of "+role, err)
 	}
 	if err := f.hba(ctx, c); err != nil {
 		f.unseen("pg_hba.conf", err)
@@ -122,7 +130,7 @@ func survey(ctx context.Context, cfg *pgx.ConnConfig, role string) (Facts, error
 	if local {
 		f.host(backend)
 	} else {
-		f.Unseen = append(f.Unseen, "its host, where other managers, disk and clock are to be seen: run this there")
+		f.Unseen = append(f.Unseen, "other managers, disk space and clock: the server is on another host")
 	}
 	return f, nil
 }
@@ -137,7 +145,7 @@ func (f *Facts) unseen(what string, err error) {
 func (f *Facts) settings(ctx context.Context, c *pgx.Conn) error {
 	rows, err := c.Query(ctx, "SELECT name, coalesce(setting, '') FROM pg_settings")
 	if err != nil {
-		return fmt.Errorf("ask for the settings: %w", err)
+		return fmt.Errorf("read the settings: %w", err)
 	}
 	var name, value string
 	_, err = pgx.ForEachRow(rows, []any{&name, &value}, func() error {
@@ -145,11 +153,11 @@ func (f *Facts) settings(ctx context.Context, c *pgx.Conn) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("ask for the settings: %w", err)
+		return fmt.Errorf("read the settings: %w", err)
 	}
 	f.DataDir, f.ConfigFile, f.HBAFile = f.Settings["data_directory"], f.Settings["config_file"], f.Settings["hba_file"]
 	if f.DataDir == "" {
-		f.Unseen = append(f.Unseen, "its data directory: connect as a member of pg_monitor or a superuser")
+		f.Unseen = append(f.Unseen, "the data directory: permission denied")
 	}
 	return nil
 }
@@ -186,7 +194,7 @@ func (f *Facts) hba(ctx context.Context, c *pgx.Conn) error {
 func (f *Facts) databases(ctx context.Context, c *pgx.Conn, cfg *pgx.ConnConfig) error {
 	names, err := texts(ctx, c, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate ORDER BY 1")
 	if err != nil {
-		return fmt.Errorf("ask for the databases: %w", err)
+		return fmt.Errorf("list the databases: %w", err)
 	}
 	err = c.QueryRow(ctx, "SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database").Scan(&f.DataBytes)
 	if err != nil {
@@ -220,8 +228,9 @@ func (f *Facts) database(ctx context.Context, cfg *pgx.ConnConfig, name string) 
 		return err
 	}
 	f.Extensions = append(f.Extensions, extensions...)
-	rows, err = c.Query(ctx, `SELECT coalesce(CASE datlocprovider WHEN 'i' THEN 'icu ' || daticulocale ELSE datcollate END, ''), coalesce(datcollversion, ''), coalesce(pg_database_collation_actual_version(oid), '')
-		FROM pg_database WHERE datname = current_database()
+	rows, err = c.Query(ctx, `SELECT coalesce(CASE datlocprovider WHEN 'i' THEN 'icu ' || coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale')
+		WHEN 'b' THEN 'builtin ' || (to_jsonb(d) ->> 'datlocale') ELSE datcollate END, ''), coalesce(datcollversion, ''), coalesce(pg_database_collation_actual_version(oid), '')
+		FROM pg_database d WHERE datname = current_database()
 		UNION SELECT collname, coalesce(collversion, ''), coalesce(pg_collation_actual_version(oid), '') FROM pg_collation WHERE collversion IS NOT NULL AND oid IN (SELECT unnest(indcollation) FROM pg_index)`)
 	if err != nil {
 		return err
@@ -235,7 +244,7 @@ func (f *Facts) database(ctx context.Context, cfg *pgx.ConnConfig, name string) 
 	}
 	f.Collations = append(f.Collations, collations...)
 	weaker, err := texts(ctx, c, `SELECT 'function ' || oid::regprocedure || ' in database ' || quote_ident(current_database()) || ' has ' || c FROM pg_proc, unnest(proconfig) c
-		WHERE c ~ '^synchronous_commit=(off|local|remote_write|false|no|0)$' ORDER BY 1`)
+		WHERE c ~* '^synchronous_commit=(off|local|remote_write|false|no|0)$' ORDER BY 1`)
 	if err != nil {
 		return err
 	}
@@ -254,20 +263,23 @@ func (f *Facts) database(ctx context.Context, cfg *pgx.ConnConfig, name string) 
 func (f *Facts) host(backend int) {
 	q, ok := readProcess(backend)
 	if !ok || len(q.args) == 0 || !strings.HasPrefix(q.args[0], "postgres: ") {
-		f.Unseen = append(f.Unseen, "its processes: they are not of this host, or in another container")
+		f.Unseen = append(f.Unseen, "the server's processes: they run on another host or in another container")
 		return
 	}
 	h, unseen := lookAround(q.parent, f.DataDir, f.ConfigFile)
 	f.Unseen = append(f.Unseen, unseen...)
 	f.Managers = managersOf(h, f.Settings, f.Extensions)
-	f.Overruled = overruled(h.files[autoConf], decided)
+	f.Overruled = slices.DeleteFunc(overruled(h.files[autoConf], decided), func(name string) bool { return slices.Contains(replicationSettings, name) })
+	if target, err := os.Readlink(filepath.Join(f.DataDir, "pg_wal")); err == nil {
+		f.WALDir = inDir(f.DataDir, target)
+	}
 	var fsys unix.Statfs_t
 	if f.DataDir != "" && unix.Statfs(f.DataDir, &fsys) == nil {
 		f.FreeBytes = forestall.Bytes(int64(fsys.Bavail) * fsys.Bsize)
 	}
 	const timeError = 5 // TIME_ERROR of adjtimex(2): not synchronised
 	if state, err := unix.Adjtimex(&unix.Timex{}); err == nil && state == timeError {
-		f.ClockWrong = "the kernel says that it is not synchronised"
+		f.ClockWrong = "the kernel reports that the clock is not synchronized"
 	}
 }
 
@@ -276,7 +288,7 @@ func lookAround(postmaster int, data, config string) (h host, unseen []string) {
 	h.files = map[string]string{}
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
-		return h, []string{"the processes of its host: " + err.Error()}
+		return h, []string{"the host's processes: " + err.Error()}
 	}
 	for _, e := range entries {
 		if pid, err := strconv.Atoi(e.Name()); err == nil {
@@ -303,7 +315,7 @@ func lookAround(postmaster int, data, config string) (h host, unseen []string) {
 		case err == nil:
 			h.files[name] = cmp.Or(string(b), " ")
 		case errors.Is(err, os.ErrPermission) && name != "cib.xml": // that is judged without
-			unseen = append(unseen, path+": not ours to read")
+			unseen = append(unseen, path+": permission denied")
 		}
 	}
 	slices.Sort(unseen)

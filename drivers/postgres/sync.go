@@ -126,6 +126,12 @@ func (d *Driver) settle(ctx context.Context, ref drivers.Ref, p place, r *record
 	if err != nil {
 		return "", err
 	}
+	if names := r.handover(ref.Spec.Postgres); names != "" && want.K == 0 {
+		return "keeping the adopted synchronous_standby_names " + names, nil
+	}
+	if err := r.change(p, func(r *record) { r.SyncHandover = "" }); err != nil {
+		return "", err
+	}
 	was, settled := r.Sync, r.Settled
 	if _, runs := p.server(); !runs {
 		return "from its next start on", r.change(p, func(r *record) { r.Sync, r.Settled = want, false })

@@ -183,11 +183,11 @@ policy: {autonomy: auto, drill_age: 0s, cool_down: 1s, hold_down: 2s}
 	if err := os.WriteFile(planted, []byte("{}"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if r := run(t, forestall("group", "apply", "-f", file, "--wait")); r.code != 4 || !strings.Contains(r.errout, "Patroni is in charge of it") {
+	if r := run(t, forestall("group", "apply", "-f", file, "--wait")); r.code != 4 || !strings.Contains(r.errout, "Patroni manages this server") {
 		t.Errorf("apply: exit %d: %s%s", r.code, r.out, r.errout)
 	}
 	for _, args := range [][]string{{"group", "describe", "db"}, {"group", "explain", "db"}} {
-		if out := must(t, forestall(args...)); !strings.Contains(out, "Patroni is in charge of it") {
+		if out := must(t, forestall(args...)); !strings.Contains(out, "Patroni manages this server") {
 			t.Errorf("%v does not say why: %s", args, out)
 		}
 	}
@@ -231,7 +231,7 @@ policy: {autonomy: auto, drill_age: 0s, cool_down: 1s, hold_down: 2s}
 	running := s.files(t)
 	out := must(t, forestall("group", "release", "db", "--stop-standbys", "--yes"))
 	lap("handed back")
-	if !strings.Contains(out, "its files are as before adoption") {
+	if !strings.Contains(out, "Forestall's lines were removed") {
 		t.Errorf("the release says: %s", out)
 	}
 	wait(t, 5*time.Second) // longer than a lease

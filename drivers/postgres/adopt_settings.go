@@ -1,0 +1,105 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+)
+
+// replicationSettings are commonly set with ALTER SYSTEM or pg_basebackup -R, where
+// they would override Forestall's. Adoption takes them out of postgresql.auto.conf.
+var replicationSettings = []string{"primary_conninfo", "primary_slot_name", "recovery_target_timeline", "synchronous_standby_names", "hot_standby", "wal_log_hints"}
+
+func displaced(system confTree) map[string]string {
+	values := system.values()
+	maps.DeleteFunc(values, func(name, _ string) bool { return !slices.Contains(replicationSettings, name) })
+	return values
+}
+
+// edit lets a function change the values in postgresql.conf and postgresql.auto.conf.
+func (f serverFiles) edit(a owned.Account, edit func(settings, system map[string]string)) error {
+	c, err := f.read(a)
+	if err != nil {
+		return err
+	}
+	settings, system := c.settings.values(), c.system.values()
+	edit(settings, system)
+	return f.apply(a, false, append(c.settings.rewrite(settings), c.system.rewrite(system)...)...)
+}
+
+// takeSettings removes the replicationSettings from postgresql.auto.conf, after saving
+// them in the record. It writes settings from the server's command line to its files,
+// because the agent starts the server without them.
+func (d *Driver) takeSettings(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account) error {
+	ad := *r.Adopted
+	c, err := ad.files().read(a)
+	if err != nil {
+		return err
+	}
+	var options map[string]string
+	err = d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
+		return c.QueryRow(ctx, `SELECT coalesce(json_object_agg(lower(name), reset_val), '{}') FROM pg_settings
+			WHERE source IN ('command line', 'environment variable') AND name <> ALL($1)`, decided).Scan(&options)
+	})
+	if err != nil {
+		return err
+	}
+	stock, values := filesIn(ad.Data), c.settings.values()
+	for name, paths := range map[string][2]string{"hba_file": {ad.HBA, stock.hba}, "ident_file": {ad.Ident, stock.ident}} {
+		if paths[0] != paths[1] || values[name] != "" {
+			options[name] = paths[0]
+		}
+	}
+	ad.Displaced = displaced(c.system)
+	if err := r.change(p, func(r *record) { r.Adopted = &ad }); err != nil {
+		return err
+	}
+	return ad.files().edit(a, func(settings, system map[string]string) {
+		maps.Copy(settings, options)
+		maps.DeleteFunc(system, func(name, _ string) bool {
+			_, overridden := options[name]
+			return overridden || slices.Contains(replicationSettings, name)
+		})
+	})
+}
+
+var syncCount = regexp.MustCompile(`(?i)^\s*(?:any|first)?\s*(\d+)\s*\(`)
+
+// synchronousStandbys returns how many standbys a value of synchronous_standby_names
+// makes a commit wait for.
+func synchronousStandbys(names string) int {
+	if m := syncCount.FindStringSubmatch(names); m != nil {
+		if n, err := strconv.Atoi(m[1]); err == nil {
+			return n
+		}
+	}
+	return min(len(strings.TrimSpace(names)), 1)
+}
+
+// handover returns the synchronous_standby_names that keeps an adopted primary's commits
+// synchronous until the group has standbys of its own. A replica reconnects under a new
+// name when it is adopted, so any name is accepted if there are replicas to adopt.
+func handover(spec *forestall.PostgresSpec, names string) string {
+	if n := synchronousStandbys(names); n > 0 && len(spec.AdoptReplicas) > 0 {
+		return fmt.Sprintf("ANY %d (*)", n)
+	}
+	return names
+}
+
+// handover returns r.SyncHandover unless the spec gives up synchronous commits.
+func (r record) handover(spec *forestall.PostgresSpec) string {
+	if spec.Sync == 0 || spec.AdoptAsync {
+		return ""
+	}
+	return r.SyncHandover
+}

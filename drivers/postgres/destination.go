@@ -1,0 +1,122 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/pglogin"
+)
+
+// destinationWait is how long a planned move waits for its destination to receive a
+// recent change. The destination's agent fetches changes every five seconds.
+const destinationWait = 8 * time.Second
+
+// checkDestination compares the primary with the standby at ref.Source before a
+// planned move. It refuses the move if the standby would behave differently and the
+// operator can fix that. note lists what the move loses or what could not be checked.
+func (d *Driver) checkDestination(ctx context.Context, ref drivers.Ref, p place, r *record) (note string, err error) {
+	if ref.Source == "" {
+		return "", nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, destinationWait+2*time.Second)
+	defer cancel()
+	shared, err := d.publish(ctx, ref, p, r)
+	var problem string
+	for began := time.Now(); err == nil; {
+		err = d.withPeer(ctx, ref, p, r.Port, func(primary, standby *pgx.Conn) (err error) {
+			if problem, err = configProblem(ctx, ref, shared, primary, standby); err == nil && problem == "" {
+				problem, note, err = slotProblem(ctx, p, primary, standby)
+			}
+			return err
+		})
+		if err != nil || problem == "" || time.Since(began) > destinationWait {
+			break
+		}
+		ref.Report(30, "waiting for the standby: "+problem)
+		err = owned.Sleep(ctx, 250*time.Millisecond)
+	}
+	switch {
+	case problem != "":
+		return "", fmt.Errorf("the standby at %s differs from the primary: %s: %w", ref.Source, problem, forestall.ErrRefused)
+	case err != nil: // a failing primary may be the reason for the move
+		return "; the standby's configuration was not checked: " + err.Error(), nil
+	}
+	return note, nil
+}
+
+// withPeer calls f with sessions on the local server and on the one at ref.Source.
+func (d *Driver) withPeer(ctx context.Context, ref drivers.Ref, p place, port int, f func(local, peer *pgx.Conn) error) error {
+	peer, err := there(ctx, ref, ref.Source, false)
+	if err != nil {
+		return err
+	}
+	defer pglogin.Close(peer)
+	return d.lines.use(ctx, ref, p, port, func(local *pgx.Conn) error { return f(local, peer) })
+}
+
+func configProblem(ctx context.Context, ref drivers.Ref, want sharedConfig, primary, standby *pgx.Conn) (string, error) {
+	switch got, err := queryShared(ctx, standby); {
+	case err != nil || got == nil:
+		return "", err
+	case got.Problem != "":
+		return strings.TrimSuffix(got.Problem, ": "+forestall.ErrRefused.Error()), nil
+	case !maps.Equal(got.Settings, want.Settings) || !maps.Equal(got.System, want.System) || !reflect.DeepEqual(got.Rules, want.Rules):
+		return "it has not received the latest configuration; check its agent's log and retry", nil
+	}
+	names, err := awaitingRestart(ctx, primary, standby)
+	if len(names) == 0 {
+		return "", err
+	}
+	return fmt.Sprintf("it needs a restart to apply %s; run: forestall group restart %s", strings.Join(names, ", "), ref.Group), nil
+}
+
+// awaitingRestart lists the settings that are in effect on the primary and that the
+// standby applies only at its next start.
+func awaitingRestart(ctx context.Context, primary, standby *pgx.Conn) ([]string, error) {
+	const query = "SELECT name FROM pg_settings WHERE pending_restart AND name <> 'wal_log_hints' ORDER BY 1"
+	names, err := texts(ctx, standby, query)
+	if err != nil || len(names) == 0 {
+		return nil, err
+	}
+	both, err := texts(ctx, primary, query)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return slices.Contains(both, name) }), nil
+}
+
+func slotProblem(ctx context.Context, p place, primary, standby *pgx.Conn) (problem, note string, err error) {
+	const logical = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary AND wal_status IS DISTINCT FROM 'lost'"
+	slots, err := texts(ctx, primary, logical+" ORDER BY 1")
+	if err != nil || len(slots) == 0 {
+		return "", "", err
+	}
+	if !p.syncsSlots() {
+		return "", fmt.Sprintf("; warning: logical slots do not survive a move before PostgreSQL %d; create these again on the new primary: %s", slotSyncVersion, strings.Join(slots, ", ")), nil
+	}
+	plain, err := texts(ctx, primary, logical+" AND NOT failover ORDER BY 1")
+	if err != nil {
+		return "", "", err
+	}
+	if len(plain) > 0 {
+		return fmt.Sprintf("it lacks logical slot %s; %s", strings.Join(plain, ", "), failoverSlotRemedy), "", nil
+	}
+	synced, err := texts(ctx, standby, logical+" AND synced AND invalidation_reason IS NULL")
+	slots = slices.DeleteFunc(slots, func(name string) bool { return slices.Contains(synced, name) })
+	if err != nil || len(slots) == 0 {
+		return "", "", err
+	}
+	return fmt.Sprintf("logical slot %s is not synchronized yet; make sure that its consumer is running and that hot_standby_feedback is not set to off, then retry", strings.Join(slots, ", ")), "", nil
+}
+
+const failoverSlotRemedy = "enable the slot's failover option (ALTER SUBSCRIPTION ... SET (failover = true), or ALTER_REPLICATION_SLOT name (FAILOVER)), or drop the slot"

@@ -1,0 +1,86 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forestall/forestall/drivers"
+)
+
+// slotSyncVersion is the first major version that can synchronize logical replication
+// slots to a standby.
+const slotSyncVersion = 17
+
+func (p place) syncsSlots() bool {
+	major, err := p.major()
+	return err == nil && major >= slotSyncVersion
+}
+
+// sendSlots turns slot synchronization on while the primary has failover slots. Their
+// consumers then wait for the streaming standbys, so that no consumer has seen a change
+// that a failover would lose.
+func (d *Driver) sendSlots(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+	if !p.syncsSlots() {
+		return nil
+	}
+	var on bool
+	var standbys string
+	err := d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
+		return c.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE failover),
+			(SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid
+			WHERE slot_type = 'physical' AND starts_with(slot_name, $1) AND state = 'streaming' AND application_name <> 'pg_basebackup')`, slotPrefix).Scan(&on, &standbys)
+	})
+	if err != nil {
+		return fmt.Errorf("list replication slots: %w", err)
+	}
+	if !on {
+		standbys = ""
+	}
+	return d.setSlotSync(ref, p, r, on, standbys)
+}
+
+// receiveSlots turns slot synchronization on or off on a standby.
+func (d *Driver) receiveSlots(ctx context.Context, ref drivers.Ref, p place, r *record, on bool) error {
+	if _, runs := p.server(); !runs {
+		on = on && r.SlotSync
+	} else if on && !r.SlotSync {
+		// A standby that has not yet restarted with wal_level = logical cannot do it.
+		if err := ask(ctx, ref, p, r.Port, "SELECT current_setting('wal_level') = 'logical'", &on); err != nil {
+			return err
+		}
+	}
+	return d.setSlotSync(ref, p, r, on, "")
+}
+
+func (d *Driver) setSlotSync(ref drivers.Ref, p place, r *record, on bool, standbys string) error {
+	if r.SlotSync == on && r.StandbySlots == standbys {
+		return nil
+	}
+	a, err := accountOf(ref.Spec.Postgres)
+	if err != nil {
+		return err
+	}
+	if err := r.change(p, func(r *record) { r.SlotSync, r.StandbySlots = on, standbys }); err != nil {
+		return err
+	}
+	return d.reconfigure(ref, p, *r, a)
+}
+
+// dropLogicalSlots drops the logical slots that a former primary still has. They would
+// retain WAL forever, and prevent the synchronization of slots with the same names.
+func dropLogicalSlots(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+	if !r.StaleSlots {
+		return nil
+	}
+	query := "SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT active"
+	if p.syncsSlots() {
+		query += " AND NOT synced"
+	}
+	var n int
+	if err := ask(ctx, ref, p, r.Port, query, &n); err != nil {
+		return fmt.Errorf("drop the former primary's logical slots: %w", err)
+	}
+	return r.change(p, func(r *record) { r.StaleSlots = false })
+}

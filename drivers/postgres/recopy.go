@@ -1,0 +1,60 @@
+package postgres
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+
+	"github.com/forestall/forestall/drivers/owned"
+)
+
+// An adopted server that needs a new copy keeps its paths, port and configuration files.
+// The copy is made beside its data directory and then takes that directory's place.
+
+func (ad adopted) staging() string { return ad.Data + ".forestall-copy" }
+
+// stageCopy links p.copy to an empty directory beside the data directory. It fails if
+// the data directory cannot be renamed.
+func (ad adopted) stageCopy(p place, a owned.Account) error {
+	if !onParentFileSystem(ad.Data) {
+		return errors.New(ad.Data + " is missing or is a mount point")
+	}
+	if err := saveHostFiles(p, ad.files(), a); err != nil {
+		return err
+	}
+	if err := asAccount(a, func() error { return errors.Join(os.RemoveAll(ad.staging()), os.Mkdir(ad.staging(), 0o700)) }); err != nil {
+		return err
+	}
+	return os.Symlink(ad.staging(), p.copy())
+}
+
+// installCopy replaces the data directory with the staged copy. The operator's
+// original data is renamed and kept; a copy that Forestall made earlier is removed.
+func installCopy(p place, r *record, a owned.Account) error {
+	ad := *r.Adopted
+	if err := restoreHostFiles(p, ad.staging(), a); err != nil {
+		return err
+	}
+	err := asAccount(a, func() (err error) {
+		if ad.Copied {
+			err = os.RemoveAll(ad.Data)
+		} else {
+			err = fs.ErrExist
+			for kept := ad.Data + originalSuffix; errors.Is(err, fs.ErrExist); kept += "~" {
+				err = os.Rename(ad.Data, kept)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		return errors.Join(os.Rename(ad.staging(), ad.Data), syncDir(ad.Data+"/.."))
+	})
+	if err != nil {
+		return err
+	}
+	ad.Copied = true
+	if err := r.change(p, func(r *record) { r.Adopted = &ad }); err != nil {
+		return err
+	}
+	return errors.Join(os.Remove(p.copy()), os.Symlink(ad.Data, p.Data()), syncDir(p.String()))
+}

@@ -1,0 +1,218 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/procset"
+)
+
+// sharedFile holds a sharedConfig. It is in the data directory, where the other
+// agents of the group can read it with the rights that pg_rewind needs anyway.
+const sharedFile = "forestall.config"
+
+// sharedConfig is the part of a primary's configuration that is not in the group spec
+// and must survive a move (docs/adr/0302). A primary stores what it has. A standby
+// stores what it last received, with any problems.
+type sharedConfig struct {
+	Primary  forestall.ResourceID `json:"primary"`
+	Settings map[string]string    `json:"settings"`        // postgresql.conf and its includes
+	System   map[string]string    `json:"system"`          // ALTER SYSTEM
+	Local    []string             `json:"local,omitempty"` // settings that carry localMark on the primary
+	Rules    *sharedRules         `json:"rules,omitempty"` // nil: generated from the spec
+	// ArchivePaths lists the directories and programs that archive_command uses.
+	ArchivePaths  []string `json:"archive_paths,omitempty"`
+	WALDir        string   `json:"wal_dir,omitempty"` // the target of pg_wal, if it is a link
+	FailoverSlots bool     `json:"failover_slots,omitempty"`
+	// Problem is why a standby would not behave like the primary.
+	Problem string `json:"problem,omitempty"`
+}
+
+// sharedRules is the operator's part of pg_hba.conf and pg_ident.conf.
+type sharedRules struct {
+	HBA   string `json:"hba"`
+	Ident string `json:"ident"`
+}
+
+// hostSpecific reports whether a setting describes one server's location or role, and
+// so is never copied to another.
+func hostSpecific(name string) bool {
+	return slices.Contains(decided, name) || strings.HasPrefix(name, "recovery_target") || slices.Contains([]string{
+		"cluster_name", "config_file", "data_directory", "default_transaction_read_only", "external_pid_file", "hba_file", "ident_file",
+		"listen_addresses", "port", "promote_trigger_file", "recovery_min_apply_delay", "synchronized_standby_slots",
+		"unix_socket_directories", "unix_socket_group", "archive_cleanup_command",
+	}, name)
+}
+
+// effective merges layers of settings. Later layers take precedence.
+func effective(layers ...map[string]string) map[string]string {
+	out := map[string]string{"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}
+	for _, layer := range layers {
+		for name, value := range layer {
+			out[strings.ToLower(name)] = value
+		}
+	}
+	return out
+}
+
+// enabled reports whether the value of a Boolean setting, or of archive_mode, is not off.
+func enabled(value string) bool {
+	value = strings.ToLower(value)
+	return value == "on" || value != "" && strings.Contains("ty1a", value[:1])
+}
+
+// shareConfig publishes a running primary's configuration, or gives a running standby
+// that of its primary. An unreachable primary is not an error.
+func (d *Driver) shareConfig(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+	switch {
+	case r.Writer || r.Source == "" && !r.Fenced:
+		_, err := d.publish(ctx, ref, p, r)
+		return err
+	case r.Source == "":
+		return nil
+	}
+	shared, err := fetchShared(ctx, ref, r.Source)
+	if err != nil {
+		d.cfg.Log.Debug("cannot read the primary's configuration", "resource", ref.Resource, "err", err)
+	}
+	if shared == nil || shared.Primary == ref.Resource { // a new primary has yet to publish its own
+		return nil
+	}
+	err = d.inherit(ctx, ref, p, r, r.files(p), *shared)
+	return errors.Join(err, d.receiveSlots(ctx, ref, p, r, shared.FailoverSlots))
+}
+
+// publish stores the primary's configuration in its sharedFile.
+func (d *Driver) publish(ctx context.Context, ref drivers.Ref, p place, r *record) (sharedConfig, error) {
+	s := sharedConfig{Primary: ref.Resource}
+	a, err := accountOf(ref.Spec.Postgres)
+	if err != nil {
+		return s, err
+	}
+	c, err := r.files(p).read(a)
+	if err != nil {
+		return s, err
+	}
+	s.Settings, s.System, s.Local = c.settings.values(), c.system.values(), c.settings.marked()
+	if values := effective(s.Settings, ref.Spec.Postgres.Settings, s.System); enabled(values["archive_mode"]) && !slices.Contains(s.Local, "archive_command") {
+		s.ArchivePaths = commandPaths(values["archive_command"])
+	}
+	for _, m := range []map[string]string{s.Settings, s.System} {
+		maps.DeleteFunc(m, func(name, _ string) bool { return hostSpecific(name) || slices.Contains(s.Local, name) })
+	}
+	if r.operatorRules() {
+		if err := cmp.Or(c.hbaRules.broken, c.identRules.broken); err != nil {
+			return s, err
+		}
+		s.Rules = &sharedRules{c.hbaRules.shared, c.identRules.shared}
+		if was := readShared(c.data, a).Rules; was == nil || *was != *s.Rules {
+			if err := checkRules(ctx, ref, p, r.Port); err != nil {
+				return s, err
+			}
+		}
+	}
+	if target, err := os.Readlink(filepath.Join(c.data, "pg_wal")); err == nil {
+		s.WALDir = inDir(procset.Resolved(c.data), target)
+	}
+	if err := d.sendSlots(ctx, ref, p, r); err != nil {
+		return s, err
+	}
+	s.FailoverSlots = r.SlotSync
+	return s, s.store(c.data, a)
+}
+
+// checkRules returns an error if the server cannot parse its pg_hba.conf. A running
+// server ignores such a file, but a standby that received it could not start.
+func checkRules(ctx context.Context, ref drivers.Ref, p place, port int) error {
+	var problem string
+	err := ask(ctx, ref, p, port, "SELECT coalesce(min('line ' || line_number || ': ' || error), '') FROM pg_hba_file_rules WHERE type IS NULL", &problem)
+	switch {
+	case pglogin.Code(err) == "42501": // the role was created by a release that did not grant this
+		return nil
+	case err == nil && problem != "":
+		return fmt.Errorf("pg_hba.conf is invalid and was not copied to the standbys: %s", problem)
+	}
+	return err
+}
+
+var absolutePath = regexp.MustCompile(`(?:^|[\s'"=<>])(/[^\s'";&|<>)]*)`)
+
+// commandPaths lists the directories and programs on this host that a shell command
+// names by absolute path.
+func commandPaths(command string) (paths []string) {
+	for _, m := range absolutePath.FindAllStringSubmatch(command, -1) {
+		path := m[1]
+		if i := strings.IndexAny(path, "%$`"); i >= 0 {
+			path = filepath.Dir(path[:i])
+		}
+		if st, err := os.Stat(path); err == nil && st.Mode()&0o111 != 0 && !slices.Contains(paths, path) {
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}
+
+// readShared returns the sharedConfig in a data directory. It is empty if the file is
+// missing or damaged; the next exchange replaces it.
+func readShared(data string, a owned.Account) (s sharedConfig) {
+	err := asAccount(a, func() error {
+		b, err := os.ReadFile(filepath.Join(data, sharedFile))
+		return cmp.Or(err, json.Unmarshal(b, &s))
+	})
+	if err != nil {
+		return sharedConfig{}
+	}
+	return s
+}
+
+func (s sharedConfig) store(data string, a owned.Account) error {
+	b, err := json.MarshalIndent(s, "", "  ")
+	if err != nil {
+		return err
+	}
+	if was, err := os.ReadFile(filepath.Join(data, sharedFile)); err == nil && string(was) == string(b) {
+		return nil
+	}
+	return a.Write(data, sharedFile, b)
+}
+
+// fetchShared reads the sharedConfig of the server at address. It returns nil if the
+// server has none, as under an agent of an earlier release.
+func fetchShared(ctx context.Context, ref drivers.Ref, address string) (*sharedConfig, error) {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	c, err := there(ctx, ref, address, false)
+	if err != nil {
+		return nil, err
+	}
+	defer pglogin.Close(c)
+	return queryShared(ctx, c)
+}
+
+func queryShared(ctx context.Context, c *pgx.Conn) (*sharedConfig, error) {
+	var b []byte
+	if err := c.QueryRow(ctx, "SELECT pg_read_binary_file('"+sharedFile+"', 0, 16777216, true)").Scan(&b); err != nil || b == nil {
+		return nil, err
+	}
+	s := new(sharedConfig)
+	if err := json.Unmarshal(b, s); err != nil {
+		return nil, fmt.Errorf("%s: %w", sharedFile, err)
+	}
+	return s, nil
+}

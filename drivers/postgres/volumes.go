@@ -1,0 +1,188 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/procset"
+)
+
+// A volume is a directory outside the data directory that holds a tablespace or WAL.
+
+// relocated matches the suffix that claimVolume adds to a path that is in use.
+var relocated = regexp.MustCompile(`[./]` + slotPrefix + `\w*__\d+$`)
+
+// claimVolumes chooses this host's directories for the tablespaces of the server at
+// address and for WAL, and returns the pg_basebackup arguments that use them.
+func claimVolumes(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, address, walDir string) ([]string, error) {
+	if err := clearVolumes(p, r, a); err != nil { // of an earlier attempt
+		return nil, err
+	}
+	c, err := there(ctx, ref, address, false)
+	if err != nil {
+		return nil, err
+	}
+	defer pglogin.Close(c)
+	paths, err := texts(ctx, c, "SELECT l FROM pg_tablespace, pg_tablespace_location(oid) l WHERE l LIKE '/%' ORDER BY 1")
+	if err != nil {
+		return nil, err
+	}
+	if walDir != "" {
+		paths = append(paths, walDir)
+	}
+	var args, claimed []string
+	escape := strings.NewReplacer("=", `\=`).Replace
+	for _, path := range paths {
+		dir, err := claimVolume(relocated.ReplaceAllString(path, ""), slotName(ref.Resource), a)
+		if err != nil {
+			return nil, err
+		}
+		if claimed = append(claimed, dir); path == walDir {
+			args = append(args, "--waldir", dir)
+		} else {
+			args = append(args, "--tablespace-mapping", escape(path)+"="+escape(dir))
+		}
+	}
+	return args, r.change(p, func(r *record) { r.Volumes = claimed })
+}
+
+// claimVolume returns path if it is an empty directory or can be created. If it is in
+// use, claimVolume returns a directory for this resource on the same file system.
+func claimVolume(path, suffix string, a owned.Account) (dir string, err error) {
+	err = asAccount(a, func() error {
+		if err := os.MkdirAll(path, 0o700); err != nil {
+			return err
+		}
+		candidates := []string{path, path + "." + suffix, filepath.Join(path, suffix)}
+		if !onParentFileSystem(path) {
+			candidates = slices.Delete(candidates, 1, 2)
+		}
+		for _, dir = range candidates {
+			if os.MkdirAll(dir, 0o700) != nil {
+				continue
+			}
+			if entries, err := os.ReadDir(dir); err == nil && len(entries) == 0 {
+				return os.Chmod(dir, 0o700) // fails unless the account owns it
+			}
+		}
+		return errors.New("the directory is not empty")
+	})
+	if err != nil {
+		return "", fmt.Errorf("the primary keeps a tablespace or WAL in %s: %w; create it on this host as an empty directory owned by %s: %w", path, err, a.Name, forestall.ErrRefused)
+	}
+	return dir, nil
+}
+
+// onParentFileSystem reports whether dir exists and is not a mount point.
+func onParentFileSystem(dir string) bool {
+	var own, parent unix.Statx_t
+	return unix.Statx(unix.AT_FDCWD, dir, 0, 0, &own) == nil && unix.Statx(unix.AT_FDCWD, filepath.Dir(dir), 0, 0, &parent) == nil &&
+		own.Attributes&unix.STATX_ATTR_MOUNT_ROOT == 0 && own.Dev_major == parent.Dev_major && own.Dev_minor == parent.Dev_minor
+}
+
+// linkedVolumes lists the volumes that a data directory links to.
+func linkedVolumes(data string) (dirs []string) {
+	links := []string{filepath.Join(data, "pg_wal")}
+	entries, _ := os.ReadDir(filepath.Join(data, "pg_tblspc")) // none, if there is no data
+	for _, e := range entries {
+		links = append(links, filepath.Join(data, "pg_tblspc", e.Name()))
+	}
+	for _, link := range links {
+		if _, err := os.Readlink(link); err == nil {
+			dirs = append(dirs, procset.Resolved(link))
+		}
+	}
+	return dirs
+}
+
+// discardData removes a stopped server's data with its volumes. For an adopted server
+// it removes only the link to the data directory.
+func discardData(ref drivers.Ref, p place, r *record) error {
+	if r.Adopted != nil {
+		return os.RemoveAll(p.Data())
+	}
+	if !r.OwnData {
+		return nil
+	}
+	// The links include tablespaces that were created after the copy.
+	err := r.change(p, func(r *record) { r.Volumes = slices.Concat(r.Volumes, linkedVolumes(p.Data())) })
+	if err != nil {
+		return err
+	}
+	if err := os.RemoveAll(p.Data()); err != nil || len(r.Volumes) == 0 {
+		return err
+	}
+	a, err := accountOf(ref.Spec.Postgres)
+	if err != nil {
+		return err
+	}
+	return clearVolumes(p, r, a)
+}
+
+var walEntry = regexp.MustCompile(`^([0-9A-F]{24}(\..*)?|[0-9A-F]{8}\.history|archive_status|summaries|xlogtemp\.\d+|RECOVERY[A-Z]+)$`)
+
+// clearVolumes removes PostgreSQL's files from r.Volumes. It leaves other files alone,
+// and any directory that another server uses too.
+func clearVolumes(p place, r *record, a owned.Account) error {
+	if len(r.Volumes) == 0 {
+		return nil
+	}
+	servers, err := procset.Find(func(q procset.Proc) bool { return filepath.Base(q.Program()) == "postgres" })
+	if err != nil {
+		return err
+	}
+	var inUse []string
+	for _, q := range servers {
+		inUse = append(inUse, linkedVolumes(q.Directory())...)
+	}
+	err = asAccount(a, func() (err error) {
+		for _, dir := range r.Volumes {
+			if !slices.Contains(inUse, procset.Resolved(dir)) {
+				err = errors.Join(err, clearVolume(dir))
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return r.change(p, func(r *record) { r.Volumes = nil })
+}
+
+func clearVolume(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var remove, tablespaces []string
+	for _, e := range entries {
+		if walEntry.MatchString(e.Name()) {
+			remove = append(remove, e.Name())
+		} else if strings.HasPrefix(e.Name(), "PG_") {
+			tablespaces = append(tablespaces, e.Name())
+		}
+	}
+	if len(tablespaces) == 1 { // otherwise a cluster of another major version shares it
+		remove = append(remove, tablespaces...)
+	}
+	for _, name := range remove {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+	}
+	if err == nil && len(remove) == len(entries) && relocated.MatchString(dir) {
+		return os.Remove(dir)
+	}
+	return err
+}
