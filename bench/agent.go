@@ -54,7 +54,7 @@ const hostConfig = `[global]
 // agent measures what an agent says of itself, and Netdata and node_exporter beside it.
 func agent(ctx context.Context, b *bench, args []string) error {
 	seconds := b.Int("seconds", 60, "how long to measure, after 10 s of warming up")
-	metrics := b.Int("metrics", 1000, "how many metrics the agent is to watch at least")
+	metrics := b.Int("metrics", 1000, "minimum number of metrics that the agent monitors")
 	if err := b.parse(args); err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func agent(ctx context.Context, b *bench, args []string) error {
 		all = append(all, p.cost)
 	}
 	t := tabwriter.NewWriter(os.Stderr, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "\tCPU s/min\tof ours\tmemory MB\tof ours\tvalues/s\tCPU us/value") //nolint:errcheck // to a terminal
+	fmt.Fprintln(t, "\tCPU s/min\tvs Forestall\tmemory MB\tvs Forestall\tvalues/s\tCPU us/value") //nolint:errcheck // to a terminal
 	for _, c := range all {
 		fmt.Fprintf(t, "%s\t%.2f\t%.1fx\t%.0f\t%.1fx\t%.0f\t%.1f\n", c.Name, c.CPU, c.CPU/all[0].CPU, c.Memory, c.Memory/all[0].Memory, c.Values, c.each()) //nolint:errcheck // to a terminal
 	}

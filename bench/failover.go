@@ -38,7 +38,7 @@ func failover(ctx context.Context, b *bench, args []string) error {
 		}
 		f := times(took)
 		f["action"], f["failed_requests"] = *action, refused
-		f["what"] = "SIGKILL of the source until the first good answer through another node's router"
+		f["what"] = "time from SIGKILL of the active instance to the first successful response through another node's router"
 		return b.print("failover", f)
 	})
 }
@@ -61,7 +61,7 @@ func killSource(ctx context.Context, c *cluster.Cluster, group, action string) (
 	}
 	source := slices.DeleteFunc(local.Workloads(c.Dir, group), func(pid int) bool { return !strings.Contains(local.Command(pid), "--listen "+active.GetAddress()) })
 	if len(source) != 1 {
-		return 0, 0, fmt.Errorf("%s is the processes %v", active.GetId(), source)
+		return 0, 0, fmt.Errorf("%s has unexpected processes: %v", active.GetId(), source)
 	}
 	began := time.Now()
 	if err := syscall.Kill(source[0], syscall.SIGKILL); err != nil {

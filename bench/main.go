@@ -1,23 +1,19 @@
-// Command bench measures what users feel, on the built programs as separate
-// processes with real files, and prints one line of JSON for each measurement:
+// Command bench runs end-to-end benchmarks against the built binaries, as separate
+// processes with real files. It prints one line of JSON per measurement.
 //
-//	go run ./bench failover [-runs 20] [-action restart|move]   SIGKILL of the source until the first good answer through a router
-//	go run ./bench leader [-runs 20] [-fault kill|hang]         the leader dies, or its disk hangs, until a write commits again
-//	go run ./bench commit [-seconds 10] [-storage bolt|wal] [-clients 1,64] [-to leader|any]
-//	                                                            from a small write's call to its answer, on three servers
-//	go run ./bench traffic [-each 12s] [-out FILE]              gray faults, with weights that adapt and with fixed ones, as a picture
-//	go run ./bench routing [-turns 5] [-changes 100]            the agents' router beside HAProxy, drains under load, and how soon each plane follows
-//	go run ./bench near [-lasts 1m]                             callers in two environments that prefer what is near (root only)
-//	go run ./bench agent [-seconds 60]                          what an agent costs, beside Netdata and node_exporter
-//	go run ./bench db [-rounds 1] [-contenders ...] [-faults ...] [-sync] [-out DIR]
-//	                                                            a PostgreSQL fails or moves, under us and under Patroni (bench/db)
-//	go run ./bench check FILE...                                what a history that db kept proves
+//	go run ./bench failover    time from SIGKILL of a service to the next successful response
+//	go run ./bench leader      time from a leader crash or disk hang to the next commit
+//	go run ./bench commit      latency of a small API write with three servers
+//	go run ./bench traffic     gray failures with adaptive and fixed weights, as a chart
+//	go run ./bench routing     the router compared with HAProxy, drains, and route propagation
+//	go run ./bench near        locality-aware routing across two environments (root)
+//	go run ./bench agent       agent overhead compared with Netdata and node_exporter
+//	go run ./bench db          PostgreSQL failover under Forestall and Patroni (see bench/db)
+//	go run ./bench check FILE  consistency check of a history that db saved
 //
-// Flags of all: -bin DIR of the programs (bin), -dir DIR on the disk to measure
-// (a temporary one), -profile lan|fast of the servers' timers. The hang freezes a
-// loop-mounted file system (root only): it stops every write of the leader's log
-// as a hung disk does, while the process runs on, which stopping it would not.
-// Figures mean something on a quiet machine only: each line holds the load average.
+// Use -h with a subcommand to list its flags. The disk hang freezes a loop-mounted file
+// system while the process keeps running, and needs root. Results are meaningful only
+// on an idle machine, so each line includes the load average.
 package main
 
 import (
@@ -64,9 +60,9 @@ func run(ctx context.Context, args []string) error {
 		return errors.New("usage: bench failover|leader|commit|agent|db|check|traffic|routing|near [flags]; -h lists them")
 	}
 	b := &bench{FlagSet: flag.NewFlagSet("bench "+args[0], flag.ContinueOnError)}
-	b.StringVar(&b.bin, "bin", "bin", "folder of the built programs")
-	b.StringVar(&b.dir, "dir", os.TempDir(), "folder on the disk to measure")
-	b.StringVar(&b.profile, "profile", "lan", "of the servers' timers: lan or fast")
+	b.StringVar(&b.bin, "bin", "bin", "directory of the built binaries")
+	b.StringVar(&b.dir, "dir", os.TempDir(), "directory on the disk under test")
+	b.StringVar(&b.profile, "profile", "lan", "server timing profile: lan or fast")
 	return measurements[args[0]](ctx, b, args[1:])
 }
 
@@ -172,15 +168,15 @@ func first(ctx context.Context, limit, every time.Duration, try func(context.Con
 // such; people read stderr, machines stdout.
 func database(ctx context.Context, b *bench, args []string) error {
 	cfg := db.DefaultConfig()
-	contenders := b.String("contenders", strings.Join(cfg.Contenders, ","), "whom to measure")
-	faults := b.String("faults", joined(cfg.Faults), "what to do to them")
-	b.IntVar(&cfg.Rounds, "rounds", cfg.Rounds, "how often; 20 for figures to quote")
+	contenders := b.String("contenders", strings.Join(cfg.Contenders, ","), "comma-separated contenders to measure")
+	faults := b.String("faults", joined(cfg.Faults), "comma-separated faults to inject")
+	b.IntVar(&cfg.Rounds, "rounds", cfg.Rounds, "number of rounds; use 20 for published figures")
 	b.IntVar(&cfg.Rate, "rate", cfg.Rate, "writes per second")
-	b.DurationVar(&cfg.Timeout, "timeout", cfg.Timeout, "of one write")
-	b.DurationVar(&cfg.Limit, "limit", cfg.Limit, "how long a take-over may take")
-	b.DurationVar(&cfg.Starve, "starve", cfg.Starve, "how long the fault of that name lasts: busy loops on every core, under which nothing is to move")
-	b.BoolVar(&cfg.Sync, "sync", cfg.Sync, "acknowledge nothing that only one server has")
-	b.StringVar(&cfg.Out, "out", cfg.Out, "folder for the histories; empty: they are not kept")
+	b.DurationVar(&cfg.Timeout, "timeout", cfg.Timeout, "timeout of one write")
+	b.DurationVar(&cfg.Limit, "limit", cfg.Limit, "maximum time to wait for a failover")
+	b.DurationVar(&cfg.Starve, "starve", cfg.Starve, "duration of the starve fault (busy loops on every core, which must not cause a failover)")
+	b.BoolVar(&cfg.Sync, "sync", cfg.Sync, "use synchronous replication")
+	b.StringVar(&cfg.Out, "out", cfg.Out, "directory for the write histories; empty discards them")
 	if err := b.parse(args); err != nil {
 		return err
 	}
@@ -224,7 +220,7 @@ func check(_ context.Context, b *bench, args []string) error {
 		}
 	}
 	if broken > 0 {
-		return fmt.Errorf("%d rules are broken", broken)
+		return fmt.Errorf("%d consistency rules were violated", broken)
 	}
 	return nil
 }

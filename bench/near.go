@@ -31,7 +31,7 @@ func (f ownFront) Command(args []string) []string {
 // near has callers in two environments, with an endpoint in each, and counts whose
 // requests are answered where they come up. It needs root, for a /etc/hosts of each agent.
 func near(ctx context.Context, b *bench, args []string) error {
-	lasts := b.Duration("lasts", time.Minute, "how long each crowd is counted; before that it is there for as long")
+	lasts := b.Duration("lasts", time.Minute, "duration of each measurement, and of the warm-up before it")
 	if err := b.parse(args); err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func near(ctx context.Context, b *bench, args []string) error {
 			load := percentOf(2*(all["e1"]["east"]+all["w1"]["east"]), sum) // of its weight, a half
 			fig["east_load_percent"], fig["west_load_percent"] = load, 200-load
 			if load > 108 || load < 92 {
-				faults = append(faults, fmt.Errorf("near: the endpoint in the east has %.0f %% of what its weight says", load))
+				faults = append(faults, fmt.Errorf("near: the endpoint in east gets %.0f %% of its weighted share", load))
 			}
 			faults = append(faults, b.print("near", fig))
 		}

@@ -87,13 +87,13 @@ func draw(file string, picture []byte) error {
 	if err := os.WriteFile(file, picture, 0o644); err != nil { //nolint:gosec // a picture to be looked at
 		return err
 	}
-	fmt.Fprintf(os.Stderr, "there is a picture in %s\n", file)
+	fmt.Fprintf(os.Stderr, "chart written to %s\n", file)
 	return nil
 }
 
 func (s *show) picture() []byte {
 	b := sheet(3)
-	c := s.chart(b, 0, "Part of its weight that each of five instances gets", 100, "%")
+	c := s.chart(b, 0, "Effective weight of each of five instances", 100, "%")
 	for i, m := range s.groups[0].members {
 		var all []point
 		for _, w := range s.groups[0].weights {
@@ -102,8 +102,8 @@ func (s *show) picture() []byte {
 		c.line(inks[i], "", all)
 		c.text(float64(left+350+110*i), c.top-8, inks[i], "%s", m.GetId())
 	}
-	late := s.chart(b, 1, "p95 of what callers wait, each second", 250, "ms")
-	bad := s.chart(b, 2, fmt.Sprintf("Requests that failed or took over %s, each second", slow), 50, "%")
+	late := s.chart(b, 1, "Client latency, p95 per second", 250, "ms")
+	bad := s.chart(b, 2, fmt.Sprintf("Requests per second that failed or took over %s", slow), 50, "%")
 	for i, g := range s.groups {
 		var waits, fails []point
 		for at := time.Duration(0); at < s.lasts(); at += time.Second {

@@ -199,7 +199,7 @@ func (p *plane) until(ctx context.Context, host string) (time.Time, error) {
 			return began, nil
 		}
 		if sleep(ctx, every) != nil {
-			return time.Time{}, errors.Join(fmt.Errorf("%s leads to %q, not %s", p.name, at, host), err)
+			return time.Time{}, errors.Join(fmt.Errorf("%s routes to %q, expected %s", p.name, at, host), err)
 		}
 	}
 }

@@ -73,7 +73,7 @@ func rollOut(ctx context.Context, c *cluster.Cluster, g *crowd, rate int) (*roll
 			r.shares = append(r.shares, point{time.Since(began), r.share(now.GetGroup())})
 			return o.GetEndedAt() != nil, fmt.Errorf("%s: %s", o.GetState(), o.GetStep())
 		}
-		return false, errors.New("there is none yet")
+		return false, errors.New("no rollout has started")
 	})
 	r.lasts = time.Since(began)
 	hangUp()
@@ -98,7 +98,7 @@ func (r *rolled) share(g *forestallpb.Group) float64 {
 
 func (r *rolled) picture() []byte {
 	b := sheet(2)
-	c := frame(b, 0, r.lasts, "Part of one instance's work that the new release gets, and what was said of it", 100, "%")
+	c := frame(b, 0, r.lasts, "The new release's share of one instance's traffic, and its verdicts", 100, "%")
 	c.line(adaptiveInk, "", r.shares)
 	line, before := 0, ""
 	for _, s := range r.end.GetSteps() {
@@ -111,7 +111,7 @@ func (r *rolled) picture() []byte {
 			c.text(float64(left+10+20*min(i, 1)), c.top+14*line, "#222", "%s", html.EscapeString(part))
 		}
 	}
-	late := frame(b, 1, r.lasts, "p95 of what callers wait, each second", 250, "ms")
+	late := frame(b, 1, r.lasts, "Client latency, p95 per second", 250, "ms")
 	var waits []point
 	for at := time.Duration(0); at < r.lasts; at += time.Second {
 		p95, _ := r.between(at, at+time.Second)
@@ -137,7 +137,7 @@ func broken(text string, most int) (lines []string) {
 func (r *rolled) judge() error {
 	fmt.Fprintf(os.Stderr, "release %s: %s after %.0f s: %s\n", bad, r.end.GetState(), r.lasts.Seconds(), r.end.GetError())
 	if r.end.GetState() != "undone" || !strings.Contains(r.end.GetError(), "at 5 %: fail: ") {
-		return errors.New("a release that answers 20 ms later was not taken back at 5 % for that")
+		return errors.New("a release that is 20 ms slower was not rolled back for latency at 5 %")
 	}
 	return nil
 }

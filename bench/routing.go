@@ -54,12 +54,12 @@ func (host) Dial(ctx context.Context, network, address string) (net.Conn, error)
 // same route, one after the other in short turns, and measures how soon each way of
 // following a route does. It fails where a target is missed.
 func routing(ctx context.Context, b *bench, args []string) error {
-	turns := b.Int("turns", 5, "of each load, on each way")
-	lasts := b.Duration("lasts", 2*time.Second, "how long each turn is")
-	changes := b.Int("changes", 100, "of the route")
-	moves := b.Int("moves", 5, "of an endpoint that is drained, under load")
-	rate := b.Int("rate", 5000, "requests a second meanwhile")
-	iface := b.String("interface", "", "of this network name space, which may get a virtual IP address; empty: that is not measured")
+	turns := b.Int("turns", 5, "number of runs per workload and proxy")
+	lasts := b.Duration("lasts", 2*time.Second, "duration of each run")
+	changes := b.Int("changes", 100, "number of route changes to time")
+	moves := b.Int("moves", 5, "number of moves with a drain under load")
+	rate := b.Int("rate", 5000, "requests per second during the moves")
+	iface := b.String("interface", "", "network interface for the virtual IP address; empty skips that measurement")
 	if err := b.parse(args); err != nil {
 		return err
 	}
@@ -262,7 +262,7 @@ func report(ways []*way, planes []*plane, d drained) error {
 	var missed []error
 	t := tabwriter.NewWriter(os.Stderr, 0, 0, 2, ' ', 0)
 	defer t.Flush() //nolint:errcheck // a terminal
-	fmt.Fprintln(t, "by way of\tGB/s\tCPU ms/GB\tconnections/s\tCPU ms/1000\tp99 of a request, added")
+	fmt.Fprintln(t, "proxy\tGB/s\tCPU ms/GB\tconnections/s\tCPU ms/1000\tadded p99 latency")
 	direct := ways[len(ways)-1]
 	for _, w := range ways {
 		fmt.Fprintf(t, "%s\t%.2f\t%.0f\t%.0f\t%.0f\t%.2f ms\n", w.name, median(w.bytes)/1e9, milliseconds(median(w.perGB)), median(w.conns), milliseconds(median(w.perK)),
@@ -271,14 +271,14 @@ func report(ways []*way, planes []*plane, d drained) error {
 	ratio := median(ways[0].bytes) / median(ways[1].bytes)
 	fmt.Fprintf(t, "router/HAProxy\t%.2f\t\t%.2f\n\n", ratio, median(ways[0].conns)/median(ways[1].conns))
 	if ratio < leastOfHAProxy {
-		missed = append(missed, fmt.Errorf("the router passes on %.2f times as much as HAProxy, not %g", ratio, leastOfHAProxy))
+		missed = append(missed, fmt.Errorf("the router's throughput is %.2f times HAProxy's, expected %g", ratio, leastOfHAProxy))
 	}
-	fmt.Fprintln(t, "from a route's proposal, its commit included, to its effect\tp50\tp99")
+	fmt.Fprintln(t, "time from proposing a route to its effect, including the commit\tp50\tp99")
 	for _, p := range planes {
 		f := times(p.took)
 		fmt.Fprintf(t, "%s\t%.1f ms\t%.1f ms\n", p.name, f["p50_ms"], f["p99_ms"])
 		if p.promised && f["p99_ms"].(float64) > milliseconds(soonest) {
-			missed = append(missed, fmt.Errorf("%s follows within %.1f ms, not %s", p.name, f["p99_ms"], soonest))
+			missed = append(missed, fmt.Errorf("%s applies a route in %.1f ms, expected at most %s", p.name, f["p99_ms"], soonest))
 		}
 	}
 	fmt.Fprintf(t, "\n%d moves, each with a drain, under %.0f requests a second: %d of %d failed\n", d.moves, d.rate, d.failed, d.requests)

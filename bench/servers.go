@@ -68,7 +68,7 @@ func leader(ctx context.Context, b *bench, args []string) error {
 		}
 		f := times(took)
 		f["fault"], f["failed_writes"] = *fault, failed
-		f["what"] = "leader lost until a write through the API is acknowledged"
+		f["what"] = "time from losing the leader to the next acknowledged API write"
 		return b.print("leader", f)
 	})
 }
@@ -110,7 +110,7 @@ func loseLeader(ctx context.Context, c *cluster.Cluster, disks map[string]string
 func disk(at string) (undo func(), err error) {
 	undo = func() {}
 	if os.Getuid() != 0 {
-		return undo, errors.New("a disk that hangs is a frozen loop mount: needs root")
+		return undo, errors.New("the hang fault freezes a loop mount and needs root")
 	}
 	if err := os.Mkdir(at, 0o700); err != nil {
 		return undo, err
@@ -138,10 +138,10 @@ func thaw(at string) error {
 // commit measures a small write from call to answer, by some numbers of clients
 // that each write again as soon as they are answered.
 func commit(ctx context.Context, b *bench, args []string) error {
-	seconds := b.Int("seconds", 10, "how long, for each number of clients")
-	storage := b.String("storage", "bolt", "of the servers' logs: bolt or wal")
-	list := b.String("clients", "1,64", "how many, with commas")
-	to := b.String("to", "any", "whom they call: the leader, or any server in turn, which passes it on")
+	seconds := b.Int("seconds", 10, "duration of the measurement for each number of clients")
+	storage := b.String("storage", "bolt", "Raft log store: bolt or wal")
+	list := b.String("clients", "1,64", "comma-separated numbers of concurrent clients")
+	to := b.String("to", "any", "server to call: leader, or any (round robin, forwarded to the leader)")
 	if err := b.parse(args); err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func commit(ctx context.Context, b *bench, args []string) error {
 			f := times(took)
 			f["clients"], f["storage"], f["to"], f["failed"] = n, *storage, *to, failed
 			f["per_second"] = float64(len(took)) / float64(*seconds)
-			f["what"] = "one small write through the API, call to answer, three servers"
+			f["what"] = "latency of one small API write with three servers"
 			if err := b.print("commit", f); err != nil {
 				return err
 			}

@@ -32,9 +32,9 @@ var gray = []string{"slow", "errors", "flapping"}
 // got it back, callers noticed less than half as much as with fixed weights, no operation
 // was started, and the release was taken back at its first step.
 func traffic(ctx context.Context, b *bench, args []string) error {
-	each := b.Duration("each", 12*time.Second, "how long each fault lasts; as long again all is well")
+	each := b.Duration("each", 12*time.Second, "duration of each fault, and of the healthy period after it")
 	rate := b.Int("rate", 100, "requests per second, to each group")
-	out := b.String("out", "bin/traffic.svg", "file for the picture of weights, latency and failures; that of the release is beside it, as release.svg")
+	out := b.String("out", "bin/traffic.svg", "file for the chart of weights, latency and failures; release.svg is written beside it")
 	if err := b.parse(args); err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func traffic(ctx context.Context, b *bench, args []string) error {
 		if err := r.judge(); err != nil {
 			return err
 		}
-		fmt.Fprintln(os.Stderr, "passed: who was sick lost its work without an operation and got it back, callers noticed less than half of it, and the slower release went no further than its first step")
+		fmt.Fprintln(os.Stderr, "passed: the unhealthy instance lost and regained traffic without an operation, client impact was less than half that with fixed weights, and the slower release stopped at its first step")
 		return nil
 	})
 }
@@ -306,7 +306,7 @@ func (g *crowd) least(i int, from, until time.Duration) (part float64, why strin
 func (s *show) table(to *os.File) {
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
 	defer w.Flush() //nolint:errcheck // a terminal
-	fmt.Fprintf(w, "failed or took over %s, while one of five is\twith adaptive weights\twith fixed ones\tof its weight it kept\tbecause\n", slow)
+	fmt.Fprintf(w, "requests failed or over %s, by fault of one in five\tadaptive weights\tfixed weights\tweight kept\treason\n", slow)
 	row := func(name string, from, until time.Duration, kept, why string) {
 		_, adaptive := s.groups[0].between(from, until)
 		_, fixed := s.groups[1].between(from, until)
@@ -326,15 +326,15 @@ func (s *show) judge() error {
 	for i, fault := range gray {
 		from, until := s.sick(i)
 		if part, _ := s.groups[0].least(i+1, from, until); part > 50 {
-			wrong = append(wrong, fmt.Errorf("%s: it kept %.0f %% of its weight", fault, part))
+			wrong = append(wrong, fmt.Errorf("%s: the instance kept %.0f %% of its weight", fault, part))
 		}
 		_, adaptive := s.groups[0].between(from, until)
 		if _, fixed := s.groups[1].between(from, until); adaptive > fixed/2 {
-			wrong = append(wrong, fmt.Errorf("%s: callers noticed %.1f %% with adaptive weights, and %.1f %% with fixed ones", fault, adaptive, fixed))
+			wrong = append(wrong, fmt.Errorf("%s: %.1f %% of requests were affected with adaptive weights, and %.1f %% with fixed weights", fault, adaptive, fixed))
 		}
 	}
 	if w := s.groups[0].weights; len(w) == 0 || slices.Min(w[len(w)-1].parts[:]) < 50 {
-		wrong = append(wrong, errors.New("at the end one had not even half of its weight back"))
+		wrong = append(wrong, errors.New("an instance had regained less than half of its weight at the end"))
 	}
 	for _, g := range s.groups {
 		if len(g.started) > 0 {

@@ -1,8 +1,7 @@
-// Package db measures what clients of a PostgreSQL feel when it fails or moves,
-// under Forestall and under another manager of databases, with the same clients,
-// the same faults and the same check, in turn, on one machine. It measures from
-// outside only: it knows nothing of a contender but what its interface tells.
-// Why it is built so: docs/adr/0045-one-client-for-all-contenders.md.
+// Package db measures the outage that PostgreSQL clients see during failures and
+// switchovers, under Forestall and under Patroni. The contenders run one after another
+// on one machine, with the same clients, faults and consistency check. They are
+// measured only through their public interfaces.
 package db
 
 import (
@@ -18,71 +17,72 @@ import (
 	"time"
 )
 
-// Fault is what is done to the database.
+// Fault names a failure or an operation that the benchmark applies to the primary.
 type Fault string
 
 // The faults. "Processes of the server" are PostgreSQL's own: the postmaster and
 // its children.
 const (
 	Kill           Fault = "kill"            // SIGKILL of the postmaster
-	Stop           Fault = "stop"            // SIGSTOP of all processes of the server, SIGCONT after another took over
-	StopPostmaster Fault = "stop-postmaster" // SIGSTOP of the postmaster alone: who is connected notices nothing
-	Freeze         Fault = "freeze"          // as Stop, with its manager on that node: a host that is suspended and resumed
+	Stop           Fault = "stop"            // SIGSTOP of all server processes, then SIGCONT after the failover
+	StopPostmaster Fault = "stop-postmaster" // SIGSTOP of the postmaster only; open sessions keep working
+	Freeze         Fault = "freeze"          // like Stop, including the node's manager, as when a host is suspended
 	Node           Fault = "node"            // SIGKILL of the server and of its manager: the host is gone
-	Switchover     Fault = "switchover"      // nothing: a planned move
-	// Starve is two busy loops for each core, for Config.Starve: nothing has
-	// failed, and nothing is to be moved. Only by its name, for it takes long.
+	Switchover     Fault = "switchover"      // a planned switchover without a failure
+	// Starve runs two busy loops per core for Config.Starve. It must not cause a failover.
+	// It is slow, so it runs only when requested by name.
 	Starve Fault = "starve"
 )
 
-// Faults are all of them but Starve, the gentlest first.
+// Faults lists every fault except Starve, from least to most severe.
 func Faults() []Fault { return []Fault{Switchover, Kill, Node, StopPostmaster, Stop, Freeze} }
 
-// Strike does a fault to the writer. Heal, if not nil, undoes what is left of it:
-// it resumes what was stopped, or brings the lost node back.
+// Strike injects a fault on the primary. The returned heal function, if not nil,
+// resumes stopped processes or restarts the lost node.
 type Strike func() (heal func() error, err error)
 
-// Contender is a database with a standby and whatever keeps them available. It
-// is used from one goroutine; what it started is gone after End, which may be
-// called at any point, also when Start failed.
+// Contender is a primary, a standby and the software that manages them. It is not safe
+// for concurrent use. End stops everything that it started, and may be called at any
+// time, even after Start failed.
 type Contender interface {
 	Name() string
-	// About tells versions and settings, for the record.
+	// About returns the versions and settings to record with the results.
 	About() map[string]string
 	// Start brings up one writer and one standby that could take over.
 	Start(ctx context.Context, dir string) error
-	// Writer is host:port, where clients reach whoever writes, without encryption.
-	// It lets in history.Role, and the superuser postgres, without a password.
+	// Writer returns the host:port at which clients reach the primary. It admits
+	// history.Role and the superuser postgres without TLS or a password.
 	Writer() string
 	// Healthy waits until a standby could take over again without loss.
 	Healthy(ctx context.Context) error
-	// Period is that of its slowest loop: faults strike at a random moment of it.
+	// Period returns the interval of the slowest control loop. Faults are injected at a
+	// random offset within it.
 	Period() time.Duration
-	// Aim finds out who writes and how to strike it with a fault; what it returns
-	// does that, at once.
+	// Aim locates the primary and returns a function that injects the fault without
+	// further delay.
 	Aim(ctx context.Context, f Fault) (strike Strike, err error)
-	// Bound says what bounds the pause after a fault, from its settings.
+	// Bound describes the settings and steps that limit the outage after a fault.
 	Bound(f Fault) string
-	// Trace is what it says itself of its newest move; empty: nothing.
+	// Trace returns the contender's own log of its latest move, if it has one.
 	Trace(ctx context.Context) (string, error)
 	End()
 }
 
-// Config says what is measured.
+// Config configures a benchmark run.
 type Config struct {
-	Bin        string // folder of Forestall's programs
-	Dir        string // folder on the disk to measure
-	Out        string // folder that takes the histories; empty: they are not kept
+	Bin        string // directory of Forestall's binaries
+	Dir        string // directory on the disk under test
+	Out        string // directory for the write histories; empty discards them
 	Contenders []string
 	Faults     []Fault
-	Rounds     int           // each is every contender once through all faults
+	Rounds     int           // in each round, every contender goes through every fault
 	Rate       int           // writes per second, of all clients together
-	Timeout    time.Duration // of one write
-	Limit      time.Duration // how long a take-over may take
-	Starve     time.Duration // how long the fault of that name lasts
-	Sync       bool          // no acknowledgement before a standby has the write
-	Table, Log io.Writer     // for people
-	// Line takes the result of one contender and fault, for machines.
+	Timeout    time.Duration // timeout of one write
+	Limit      time.Duration // maximum time to wait for a failover
+	Starve     time.Duration // duration of the Starve fault
+	Sync       bool          // use synchronous replication
+	Table, Log io.Writer     // human-readable results and progress
+	// Line receives the machine-readable result for each contender and fault.
 	Line func(map[string]any) error
 }
 
@@ -123,14 +123,15 @@ func (c Config) validate() error {
 		}
 	}
 	if c.Rounds < 1 || c.Rate < 20 || c.Rate > 5000 || c.Timeout < 10*time.Millisecond || c.Limit < c.Timeout {
-		return fmt.Errorf("rounds %d, rate %d, timeout %s, limit %s: use at least 1 round, 20 to 5000 writes per second, a timeout from 10ms, and a limit past it",
+		return fmt.Errorf("rounds %d, rate %d, timeout %s, limit %s: use at least 1 round, 20 to 5000 writes per second, a timeout of at least 10ms, and a limit above the timeout",
 			c.Rounds, c.Rate, c.Timeout, c.Limit)
 	}
 	return nil
 }
 
-// Run measures. What a contender cannot do is a result too: one that does not
-// start is not asked again, and one that a fault leaves broken starts anew.
+// Run runs the benchmark. A contender's failure is recorded as a result. A contender
+// that fails to start is skipped from then on; one that does not recover from a fault
+// is restarted.
 func Run(ctx context.Context, cfg Config) error {
 	if err := cfg.validate(); err != nil {
 		return err

@@ -45,7 +45,7 @@ func newForestall(bin, profile string, sync bool) *ours {
 
 func (o *ours) Name() string { return "forestall-" + o.profile }
 
-// Period is that of the score, by which it decides.
+// Period returns the interval at which scores are computed.
 func (o *ours) Period() time.Duration { return time.Second }
 
 func (o *ours) Writer() string { return o.front }
@@ -92,7 +92,7 @@ func (o *ours) Start(ctx context.Context, dir string) error {
 	}
 	// A busy machine may need longer than Apply waits; Healthy does.
 	if _, err := o.c.Apply(ctx, o.document(secret, passes)); err != nil && !errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("group of one PostgreSQL writer: %w", err)
+		return fmt.Errorf("create the PostgreSQL group: %w", err)
 	}
 	return o.Healthy(ctx)
 }
@@ -205,18 +205,18 @@ func (o *ours) postmasterAt(node, address string) (int, error) {
 func (o *ours) Bound(f Fault) string {
 	switch f {
 	case Starve:
-		return "nothing is to happen"
+		return "no failover is expected"
 	case Switchover:
 		return "stop of the old writer, two Raft commits, promotion (ADR 0040)"
 	case Kill:
-		return "the agent's look at its process, fence by its answer, two Raft commits, promotion"
+		return "the agent detects the exit and confirms the fence, two Raft commits, promotion"
 	case StopPostmaster, Stop:
-		return fmt.Sprintf("probes (every 1 s, for 1 s) failing for on_failure.grace (%s); SIGKILL by the agent; then as kill", o.grace)
+		return fmt.Sprintf("probes (1 s interval and timeout) fail for on_failure.grace (%s); the agent sends SIGKILL; then as for kill", o.grace)
 	}
-	return fmt.Sprintf("probes from two other nodes (every 1 s, for 1 s) failing for on_failure.grace (%s); then the writer's lease, if it is not over by then; promotion", o.grace)
+	return fmt.Sprintf("probes from two other nodes (1 s interval and timeout) fail for on_failure.grace (%s); the primary's lease expires; promotion", o.grace)
 }
 
-// Trace is the newest move by its own log.
+// Trace returns the steps of the latest move.
 func (o *ours) Trace(ctx context.Context) (string, error) {
 	g, err := o.c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Machine is what figures depend on, now; dir lies on the disk that is measured.
+// Machine describes the hardware and its current load. dir is on the disk under test.
 func Machine(dir string) map[string]any {
 	m := map[string]any{"cpus": runtime.NumCPU(), "go": runtime.Version(), "load_average": load()}
 	for _, f := range []struct{ file, key, as string }{{"/proc/cpuinfo", "model name", "cpu"}, {"/proc/meminfo", "MemTotal", "memory"}} {

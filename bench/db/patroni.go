@@ -249,7 +249,7 @@ func (p *patroni) primary(ctx context.Context) (*patroniNode, error) {
 			return n, nil
 		}
 	}
-	return nil, errors.New("no node says that it is the primary")
+	return nil, errors.New("no node reports that it is the primary")
 }
 
 // Healthy waits for one leader and one standby that streams and has replayed.
@@ -327,9 +327,9 @@ func (p *patroni) Bound(f Fault) string {
 	s := p.set
 	switch f {
 	case Starve:
-		return "nothing is to happen"
+		return "no failover is expected"
 	case Switchover:
-		return "checkpoint and stop of the old primary, then the standby's look at the key, promotion, and HAProxy's check (" + s.checkDelay + ")"
+		return "checkpoint and stop of the old primary, the standby's check of the leader key, promotion, and HAProxy's check (" + s.checkDelay + ")"
 	case Kill:
 		if s.startWait > 0 {
 			return fmt.Sprintf("the next HA loop (0 to %d s), which starts the same server again, and its recovery", s.loopWait)
@@ -341,7 +341,7 @@ func (p *patroni) Bound(f Fault) string {
 	return fmt.Sprintf("Patroni's own queries to the server, which time out or wait; then the lock's ttl (%d s); promotion; HAProxy's check (%s)", s.ttl, s.checkDelay)
 }
 
-// Trace is empty: its history has times of whole seconds, and only of promotions.
+// Trace returns nothing: Patroni's history records only promotions, in whole seconds.
 func (p *patroni) Trace(context.Context) (string, error) { return "", nil }
 
 func (p *patroni) End() {

@@ -77,7 +77,7 @@ func strike(f Fault, server, manager int, again func() error) (Strike, error) {
 			return again, append(above, below...).Signal(syscall.SIGKILL)
 		}, nil
 	}
-	return nil, fmt.Errorf("fault %q is not one of processes", f)
+	return nil, fmt.Errorf("fault %q does not apply to processes", f)
 }
 
 // starve has two busy loops on each core compete with all there is, and most of all

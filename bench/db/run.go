@@ -26,29 +26,29 @@ type trial struct {
 	Contender string `json:"contender"`
 	Fault     Fault  `json:"fault"`
 	Name      string `json:"run"`
-	// Outcome: moved, restarted (the same server, anew), or unmoved.
+	// Outcome is moved, restarted (in place) or unmoved.
 	Outcome string `json:"outcome"`
-	// FirstGood is from the fault to the first good write after the longest
-	// pause; absent when nobody took over. Pause is that pause itself; absent
-	// when it did not end. Fresh are the same for callers that connect anew for
-	// each write. What the old writer does when it is resumed is not in them.
+	// FirstGood is the time from the fault to the first successful write after the longest
+	// pause; it is absent if no server took over. Pause is the length of that pause; it is
+	// absent if the pause did not end. The Fresh variants cover clients that connect for
+	// each write. None includes the effects of resuming the former primary.
 	FirstGood      *float64 `json:"first_good_ms"`
 	Pause          *float64 `json:"pause_ms"`
 	FreshFirstGood *float64 `json:"fresh_first_good_ms"`
 	FreshPause     *float64 `json:"fresh_pause_ms"`
-	// AfterResume is the longest pause once the old writer was resumed, or lasts
-	// at least that long: absent when nothing was to resume.
+	// AfterResume is the longest pause after the former primary was resumed, or a lower
+	// bound if that pause did not end. It is absent if nothing was resumed.
 	AfterResume *float64 `json:"pause_after_resume_ms,omitempty"`
-	// LostBefore were acknowledged before the fault, LostAfter since.
+	// LostBefore and LostAfter count the lost writes that were acknowledged before and
+	// after the fault.
 	LostBefore int `json:"lost_before_fault"`
 	LostAfter  int `json:"lost_after_fault"`
-	// LastLost is how long after the fault the last write was acknowledged that
-	// was lost: of a server that is stopped, while that was being done, or when it
-	// was resumed.
+	// LastLost is the time from the fault to the acknowledgement of the last lost write. A
+	// server can acknowledge writes while it is being stopped or after it is resumed.
 	LastLost *float64 `json:"last_lost_ms,omitempty"`
-	// Trace is what the contender says of its move.
+	// Trace is the contender's own log of the move.
 	Trace string `json:"trace,omitempty"`
-	// Unhealed is why there was no second server again afterwards.
+	// Unhealed is the reason why no standby was available afterwards.
 	Unhealed string `json:"unhealed,omitempty"`
 	Bound    string `json:"bounded_by"`
 	Load     string `json:"load_average"` // when the fault struck

@@ -33,7 +33,7 @@ func postmaster(ctx context.Context, address string) (int, error) {
 	if pid := faults.Parent(backend); pid > 1 {
 		return pid, nil
 	}
-	return 0, fmt.Errorf("%s: its server is not on this machine", address)
+	return 0, fmt.Errorf("%s: the server is not on this machine", address)
 }
 
 // disk is the directory around a server's data, wherever that is mounted for the
@@ -45,10 +45,10 @@ func disk(pid int) (*os.Root, error) {
 // inject does a fault to the server at an address, and returns when it is over.
 func inject(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("inject", flag.ContinueOnError)
-	target := fs.String("target", "", "host:port of the server itself")
+	target := fs.String("target", "", "host:port of the PostgreSQL server (not a router)")
 	fault := fs.String("fault", "", "disk-fill, sync-slow, kill or stop")
-	syncs := fs.String("syncs", "", "the file that was given to ledger node")
-	seconds := fs.Float64("seconds", 30, "until the disk is full, or too slow; or until what was stopped goes on")
+	syncs := fs.String("syncs", "", "fsync delay file that was passed to ledger node")
+	seconds := fs.Float64("seconds", 30, "seconds until the disk is full or too slow, or until stopped processes resume")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func inject(ctx context.Context, args []string) error {
 // node runs a program whose syncs can be made slow: fault sync-slow.
 func node(_ context.Context, args []string) error {
 	fs := flag.NewFlagSet("node", flag.ContinueOnError)
-	syncs := fs.String("syncs", "", "file that says how slow they are")
+	syncs := fs.String("syncs", "", "file that controls the fsync delay")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -168,8 +168,8 @@ const segment = 16 << 20
 // more log, or is too slow, and prints when that was.
 func watch(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("watch", flag.ContinueOnError)
-	target := fs.String("target", "", "host:port of the server itself")
-	syncs := fs.String("syncs", "", "the file that was given to ledger node")
+	target := fs.String("target", "", "host:port of the PostgreSQL server (not a router)")
+	syncs := fs.String("syncs", "", "fsync delay file that was passed to ledger node")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}

@@ -1,6 +1,6 @@
-# What `forestall dev` needs to know of this workload: how to load it, how to
-# hurt it, and how to see it fail. ${kit}: the folder of the binary; ${target}: a
-# router; ${address}: the server itself; ${node}: folder of its node; ${seconds}: drawn by dev.
+# Tells `forestall dev` how to generate load, inject faults and detect failure.
+# ${kit} is the binary's directory, ${target} a router, ${address} the server and
+# ${node} its node's directory. `forestall dev` chooses ${seconds}.
 schema: forestall.kit/v1
 binary: ledger
 group: ledger.yaml
@@ -12,16 +12,16 @@ node: ["${kit}/ledger", node, --syncs, "${node}/syncs", --]
 words: {floor: "false", sync: "sync: 0"}
 scenarios:
   - name: db-disk-fill
-    says: a runaway log fills the disk of the primary, which ends when it finds no room for its own
+    says: a runaway log fills the primary's disk until WAL writes would fail
     expect: moved-early
     disk: 1GiB
     inject: [["${kit}/ledger", inject, --target, "${address}", --fault, disk-fill, --seconds, "${seconds}"]]
   - name: db-sync-slow
-    says: each sync of the primary's disk takes longer than the one before, until commits queue at the callers
+    says: fsync on the primary slows down until commits queue up
     expect: moved-early
     inject: [["${kit}/ledger", inject, --target, "${address}", --fault, sync-slow, --syncs, "${node}/syncs", --seconds, "${seconds}"]]
   - name: db-switchover
-    says: planned moves to and fro under writes
+    says: repeated switchovers under write load
     expect: moved
     moves: 20
     alone: true
@@ -33,7 +33,7 @@ scenarios:
     words: {floor: "true", sync: "sync: 1\n  sync_policy: degrade_after 2s"}
     inject: [["${kit}/ledger", inject, --target, "${address}", --fault, kill]]
   - name: db-stop
-    says: all processes of the server are stopped for 12 s, and go on when another has taken over
+    says: all processes of the server are suspended for 12 s and resume after the failover
     expect: recovered
     alone: true
     words: {floor: "true", sync: "sync: 1\n  sync_policy: degrade_after 2s"}

@@ -48,15 +48,15 @@ const answerIn = 30 * time.Second
 func load(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("load", flag.ContinueOnError)
 	target := fs.String("target", "", "host:port of a router")
-	rate := fs.Float64("rate", 200, "writes per second, 20 at least")
-	timeout := fs.Duration("timeout", 2*time.Second, "of one write, with all that it waits for")
-	lasts := fs.Duration("duration", 0, "how long; 0: until interrupted")
-	keep := fs.String("history", "", "file that takes the history, for bench check; empty: it is not kept")
+	rate := fs.Float64("rate", 200, "writes per second (at least 20)")
+	timeout := fs.Duration("timeout", 2*time.Second, "timeout of one write, including queueing and connecting")
+	lasts := fs.Duration("duration", 0, "how long to run; 0 runs until interrupted")
+	keep := fs.String("history", "", "file to save the write history in, for bench check")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
 	if *rate < 20 {
-		return fmt.Errorf("-rate %g: use 20 at least", *rate)
+		return fmt.Errorf("-rate %g: use at least 20", *rate)
 	}
 	if *lasts > 0 {
 		var cancel context.CancelFunc

@@ -1,7 +1,6 @@
-// Command ledger is the workload of the database demo: callers of a PostgreSQL
-// who know each write that was acknowledged and check at the end that it is there,
-// and the faults that a server meets. It asks the database only, so it neither
-// knows nor needs whoever keeps it available. It starts no server.
+// Command ledger is the workload of the database demo. It writes to PostgreSQL, checks
+// at the end that every acknowledged write is present, and injects faults. It starts
+// no server and does not depend on Forestall.
 package main
 
 import (

@@ -108,7 +108,7 @@ func newFaults(s *shop) *faults {
 func (f *faults) handle(w http.ResponseWriter, r *http.Request) {
 	seconds, err := strconv.ParseFloat(r.FormValue("seconds"), 64)
 	if err != nil || seconds <= 0 {
-		http.Error(w, "seconds: a number above 0 is wanted", http.StatusBadRequest)
+		http.Error(w, "seconds must be greater than 0", http.StatusBadRequest)
 		return
 	}
 	name := r.FormValue("kind")
@@ -199,7 +199,7 @@ func inject(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("inject", flag.ContinueOnError)
 	target := fs.String("target", "", "host:port of the instance")
 	fault := fs.String("fault", "", "kill, "+cpuThrottle+", or one of "+strings.Join(slices.Sorted(maps.Keys(kinds)), ", "))
-	seconds := fs.Float64("seconds", 30, "until the limit is reached")
+	seconds := fs.Float64("seconds", 30, "seconds until the limit is reached")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
-# What `forestall dev` needs to know of this workload: how to load it, how to
-# hurt it, and how to see it fail. ${kit}: the folder of the binary; ${target}: a
-# router; ${address}: the instance itself; ${fault}: one of a scenario's faults;
-# ${seconds}, ${seed}: drawn by dev.
+# Tells `forestall dev` how to generate load, inject faults and detect failure.
+# ${kit} is the binary's directory, ${target} a router, ${address} the instance and
+# ${fault} one of a scenario's faults. `forestall dev` chooses ${seconds} and ${seed}.
 schema: forestall.kit/v1
 binary: shop
 group: shop.yaml
@@ -33,24 +32,24 @@ scenarios:
     expect: moved-early
     faults: [disk-fill]
   - name: latency-creep
-    says: answers get slower up to the callers' time limit
+    says: responses slow down until clients time out
     expect: moved-early
     faults: [latency-creep]
   - name: slow-query
-    says: one request in ten gets slower up to the callers' time limit; the others do not
+    says: one request in ten slows down until it times out
     expect: moved-early
     faults: [slow-query]
   - name: log-errors
-    says: more and more of what is read from disk is wrong at first, as its log tells, until nothing can be read
+    says: the log shows a rising rate of disk read errors, until all reads fail
     expect: moved-early
     faults: [log-errors]
   - name: cpu-throttle
-    says: the process is given ever less CPU time, until it cannot carry its load
+    says: the CPU quota shrinks until the process cannot handle its load
     expect: moved-early
     root: true
     faults: [cpu-throttle]
   - name: inode-fill
-    says: a spool of empty files uses up the inodes of a disk on which there is room
+    says: a spool of empty files uses up the inodes of a disk that still has free space
     expect: moved-early
     disk: 1GiB
     faults: [inode-fill]
@@ -59,7 +58,7 @@ scenarios:
     expect: recovered
     faults: [kill]
   - name: overload
-    says: the load doubles and everything slows; moving would spread it
+    says: the load doubles and everything slows; a move would not help
     expect: unmoved
     surge: 2
   - name: leader-kill
@@ -77,8 +76,8 @@ scenarios:
     says: a deploy, a log that is rotated, and a backup
     expect: unmoved
     faults: [deploy, log-rotation, backup]
-    each: ["another version comes up beside this one, which then goes", a log grows nearly as fast as in a leak and is rotated, a backup copies all data and takes the copy away]
+    each: ["a new version starts, then the old one exits", a log grows nearly as fast as in a leak and is rotated, a backup copies all data and then deletes the copy]
   - name: daily-load
-    says: a day in 40 seconds, with half as many callers again at noon
+    says: a daily load cycle in 40 seconds, peaking at 1.5 times the base rate
     expect: unmoved
     words: {day: 40s}

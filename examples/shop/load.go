@@ -63,11 +63,11 @@ func load(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("load", flag.ContinueOnError)
 	target := fs.String("target", "", "host:port of a router")
 	rate := fs.Int("rate", 200, "requests per second")
-	timeout := fs.Duration("timeout", callersLimit, "the callers' time limit")
-	slow := fs.Duration("slow", 250*time.Millisecond, "answers later than this count as slowed")
-	lasts := fs.Duration("duration", 0, "how long; 0: until interrupted")
-	seed := fs.Uint64("seed", 1, "of the order of requests")
-	day := fs.Duration("day", 0, "after this long the rate has been up by half, and is back; 0: it stays")
+	timeout := fs.Duration("timeout", callersLimit, "request timeout")
+	slow := fs.Duration("slow", 250*time.Millisecond, "responses that take longer than this count as slow")
+	lasts := fs.Duration("duration", 0, "how long to run; 0 runs until interrupted")
+	seed := fs.Uint64("seed", 1, "random seed for the order of requests")
+	day := fs.Duration("day", 0, "period of a load cycle that peaks at 1.5 times the rate; 0 keeps the rate constant")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (g *generator) exchange(method, id, rid string) error {
 		g.mu.Lock()
 		g.t.Wrong++
 		g.mu.Unlock()
-		return fmt.Errorf("%s %s: the answer is wrong", method, id)
+		return fmt.Errorf("%s %s: incorrect response", method, id)
 	}
 	return nil
 }
@@ -235,9 +235,9 @@ func (g *generator) print(final bool) {
 // when that began.
 func watch(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("watch", flag.ContinueOnError)
-	target := fs.String("target", "", "host:port of the instance itself")
+	target := fs.String("target", "", "host:port of the instance (not a router)")
 	rate := fs.Int("rate", 50, "requests per second")
-	timeout := fs.Duration("timeout", callersLimit, "the callers' time limit")
+	timeout := fs.Duration("timeout", callersLimit, "request timeout")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}

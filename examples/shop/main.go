@@ -1,8 +1,7 @@
-// Command shop is a small real HTTP workload to try Forestall on: it keeps
-// items on disk, has a steady working set, exports its own Prometheus metrics
-// and writes a log. It also ships its load generator and its fault injector, so
-// that nothing outside this folder knows anything about it. It imports nothing
-// of Forestall: any program could stand in its place.
+// Command shop is a small HTTP service for trying out Forestall. It stores items on
+// disk, has a steady working set, exports Prometheus metrics and writes a log. It
+// includes its own load generator and fault injector. It does not import Forestall,
+// and any other program could replace it.
 package main
 
 import (

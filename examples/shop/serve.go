@@ -62,11 +62,11 @@ type shop struct {
 func serve(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("serve", flag.ContinueOnError)
 	listen := fs.String("listen", "127.0.0.1:0", "host:port")
-	data := fs.String("data", ".", "directory of the items")
-	source := fs.String("source", "", "host:port of an instance to copy from, and to follow")
-	threads := fs.Int("threads", 0, "the most that it may have: it ends with one more; 0: 10000")
-	slower := fs.Duration("slower", 0, "added to each answer, as a bad release would")
-	failing := fs.Float64("failing", 0, "share of requests that fail, as they would with a bad release; no probe does")
+	data := fs.String("data", ".", "data directory")
+	source := fs.String("source", "", "host:port of an instance to replicate from")
+	threads := fs.Int("threads", 0, "thread limit, above which the process exits; 0 means 10000")
+	slower := fs.Duration("slower", 0, "delay added to each response, to simulate a bad release")
+	failing := fs.Float64("failing", 0, "fraction of requests that fail, to simulate a bad release; probes still pass")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}

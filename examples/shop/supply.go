@@ -10,7 +10,7 @@ import (
 	"syscall"
 )
 
-var errUnreadable = errors.New("nothing on the disk can be read any more")
+var errUnreadable = errors.New("the disk is unreadable")
 
 // supply is something of which a process has only so much, and ends or fails
 // without. One goroutine at a time uses it.

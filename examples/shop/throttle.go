@@ -33,11 +33,11 @@ func newThrottled(name string) (*throttled, error) {
 			return "cpu.cfs_quota_us", fmt.Sprintf("%.0f", cpus*float64(period.Microseconds()))
 		}}
 	} else if err := os.WriteFile("/sys/fs/cgroup/cgroup.subtree_control", []byte("+cpu"), 0); err != nil {
-		return nil, fmt.Errorf("a quota of CPU time needs root: %w", err)
+		return nil, fmt.Errorf("setting a CPU quota needs root: %w", err)
 	}
 	t.dir = filepath.Join(t.root, name)
 	if err := os.Mkdir(t.dir, 0o755); err != nil {
-		return nil, fmt.Errorf("a quota of CPU time needs root: %w", err)
+		return nil, fmt.Errorf("setting a CPU quota needs root: %w", err)
 	}
 	return t, os.WriteFile(filepath.Join(t.dir, t.weight[0]), []byte(t.weight[1]), 0)
 }
