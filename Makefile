@@ -26,8 +26,8 @@ GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/open
 # What they were made of, and what came of it: one line of sha256sum each.
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
-STEPS := deps generate-check build lint check-tests compat smoke sim $(if $(filter 0,$(shell id -u)),jepsen-short)
-LONG  := deps build race fuzz bitrot mutants sim storm replay upgrade-test clients smoke jepsen
+STEPS := deps generate-check build lint check-tests compat smoke sim $(if $(filter 0,$(shell id -u)),test-field-short jepsen-short)
+LONG  := deps build race fuzz bitrot mutants sim storm replay upgrade-test clients smoke test-field jepsen
 
 .PHONY: check-long fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help deps bench-deps build test race check-tests fuzz lint generate generate-check smoke clients demo demo-db bench-failover check
 .DEFAULT_GOAL := help
@@ -189,7 +189,7 @@ jepsen jepsen-short: build
 jepsen: DURATION ?= 2h
 jepsen: ## Do the built programs harm on hosts of their own for DURATION (2h), and judge what clients were told (root)
 jepsen-short: DURATION ?= 2m
-jepsen-short: NEMESIS ?= leader-kill,leader-cut-off,disk-hung,power-lost,environment-cut-off,postgres-kill,agent-kill,node-lost
+jepsen-short: NEMESIS ?= leader-kill,leader-cut-off,disk-hung,power-lost,environment-cut-off,postgres-kill,agent-kill,node-lost,standby-stall,node-unreachable
 jepsen-short: ## The same for 2 minutes, with a few kinds of harm
 
 # All hosts have the machine's clock: these programs have a time.Now that is an hour ahead.
@@ -201,6 +201,14 @@ bin/ahead:
 	@echo "{\"Replace\": {\"$$(go env GOROOT)/src/time/time.go\": \"$@/time.go\"}}" > $@/overlay.json
 	go build -overlay $@/overlay.json -o $@/forestall-server ./cmd/server
 	go build -overlay $@/overlay.json -o $@/forestall-agent ./cmd/agent
+
+.PHONY: test-field test-field-short
+test-field: ## Follow the install guide, adopt a Debian PostgreSQL pair, then move it and lose a host under load (root)
+test-field-short: ## The same with a manual switchover instead of the predicted move
+test-field test-field-short: build
+	@tools/postgres.sh
+	@tools/apt-get.sh ip:iproute2 mkfs.ext4:e2fsprogs
+	go test -tags grpcnotrace,smoke -count=1 -v -timeout 30m $(if $(filter %-short,$@),-short) ./jepsen-style-tests/field
 
 clients: build ## Move a PostgreSQL under pgbench, pgx, psql, PgBouncer and HAProxy, and count what they notice
 	@tools/unstarted.sh /usr/sbin/pgbouncer:pgbouncer:pgbouncer
