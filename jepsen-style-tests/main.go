@@ -1,9 +1,12 @@
-// Command jepsen-style-tests runs the built programs on hosts of their own, with a
-// real PostgreSQL and a shop, does them harm of many kinds, and judges what their
-// clients were told meanwhile: the control plane's records must be linearizable, the
-// database must have one writer at a time and keep what it acknowledged. `make
-// jepsen` runs it for hours, `make jepsen-short` for CI. It needs root, and leaves
-// nothing behind however it ends: see package host.
+// Command jepsen-style-tests runs the built binaries on simulated hosts, with a real
+// PostgreSQL and an HTTP service. It injects faults, orders manual operations and
+// checks what the clients observed. The control plane must be linearizable. The
+// database must have at most one primary, keep every acknowledged write, and accept
+// writes again within a bounded time while the fault persists. The seed selects the
+// topology, the group spec and the faults.
+//
+// `make jepsen` runs it for hours, and `make jepsen-short` runs it in CI. It needs
+// root. See package host for how it cleans up.
 package main
 
 import (
@@ -68,16 +71,16 @@ type api struct {
 
 func run(ctx context.Context, args []string) (err error) {
 	fs := flag.NewFlagSet("jepsen", flag.ContinueOnError)
-	bin := fs.String("bin", "bin", "folder of the built programs")
-	out := fs.String("out", "bin/jepsen", "folder for the report")
-	seed := fs.Uint64("seed", uint64(time.Now().Unix()), "of what is done to whom, and when")
-	lasts := fs.Duration("duration", 2*time.Minute, "for how long harm is done")
-	ipv6 := fs.Bool("ipv6", false, "give all hosts addresses of IPv6, and no other")
-	only := fs.String("nemesis", "", "names, with commas; empty: all")
+	bin := fs.String("bin", "bin", "directory of the built binaries")
+	out := fs.String("out", "bin/jepsen", "directory for the report")
+	seed := fs.Uint64("seed", uint64(time.Now().Unix()), "random seed for the topology, the group spec, the faults and the manual operations")
+	lasts := fs.Duration("duration", 2*time.Minute, "how long to inject faults")
+	ipv6 := fs.Bool("ipv6", false, "use only IPv6 addresses")
+	only := fs.String("nemesis", "", "comma-separated faults to inject; empty selects all")
 	fs.Usage = func() {
 		fmt.Fprintf(fs.Output(), "usage: forestall-jepsen [flags]\n\n")
 		fs.PrintDefaults()
-		fmt.Fprintf(fs.Output(), "\nexample, a minute of two kinds of harm, the same each time:\n  forestall-jepsen --seed 7 --nemesis leader-kill,disk-hung --duration 1m\n")
+		fmt.Fprintf(fs.Output(), "\nexample (one reproducible minute of two faults):\n  forestall-jepsen --seed 7 --nemesis leader-kill,disk-hung --duration 1m\n")
 		fmt.Fprintf(fs.Output(), "\nnemeses:\n")
 		for _, n := range nemeses() {
 			fmt.Fprintf(fs.Output(), "  %-20s %s\n", n.name, n.says)
@@ -87,31 +90,48 @@ func run(ctx context.Context, args []string) (err error) {
 		return err
 	}
 	if os.Getuid() != 0 {
-		return errors.New("hosts of their own need name spaces, which only root may make: run it as root")
+		return errors.New("creating namespaces needs root; run this as root")
 	}
 	chosen, err := choose(strings.FieldsFunc(*only, func(r rune) bool { return r == ',' }))
 	if err != nil {
 		return err
 	}
-	s := &suite{seed: *seed}
 	if *bin, err = filepath.Abs(*bin); err != nil {
 		return err
 	}
-	if s.out, err = filepath.Abs(*out); err != nil {
+	if *out, err = filepath.Abs(*out); err != nil {
 		return err
 	}
+	clusters := max(*lasts/perScenario, 1)
+	for i := range uint64(clusters) {
+		s := &suite{seed: *seed + i, out: *out}
+		if i > 0 {
+			s.out = filepath.Join(*out, fmt.Sprint("seed-", s.seed))
+		}
+		if err := s.run(ctx, *bin, chosen, *lasts/clusters, *ipv6); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// perScenario is how long a run tests one scenario before it builds the next seed's.
+const perScenario = 15 * time.Minute
+
+// run builds the cluster of the suite's seed, injects faults and writes the report.
+func (s *suite) run(ctx context.Context, bin string, chosen []nemesis, lasts time.Duration, ipv6 bool) (err error) {
 	if err := os.MkdirAll(s.out, 0o755); err != nil {
 		return err
 	}
-	dir, remove, err := workplace()
+	dir, remove, err := host.Workplace()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
 	s.dir = dir
-	fmt.Printf("seed %d\n", s.seed)
+	fmt.Printf("seed %d (%s)\n", s.seed, scenarioOf(s.seed))
 	began := time.Now()
-	s.world, err = build(ctx, *bin, dir, s.seed, *ipv6)
+	s.world, err = build(ctx, bin, dir, s.seed, ipv6)
 	defer func() { err = errors.Join(err, s.world.down()) }()
 	if err != nil {
 		return errors.Join(err, s.keepLogs())
@@ -130,7 +150,7 @@ func run(ctx context.Context, args []string) (err error) {
 		return err
 	}
 	defer watchers.stop()
-	err = s.all(ctx, chosen, *lasts)
+	err = s.all(ctx, chosen, lasts)
 	if err == nil && len(s.rounds) > 0 {
 		last := &s.rounds[len(s.rounds)-1]
 		before := len(last.Violations)
@@ -205,7 +225,7 @@ func (s *suite) heard(ctx context.Context, w *watchers) error {
 	if err != nil {
 		return err
 	}
-	if err := local.Until(ctx, limit, "news of the last event", func(context.Context) (bool, error) {
+	if err := local.Until(ctx, limit, "delivery of the last event", func(context.Context) (bool, error) {
 		err := w.until(status.GetEnvironment().GetIndex())
 		return err == nil, err
 	}); err != nil {
@@ -242,33 +262,13 @@ func (s *suite) keepLogs() error {
 		if !h.Up() {
 			continue
 		}
-		logs, e := filepath.Glob(h.Path("resources", "*", "log"))
+		logs, e := filepath.Glob(h.Path("resources", "*", "log", "stderr"))
 		err = errors.Join(err, e)
 		for _, name := range logs {
 			text, e := os.ReadFile(name)
-			err = errors.Join(err, e, os.WriteFile(filepath.Join(s.out, filepath.Base(filepath.Dir(name))+".log"), text, 0o600))
+			err = errors.Join(err, e, os.WriteFile(filepath.Join(s.out, filepath.Base(filepath.Dir(filepath.Dir(name)))+".log"), text, 0o600))
 		}
 	}
 	fmt.Printf("logs are in %s\n", s.out)
 	return err
-}
-
-// workplace is a folder of our own; what runs before us left, killed at once with
-// all they had started, goes.
-func workplace() (dir string, remove func() error, err error) {
-	if err := host.Sweep(); err != nil {
-		return "", nil, err
-	}
-	dir, err = os.MkdirTemp("", host.Mark)
-	if err != nil {
-		return "", nil, err
-	}
-	lock, err := os.Open(dir)
-	if err != nil {
-		return "", nil, err
-	}
-	if err := errors.Join(syscall.Flock(int(lock.Fd()), syscall.LOCK_EX), os.Chmod(dir, 0o711)); err != nil { // PostgreSQL's user passes through
-		return "", nil, err
-	}
-	return dir, func() error { return errors.Join(os.RemoveAll(dir), lock.Close()) }, nil
 }

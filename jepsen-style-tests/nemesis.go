@@ -17,6 +17,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/local"
 	"github.com/forestall/forestall/jepsen-style-tests/host"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
@@ -29,6 +31,11 @@ type nemesis struct {
 	says string
 	// lasts is for how long the harm is left alone; 0: 4 to 8 s.
 	lasts time.Duration
+	// disruptsAll exempts a fault from the availability check because it impairs every
+	// host that could be the primary.
+	disruptsAll bool
+	// then is the manual operation that follows the fault; empty: chosen by the seed.
+	then forestall.OperationKind
 	// strike does it to a cluster in good health and tells to whom. undo ends it,
 	// and is not nil unless nothing was done.
 	strike func(ctx context.Context, w *world, dice *mathrand.Rand) (whom string, undo func() error, err error)
@@ -41,14 +48,14 @@ const failover = 14 * time.Second
 // nemeses are all there are, each server's before each database's.
 func nemeses() []nemesis {
 	return []nemesis{
-		{name: "none", says: "no harm: what clients notice anyway", strike: none},
+		{name: "none", says: "no fault (baseline)", strike: none},
 
 		// The process.
 		{name: "leader-kill", says: "SIGKILL of the leading server", strike: leader(func(w *world, h string) (func() error, error) {
 			w.Server(h).Kill()
 			return nothing, nil // whoever supervises it starts it again, once the harm is over
 		})},
-		{name: "leader-pause", says: "all of the leader's host is stopped, and goes on", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "leader-pause", says: "the leader's host is suspended, then resumed", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Resume, w.hosts[h].Pause()
 		})},
 		{name: "quorum-lost", says: "SIGKILL of two of three servers", strike: leader(func(w *world, h string) (func() error, error) {
@@ -56,14 +63,14 @@ func nemeses() []nemesis {
 			w.Server(w.next(h)).Kill()
 			return nothing, nil
 		})},
-		{name: "leader-out-of-files", says: "the leader may open no more files, sockets among them", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "leader-out-of-files", says: "the leader runs out of file descriptors", strike: leader(func(w *world, h string) (func() error, error) {
 			return files(w.Server(h).PID())
 		})},
 
 		{name: "leader-starved", says: "the leader's host gets 1 % of a core", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Feed, w.hosts[h].Starve()
 		})},
-		{name: "leader-out-of-memory", says: "the leader gets no more memory: the kernel kills it", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "leader-out-of-memory", says: "the leader runs out of memory and is killed", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Feed, w.hosts[h].Squeeze(w.Server(h).PID())
 		})},
 		{name: "leader-clock", says: "the leader is started again with a clock that is an hour ahead", strike: leader(func(w *world, h string) (func() error, error) {
@@ -71,40 +78,40 @@ func nemeses() []nemesis {
 		})},
 
 		// The network.
-		{name: "leader-cut-off", says: "the leader sees nobody of the cluster; callers see it still", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "leader-cut-off", says: "the leader is partitioned from the cluster, but not from clients", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.between([]string{h}, w.others(h), lan.Link{Cut: true}), nil
 		})},
-		{name: "leader-mute", says: "nobody of the cluster hears the leader, and it hears all", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "leader-mute", says: "packets from the leader to the cluster are dropped", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.oneWay([]string{h}, w.others(h), lan.Link{Cut: true}), nil
 		})},
-		{name: "leader-deaf", says: "the leader hears nobody of the cluster, and all hear it", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "leader-deaf", says: "packets from the cluster to the leader are dropped", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.oneWay(w.others(h), []string{h}, lan.Link{Cut: true}), nil
 		})},
-		{name: "link-cut", says: "the leader and one other server do not see each other", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "link-cut", says: "the link between the leader and one follower is cut", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.between([]string{h}, []string{w.next(h)}, lan.Link{Cut: true}), nil
 		})},
-		{name: "loss", says: "30 % of what hosts send each other is lost", strike: network(lan.Link{Loss: 0.3})},
-		{name: "distance", says: "40 to 60 ms each way, 2 % overtakes, 2 % comes twice, 1 % is damaged", strike: network(lan.Link{
+		{name: "loss", says: "30 % packet loss between all hosts", disruptsAll: true, strike: network(lan.Link{Loss: 0.3})},
+		{name: "distance", says: "40 to 60 ms delay each way, with 2 % reordering, 2 % duplication and 1 % corruption", strike: network(lan.Link{
 			Delay: 40 * time.Millisecond, Jitter: 20 * time.Millisecond, Reorder: 0.02, Duplicate: 0.02, Corrupt: 0.01,
 		})},
-		{name: "narrow", says: "the leader sends 32 kB a second to each other host", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "narrow", says: "the leader is limited to 32 kB/s to each other host", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.oneWay([]string{h}, w.others(h), lan.Link{Rate: 32 << 10}), nil
 		})},
-		{name: "garbage", says: "random bytes for every port of every server", strike: garbage},
-		{name: "environment-cut-off", says: "the environment of the database's writer sees no other; callers see it still", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
-			for _, inside := range environments {
+		{name: "garbage", says: "random bytes are sent to every port of every server", strike: garbage},
+		{name: "environment-cut-off", says: "the primary's environment is partitioned from the others, but not from clients", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
+			for _, inside := range w.scenario.environments() {
 				if slices.Contains(inside, h) {
 					return w.between(inside, w.others(inside...), lan.Link{Cut: true}), nil
 				}
 			}
 			return nil, fmt.Errorf("%s is in no environment", h)
 		})},
-		{name: "node-cut-off", says: "the database's writer sees nobody of the cluster but the callers' router", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "node-cut-off", says: "the primary's host is partitioned from the cluster, but not from clients and their router", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
 			return w.between([]string{h}, w.others(h, "c1"), lan.Link{Cut: true}), nil
 		})},
 
 		// The disk.
-		{name: "disk-hung", says: "no write to the leader's disk is answered", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "disk-hung", says: "writes to the leader's disk hang", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Unhang, w.hosts[h].Hang()
 		})},
 		{name: "disk-slow", says: "each sync of the leader takes 300 ms longer", strike: leader(func(w *world, h string) (func() error, error) {
@@ -113,18 +120,18 @@ func nemeses() []nemesis {
 		{name: "disk-full", says: "the leader's disk is full, and is freed", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Free, w.hosts[h].Fill()
 		})},
-		{name: "disk-broken", says: "the leader's disk answers with errors, until the host is booted again", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "disk-broken", says: "the leader's disk returns errors until the host reboots", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Reboot, w.hosts[h].Break()
 		})},
-		{name: "power-lost", says: "all servers lose their power at once, and what was not synced", strike: func(_ context.Context, w *world, _ *mathrand.Rand) (string, func() error, error) {
+		{name: "power-lost", says: "all servers lose power and unsynced data at once", strike: func(_ context.Context, w *world, _ *mathrand.Rand) (string, func() error, error) {
 			return "all servers", w.each(servers, (*host.Host).Reboot), w.each(servers, (*host.Host).LosePower)()
 		}},
 
-		{name: "log-damaged", says: "bits of the leader's log are turned while it is down", strike: leaderLog(damage)},
-		{name: "log-torn", says: "the end of the leader's log is gone when it comes back", strike: leaderLog(func(f *os.File, size int64, dice *mathrand.Rand) error {
+		{name: "log-damaged", says: "bits in the leader's Raft log are flipped while it is down", strike: leaderLog(damage)},
+		{name: "log-torn", says: "the leader's Raft log is truncated while it is down", strike: leaderLog(func(f *os.File, size int64, dice *mathrand.Rand) error {
 			return f.Truncate(size/2 + dice.Int64N(size/2))
 		})},
-		{name: "gossip-key", says: "the leader is started again with a key for gossip that no other has", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "gossip-key", says: "the leader restarts with a wrong gossip key", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.strangeKey(h)
 		})},
 
@@ -138,20 +145,29 @@ func nemeses() []nemesis {
 			}
 			return nothing, err
 		})},
-		{name: "agent-kill", says: "SIGKILL of the agent beside the database's writer", strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "agent-kill", says: "SIGKILL of the primary's agent", strike: writer(func(w *world, h string) (func() error, error) {
 			w.Agents[h].Kill()
 			return nothing, nil
 		})},
-		{name: "node-clock", says: "the same agent is started again with a clock that is an hour ahead", strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "node-clock", says: "the primary's agent restarts with a clock that is an hour ahead", strike: writer(func(w *world, h string) (func() error, error) {
 			return w.ahead(w.Agents[h])
 		})},
-		{name: "node-lost", says: "the host of the database's writer loses its power, and what was not synced", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "node-lost", says: "the primary's host loses power and unsynced data", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Reboot, w.hosts[h].LosePower()
 		})},
-		{name: "node-pause", says: "all of that host is stopped, and goes on", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "node-pause", says: "the primary's host is suspended, then resumed", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Resume, w.hosts[h].Pause()
 		})},
-		{name: "node-disk-hung", says: "no write to the disk of the database's writer is answered", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "node-unreachable", says: "only the servers can reach the primary's host", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
+			return w.between([]string{h}, append(w.others(append([]string{h}, servers...)...), cluster.Operator), lan.Link{Cut: true}), nil
+		})},
+		{name: "standby-lost", says: "the standby's host loses power", strike: standby(func(_ context.Context, h *host.Host) (func() error, error) {
+			return h.Reboot, h.LosePower()
+		})},
+		{name: "standby-stall", says: "the standby's host freezes for 2.5 s, then an operator orders a switchover", then: forestall.Switchover, strike: standby(func(ctx context.Context, h *host.Host) (func() error, error) {
+			return nothing, errors.Join(h.Pause(), sleep(ctx, 2500*time.Millisecond), h.Resume())
+		})},
+		{name: "node-disk-hung", says: "writes to the primary's disk hang", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Unhang, w.hosts[h].Hang()
 		})},
 	}
@@ -316,6 +332,20 @@ func writer(f func(w *world, host string) (undo func() error, err error)) strike
 	}
 }
 
+// standby injects a fault on the host of the database's synchronous standby.
+func standby(f func(context.Context, *host.Host) (undo func() error, err error)) strike {
+	return func(ctx context.Context, w *world, _ *mathrand.Rand) (string, func() error, error) {
+		g, err := w.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: database})
+		for _, r := range g.GetGroup().GetResources() {
+			if slices.Contains(g.GetGroup().GetSync().GetHeld().GetMembers(), r.GetId()) {
+				undo, err := f(ctx, w.hosts[r.GetNode()])
+				return r.GetNode(), undo, err
+			}
+		}
+		return "", nil, errors.Join(errors.New("the database has no synchronous standby"), err)
+	}
+}
+
 // network does the same to all that the cluster's hosts send each other.
 func network(l lan.Link) strike {
 	return func(_ context.Context, w *world, _ *mathrand.Rand) (string, func() error, error) {
@@ -350,7 +380,7 @@ func choose(names []string) (chosen []nemesis, err error) {
 	for _, name := range names {
 		i := slices.IndexFunc(all, func(n nemesis) bool { return n.name == name })
 		if i < 0 {
-			return nil, fmt.Errorf("nemesis %q: there is none of that name; -h lists them", name)
+			return nil, fmt.Errorf("unknown nemesis %q; -h lists them", name)
 		}
 		chosen = append(chosen, all[i])
 	}

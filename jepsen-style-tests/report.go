@@ -24,10 +24,13 @@ import (
 // String is the line of a round.
 func (r round) String() string {
 	if r.Nemesis == control {
-		return fmt.Sprintf("%3d control: of %d records read wherever one is, %d were judged illegal, as they must be", r.Number, records, len(r.Records.Illegal))
+		return fmt.Sprintf("%3d control: stale reads of %d records; %d were detected as not linearizable (at least 1 is expected)", r.Number, records, len(r.Records.Illegal))
 	}
 	line := fmt.Sprintf("%3d %s of %s for %s: the servers paused for %s, the database for %s",
 		r.Number, r.Nemesis, r.Whom, short(r.Undone.Sub(r.Struck)), short(r.Pause), short(r.DatabasePause))
+	if r.Manual != "" {
+		line += "\n    operator: " + r.Manual
+	}
 	for _, v := range r.Violations {
 		line += "\n    " + v
 	}
@@ -98,14 +101,14 @@ func (s *suite) report(w io.Writer) error {
 		judged = judged || r.Nemesis == control && len(r.Records.Illegal) > 0
 	}
 	err = errors.Join(err, s.write("rounds.jsonl", lines(s.rounds)), s.write("report.html", s.page))
-	fmt.Fprintf(w, "\nshop: %d ok, %d failed, %d wrong, %d twice, %d lost with their host\nreport: %s\n", //nolint:errcheck // as above
+	fmt.Fprintf(w, "\nshop: %d ok, %d failed, %d incorrect, %d duplicated, %d lost with their host\nreport: %s\n", //nolint:errcheck // as above
 		s.shop.OK, s.shop.Failed, s.shop.Wrong, s.shop.Doubled, s.shop.Lost, filepath.Join(s.out, "report.html"))
 	violations += s.shop.Wrong + s.shop.Doubled
 	if violations > 0 {
-		err = errors.Join(err, fmt.Errorf("%d violations; the same harm again: seed %d", violations, s.seed), s.keepLogs())
+		err = errors.Join(err, fmt.Errorf("%d violations; repeat the faults with seed %d", violations, s.seed), s.keepLogs())
 	}
 	if len(s.rounds) > 0 && !judged {
-		err = errors.Join(err, errors.New("the control round, whose clients read what is stale, was not judged illegal: this run proves nothing"))
+		err = errors.Join(err, errors.New("the checker missed the stale reads of the control round, so this run is inconclusive"))
 	}
 	return err
 }
@@ -214,7 +217,7 @@ func (s *suite) page(w io.Writer) error {
 		if len(r.Violations) > 0 {
 			class = "violation"
 		}
-		put("harm", class, r.String(), r.Struck, r.Undone)
+		put("faults", class, r.String(), r.Struck, r.Undone)
 		beats, writes = append(beats, columns(r.beats, at(r.Began))...), append(writes, columns(r.writes, at(r.Began))...)
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.story.operations)) {
@@ -234,7 +237,7 @@ func (s *suite) page(w io.Writer) error {
 		put("decisions on "+d.GetGroup(), "decision", strings.TrimSpace(d.GetOperation()+" "+d.GetReason()), d.GetAt().AsTime(), d.GetAt().AsTime())
 	}
 	data.Height = len(data.Lanes) * lane
-	for _, c := range []clients{{"writes to the servers", 0, beats}, {"writes to the database", 0, writes}, {"calls of the shop, a second", 0, columns(s.shop.seconds, at(s.shop.began))}} {
+	for _, c := range []clients{{"writes to the servers", 0, beats}, {"writes to the database", 0, writes}, {"shop requests per second", 0, columns(s.shop.seconds, at(s.shop.began))}} {
 		data.Height += 3 * lane
 		c.Y = data.Height
 		data.Clients = append(data.Clients, c)

@@ -43,7 +43,7 @@ func TestARunFailsByWhatItFoundOrWhenItCannotHaveLooked(t *testing.T) {
 	}{
 		"clean":          {[]round{looked, fought("leader-kill")}, ""},
 		"violation":      {[]round{looked, fought("leader-kill", "two <writers>")}, "seed 7"},
-		"blind":          {[]round{fought(control), fought("leader-kill")}, "proves nothing"},
+		"blind":          {[]round{fought(control), fought("leader-kill")}, "inconclusive"},
 		"without rounds": {nil, ""},
 	} {
 		s := suite{seed: 7, out: t.TempDir(), dir: t.TempDir(), world: &world{}, rounds: c.rounds}

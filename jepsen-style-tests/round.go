@@ -42,6 +42,7 @@ type round struct {
 	Number  int       `json:"number"`
 	Nemesis string    `json:"nemesis"`
 	Whom    string    `json:"whom"`
+	Manual  string    `json:"manual,omitempty"` // the operation ordered during the fault
 	Began   time.Time `json:"began"`
 	Struck  time.Time `json:"struck"`
 	Undone  time.Time `json:"undone"`
@@ -98,8 +99,10 @@ func (s *suite) begin(ctx context.Context, r *round) (load, error) {
 		}
 		clients.Go(func() { _ = c.Write(ctx) }) // only of a DSN that is none; without writes there is no recovery
 	}
-	rows(0, s.world.front, keptRate, 4)
-	rows(1, s.world.front, freshRate, 0)
+	for i, front := range s.world.fronts {
+		rows(2*i, front, keptRate, 4)
+		rows(2*i+1, front, freshRate, 0)
+	}
 	for i, r := range group.GetGroup().GetResources() { // two that write at once are not to hide behind one router
 		rows(direct+i, r.GetAddress(), directRate, 1)
 	}
@@ -137,7 +140,7 @@ func (s *suite) fight(ctx context.Context, n nemesis, number int) (r round, err 
 	if err := sleep(ctx, warmUp); err != nil {
 		return r, err
 	}
-	if err := s.harm(ctx, n, &r, dice); err != nil {
+	if err := s.harm(ctx, n, &r, l, dice); err != nil {
 		return r, fmt.Errorf("%s of %s: %w", n.name, r.Whom, err)
 	}
 	if err := local.Until(ctx, limit, "recovery", func(context.Context) (bool, error) {
@@ -148,15 +151,15 @@ func (s *suite) fight(ctx context.Context, n nemesis, number int) (r round, err 
 		if ctx.Err() != nil {
 			return r, ctx.Err()
 		}
-		r.broke("liveness: %v of the end of the harm", err)
+		r.broke("liveness: %v after the fault was removed", err)
 	}
 	l.stop()
 	r.Ended = time.Now()
 	return r, s.judge(ctx, &r, l)
 }
 
-// harm strikes, waits, and undoes it, whatever happens meanwhile.
-func (s *suite) harm(ctx context.Context, n nemesis, r *round, dice *rand.Rand) (err error) {
+// harm injects a fault, checks availability while it persists, and always removes it.
+func (s *suite) harm(ctx context.Context, n nemesis, r *round, l load, dice *rand.Rand) (err error) {
 	lasts := n.lasts
 	if lasts == 0 {
 		lasts = 4*time.Second + time.Duration(dice.Int64N(int64(4*time.Second)))
@@ -167,7 +170,13 @@ func (s *suite) harm(ctx context.Context, n nemesis, r *round, dice *rand.Rand) 
 	whom, undo, err := n.strike(striking, s.world, dice)
 	r.Whom = whom
 	if err == nil {
-		err = sleep(ctx, lasts)
+		err = s.interfere(ctx, n, r, dice)
+	}
+	if err == nil {
+		err = sleep(ctx, lasts-time.Since(r.Struck))
+	}
+	if err == nil && !n.disruptsAll {
+		err = s.awaitPrimary(ctx, r, l)
 	}
 	r.Undone = time.Now()
 	if undo != nil {
@@ -182,7 +191,7 @@ func (s *suite) judge(ctx context.Context, r *round, l load) error {
 	if err := local.Until(ctx, limit, "final read", func(ctx context.Context) (_ bool, err error) {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		final, err = history.ReadBack(ctx, dsn(history.Role, s.world.front), s.world.hosts[cluster.Operator].Dial, l.name)
+		final, err = history.ReadBack(ctx, dsn(history.Role, s.world.fronts[0]), s.world.hosts[cluster.Operator].Dial, l.name)
 		return err == nil, err
 	}); err != nil {
 		return err
@@ -201,7 +210,7 @@ func (s *suite) judge(ctx context.Context, r *round, l load) error {
 	r.Records = register.Check(l.ops.History(), 20*time.Second)
 	for _, name := range r.Records.Illegal {
 		if r.Nemesis != control {
-			r.broke("linearizability: the answers about %s are not those of one record", name)
+			r.broke("linearizability: the history of %s is not linearizable", name)
 		}
 	}
 	if r.Records.Picture != nil {
@@ -234,7 +243,7 @@ func steady(writes []history.Write, since time.Duration) bool {
 
 // same waits until all servers hold the same of what a round wrote, each by itself.
 func (s *suite) same(ctx context.Context, l load) error {
-	return local.Until(ctx, 20*time.Second, "agreement of all servers on what they hold", func(ctx context.Context) (bool, error) {
+	return local.Until(ctx, 20*time.Second, "identical state on all servers", func(ctx context.Context) (bool, error) {
 		var first *forestallpb.ListEnvironmentsResponse
 		for _, api := range s.apis[1:] {
 			r, err := api.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{Consistency: "stale"})

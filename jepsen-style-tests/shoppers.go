@@ -45,7 +45,7 @@ func (s *shoppers) end() (last tally, seconds []history.Write, err error) {
 	for i, line := range strings.Split(strings.TrimSpace(s.process.Said()), "\n") {
 		before := last
 		if err := json.Unmarshal([]byte(line), &last); err != nil {
-			return last, seconds, fmt.Errorf("the callers of the shop say %q: %w", line, err)
+			return last, seconds, fmt.Errorf("unexpected output %q from the shop's load generator: %w", line, err)
 		}
 		for outcome, n := range map[history.Outcome]int{history.OK: last.OK - before.OK, history.Fail: last.Failed - before.Failed} {
 			for range n {
@@ -54,7 +54,7 @@ func (s *shoppers) end() (last tally, seconds []history.Write, err error) {
 		}
 	}
 	if !last.Final {
-		err = fmt.Errorf("the callers of the shop did not say how it went: %v", last)
+		err = fmt.Errorf("the shop's load generator printed no final result: %v", last)
 	}
 	return last, seconds, err
 }

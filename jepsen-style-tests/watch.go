@@ -74,7 +74,7 @@ func (w *watchers) until(index uint64) error {
 		behind := n == 0 || s.events[n-1].Index < index
 		s.mu.Unlock()
 		if behind {
-			return fmt.Errorf("who watches %s has not heard of %d", s.server, index)
+			return fmt.Errorf("the watch on %s has not received index %d", s.server, index)
 		}
 	}
 	return nil
@@ -96,11 +96,11 @@ func compare(all [][]convert.Revision) error {
 	var from, to convert.Revision
 	for i, events := range all {
 		if len(events) == 0 {
-			return errors.New("a watch was told nothing")
+			return errors.New("a watch received no events")
 		}
 		for n := 1; n < len(events); n++ {
 			if order(events[n-1], events[n]) >= 0 {
-				return fmt.Errorf("a watch was told of %v after %v", events[n], events[n-1])
+				return fmt.Errorf("a watch received %v after %v", events[n], events[n-1])
 			}
 		}
 		if order(events[0], from) > 0 {

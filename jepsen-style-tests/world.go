@@ -21,15 +21,6 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// The hosts by environment. The servers are spread over all three, so that losing
-// one environment loses one server; databases live on e1 and w1, shops on e2 and w2,
-// and c1 has the callers' routers.
-var environments = map[string][]string{
-	"east":    {"s1", "e1", "e2"},
-	"west":    {"s2", "w1", "w2"},
-	"callers": {"s3", "c1"},
-}
-
 var servers = []string{"s1", "s2", "s3"}
 
 // Disks hold a PostgreSQL with its log, or a server's; they are sparse.
@@ -44,16 +35,18 @@ const (
 // world is a cluster on hosts of its own, with a database and a shop.
 type world struct {
 	*cluster.Cluster
-	lan   *lan.Switch
-	hosts map[string]*host.Host
-	front string // where callers reach whoever writes
-	store string // and the shop
+	lan      *lan.Switch
+	hosts    map[string]*host.Host
+	scenario scenario
+	fronts   []string // the database's address at each router
+	store    string   // the shop's address
 }
 
 // build makes the hosts and starts all that runs on them, in dir, which must be
 // empty. The caller calls down, also after an error.
 func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world, error) {
-	w := &world{lan: lan.New(seed), hosts: map[string]*host.Host{}}
+	w := &world{lan: lan.New(seed), hosts: map[string]*host.Host{}, scenario: scenarioOf(seed)}
+	environments := w.scenario.environments()
 	names := append(slices.Concat(slices.Collect(maps.Values(environments))...), cluster.Operator)
 	slices.Sort(names)
 	for i, name := range names {
@@ -66,10 +59,14 @@ func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world
 			return w, err
 		}
 	}
-	w.front, w.store = net.JoinHostPort(w.hosts["c1"].Address(), "5432"), net.JoinHostPort(w.hosts["c1"].Address(), "8080")
+	routers := w.scenario.routers()
+	for _, name := range routers {
+		w.fronts = append(w.fronts, net.JoinHostPort(w.hosts[name].Address(), "5432"))
+	}
+	w.store = net.JoinHostPort(w.hosts[routers[0]].Address(), "8080")
 	var err error
 	w.Cluster, err = cluster.Up(ctx, cluster.Config{
-		Bin: bin, Dir: dir, Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west", "w2": "west"},
+		Bin: bin, Dir: dir,
 		On: func(name string) cluster.Host { return w.hosts[name] },
 	})
 	if err != nil {
@@ -78,7 +75,14 @@ func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world
 	if _, err := w.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "callers", FailureDomain: []string{"lan", "callers"}}}); err != nil {
 		return w, err
 	}
-	if err := w.StartAgent(ctx, "c1", "callers"); err != nil {
+	for environment, hosts := range environments {
+		for _, name := range hosts[1:] {
+			if err := w.StartAgent(ctx, name, environment); err != nil {
+				return w, err
+			}
+		}
+	}
+	if err := w.UntilConnected(ctx, time.Minute, len(w.Agents)); err != nil {
 		return w, err
 	}
 	return w, w.populate(ctx)
@@ -91,7 +95,12 @@ func (w *world) populate(ctx context.Context) error {
 		os.WriteFile(passes, []byte("*:*:*:"+history.Role+":unused\n"), 0o600)); err != nil { // the servers ask callers for none
 		return err
 	}
-	for _, text := range []string{fmt.Sprintf(ledgerGroup, database, secret, history.Role, w.hosts["c1"].Network(), w.front, passes), fmt.Sprintf(shopGroup, shop, w.Bin, w.store)} {
+	router, listen := w.hosts[w.scenario.routers()[0]], "0.0.0.0:5432"
+	if router.IPv6 {
+		listen = "[::]:5432"
+	}
+	hba := fmt.Sprintf("host all postgres,%s %s trust", history.Role, router.Network())
+	for _, text := range []string{w.scenario.databaseSpec(secret, hba, listen, passes), fmt.Sprintf(shopGroup, shop, w.Bin, w.store, router.Name)} {
 		if _, err := w.Apply(ctx, text); err != nil && !errors.Is(err, context.DeadlineExceeded) { // a busy machine may need longer
 			return err
 		}
@@ -100,32 +109,10 @@ func (w *world) populate(ctx context.Context) error {
 		return err
 	}
 	return local.Until(ctx, time.Minute, "table", func(ctx context.Context) (bool, error) {
-		err := history.Prepare(ctx, dsn("postgres", w.front), w.hosts[cluster.Operator].Dial)
+		err := history.Prepare(ctx, dsn("postgres", w.fronts[0]), w.hosts[cluster.Operator].Dial)
 		return err == nil, err
 	})
 }
-
-// No write is acknowledged before the standby has it, so a failover loses none.
-// Databases run on the nodes with most slots alone.
-const ledgerGroup = `schema: forestall.group/v1
-id: %s
-kind: database
-driver: postgres
-writer_policy: single
-home: east
-postgres:
-  password_file: %s
-  settings: {max_connections: "100", shared_buffers: 32MB, max_wal_size: 96MB, min_wal_size: 48MB}
-  sync: 1
-  sync_policy: degrade_after 1s
-  hba: ["host all postgres,%s %s trust"]
-probes:
-  - {name: work, type: postgres, interval: 2s, timeout: 1s}
-listen: {address: %q, nodes: [c1], protocol: postgres, hold_for: 5s, hold_max: 1024, pass_file: %s}
-standbys:
-  - {when: {always: true}, environment: west}
-policy: {autonomy: auto, on_failure: {action: move, grace: 2s}, drill_age: 0s, cool_down: 1s, hold_down: 2s}
-`
 
 const shopGroup = `schema: forestall.group/v1
 id: %s
@@ -137,7 +124,7 @@ process:
   command: [%s/shop, serve, --listen, "${address}", --data, "${data}", --source, "${source}"]
 probes:
   - {name: work, type: http, http: {path: /healthz, body: shop ok}}
-listen: {address: %q, nodes: [c1]}
+listen: {address: %q, nodes: [%s]}
 standbys:
   - {when: {always: true}, environment: west}
 policy: {autonomy: auto, on_failure: {action: move, grace: 2s}, drill_age: 0s, cool_down: 1s, hold_down: 2s}

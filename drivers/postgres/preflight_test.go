@@ -239,11 +239,15 @@ func TestPreflightSeesARealServerAndChangesNothing(t *testing.T) {
 		}
 		return blocks, others
 	}
+	var hints []string
+	if s.sql(t, "SHOW data_checksums") == "off" { // initdb's default before PostgreSQL 18
+		hints = []string{"settings.wal_log_hints"}
+	}
 	blocks, others := checks(s.dsn)
 	if d := cmp.Diff([]string{"role"}, blocks); d != "" {
 		t.Error(d)
 	}
-	if d := cmp.Diff([]string{"settings.wal_log_hints"}, others); d != "" {
+	if d := cmp.Diff(hints, others); d != "" {
 		t.Error(d)
 	}
 	// What it prints gives the role all its rights, and may be repeated.
@@ -266,7 +270,7 @@ func TestPreflightSeesARealServerAndChangesNothing(t *testing.T) {
 	if d := cmp.Diff([]string{"settings.restart_after_crash", "role"}, blocks); d != "" {
 		t.Error(d)
 	}
-	if d := cmp.Diff([]string{"settings.wal_log_hints", "unlogged", "prepared", "synchrony"}, others); d != "" {
+	if d := cmp.Diff(append(hints, "unlogged", "prepared", "synchrony"), others); d != "" {
 		t.Error(d)
 	}
 	s.sql(t, "REVOKE CONNECT ON DATABASE shop FROM PUBLIC")
@@ -276,7 +280,7 @@ func TestPreflightSeesARealServerAndChangesNothing(t *testing.T) {
 		t.Errorf("%q %q", blocks, others)
 	}
 	f, err := Survey(t.Context(), s.dsn, "forestall")
-	if err != nil || f.DataDir != s.data || f.DataBytes < forestall.Bytes(1<<20) || f.FreeBytes == 0 || f.Version/10000 != 15 {
+	if err != nil || f.DataDir != s.data || f.DataBytes < forestall.Bytes(1<<20) || f.FreeBytes == 0 || itoa(f.Version) != s.sql(t, "SHOW server_version_num") {
 		t.Errorf("%v %+v", err, f)
 	}
 	s.sql(t, "ROLLBACK PREPARED 'left'")

@@ -55,25 +55,25 @@ func disk(at string, request uintptr, argument uint32) error {
 	return nil
 }
 
-// Hang makes every write to the host's disk wait, until Unhang or the host's end.
+// Hang blocks every write to the host's disk until Unhang is called or the host stops.
 func (h *Host) Hang() error { return disk(h.Path(), freeze, 0) }
 
-// Unhang ends that.
+// Unhang unblocks the writes that Hang blocked.
 func (h *Host) Unhang() error { return disk(h.Path(), thaw, 0) }
 
-// Break makes the host's disk answer with errors, and forget what was not synced.
-// It is whole again after the next Boot.
+// Break makes the host's disk return errors and lose unsynced data. The disk works
+// again after the next Boot.
 func (h *Host) Break() error { return disk(h.Path(), shutdown, noFlush) }
 
 func (h *Host) syncs() string { return h.Home + ".syncs" }
 
-// Slow makes each sync of what runs there take that much longer, from now on.
+// Slow adds a delay of d to every fsync of the programs started with Command.
 func (h *Host) Slow(d time.Duration) error { return faults.SlowSyncs(h.syncs(), d) }
 
 // filler takes the room of a full disk.
 const filler = "filler"
 
-// Fill leaves no room on the host's disk.
+// Fill uses up all free space on the host's disk.
 func (h *Host) Fill() error {
 	f, err := os.Create(h.Path(filler))
 	if err != nil {
@@ -94,5 +94,5 @@ func (h *Host) Fill() error {
 	return nil
 }
 
-// Free gives the room back.
+// Free releases the space that Fill used.
 func (h *Host) Free() error { return os.Remove(h.Path(filler)) }

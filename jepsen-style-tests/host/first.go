@@ -25,9 +25,9 @@ const (
 	keeper   = "host-keep-syncs"
 )
 
-// First does not return where this process is the first of a host, or starts a
-// program there. Each program that boots hosts calls it before anything else: it is
-// itself what they run.
+// First must be called at the start of any program that boots hosts. The program
+// re-executes itself as each host's init process and as a command wrapper; in those
+// cases First does not return.
 func First() {
 	if len(os.Args) > 2 && (os.Args[1] == slowable || os.Args[1] == keeper) {
 		var err error

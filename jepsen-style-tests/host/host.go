@@ -1,8 +1,7 @@
-// Package host makes machines out of one: a Host has processes, a network device
-// and a disk of its own, by the kernel's name spaces, so that each can be lost,
-// frozen, filled or cut off alone. What runs on it ends with its first process, and
-// that ends with whoever booted it, however that ends; mounts and devices go with
-// them. It needs root and Linux, and knows nothing of what runs there.
+// Package host simulates machines with Linux namespaces. Each Host has its own
+// processes, network device and disk, so a test can crash, freeze, fill or isolate it
+// independently. A host's processes, mounts and devices disappear when the program
+// that booted it exits for any reason. The package needs root.
 package host
 
 import (
@@ -26,15 +25,15 @@ import (
 	"github.com/forestall/forestall/test/faults"
 )
 
-// Host is one machine. Its methods are called from one goroutine at a time, but for
-// Address, Start and Dial.
+// Host is one simulated machine. Only Address, Start and Dial are safe for concurrent
+// use.
 type Host struct {
 	Name string
-	Port int         // at the switch, above 0; the address follows from it
-	LAN  *lan.Switch // that it is plugged into
-	IPv6 bool        // its address is of that kind
-	Home string      // absolute; the root of its own disk
-	Size int64       // of that disk, in bytes; 0: none, and Home is a folder like any other
+	Port int         // switch port, greater than 0; it determines the IP address
+	LAN  *lan.Switch // the switch that the host is connected to
+	IPv6 bool        // use an IPv6 address instead of IPv4
+	Home string      // absolute path at which the host's disk is mounted
+	Size int64       // disk size in bytes; with 0, Home is an ordinary directory
 
 	first *exec.Cmd
 	ends  io.Closer // once closed, the first process ends
@@ -43,7 +42,7 @@ type Host struct {
 	cgroup, fed string // where it is while starved, and before and after; cgroup is empty else
 }
 
-// Address is that of its network device.
+// Address returns the host's IP address.
 func (h *Host) Address() string {
 	if h.IPv6 {
 		return fmt.Sprintf("fd77::%x", h.Port)
@@ -51,7 +50,7 @@ func (h *Host) Address() string {
 	return fmt.Sprintf("10.77.0.%d", h.Port)
 }
 
-// Network holds the addresses of all hosts of its kind.
+// Network returns the host's subnet in CIDR notation.
 func (h *Host) Network() string {
 	if h.IPv6 {
 		return "fd77::/64"
@@ -59,7 +58,8 @@ func (h *Host) Network() string {
 	return "10.77.0.0/24"
 }
 
-// Boot starts it, with its disk as it was left. The caller ends it with Scrap.
+// Boot starts the host. Its disk keeps its content across boots. The caller must call
+// Scrap.
 func (h *Host) Boot() (err error) {
 	if err := os.MkdirAll(h.Home, 0o711); err != nil {
 		return err
@@ -91,7 +91,7 @@ func (h *Host) Boot() (err error) {
 		return fmt.Errorf("boot %s: %w", h.Name, err)
 	}
 	if line, err := bufio.NewReader(says).ReadString('\n'); err != nil || line != ready {
-		return fmt.Errorf("boot %s: it says %q: %w", h.Name, line, errors.Join(err, h.Crash()))
+		return fmt.Errorf("boot %s: unexpected output %q: %w", h.Name, line, errors.Join(err, h.Crash()))
 	}
 	return h.plug()
 }
@@ -170,9 +170,9 @@ func (h *Host) proc(name ...string) string {
 	return filepath.Join(append([]string{"/proc", strconv.Itoa(h.first.Process.Pid)}, name...)...)
 }
 
-// Start runs f, which starts a process, so that this is on the host. Whoever starts
-// one waits for it all the time: the host does not end before its last process is
-// buried.
+// Start calls f in the host's namespaces, so that a process which f starts runs on the
+// host. The caller must wait for that process, because the host cannot stop until it
+// is reaped.
 func (h *Host) Start(f func() error) error {
 	return h.inside([]string{"net", "ipc", "uts", "pid", "mnt"}, f) // the last changes what /proc is
 }
@@ -186,17 +186,18 @@ func (h *Host) Dial(ctx context.Context, network, address string) (c net.Conn, e
 	return c, err
 }
 
-// Command is how a program is started there, so that Slow works for it.
+// Command wraps a command line so that Slow affects the program.
 func (h *Host) Command(args []string) []string {
 	return append([]string{"/proc/self/exe", slowable, h.syncs()}, args...)
 }
 
-// Path is where a file of its disk is seen from outside, while it runs.
+// Path returns the path by which a file on a running host's disk is reached from
+// outside the host.
 func (h *Host) Path(name ...string) string {
 	return h.proc(append([]string{"root", h.Home}, name...)...)
 }
 
-// Processes are all that run on it, but for the first.
+// Processes returns the host's processes, except its init process.
 func (h *Host) Processes() (faults.Processes, error) {
 	space, err := os.Readlink(h.proc("ns", "pid"))
 	if err != nil {
@@ -224,16 +225,16 @@ func (h *Host) Processes() (faults.Processes, error) {
 	return all, nil
 }
 
-// Up reports whether it runs.
+// Up reports whether the host is running.
 func (h *Host) Up() bool { return h.first != nil }
 
-// Reboot ends it, if it runs, and starts it again.
+// Reboot crashes the host if it is running, and boots it again.
 func (h *Host) Reboot() error { return errors.Join(h.Crash(), h.Boot()) }
 
-// LosePower ends it, and what nobody synced to its disk is lost.
+// LosePower crashes the host and discards unsynced writes to its disk.
 func (h *Host) LosePower() error { return errors.Join(h.Break(), h.Crash()) }
 
-// Pause stops all its processes, as a hypervisor does.
+// Pause suspends all of the host's processes, as when a virtual machine is paused.
 func (h *Host) Pause() error {
 	for range 3 { // what was forked meanwhile
 		all, err := h.Processes()
@@ -247,7 +248,7 @@ func (h *Host) Pause() error {
 	return nil
 }
 
-// Resume lets them go on.
+// Resume continues the processes that Pause suspended.
 func (h *Host) Resume() error {
 	all, err := h.Processes()
 	if err != nil {
@@ -256,7 +257,7 @@ func (h *Host) Resume() error {
 	return all.Signal(syscall.SIGCONT)
 }
 
-// Scrap ends it for good, and its disk with it.
+// Scrap stops the host and deletes its disk.
 func (h *Host) Scrap() error {
 	err := h.Crash()
 	if h.Size > 0 {
@@ -267,7 +268,7 @@ func (h *Host) Scrap() error {
 	return err
 }
 
-// Crash ends the host and all that runs there at once. It may be called again.
+// Crash kills all of the host's processes at once. It is idempotent.
 func (h *Host) Crash() error {
 	if h.first == nil {
 		return nil

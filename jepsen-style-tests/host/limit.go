@@ -17,7 +17,7 @@ var (
 	megabyte = []limit{{"/sys/fs/cgroup/memory", "memory", "memory.limit_in_bytes", "1048576"}, {"/sys/fs/cgroup", "", "memory.max", "1048576"}}
 )
 
-// Starve leaves the host 1 % of a core, until Feed.
+// Starve limits the host to 1 % of a CPU core until Feed is called.
 func (h *Host) Starve() error {
 	if err := h.confine(percent); err != nil {
 		return err
@@ -25,8 +25,8 @@ func (h *Host) Starve() error {
 	return h.move(h.cgroup)
 }
 
-// Squeeze leaves one of its processes 1 MB of memory beyond what it has, until Feed:
-// the kernel kills it when it needs more.
+// Squeeze limits a process to 1 MB of additional memory until Feed is called. The
+// kernel kills the process if it needs more.
 func (h *Host) Squeeze(pid int) error {
 	if err := h.confine(megabyte); err != nil {
 		return err
@@ -53,7 +53,7 @@ func (h *Host) confine(to []limit) error {
 	return fmt.Errorf("the kernel has no cgroup with %s or %s", to[0].file, to[1].file)
 }
 
-// Feed ends that.
+// Feed removes the limit set by Starve or Squeeze.
 func (h *Host) Feed() error {
 	if h.cgroup == "" {
 		return nil

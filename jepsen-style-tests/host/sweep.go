@@ -10,11 +10,11 @@ import (
 	"syscall"
 )
 
-// Mark begins the names of all that outlives a program that is killed: folders in
-// the temporary one, which it locks while it needs them, disks and cgroups.
+// Mark is the name prefix of everything that can outlive a killed run: temporary
+// directories (locked while in use), disk images and cgroups.
 const Mark = "forestall-jepsen-"
 
-// Sweep removes what such programs left.
+// Sweep removes the directories, disk images and cgroups that killed runs left behind.
 func Sweep() (err error) {
 	left, _ := filepath.Glob(filepath.Join(os.TempDir(), Mark+"*"))
 	for _, dir := range left {
@@ -45,4 +45,24 @@ func Sweep() (err error) {
 		}
 	}
 	return err
+}
+
+// Workplace creates a locked temporary directory for hosts. It first removes what
+// killed runs left behind.
+func Workplace() (dir string, remove func() error, err error) {
+	if err := Sweep(); err != nil {
+		return "", nil, err
+	}
+	dir, err = os.MkdirTemp("", Mark)
+	if err != nil {
+		return "", nil, err
+	}
+	lock, err := os.Open(dir)
+	if err != nil {
+		return "", nil, err
+	}
+	if err := errors.Join(syscall.Flock(int(lock.Fd()), syscall.LOCK_EX), os.Chmod(dir, 0o711)); err != nil { // PostgreSQL's user passes through
+		return "", nil, err
+	}
+	return dir, func() error { return errors.Join(os.RemoveAll(dir), lock.Close()) }, nil
 }

@@ -1,7 +1,7 @@
-// Package lan is an Ethernet in user space: a switch whose ports are TAP devices,
-// and which delays, loses, doubles, reorders, damages, slows or cuts what passes
-// from one port to another, each direction by itself and by a seed. It needs no
-// module of the kernel but tun, and knows nothing above a frame's addresses.
+// Package lan implements an Ethernet switch in user space, with TAP devices as ports.
+// It can delay, drop, duplicate, reorder, corrupt or throttle frames for each pair of
+// ports and each direction, driven by a seed. It needs only the tun kernel module and
+// reads only the frames' addresses.
 package lan
 
 import (
@@ -11,17 +11,17 @@ import (
 	"time"
 )
 
-// Link is what befalls frames on their way from one port to another. The zero
-// value passes them on at once.
+// Link describes the faults applied to frames from one port to another. The zero value
+// forwards them immediately.
 type Link struct {
 	Cut    bool
 	Delay  time.Duration
-	Jitter time.Duration // each frame takes up to this much longer, and none overtakes another
-	// Shares of the frames, each in [0, 1].
+	Jitter time.Duration // maximum random extra delay; it does not reorder frames
+	// The following fields are probabilities per frame, in [0, 1].
 	Loss      float64
 	Duplicate float64
-	Reorder   float64 // these overtake those that are delayed
-	Corrupt   float64 // one bit is turned over
+	Reorder   float64 // the frame skips the delay
+	Corrupt   float64 // one bit is flipped
 	Rate      int     // bytes per second; 0: no limit
 }
 

@@ -16,14 +16,14 @@ import (
 // header is an Ethernet header: two addresses and a type.
 const header = 14
 
-// Ports is how many a switch has.
+// Ports is the number of ports on a switch.
 const Ports = 32
 
-// HardwareAddress is what the device at a port must have, for frames to find it.
+// HardwareAddress returns the MAC address that the device on a port must use.
 func HardwareAddress(port int) string { return fmt.Sprintf("02:00:00:00:00:%02x", port) }
 
-// Device makes the TAP device of that name in the network namespace of the calling
-// thread. Its frames are read and written as they are; it is gone once closed.
+// Device creates a TAP device in the calling thread's network namespace. The file
+// reads and writes raw frames. Closing it removes the device.
 func Device(name string) (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -51,8 +51,8 @@ type Switch struct {
 	ports [Ports]io.ReadWriteCloser
 }
 
-// New makes a switch that does the same to the same frames for the same seed.
-// The caller closes it.
+// New returns a switch whose random faults are determined by seed. The caller must
+// close it.
 func New(seed uint64) *Switch {
 	s := &Switch{late: make(chan late, 1024), done: make(chan struct{})}
 	for from := range s.lanes {
@@ -64,7 +64,7 @@ func New(seed uint64) *Switch {
 	return s
 }
 
-// Plug connects a device, instead of the one that was there.
+// Plug connects a device to a port, replacing any previous one.
 func (s *Switch) Plug(port int, device io.ReadWriteCloser) {
 	s.Unplug(port)
 	s.mu.Lock()
@@ -83,10 +83,10 @@ func (s *Switch) Unplug(port int) {
 	}
 }
 
-// Set decides what befalls frames between two ports, in one direction, from now on.
+// Set sets the faults for frames from one port to another.
 func (s *Switch) Set(from, to int, link Link) { s.lanes[from][to].set(link) }
 
-// Close unplugs all.
+// Close unplugs every device and stops the switch.
 func (s *Switch) Close() {
 	for port := range s.ports {
 		s.Unplug(port)

@@ -26,7 +26,7 @@ type Recorder struct {
 // NewRecorder begins a history now.
 func NewRecorder() *Recorder { return &Recorder{began: time.Now()} }
 
-// History is all that was answered so far, in that order.
+// History returns the operations that have completed, in order of completion.
 func (r *Recorder) History() []Operation {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -47,21 +47,22 @@ func (r *Recorder) add(o Operation) {
 	r.all = append(r.all, o)
 }
 
-// Client asks one thing after the other. Its records are environments that nothing
-// runs in: the smallest record with a revision.
+// Client issues one operation at a time. It uses empty environments as registers,
+// because they are the smallest records with a revision.
 type Client struct {
 	ID      int
 	API     forestallpb.ControlPlaneClient
-	Server  string // that API leads to, for the history
+	Server  string // name of the server behind API, for the history
 	Records []string
-	Read    string        // consistency of its reads; linearizable, unless a test wants to see it fail
-	Timeout time.Duration // of each operation
-	Every   time.Duration // at most one in this time
-	Dice    *rand.Rand    // its own
+	Read    string        // read consistency: linearizable, except in the control round
+	Timeout time.Duration // timeout of each operation
+	Every   time.Duration // minimum interval between operations
+	Dice    *rand.Rand    // must not be shared with another client
 	To      *Recorder
 }
 
-// Run asks until ctx ends; the last operation has its outcome then.
+// Run issues operations until ctx is done, and returns when the last one has
+// completed.
 func (c *Client) Run(ctx context.Context) {
 	tick := time.NewTicker(c.Every)
 	defer tick.Stop()

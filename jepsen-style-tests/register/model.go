@@ -1,7 +1,6 @@
-// Package register has clients that read, write and compare-and-set records of the
-// control plane all at once, and judges whether the answers they got could have been
-// given by one record that does one thing at a time (linearizability). It knows the
-// API and nothing of what is done to the servers meanwhile.
+// Package register checks that the control plane is linearizable. Its clients
+// concurrently read, write and compare-and-set records through the API, and Check
+// verifies the resulting history.
 package register
 
 import (
@@ -13,7 +12,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// Kind is what a client asks for.
+// Kind is the type of an operation.
 type Kind string
 
 // The kinds.
@@ -23,31 +22,31 @@ const (
 	Set Kind = "set if" // the record is still at the revision that was read
 )
 
-// Outcome is what a client knows of what it asked for.
+// Outcome is the result of an operation as the client saw it.
 type Outcome string
 
 // The outcomes.
 const (
 	OK       Outcome = "ok"
 	Conflict Outcome = "conflict" // the record was at another revision
-	Fail     Outcome = "fail"     // certainly not done
-	Unknown  Outcome = "unknown"  // may be done, now or later
+	Fail     Outcome = "fail"     // definitely not applied
+	Unknown  Outcome = "unknown"  // may have been applied, or may be applied later
 )
 
-// Operation is one question and its answer. Times are since the clients began, on
-// one monotonic clock.
+// Operation is one request and its response. Times are measured from the start of the
+// history on one monotonic clock.
 type Operation struct {
 	Client   int           `json:"client"`
 	Record   string        `json:"record"`
 	Kind     Kind          `json:"kind"`
-	If       uint64        `json:"if,omitempty"`       // revision that Set asks for
-	Value    int64         `json:"value,omitempty"`    // written or read; no two writes have the same
-	Revision uint64        `json:"revision,omitempty"` // of what was read or written; 0 after a write: not told
+	If       uint64        `json:"if,omitempty"`       // the revision that Set expects
+	Value    int64         `json:"value,omitempty"`    // the value written or read; unique for each write
+	Revision uint64        `json:"revision,omitempty"` // the revision read or written; 0 if a write did not return one
 	Called   time.Duration `json:"called_ns"`
 	Returned time.Duration `json:"returned_ns"`
 	Outcome  Outcome       `json:"outcome"`
 	Error    string        `json:"error,omitempty"`
-	Server   string        `json:"server,omitempty"` // that was asked; empty: any
+	Server   string        `json:"server,omitempty"` // the server that was called; empty means any
 }
 
 // state is a record. Where a write may have been done and nobody was told its
@@ -89,21 +88,21 @@ func (s state) step(o Operation) []state {
 	return nil
 }
 
-// Verdict is what a history proves.
+// Verdict is the result of checking a history.
 type Verdict struct {
 	Operations int `json:"operations"`
 	Failed     int `json:"failed"`
 	Unknown    int `json:"unknown"`
-	// Illegal are the records whose answers no single record could have given.
+	// Illegal lists the records whose history is not linearizable.
 	Illegal []string `json:"illegal,omitempty"`
-	// Undecided are those whose histories were too tangled to judge in time.
+	// Undecided lists the records whose check timed out.
 	Undecided []string `json:"undecided,omitempty"`
-	// Picture makes a page that shows the first illegal record and how far its answers
-	// make sense; nil where there is none.
+	// Picture writes an HTML visualization of the first illegal record's history. It is
+	// nil if there is none.
 	Picture func(path string) error `json:"-"`
 }
 
-// Check judges a history, each record by itself, for as long as limit each.
+// Check checks the history of each record separately, for at most limit per record.
 func Check(history []Operation, limit time.Duration) (v Verdict) {
 	records := map[string][]porcupine.Operation{}
 	var names []string

@@ -1,0 +1,67 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+)
+
+// scenario is the topology and database spec of one cluster.
+type scenario struct {
+	twoHosts      bool // the two database hosts are the only agents, and run the routers
+	noProbes      bool
+	defaultPolicy bool // the policy sets only autonomy: auto
+}
+
+// scenarioOf derives a scenario from a seed. Any eight consecutive seeds cover every
+// combination. Seed 1, which CI uses, is the installation of the install guide.
+func scenarioOf(seed uint64) scenario {
+	return scenario{twoHosts: seed&1 != 0, noProbes: seed&2 == 0, defaultPolicy: seed&4 == 0}
+}
+
+func (s scenario) String() string {
+	return fmt.Sprintf("two hosts: %t, no probes: %t, default policy: %t", s.twoHosts, s.noProbes, s.defaultPolicy)
+}
+
+// environments returns the hosts of each environment. The first is a server, so losing
+// an environment loses one server. The others are agents.
+func (s scenario) environments() map[string][]string {
+	if s.twoHosts {
+		return map[string][]string{"east": {"s1", "e1"}, "west": {"s2", "w1"}, "callers": {"s3"}}
+	}
+	return map[string][]string{"east": {"s1", "e1", "e2"}, "west": {"s2", "w1", "w2"}, "callers": {"s3", "c1"}}
+}
+
+// routers returns the nodes through which clients connect.
+func (s scenario) routers() []string {
+	if s.twoHosts {
+		return []string{"w1", "e1"}
+	}
+	return []string{"c1"}
+}
+
+// databaseSpec returns the database's group spec. Commits are synchronous, so that no
+// failover may lose one.
+func (s scenario) databaseSpec(secret, hba, listen, passFile string) string {
+	spec := fmt.Sprintf(`schema: forestall.group/v1
+id: %s
+kind: database
+driver: postgres
+home: east
+postgres:
+  password_file: %s
+  settings: {max_connections: "100", shared_buffers: 32MB, max_wal_size: 96MB, min_wal_size: 48MB}
+  sync: 1
+  sync_policy: degrade_after 1s
+  hba: [%q]
+listen: {address: %q, nodes: [%s], protocol: postgres, hold_for: 5s, hold_max: 1024, pass_file: %s}
+standbys:
+  - {when: {always: true}, environment: west}
+`, database, secret, hba, listen, strings.Join(s.routers(), ", "), passFile)
+	if !s.noProbes {
+		spec += "probes: [{name: work, type: postgres, interval: 2s, timeout: 1s}]\n"
+	}
+	if s.defaultPolicy {
+		return spec + "policy: {autonomy: auto}\n"
+	}
+	return spec + "policy: {autonomy: auto, on_failure: {action: move, grace: 2s}, drill_age: 0s, cool_down: 1s, hold_down: 2s}\n"
+}
