@@ -47,7 +47,7 @@ var driverTable = []driverEntry{
 		new: func(cfg agent.Config, log *slog.Logger) drivers.Driver {
 			return process.New(process.Config{
 				Helper: []string{"/proc/self/exe", "exec-with-limits"}, // the running binary, even after an upgrade
-				Cgroup: cfg.Cgroup, Check: http.Check, Log: log,
+				Cgroup: cfg.Cgroup, Check: http.Check, Probes: allProbes(), Log: log,
 			})
 		},
 		owns: process.Owns,

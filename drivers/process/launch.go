@@ -52,6 +52,7 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 			r.OwnData = true
 		}
 		r.Launched = launchConfigOf(ref, r.Port)
+		r.LogStart = logSizes(owned.PlaceOf(ref.Dir))
 		r.Launch, r.PID, r.Start, r.Boot, r.SyncedAt = rand.Text(), 0, 0, "", time.Time{}
 		return nil
 	}
@@ -95,6 +96,13 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 			return err
 		}
 	}
+	account, err := accountOf(spec.OSUser)
+	if err == nil {
+		err = grantData(account, p)
+	}
+	if err != nil {
+		return fmt.Errorf("process.os_user: %w", err)
+	}
 	limits := spec.Limits
 	attr := &syscall.SysProcAttr{Setsid: true}
 	if cg != "" {
@@ -108,12 +116,12 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 			limits.Memory = 0
 		}
 	}
-	stdout, err := p.OpenLog("stdout")
+	stdout, err := openLog(p, "stdout", account)
 	if err != nil {
 		return err
 	}
 	defer stdout.Close() //nolint:errcheck // the child has its own
-	stderr, err := p.OpenLog("stderr")
+	stderr, err := openLog(p, "stderr", account)
 	if err != nil {
 		return err
 	}
@@ -124,7 +132,7 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 	}
 	defer told.Close() //nolint:errcheck // only read
 	helper := slices.Concat(d.cfg.Helper, []string{
-		"-dir", ref.Dir, "-launch", r.Launch,
+		"-dir", ref.Dir, "-launch", r.Launch, "-user", spec.OSUser,
 		"-memory", strconv.FormatInt(int64(limits.Memory), 10), "-files", strconv.Itoa(limits.OpenFiles), "--",
 	}, args)
 	cmd := exec.Command(helper[0], helper[1:]...) // not CommandContext: it outlives ctx and us
@@ -168,7 +176,7 @@ func ExecWithLimits(args []string) error {
 func execWithLimits(args []string) error {
 	f := flag.NewFlagSet("exec-with-limits", flag.ContinueOnError)
 	f.SetOutput(io.Discard)
-	dir, word := f.String("dir", "", ""), f.String("launch", "", "")
+	dir, word, user := f.String("dir", "", ""), f.String("launch", "", ""), f.String("user", "", "")
 	memory, files := f.Uint64("memory", 0, ""), f.Uint64("files", 0, "")
 	if err := f.Parse(args); err != nil {
 		return err
@@ -179,24 +187,33 @@ func execWithLimits(args []string) error {
 	if err := claim(*dir, *word); err != nil {
 		return err
 	}
-	// RLIMIT_DATA binds private writable memory, which is what a heap is made of
-	// (Linux 4.7; RLIMIT_AS would also count what is only reserved, 0.1 to 1 GiB
-	// in a Go program). Open files last: the files above are closed by now.
-	for _, l := range []struct {
-		what int
-		max  uint64
-	}{{unix.RLIMIT_DATA, *memory}, {unix.RLIMIT_NOFILE, *files}} {
-		if l.max == 0 {
-			continue
-		}
-		if err := syscall.Setrlimit(l.what, &syscall.Rlimit{Cur: l.max, Max: l.max}); err != nil {
-			return fmt.Errorf("set limit %d to %d: %w", l.what, l.max, err)
-		}
+	if err := setTag(tagOf(*dir)); err != nil {
+		return fmt.Errorf("tag the process: %w", err)
+	}
+	// Raising this limit may require root, so it comes before the change of user.
+	if err := setLimit(unix.RLIMIT_NOFILE, *files); err != nil {
+		return fmt.Errorf("set process.limits.open_files to %d: %w", *files, err)
+	}
+	if err := become(*user); err != nil {
+		return fmt.Errorf("switch to process.os_user %s: %w", *user, err)
+	}
+	// RLIMIT_DATA counts private writable memory. RLIMIT_AS would also count
+	// reserved address space, which is up to 1 GiB in a Go program.
+	if err := setLimit(unix.RLIMIT_DATA, *memory); err != nil {
+		return fmt.Errorf("set process.limits.memory to %d: %w", *memory, err)
 	}
 	if err := syscall.Exec(f.Arg(0), f.Args(), os.Environ()); err != nil {
-		return fmt.Errorf("execute: %w", err)
+		return fmt.Errorf("execute as user ID %d: %w", os.Getuid(), err)
 	}
 	return nil
+}
+
+// setLimit sets a resource limit of the calling process, unless value is 0.
+func setLimit(resource int, value uint64) error {
+	if value == 0 {
+		return nil
+	}
+	return syscall.Setrlimit(resource, &syscall.Rlimit{Cur: value, Max: value})
 }
 
 // claim turns the permission into a record of this process, or refuses.
@@ -280,9 +297,18 @@ var inherited = []string{"PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR
 // environment is the whole environment of ref's process.
 func environment(ref drivers.Ref, vars forestall.Variables) ([]string, error) {
 	spec := ref.Spec.Process
+	login, err := loginEnvironment(spec.OSUser)
+	if err != nil {
+		return nil, fmt.Errorf("process.os_user: %w", err)
+	}
 	var env []string
+	for k, v := range login {
+		if _, set := spec.Env[k]; !set {
+			env = append(env, k+"="+v)
+		}
+	}
 	for _, k := range inherited {
-		if v, ok := os.LookupEnv(k); ok && spec.Env[k] == "" {
+		if v, ok := os.LookupEnv(k); ok && spec.Env[k] == "" && login[k] == "" {
 			env = append(env, k+"="+v)
 		}
 	}

@@ -18,12 +18,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/probes"
 )
 
 // Config is what the driver needs.
@@ -38,12 +40,16 @@ type Config struct {
 	// answered (probes/http.Check).
 	Check func(ctx context.Context, address string, c forestall.HTTPCheck) (string, error)
 	Log   *slog.Logger
+	// Probes holds the implementation of each probe type, for readiness and drills.
+	// Without one, a plain HTTP probe uses Check and any other is inconclusive.
+	Probes map[string]probes.Probe
 }
 
 // Driver implements drivers.Driver.
 type Driver struct {
-	cfg   Config
-	watch owned.Watch
+	cfg       Config
+	watch     owned.Watch
+	probeRuns sync.Map // resource directory to *probeRun
 }
 
 // New makes the driver.
@@ -96,6 +102,9 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 			faults.Add("process.env."+k, "", "use a name without '=' that does not begin with FORESTALL_")
 		}
 	}
+	if _, err := accountOf(p.OSUser); err != nil {
+		faults.Add("process.os_user", p.OSUser, "use a user that exists on this node, and run the agent as root or as that user (%v)", err)
+	}
 	if p.Port < 0 || p.Port > 65535 {
 		faults.Add("process.port", fmt.Sprint(p.Port), "use a port in [1, 65535], or 0 to have one chosen")
 	}
@@ -141,6 +150,12 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		return drivers.Result{Address: r.Address(ref.Host), Message: "frozen"}, ref.Wrap("provision", err)
 	}
 	r, said, err := d.up(ctx, ref)
+	if err == nil {
+		err = d.staysUp(ctx, ref, r)
+	}
+	if err == nil && ref.Tier == forestall.Warm { // it cannot be probed once it is frozen
+		_, err = d.awaitProbes(ctx, ref, r, readinessProbes(ref, r))
+	}
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("provision", err)
 	}
@@ -166,7 +181,7 @@ func (d *Driver) up(ctx context.Context, ref drivers.Ref) (record, string, error
 			return r, "", err
 		}
 	}
-	said, err := d.ready(ctx, ref, r)
+	said, err := d.await(ctx, ref, r, func() (string, error) { return d.ask(ctx, ref, r) })
 	if err != nil && ctx.Err() == nil && ref.Spec.Process.Port == 0 {
 		// It ended before it was ever ready: perhaps because of the port we chose.
 		change(ctx, ref, func(r *record) error { r.Port = 0; return nil }) //nolint:errcheck // only a better chance for the next try
@@ -174,29 +189,42 @@ func (d *Driver) up(ctx context.Context, ref drivers.Ref) (record, string, error
 	return r, fmt.Sprintf("pid %d ready after %v: %s", r.PID, time.Since(began).Round(time.Millisecond), said), err
 }
 
-// ready waits until the readiness request passes; it ends early when the
-// process does, with what it last said.
-func (d *Driver) ready(ctx context.Context, ref drivers.Ref, r record) (string, error) {
+// await repeats check until it passes, the main process exits or ctx ends.
+func (d *Driver) await(ctx context.Context, ref drivers.Ref, r record, check func() (string, error)) (string, error) {
 	began, why := time.Now(), ""
 	for wait := 5 * time.Millisecond; ; wait = min(2*wait, 250*time.Millisecond) {
-		said, err := d.ask(ctx, ref, r)
-		if err == nil {
+		said, err := check()
+		switch {
+		case !r.alive():
+			return "", d.failedStart(ctx, ref, r)
+		case err == nil:
 			return said, nil
-		}
-		if ctx.Err() == nil {
+		case ctx.Err() == nil:
 			why = err.Error()
 		}
-		if !r.alive() {
-			d.watch.Reap(ref.Resource, r.first())
-			return "", fmt.Errorf("the process ended before it was ready%s; its last words: %s", d.exit(ref.Resource), lastWords(ref))
-		}
 		ref.Report(50, fmt.Sprintf("not ready for %v: %s", time.Since(began).Round(time.Second), why))
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-			return "", fmt.Errorf("not ready after %v (%s): %w", time.Since(began).Round(time.Millisecond), why, ctx.Err())
+		if err := owned.Sleep(ctx, wait); err != nil {
+			return "", fmt.Errorf("not ready after %v (%s; %s): %w", time.Since(began).Round(time.Millisecond), why, lastOutput(ref, r), err)
 		}
 	}
+}
+
+// staysUp watches a ready process briefly: a daemon opens its port before its
+// parent exits.
+func (d *Driver) staysUp(ctx context.Context, ref drivers.Ref, r record) error {
+	brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+	if r.first().Ended(brief) == nil {
+		return d.failedStart(ctx, ref, r)
+	}
+	return ctx.Err()
+}
+
+// failedStart kills what the exited main process left behind and explains the exit.
+func (d *Driver) failedStart(ctx context.Context, ref drivers.Ref, r record) error {
+	d.watch.Reap(ref.Resource, r.first())
+	err := d.target(ref).stop(ctx, 0)
+	return errors.Join(fmt.Errorf("the process exited during startup%s", d.postMortem(ref, r)), err)
 }
 
 // ask makes the readiness request once; without one, a port that accepts is
@@ -238,6 +266,11 @@ func (d *Driver) serve(ctx context.Context, ref drivers.Ref, verb string, should
 			said += "; serves: " + s
 		}
 		r, err = change(ctx, ref, func(r *record) error { r.Serving = true; return nil })
+	}
+	if err == nil && ref.Restarting { // an error makes the agent restore the previous configuration
+		ctx, cancel := context.WithTimeout(ctx, probePatience)
+		defer cancel()
+		_, err = d.awaitProbes(ctx, ref, r, readinessProbes(ref, r))
 	}
 	return drivers.Result{Address: r.Address(ref.Host), Message: said}, ref.Wrap(verb, err)
 }
@@ -314,6 +347,11 @@ func aside(ref drivers.Ref) drivers.Ref {
 }
 
 func (d *Driver) rehearse(ctx context.Context, ref, aside drivers.Ref, own record) (string, error) {
+	if ref.Spec.Process.OSUser != "" { // the copy is below this directory
+		if err := os.Chmod(ref.Dir, 0o711); err != nil {
+			return "", err
+		}
+	}
 	switch data := owned.PlaceOf(ref.Dir).Data(); {
 	case ref.Source != "":
 	case own.alive() && own.SyncedAt.IsZero():
@@ -330,16 +368,11 @@ func (d *Driver) rehearse(ctx context.Context, ref, aside drivers.Ref, own recor
 	if err != nil {
 		return "", err
 	}
-	for _, p := range ref.Spec.Probes {
-		if p.HTTP != nil {
-			proof, err := d.cfg.Check(ctx, r.Address(ref.Host), *p.HTTP)
-			if err != nil {
-				return "", fmt.Errorf("probe %s: %w", p.Name, err)
-			}
-			return fmt.Sprintf("copy %s; probe %s: %s", said, p.Name, proof), nil
-		}
+	report, err := d.drillProbes(ctx, aside, r)
+	if err != nil {
+		return "", err
 	}
-	return fmt.Sprintf("copy %s; the group has no http probe that could prove work", said), nil
+	return "copy " + said + report, nil
 }
 
 // Deprovision implements drivers.Driver. A directory without our record, or
@@ -372,6 +405,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
 			return err
 		}
 	}
+	d.probeRuns.Delete(ref.Dir)
 	removeGroup(d.group(ref.Resource))
 	return book.Remove(p, paths...)
 }
@@ -392,13 +426,18 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	o.PIDs, o.Running = len(pids), "yes"
 	switch {
 	case len(pids) == 0:
-		o.Running, o.ReadyWhy = "no", "not running"+d.exit(ref.Resource)
+		o.Running, o.ReadyWhy = "no", "not running"+d.postMortem(ref, r)
 	case !r.alive():
-		o.ReadyWhy = fmt.Sprintf("its first process is gone%s; %d of its set are left", d.exit(ref.Resource), len(pids))
+		o.ReadyWhy = fmt.Sprintf("the main process has exited and left %d running%s", len(pids), d.postMortem(ref, r))
 	case !r.SyncedAt.IsZero():
 		o.Ready, o.ReadyWhy = true, "frozen; was ready at "+r.SyncedAt.Format(time.RFC3339)
 	default:
 		said, err := d.ask(ctx, ref, r)
+		if err == nil {
+			var report string
+			report, err = d.probesPassed(ctx, ref, r)
+			said += report
+		}
 		if o.Ready, o.ReadyWhy = err == nil, said; err != nil {
 			o.ReadyWhy = err.Error()
 		}
@@ -449,19 +488,4 @@ func (d *Driver) exit(id forestall.ResourceID) string {
 		return " (" + how + ")"
 	}
 	return ""
-}
-
-// lastWords gives the end of what ref's process said, for people.
-func lastWords(ref drivers.Ref) string {
-	lines := owned.PlaceOf(ref.Dir).LastLines()
-	if len(lines) == 0 {
-		return "none"
-	}
-	last := lines[len(lines)-1]
-	for _, l := range lines { // of a stack trace, the line that names the cause
-		if strings.HasPrefix(l, "fatal error:") || strings.HasPrefix(l, "panic:") {
-			last = l
-		}
-	}
-	return last[:min(len(last), 200)]
 }

@@ -382,7 +382,7 @@ func TestAFenceKillsTheWholeSetOrphansToo(t *testing.T) {
 	}
 	s, _ := procset.Look(r.PID)
 	kill(t, s) // now the other two are orphans
-	if o, err := d.Monitor(t.Context(), ref); err != nil || o.Running != "yes" || o.Ready || !strings.Contains(o.ReadyWhy, "first process is gone") {
+	if o, err := d.Monitor(t.Context(), ref); err != nil || o.Running != "yes" || o.Ready || !strings.Contains(o.ReadyWhy, "main process has exited") {
 		t.Errorf("%+v %v", o, err)
 	}
 	res, err := d.Fence(t.Context(), ref)

@@ -37,6 +37,8 @@ type record struct {
 	SyncedAt time.Time `json:"synced_at,omitzero"`
 	// Launched is what the process was started with. Earlier releases did not record it.
 	Launched *launchConfig `json:"launched,omitempty"`
+	// LogStart holds the sizes of stdout and stderr before the last start.
+	LogStart [2]int64 `json:"log_start,omitzero"`
 }
 
 // lock takes dir's lock for one short change of the record. The kernel frees it

@@ -49,6 +49,9 @@ func launchConfigOf(ref drivers.Ref, port int) *launchConfig {
 			c.Files[path] = inputFile{field, info.Size(), info.ModTime().UnixNano()}
 		}
 	}
+	if spec.OSUser != "" {
+		set("process.os_user", spec.OSUser)
+	}
 	set("process.limits.memory", spec.Limits.Memory)
 	set("process.limits.disk", spec.Limits.Disk)
 	set("process.limits.open_files", spec.Limits.OpenFiles)
@@ -79,6 +82,7 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	}
 	was, now := r.Launched, launchConfigOf(ref, r.Port)
 	if was == nil { // an earlier release started it, so the current spec is the best guess
+		delete(now.Values, "process.os_user") // that release had no such field
 		ref.Epoch, ref.Task = r.Epoch, r.Task
 		_, err := change(ctx, ref, func(r *record) error { r.Launched = now; return nil })
 		return nil, ref.Wrap("reload", err)

@@ -33,14 +33,11 @@ func (r record) alive() bool {
 	return r.first().Alive()
 }
 
-// members finds the whole process set of r: what bears the resource's marker,
-// what is in its control group, and the recorded process with its session. The
-// number of a session that died out while nobody looked may be a stranger's now,
-// so once the recorded process is gone a member of the session is ours only if
-// it has something of the resource's directory open (docs/adr/0023). It reads
-// every process of the host (about 15 us each). What drops its environment and
-// leaves the session, or outlives the first process with nothing of ours open,
-// and is in no control group, is not found: Describe names what is missing then.
+// members returns the processes of an instance: those in its cgroup, those with
+// its tag or environment marker, and those in the main process's session. A
+// session ID can be reused, so after the main process has exited, a member of the
+// session counts only if it has a file in the resource directory open. It scans
+// every process of the host (about 15 us each).
 func (r record) members(resourceDir, cgroup string) ([]procset.Proc, error) {
 	inGroup := cgroupMembers(cgroup)
 	known := r.PID != 0 && r.Boot == boot()
@@ -49,9 +46,10 @@ func (r record) members(resourceDir, cgroup string) ([]procset.Proc, error) {
 		known = false // the number was used again, so the old session is extinct
 	}
 	mark, below := owned.PlaceOf(resourceDir).Marker(), procset.Resolved(resourceDir)+"/"
+	tag := tagOf(resourceDir)
 	return procset.Find(func(p procset.Proc) bool {
 		insider := known && p.Session == r.PID && p.Start >= r.Start
-		return inGroup[p.PID] || p.Bears(mark) || insider && (there || opens(strconv.Itoa(p.PID), below))
+		return inGroup[p.PID] || hasTag(p.PID, tag) || p.Bears(mark) || insider && (there || opens(strconv.Itoa(p.PID), below))
 	})
 }
 
