@@ -19,6 +19,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -35,8 +36,10 @@ type Config struct {
 
 // Driver implements drivers.Driver.
 type Driver struct {
-	cfg   Config
-	watch owned.Watch
+	cfg      Config
+	watch    owned.Watch
+	versions sync.Map // program path to installed
+	reloads  sync.Map // resource directory to reloaded
 }
 
 // New makes the driver.
@@ -66,6 +69,8 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	}
 	if _, err := exec.LookPath(r.Server); err != nil {
 		faults.Add("redis.server", r.Server, "install redis-server on this node, or name the program (%v)", err)
+	} else if _, err := d.version(r); errors.Is(err, errUnsupported) {
+		faults.Add("redis.server", r.Server, "%v", err)
 	}
 	if _, err := owned.AccountOf(r.OSUser, custom); err != nil {
 		faults.Add("redis.os_user", r.OSUser, "use a user of this node other than root: %v", err)
@@ -143,6 +148,9 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record, 
 	if err != nil {
 		return fmt.Errorf("ask the source %s: %w", ref.Source, err)
 	}
+	if from.loading {
+		return fmt.Errorf("source %s is still loading its data", ref.Source)
+	}
 	if from.timeline < s.timeline {
 		return fmt.Errorf("its data is of timeline %d and that of %s of %d: to copy would lose it: %w", s.timeline, ref.Source, from.timeline, forestall.ErrRefused)
 	}
@@ -164,12 +172,7 @@ func follow(ctx context.Context, ref drivers.Ref, c *resp.Conn, source string) e
 	if err != nil {
 		return err
 	}
-	for _, command := range [][]string{{"CONFIG", "SET", "masteruser", self, "masterauth", word}, {"CONFIG", "SET", "min-replicas-to-write", bolt}, {"REPLICAOF", host, port}} {
-		if _, err := c.Do(ctx, command...); err != nil {
-			return err
-		}
-	}
-	return nil
+	return run(ctx, c, []string{"CONFIG", "SET", "masteruser", self, "masterauth", word, minReplicas, bolt}, []string{"REPLICAOF", host, port})
 }
 
 // there looks at another server of the group.
@@ -205,7 +208,7 @@ func caughtUp(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (sta
 		if err != nil || r.Source == "" {
 			return s, err
 		}
-		if s.linked && !s.syncing && s.source == r.Source {
+		if s.linked && !s.syncing && !s.loading && s.source == r.Source {
 			if lag, known := behind(ctx, ref, r, s); known && lag <= ref.Spec.Redis.MaxLag {
 				return s, nil
 			}
@@ -262,8 +265,10 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 		}
 	}
 	if writes && uint64(s.timeline/lives) == ref.Epoch && r.Writer {
-		_, err := c.Do(ctx, "CLIENT", "UNPAUSE") // a fence that was cut short
-		return s, err
+		if _, err := c.Do(ctx, "CLIENT", "UNPAUSE"); err != nil { // after an interrupted fence
+			return s, err
+		}
+		return s, finishPromotion(ctx, ref, p, r, c)
 	}
 	timeline, err := next(s.timeline, ref.Epoch)
 	if err != nil {
@@ -277,17 +282,15 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 			return s, err
 		}
 	}
-	// The bolt is drawn last but for the write that says who it is.
-	for _, command := range [][]string{
-		{"REPLICAOF", "NO", "ONE"},
-		{"CLIENT", "UNPAUSE"},
-		{"CONFIG", "SET", "min-replicas-to-write", "0"},
-		{"FUNCTION", "LOAD", "REPLACE", code(timeline)},
-		{"CONFIG", "SET", "min-replicas-to-write", least(ref)},
-	} {
-		if _, err := c.Do(ctx, command...); err != nil {
-			return s, err
-		}
+	// The write block is removed last, just before the timeline is written.
+	if err := run(ctx, c, []string{"REPLICAOF", "NO", "ONE"}, []string{"CLIENT", "UNPAUSE"}, []string{"CONFIG", "SET", minReplicas, "0"}); err != nil {
+		return s, err
+	}
+	if err := writeTimeline(ctx, p, r, c, timeline); err != nil {
+		return s, err
+	}
+	if err := finishPromotion(ctx, ref, p, r, c); err != nil {
+		return s, err
 	}
 	if s, err = look(ctx, c); err != nil {
 		return s, err
@@ -316,7 +319,7 @@ func reached(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (stat
 			at = r.Final
 		}
 		switch {
-		case s.syncing || r.Source != "" && s.timeline == 0:
+		case s.syncing || s.loading || r.Source != "" && s.timeline == 0:
 			err = fmt.Errorf("its copy of %s is not whole: %w", r.Source, forestall.ErrRefused)
 		case !at.Less(ref.MinPosition):
 			return s, nil
@@ -351,6 +354,11 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		return drivers.Result{}, ref.Wrap("fence", err)
 	}
 	began, p := time.Now(), placeOf(ref.Dir)
+	if ref.Restarting && r.Writer {
+		if err := persist(ctx, ref, p); err != nil {
+			return drivers.Result{}, ref.Wrap("fence", fmt.Errorf("save the data before the restart: %w", err))
+		}
+	}
 	patience := time.Duration(0)
 	if ref.How != forestall.AtOnce {
 		patience = grace(ctx, ref)
@@ -431,6 +439,7 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p place, r record
 		if err != nil {
 			return "", err
 		}
+		r.AgentPassword = ""
 		text, err := configuration(ref, p, r, false)
 		if err != nil {
 			return "", err
@@ -450,7 +459,7 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p place, r record
 
 // least is how many replicas a writer must have to take a write, as its owner says.
 func least(ref drivers.Ref) string {
-	return cmp.Or(ref.Spec.Redis.Settings["min-replicas-to-write"], "0")
+	return cmp.Or(settings(ref)[minReplicas], "0")
 }
 
 // Drill implements drivers.Driver: a server aside loads what this one saves,
@@ -507,7 +516,7 @@ func (d *Driver) drill(ctx context.Context, ref drivers.Ref, aside place) (strin
 	if s.timeline < before.timeline {
 		return "", fmt.Errorf("the copy is of timeline %d, it is of %d", s.timeline, before.timeline)
 	}
-	for _, command := range [][]string{{"REPLICAOF", "NO", "ONE"}, {"CONFIG", "SET", "min-replicas-to-write", "0"}, {"SET", "forestall:drill", "1"}} {
+	for _, command := range [][]string{{"REPLICAOF", "NO", "ONE"}, {"CONFIG", "SET", "min-replicas-to-write", "0", "maxmemory", "0"}, {"SET", "forestall:drill", "1"}} {
 		if _, err := c.Do(ctx, command...); err != nil {
 			return "", fmt.Errorf("the copy: %w", err)
 		}
@@ -582,6 +591,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
 	if _, err := d.stop(ctx, ref, p, grace(ctx, ref)); err != nil {
 		return err
 	}
+	d.reloads.Delete(ref.Dir)
 	paths := []string{p.Drill().String(), p.Run(), p.Conf(), p.Log()}
 	if r.OwnData {
 		paths = append([]string{p.Data()}, paths...)

@@ -15,7 +15,7 @@ func FuzzWhatAServerSays(f *testing.F) {
 	f.Add("role:slave\r\nslave_repl_offset:1\r\nmaster_host:"+nobodyHost+"\r\nslave0:,=,offset\r\n", "$-1\r\n")
 	f.Fuzz(func(t *testing.T, info, functions string) {
 		s, err := parse(resp.Info(info))
-		if err == nil && s.following == nil {
+		if err == nil && s.writer && s.source != "" {
 			t.Errorf("%q: %+v", info, s)
 		}
 		if v, err := resp.Read(bufio.NewReader(strings.NewReader(functions))); err == nil {

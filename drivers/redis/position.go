@@ -1,12 +1,15 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"strconv"
 	"strings"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/resp"
 )
 
@@ -44,16 +47,15 @@ func next(had uint32, epoch uint64) (uint32, error) {
 
 // state is what one look at a server told.
 type state struct {
-	writer    bool // a master, as Redis calls it
-	stray     bool // a master by no order of ours: it refuses writes
-	loading   bool
-	linked    bool   // it receives from source now
-	syncing   bool   // it gets a whole copy: what it has is of no use
-	source    string // host:port; empty: nobody
-	version   string
-	timeline  uint32 // of the data; 0: it does not say
-	offset    uint64 // of what it has done
-	following map[string]uint64
+	writer   bool // a master, as Redis calls it
+	stray    bool // a master by no order of ours: it refuses writes
+	loading  bool
+	linked   bool   // it receives from source now
+	syncing  bool   // it gets a whole copy: what it has is of no use
+	source   string // host:port; empty: nobody
+	version  string
+	timeline uint32 // of the data; 0: it does not say
+	offset   uint64 // of what it has done
 }
 
 // position is how far the data goes; unknown where the data does not say of
@@ -65,34 +67,69 @@ func (s state) position() forestall.Position {
 	return forestall.Position{Timeline: s.timeline, Offset: s.offset}
 }
 
-// look asks for all of it at one moment: what is asked between MULTI and EXEC is
-// answered with nothing in between.
+// look returns the server's replication state. A full Redis 7.0 rejects MULTI, so
+// look reads the timeline before and after the offset until both readings agree.
 func look(ctx context.Context, c *resp.Conn) (state, error) {
-	for _, command := range [][]string{{"MULTI"}, {"INFO", "replication", "server", "persistence"}, {"FUNCTION", "LIST", "LIBRARYNAME", library, "WITHCODE"}, {"CONFIG", "GET", "min-replicas-to-write"}} {
-		if _, err := c.Do(ctx, command...); err != nil {
+	for {
+		before, _, err := readTimeline(ctx, c)
+		if err != nil {
 			return state{}, err
 		}
+		text, err := c.Text(ctx, "INFO", "replication", "server", "persistence")
+		if err != nil {
+			return state{}, err
+		}
+		s, err := parse(resp.Info(text))
+		if err != nil {
+			return s, err
+		}
+		after, loading, err := readTimeline(ctx, c)
+		if err != nil {
+			return state{}, err
+		}
+		if after == before {
+			least, _, err := configGet(ctx, c, minReplicas)
+			s.timeline, s.loading, s.stray = after, s.loading || loading, s.writer && least == bolt
+			return s, err
+		}
 	}
-	v, err := c.Do(ctx, "EXEC")
+}
+
+func readTimeline(ctx context.Context, c *resp.Conn) (timeline uint32, loading bool, err error) {
+	v, err := c.Do(ctx, "FUNCTION", "LIST", "LIBRARYNAME", library, "WITHCODE")
+	if resp.Kind(err) == "LOADING" {
+		return 0, true, nil
+	}
+	return timelineIn(v), false, err
+}
+
+// writeTimeline stores timeline in the data. A full server rejects that, so its
+// maxmemory is lifted and saved in r; finishPromotion restores it.
+func writeTimeline(ctx context.Context, p place, r *record, c *resp.Conn, timeline uint32) error {
+	load := []string{"FUNCTION", "LOAD", "REPLACE", code(timeline)}
+	if _, err := c.Do(ctx, load...); resp.Kind(err) != "OOM" {
+		return err
+	}
+	limit, _, err := configGet(ctx, c, "maxmemory")
 	if err != nil {
-		return state{}, err
+		return err
 	}
-	all, ok := v.([]any)
-	if !ok || len(all) != 3 {
-		return state{}, fmt.Errorf("EXEC: answered %T", v)
+	if err := r.change(p, func(r *record) { r.MaxMemory = limit }); err != nil {
+		return err
 	}
-	text, ok := all[0].(string)
-	if !ok {
-		return state{}, fmt.Errorf("INFO: answered %v", all[0])
+	return run(ctx, c, []string{"CONFIG", "SET", "maxmemory", "0"}, load)
+}
+
+// finishPromotion restores the settings that were relaxed to write the timeline.
+func finishPromotion(ctx context.Context, ref drivers.Ref, p place, r *record, c *resp.Conn) error {
+	set := []string{"CONFIG", "SET", minReplicas, least(ref)}
+	if r.MaxMemory != "" {
+		set = append(set, "maxmemory", r.MaxMemory)
 	}
-	s, err := parse(resp.Info(text))
-	if err != nil {
-		return s, err
+	if err := run(ctx, c, set); err != nil {
+		return err
 	}
-	s.timeline = timelineIn(all[1])
-	pair, _ := all[2].([]any)
-	s.stray = s.writer && len(pair) == 2 && pair[1] == bolt
-	return s, nil
+	return r.change(p, func(r *record) { r.MaxMemory = "" })
 }
 
 // timelineIn finds the timeline in what FUNCTION LIST answered; 0: none.
@@ -125,12 +162,12 @@ func timelineIn(v any) uint32 {
 func parse(info map[string]string) (state, error) {
 	s := state{
 		writer: info["role"] == "master", loading: info["loading"] == "1", linked: info["master_link_status"] == "up",
-		syncing: info["master_sync_in_progress"] == "1", version: info["redis_version"], following: map[string]uint64{},
+		syncing: info["master_sync_in_progress"] == "1", version: cmp.Or(info["valkey_version"], info["redis_version"]),
 	}
 	field := "master_repl_offset"
 	if !s.writer {
 		field = "slave_repl_offset"
-		s.source = info["master_host"] + ":" + info["master_port"]
+		s.source = net.JoinHostPort(info["master_host"], info["master_port"])
 	}
 	if info["role"] != "master" && info["role"] != "slave" {
 		return s, fmt.Errorf("INFO: no role in it")
@@ -143,19 +180,5 @@ func parse(info map[string]string) (state, error) {
 		return s, fmt.Errorf("INFO: %s is %q", field, info[field])
 	}
 	s.offset = n
-	for i := 0; ; i++ {
-		line, ok := info[fmt.Sprintf("slave%d", i)]
-		if !ok {
-			return s, nil
-		}
-		fields := map[string]string{}
-		for pair := range strings.SplitSeq(line, ",") {
-			name, value, _ := strings.Cut(pair, "=")
-			fields[name] = value
-		}
-		at, err := strconv.ParseUint(fields["offset"], 10, 64)
-		if err == nil && fields["state"] == "online" {
-			s.following[fields["ip"]+":"+fields["port"]] = at
-		}
-	}
+	return s, nil
 }

@@ -30,6 +30,14 @@ type record struct {
 	// Final is where a writer that was stopped with grace ended. Its data, read
 	// again, says no offset: Redis begins to count anew.
 	Final forestall.Position `json:"final,omitzero"`
+	// Server is the program that was last started.
+	Server string `json:"server,omitempty"`
+	// Started holds the directives of the last start, once a reload has rewritten redis.conf.
+	Started map[string]string `json:"started,omitempty"`
+	// AgentPassword is the random password of agentUser on this server.
+	AgentPassword string `json:"agent_password,omitempty"`
+	// MaxMemory is the value to restore while a promotion has lifted maxmemory.
+	MaxMemory string `json:"max_memory,omitempty"`
 }
 
 func (r *record) change(p place, edit func(*record)) error { return book.Edit(p.Place, r, edit) }

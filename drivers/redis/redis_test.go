@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -28,15 +29,18 @@ const (
 	client = "tea with milk"
 )
 
+// program is the server under test. `make test-versions` selects others.
+var program = cmp.Or(os.Getenv("FORESTALL_TEST_REDIS_SERVER"), "/usr/bin/redis-server")
+
 type bench struct{ *conformance.Bench[*Driver] }
 
 func newBench(tb testing.TB) *bench {
 	tb.Helper()
-	b := &bench{conformance.NewBench(tb, New(Config{Log: slog.New(slog.DiscardHandler)}), "/usr/bin/redis-server",
+	b := &bench{conformance.NewBench(tb, New(Config{Log: slog.New(slog.DiscardHandler)}), program,
 		"Redis 7, which `make deps` installs (Debian's redis-server)")}
 	b.Use(tb, forestall.GroupSpec{
 		ID: "cache", Kind: forestall.Database, Driver: "redis", Home: "east",
-		Redis: &forestall.RedisSpec{PasswordFile: b.Secret(tb, "secret", word), ClientPasswordFile: b.Secret(tb, "clients", client)},
+		Redis: &forestall.RedisSpec{Server: program, PasswordFile: b.Secret(tb, "secret", word), ClientPasswordFile: b.Secret(tb, "clients", client)},
 	})
 	return b
 }
@@ -92,7 +96,7 @@ func instances(tb testing.TB, ref drivers.Ref) int {
 	data := procset.Resolved(filepath.Join(ref.Dir, "data"))
 	return conformance.Firsts(tb, func(q procset.Proc) bool {
 		line, _ := os.ReadFile("/proc/" + strconv.Itoa(q.PID) + "/cmdline")
-		return q.Directory() == data && strings.HasPrefix(string(line), "/usr/bin/redis-server\x00")
+		return q.Directory() == data && strings.HasPrefix(string(line), program+"\x00")
 	})
 }
 
@@ -199,7 +203,7 @@ func TestAWriterThatIsHandedBackRunsOnAndWritesWhenItStartsAgain(t *testing.T) {
 	}
 	must(t, at.Address, "SET", "k", "w")
 	crash(t, writer)
-	cmd := exec.Command("/usr/bin/redis-server", placeOf(writer.Dir).conf())
+	cmd := exec.Command(program, placeOf(writer.Dir).conf())
 	cmd.Dir = "/"
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -217,7 +221,7 @@ func TestAWriterStartedByStockMeansTakesNoWrite(t *testing.T) {
 	must(t, at.Address, "SET", "k", "v")
 	crash(t, writer)
 	conf := filepath.Join(writer.Dir, "conf", "redis.conf")
-	cmd := exec.Command("/usr/bin/redis-server", conf)
+	cmd := exec.Command(program, conf)
 	cmd.Dir = "/"
 	var said strings.Builder
 	cmd.Stdout = &said

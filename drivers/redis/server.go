@@ -1,7 +1,9 @@
 package redis
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -43,17 +45,22 @@ const (
 	dumpFile = "forestall.rdb"
 )
 
-// withheld is what applications may not do: change roles, settings, rights and
-// what Forestall wrote, or stop the server.
-const withheld = "-replicaof -slaveof -failover -psync -sync -replconf -config -debug -shutdown -module -acl -cluster -function|flush -function|delete -function|restore -client|pause -client|unpause"
-
 // members finds the whole process set: by program and directory, whoever
 // started it, and what we started by the marker.
 func (p place) members() ([]procset.Proc, error) {
 	data := procset.Resolved(p.Data())
 	return procset.Find(func(q procset.Proc) bool {
-		return strings.HasPrefix(filepath.Base(q.Program()), "redis-") && q.Directory() == data || q.Bears(p.Marker())
+		return q.Directory() == data && p.isServer(q.Program()) || q.Bears(p.Marker())
 	})
+}
+
+// isServer reports whether program is Redis, Valkey or the spec's redis.server.
+func (p place) isServer(program string) bool {
+	if name := filepath.Base(program); strings.HasPrefix(name, "redis-") || strings.HasPrefix(name, "valkey-") {
+		return true
+	}
+	r, err := book.Read(p.Place)
+	return err == nil && r.Server != "" && program == procset.Resolved(r.Server)
 }
 
 // server finds the one that serves: its parent is not of the set.
@@ -158,8 +165,7 @@ func (p place) configure(a owned.Account, text string) error {
 
 // configuration is redis.conf, but for the gate.
 func configuration(ref drivers.Ref, p place, r record, drill bool) (string, error) {
-	spec := ref.Spec.Redis
-	word, err := password(spec.PasswordFile)
+	accounts, err := users(ref.Spec.Redis, r)
 	if err != nil {
 		return "", err
 	}
@@ -173,10 +179,10 @@ func configuration(ref drivers.Ref, p place, r record, drill bool) (string, erro
 	set("repl-diskless-sync-delay", "0")
 	set("repl-diskless-load", "on-empty-db")
 	set("shutdown-timeout", "10")
-	for _, name := range slices.Sorted(maps.Keys(spec.Settings)) {
-		if name != "min-replicas-to-write" { // given when it becomes the writer
-			set(name, spec.Settings[name])
-		}
+	set(maxLag, "10")
+	declared := settings(ref)
+	for _, name := range slices.Sorted(maps.Keys(declared)) {
+		set(name, declared[name]) // the gate overrides min-replicas-to-write until a promotion
 	}
 	set("daemonize", "no")
 	set("supervised", "no")
@@ -199,17 +205,9 @@ func configuration(ref drivers.Ref, p place, r record, drill bool) (string, erro
 	}
 	set("replica-read-only", "yes")
 	set("replica-serve-stale-data", "yes") // how far it is can be asked
-	set("min-replicas-max-lag", "10")
-	set("user", self+" on #"+hash(word)+" ~* &* +@all -config|rewrite") // which would write the gate anew
-	clients := "off nopass"                                             // off: nobody comes in
-	if spec.ClientPasswordFile != "" && !drill {
-		word, err := password(spec.ClientPasswordFile)
-		if err != nil {
-			return "", err
-		}
-		clients = "on #" + hash(word)
+	for _, name := range slices.Sorted(maps.Keys(accounts)) {
+		set("user", userLine(name, accounts[name]))
 	}
-	set("user", "default "+clients+" ~* &* +@all "+withheld)
 	return b.String(), nil
 }
 
@@ -232,6 +230,9 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record,
 			return err
 		}
 	}
+	if _, err := d.version(ref.Spec.Redis); err != nil {
+		return err
+	}
 	if err := p.kill(ctx); err != nil {
 		return err
 	}
@@ -240,7 +241,10 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record,
 		if err != nil {
 			return err
 		}
-		if err := r.change(p, func(r *record) { r.Port = port }); err != nil {
+		if err := r.change(p, func(r *record) {
+			r.Port, r.Server, r.Started, r.MaxMemory = port, ref.Spec.Redis.Server, nil, ""
+			r.AgentPassword = cmp.Or(r.AgentPassword, rand.Text())
+		}); err != nil {
 			return err
 		}
 	}
@@ -274,22 +278,51 @@ func (p place) lastWords() string {
 	if len(lines) == 0 {
 		return "none"
 	}
-	return strings.Join(lines[max(0, len(lines)-3):], "; ")
+	// Redis quotes an invalid line of its configuration, which may hold a password hash.
+	return passwordHash.ReplaceAllString(strings.Join(lines[max(0, len(lines)-3):], "; "), "#...")
 }
 
-// here connects through the socket.
+// here connects to the local server through its socket. If the password file has
+// changed or is unreadable, it logs in as agentUser.
 func here(ctx context.Context, ref drivers.Ref, p place) (*resp.Conn, error) {
-	word, err := password(ref.Spec.Redis.PasswordFile)
-	if err != nil {
-		return nil, err
-	}
 	dir, err := os.Open(p.Run())
 	if err != nil {
 		return nil, err
 	}
 	defer dir.Close() //nolint:errcheck // only passed through
-	// A socket's path may have 107 bytes; through its open directory it has 20.
-	return resp.Dial(ctx, fmt.Sprintf("/proc/self/fd/%d/s", dir.Fd()), self, word)
+	// A socket path is limited to 107 bytes, so go through the open directory.
+	socket := fmt.Sprintf("/proc/self/fd/%d/s", dir.Fd())
+	word, err := password(ref.Spec.Redis.PasswordFile)
+	if err == nil {
+		var c *resp.Conn
+		if c, err = resp.Dial(ctx, socket, self, word); resp.Kind(err) != "WRONGPASS" {
+			return c, err
+		}
+	}
+	r, readErr := book.Read(p.Place)
+	if readErr != nil || r.AgentPassword == "" {
+		return nil, err
+	}
+	return resp.Dial(ctx, socket, agentUser, r.AgentPassword)
+}
+
+// run sends the commands in order and stops at the first error.
+func run(ctx context.Context, c *resp.Conn, commands ...[]string) error {
+	for _, command := range commands {
+		if _, err := c.Do(ctx, command...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// configGet returns the current value of a setting, and false if there is no such setting.
+func configGet(ctx context.Context, c *resp.Conn, name string) (value string, ok bool, err error) {
+	v, err := c.Do(ctx, "CONFIG", "GET", name)
+	if pair, _ := v.([]any); len(pair) == 2 {
+		value, ok = pair[1].(string)
+	}
+	return value, ok, err
 }
 
 // answering waits until the server has its data and answers; it ends early when

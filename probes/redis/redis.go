@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -30,7 +31,7 @@ func New() probes.Probe {
 	if err != nil {
 		host = "unknown"
 	}
-	key := "forestall:probe:" + host
+	key := "forestall:probe:" + host + ":" + rand.Text()[:8]
 	return func(ctx context.Context, t probes.Target) probes.Result { return probe(ctx, t, key) }
 }
 
@@ -41,29 +42,19 @@ func probe(ctx context.Context, t probes.Target, key string) probes.Result {
 	if t.Group.Redis == nil {
 		return probes.Result{Verdict: probes.Inconclusive, Reason: "the group has no redis section"}
 	}
-	timeout := t.Spec.Timeout.D()
-	if timeout <= 0 {
-		timeout = time.Second
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	began := time.Now()
-	said, err := work(ctx, t, key)
-	took := time.Since(began)
-	r := probes.Result{Verdict: probes.Pass, Took: took, Reason: fmt.Sprintf("%s in %v", said, took.Round(100*time.Microsecond))}
-	if err == nil {
-		return r
-	}
-	r.Verdict, r.Reason = probes.Fail, err.Error()
-	if ctx.Err() != nil {
-		r.Reason = fmt.Sprintf("no result within %v: %v", timeout, err)
-	}
-	switch resp.Kind(err) {
-	case "NOAUTH", "WRONGPASS", "NOPERM":
-		r.Verdict = probes.Inconclusive
-	}
-	if errors.Is(err, errUnclear) {
-		r.Verdict = probes.Inconclusive
+	var cause error
+	r := probes.Run(ctx, t, func(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
+		a.Reason, cause = work(ctx, t, key)
+		if errors.Is(cause, errUnclear) || slices.Contains([]string{"NOAUTH", "WRONGPASS", "NOPERM"}, resp.Kind(cause)) {
+			return a, probes.Unclear(cause)
+		}
+		return a, cause
+	})
+	switch {
+	case r.Verdict == probes.Pass:
+		r.Reason += fmt.Sprintf(" in %v", r.Took.Round(100*time.Microsecond))
+	case cause != nil && r.Reason != cause.Error(): // a timeout
+		r.Reason += ": " + cause.Error()
 	}
 	return r
 }
@@ -97,7 +88,11 @@ func replication(ctx context.Context, c *resp.Conn) (map[string]string, error) {
 // write writes a value that nobody could guess, and reads it back.
 func write(ctx context.Context, c *resp.Conn, key string) (string, error) {
 	value := rand.Text()
-	if _, err := c.Do(ctx, "SET", key, value, "EX", "60"); err != nil {
+	if _, err := c.Do(ctx, "SET", key, value, "EX", "60"); resp.Kind(err) == "OOM" {
+		// A replica has the same data and limit, so a failover would not help.
+		_, err = c.Do(ctx, "GET", key)
+		return "warning: writes are rejected because maxmemory is reached; a read succeeded", err
+	} else if err != nil {
 		return "", err
 	}
 	got, err := c.Do(ctx, "GET", key)

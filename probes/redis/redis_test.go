@@ -124,7 +124,10 @@ func TestAWriterPassesByAValueThatIsReadBack(t *testing.T) {
 	until(t, s.target, probes.Fail, "NOREPLICAS")
 	s.do(t, "CONFIG", "SET", "min-replicas-to-write", "0")
 	s.do(t, "CONFIG", "SET", "maxmemory", "1")
-	until(t, s.target, probes.Fail, "OOM")
+	until(t, s.target, probes.Pass, "warning: writes are rejected")
+	slow := s.target
+	slow.Spec.Expect = []string{"took < 1ns"}
+	until(t, slow, probes.Fail, "took")
 	s.do(t, "CONFIG", "SET", "maxmemory", "0")
 	until(t, s.target, probes.Pass, "wrote")
 

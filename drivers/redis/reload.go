@@ -1,0 +1,277 @@
+package redis
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/resp"
+)
+
+// The start-up write block depends on these two settings.
+const (
+	minReplicas = "min-replicas-to-write"
+	maxLag      = "min-replicas-max-lag"
+)
+
+// settings returns redis.settings under their canonical names. It omits values
+// that checkSetting rejects, so that they cannot break a promotion or the write block.
+func settings(ref drivers.Ref) map[string]string {
+	all := map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(ref.Spec.Redis.Settings)) {
+		if value := ref.Spec.Redis.Settings[name]; checkSetting(name, value) == nil {
+			all[canonical(name)] = cmp.Or(value, `""`)
+		}
+	}
+	return all
+}
+
+func canonical(name string) string {
+	return strings.Replace(strings.ToLower(name), "min-slaves-", "min-replicas-", 1)
+}
+
+func checkSetting(name, value string) error {
+	lowest, guarded := map[string]int{minReplicas: 0, maxLag: 1}[canonical(name)]
+	if n, _ := strconv.Atoi(value); guarded && (strconv.Itoa(n) != value || n < lowest || n > 999_999) {
+		return fmt.Errorf("redis.settings.%s: use a number from %d to 999999: %w", name, lowest, forestall.ErrInvalid)
+	}
+	return nil
+}
+
+// directives returns the lines of a redis.conf that Reload compares, by name.
+func directives(conf string) map[string]string {
+	all := map[string]string{}
+	for line := range strings.Lines(conf) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+		all[canonical(name)] = value
+	}
+	for _, name := range []string{"", "#", "user", "replicaof", minReplicas, "bind", "port", "replica-announce-ip", "replica-announce-port", "dir", "unixsocket"} {
+		delete(all, name)
+	}
+	return all
+}
+
+// reloaded is the result of the last successful reload of one resource.
+type reloaded struct {
+	pid                   int
+	conf, server, version string
+	pending               []forestall.PendingChange
+}
+
+// Reload implements drivers.Reloader. It applies settings, users and changed
+// password files. The port, the program and the settings that Redis cannot change
+// at run time are returned as pending.
+func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.PendingChange, error) {
+	p, spec := placeOf(ref.Dir), ref.Spec.Redis
+	r, _, err := book.Observe(ref)
+	if err != nil || r.Resource == "" {
+		return nil, err
+	}
+	pids, err := d.pids(ref, p)
+	if err != nil || len(pids) == 0 {
+		return nil, err
+	}
+	for name, value := range spec.Settings {
+		if err := checkSetting(name, value); err != nil {
+			return nil, err
+		}
+	}
+	// A server started by an earlier release has no agentUser yet.
+	if err := r.change(p, func(r *record) { r.AgentPassword = cmp.Or(r.AgentPassword, rand.Text()) }); err != nil {
+		return nil, err
+	}
+	now := reloaded{pid: pids[0], server: spec.Server}
+	if now.conf, err = configuration(ref, p, r, false); err != nil {
+		return nil, err
+	}
+	if now.version, err = d.version(spec); err != nil {
+		return nil, err
+	}
+	cached, _ := d.reloads.LoadAndDelete(ref.Dir)
+	last, _ := cached.(reloaded)
+	if now.pending = last.pending; !reflect.DeepEqual(now, last) {
+		if now.pending, err = d.reload(ctx, ref, r, now); err != nil {
+			return nil, err
+		}
+	}
+	d.reloads.Store(ref.Dir, now)
+	pending := slices.Clone(now.pending)
+	if spec.Port != 0 && spec.Port != r.Port {
+		pending = append(pending, change("redis.port", r.Port, spec.Port))
+	}
+	return pending, nil
+}
+
+func change(field string, from, to any) forestall.PendingChange {
+	return forestall.PendingChange{Field: field, Detail: fmt.Sprintf("%v -> %v", from, to)}
+}
+
+// reload brings the running server and its redis.conf in line with want.
+func (d *Driver) reload(ctx context.Context, ref drivers.Ref, r record, want reloaded) (pending []forestall.PendingChange, err error) {
+	p := placeOf(ref.Dir)
+	c, err := here(ctx, ref, p)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	s, err := look(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	if running := cmp.Or(r.Server, want.server); running != want.server || s.version != want.version {
+		pending = append(pending, change("redis.server", running+" "+s.version, want.server+" "+want.version))
+	}
+	file, err := os.ReadFile(p.conf())
+	if err != nil || string(file) == want.conf+gate && r.Started == nil && pending == nil {
+		return nil, err
+	}
+	previous, next := directives(string(file)), directives(want.conf)
+	if r.Started == nil {
+		if err := r.change(p, func(r *record) { r.Started = previous }); err != nil {
+			return nil, err
+		}
+	}
+	names := differing(next, previous, r.Started)
+	values, err := d.evaluate(ctx, ref, names)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names { // directives such as loadmodule have no value to query
+		if _, ok := values[name]; !ok && next[name] != r.Started[name] {
+			pending = append(pending, change("redis.settings."+name, cmp.Or(r.Started[name], "unset"), cmp.Or(next[name], "unset")))
+		}
+	}
+	if r.Writer && s.writer && !s.stray { // any other server keeps its write block
+		values[minReplicas] = least(ref)
+	}
+	immutable, err := applySettings(ctx, c, values)
+	if err == nil {
+		err = applyUsers(ctx, ref, r, c, string(file))
+	}
+	if err == nil {
+		_, err = d.layOut(ref, p, r, false)
+	}
+	return append(pending, immutable...), err
+}
+
+// differing returns, in order, the names whose value is not the same in all three.
+func differing(a, b, c map[string]string) []string {
+	all := maps.Clone(a)
+	maps.Copy(all, b)
+	maps.Copy(all, c)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return a[name] == b[name] && a[name] == c[name] })
+}
+
+// evaluate starts an empty server with the spec's configuration and no TCP port,
+// and returns its values of the named settings. Redis thereby validates the whole
+// configuration, parses the values, and supplies the defaults of removed settings.
+func (d *Driver) evaluate(ctx context.Context, ref drivers.Ref, names []string) (values map[string]string, err error) {
+	aside := place{placeOf(ref.Dir).Drill()}
+	ref.Dir = aside.String()
+	defer func() {
+		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		defer cancel()
+		err = errors.Join(err, sweep(after, aside))
+	}()
+	if err := errors.Join(sweep(ctx, aside), os.MkdirAll(aside.Data(), 0o711)); err != nil {
+		return nil, err
+	}
+	if err := d.start(ctx, ref, aside, &record{}, true); err != nil {
+		return nil, fmt.Errorf("a test server did not start with the new redis.settings and redis.users: %w", err)
+	}
+	c, err := here(ctx, ref, aside)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	values = map[string]string{}
+	for _, name := range names {
+		value, ok, err := configGet(ctx, c, name)
+		switch {
+		case err != nil:
+			return nil, err
+		case name == "appendonly": // always off on the test server
+			values[name] = strings.Trim(cmp.Or(settings(ref)[name], "yes"), `"' `)
+		case ok:
+			values[name] = value
+		}
+	}
+	return values, nil
+}
+
+// applySettings sets the values that differ in one atomic command. It returns
+// those that need a restart.
+func applySettings(ctx context.Context, c *resp.Conn, values map[string]string) (pending []forestall.PendingChange, err error) {
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		current, _, err := configGet(ctx, c, name)
+		if err != nil {
+			return nil, err
+		}
+		if current == values[name] {
+			continue
+		}
+		// Setting the current value fails only if the setting cannot be changed.
+		switch _, err := c.Do(ctx, "CONFIG", "SET", name, current); {
+		case err == nil:
+			pairs = append(pairs, name, values[name])
+		case resp.Kind(err) == "ERR":
+			pending = append(pending, change("redis.settings."+name, current, values[name]))
+		default:
+			return nil, err
+		}
+	}
+	if len(pairs) > 0 {
+		err = run(ctx, c, append([]string{"CONFIG", "SET"}, pairs...))
+	}
+	return pending, err
+}
+
+// persist prepares a primary for a restart in place. Without a complete
+// append-only file it would come back empty and empty its replicas, so persist
+// pauses writes and saves a snapshot. On an error the server keeps running.
+func persist(ctx context.Context, ref drivers.Ref, p place) error {
+	if _, runs := p.server(); !runs {
+		return nil
+	}
+	c, err := here(ctx, ref, p)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	for { // a reload may just have enabled the append-only file
+		text, err := c.Text(ctx, "INFO", "persistence")
+		if err != nil {
+			return err
+		}
+		info := resp.Info(text)
+		if info["aof_rewrite_in_progress"]+info["aof_rewrite_scheduled"]+info["rdb_bgsave_in_progress"] == "000" {
+			if info["aof_enabled"] == "1" {
+				return nil
+			}
+			break
+		}
+		ref.Report(10, "waiting for a background save")
+		if err := owned.Sleep(ctx, 50*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	if err = run(ctx, c, []string{"CLIENT", "PAUSE", "3600000", "WRITE"}, []string{"SAVE"}); err != nil {
+		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), askFor)
+		defer cancel()
+		err = errors.Join(err, run(after, c, []string{"CLIENT", "UNPAUSE"}))
+	}
+	return err
+}

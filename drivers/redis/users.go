@@ -1,0 +1,87 @@
+package redis
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/resp"
+)
+
+// agentUser is the account with which the local agent installs a changed
+// redis.password_file. A spec cannot declare this name.
+const agentUser = "forestall/agent"
+
+var passwordHash = regexp.MustCompile(`#[0-9a-f]{64}`)
+
+// users returns the ACL rules of every user by name. They contain only hashes of
+// the passwords.
+func users(spec *forestall.RedisSpec, r record) (map[string][]string, error) {
+	admin := func(word string) []string { // CONFIG REWRITE would remove the start-up write block
+		return []string{"on", "#" + hash(word), "~*", "&*", "+@all", "-config|rewrite"}
+	}
+	word, err := password(spec.PasswordFile)
+	if err != nil {
+		return nil, fmt.Errorf("redis.password_file: %w", err)
+	}
+	all := map[string][]string{self: admin(word), "default": {"off", "-@all"}}
+	if r.AgentPassword != "" {
+		all[agentUser] = admin(r.AgentPassword)
+	}
+	declared := slices.Clone(spec.Users)
+	if spec.ClientPasswordFile != "" {
+		declared = append(declared, forestall.RedisUser{Name: "default", PasswordFile: spec.ClientPasswordFile, Rules: "~* &* +@all +function|load"})
+	}
+	for _, u := range declared {
+		word, err := password(u.PasswordFile)
+		if err != nil {
+			return nil, fmt.Errorf("redis user %s: %w", u.Name, err)
+		}
+		rules := append([]string{"on", "#" + hash(word)}, strings.Fields(u.Rules)...)
+		if !slices.Contains(strings.Fields(strings.ToLower(u.Rules)), "+function|load") {
+			rules = append(rules, "-function|load") // it can replace the library that holds the timeline
+		}
+		for _, command := range forestall.RedisReservedCommands() {
+			rules = append(rules, "-"+command)
+		}
+		all[u.Name] = rules
+	}
+	return all, nil
+}
+
+// userLine returns the arguments of a user directive in redis.conf.
+func userLine(name string, rules []string) string {
+	words := []string{name}
+	for _, rule := range rules {
+		words = append(words, strconv.Quote(rule))
+	}
+	return strings.Join(words, " ")
+}
+
+// applyUsers sets every user on a running server, and deletes those that only the
+// previous configuration declared. Connections of the remaining users stay open.
+func applyUsers(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn, previous string) error {
+	all, err := users(ref.Spec.Redis, r)
+	if err != nil {
+		return err
+	}
+	word, err := password(ref.Spec.Redis.PasswordFile)
+	if err != nil {
+		return err
+	}
+	commands := [][]string{{"CONFIG", "SET", "masterauth", word}}
+	for name, rules := range all {
+		commands = append(commands, append([]string{"ACL", "SETUSER", name, "reset"}, rules...))
+	}
+	for line := range strings.Lines(previous) {
+		if f := strings.Fields(line); len(f) > 1 && f[0] == "user" && all[f[1]] == nil {
+			commands = append(commands, []string{"ACL", "DELUSER", f[1]})
+		}
+	}
+	return run(ctx, c, commands...)
+}
