@@ -101,7 +101,7 @@ func (ad adopted) arrange(spec *forestall.PostgresSpec, p place, a owned.Account
 // it twice. If anything blocks the adoption, adopt reverts its changes.
 func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, p place, r *record, target forestall.AdoptSpec) error {
 	if r.Adopted != nil && r.Adopted.Taken {
-		return d.start(ctx, ref, p, r, mode{})
+		return d.start(ctx, ref, p, r)
 	}
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {

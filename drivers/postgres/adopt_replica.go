@@ -119,7 +119,7 @@ func (d *Driver) alignReplica(ctx context.Context, ref drivers.Ref, p place, r *
 	if err := d.stop(ctx, p, grace(ctx, ref)); err != nil {
 		return err
 	}
-	return d.start(ctx, ref, p, r, mode{})
+	return d.start(ctx, ref, p, r)
 }
 
 func dropFormerSlot(ctx context.Context, ref drivers.Ref, name string) error {

@@ -91,7 +91,7 @@ func password(ctx context.Context, spec *forestall.PostgresSpec) (string, error)
 }
 
 // errNotYet says that a server runs and does not answer queries yet.
-var errNotYet = errors.New("it starts up, or recovers")
+var errNotYet = errors.New("the server is starting, recovering or shutting down")
 
 // starting reports whether err is the answer of a server that is still coming
 // up: SQLSTATE 57P03 (cannot_connect_now).
@@ -122,7 +122,7 @@ func originOf(ctx context.Context, ref drivers.Ref) (origin, error) {
 	}
 	n, err := strconv.ParseUint(string(id[1]), 10, 32)
 	if err != nil {
-		return origin{}, fmt.Errorf("IDENTIFY_SYSTEM: timeline %q", id[1])
+		return origin{}, fmt.Errorf("IDENTIFY_SYSTEM returned the invalid timeline %q", id[1])
 	}
 	o := origin{system: string(id[0]), timeline: uint32(n)}
 	if o.timeline == 1 {
@@ -143,7 +143,7 @@ func replicate(ctx context.Context, c *pgx.Conn, command string) ([][]byte, erro
 		return nil, fmt.Errorf("%s: %w", command, err)
 	}
 	if len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) < 2 {
-		return nil, fmt.Errorf("%s: not the answer that PostgreSQL 15 gives", command)
+		return nil, fmt.Errorf("unexpected response to %s", command)
 	}
 	return results[0].Rows[0], nil
 }
@@ -158,11 +158,11 @@ func makeSlot(ctx context.Context, ref drivers.Ref) error {
 	name := slotName(ref.Resource)
 	// One that lost its log is of no use: the bound on its size was reached.
 	if _, err := c.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1 AND wal_status = 'lost'", name); err != nil {
-		return fmt.Errorf("slot %s: %w", name, err)
+		return fmt.Errorf("create replication slot %s: %w", name, err)
 	}
 	_, err = c.Exec(ctx, "SELECT pg_create_physical_replication_slot($1::name, true) WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)", name)
 	if err != nil {
-		return fmt.Errorf("slot %s: %w", name, err)
+		return fmt.Errorf("create replication slot %s: %w", name, err)
 	}
 	return nil
 }

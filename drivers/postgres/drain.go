@@ -49,7 +49,7 @@ func (d *Driver) vetoes(ctx context.Context, ref drivers.Ref, p place, r record)
 			return err
 		})
 		if err != nil {
-			out = append(out, "the server cannot be asked: "+err.Error())
+			out = append(out, "cannot query the server: "+err.Error())
 		}
 	}
 	if veto := ref.Spec.Postgres.Veto; len(veto) > 0 {
@@ -68,12 +68,12 @@ func (d *Driver) check(ctx context.Context, ref drivers.Ref, p place, words []st
 	for i, w := range words {
 		var err error
 		if args[i], err = expand(w, vars); err != nil {
-			return "the check: " + err.Error()
+			return "postgres.veto: " + err.Error()
 		}
 	}
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
-		return "the check: " + err.Error()
+		return "postgres.veto: " + err.Error()
 	}
 	cmd := d.command(ctx, ref, p, a, args...)
 	out, err := cmd.CombinedOutput()
@@ -81,20 +81,20 @@ func (d *Driver) check(ctx context.Context, ref drivers.Ref, p place, words []st
 	case err == nil:
 		return ""
 	case ctx.Err() != nil:
-		return fmt.Sprintf("the check %s did not end within %v", args[0], vetoFor)
+		return fmt.Sprintf("veto command %s did not finish within %v", args[0], vetoFor)
 	}
 	said := strings.TrimSpace(string(out))
 	said = said[strings.LastIndexByte(said, '\n')+1:]
-	return fmt.Sprintf("the check %s says (%v): %s", args[0], err, said[:min(len(said), 200)])
+	return fmt.Sprintf("veto command %s objected (%v): %s", args[0], err, said[:min(len(said), 200)])
 }
 
 // aheadFor is how long what is in memory may take to get to disk ahead of a stop: it
 // saves time later, and a sick disk may never get there.
 const aheadFor = 5 * time.Second
 
-// Prepare implements drivers.Preparer: it refuses a move that something forbids;
-// else what is in memory goes to disk while writes go on, so that the server has
-// little left to do when it stops.
+// Prepare implements drivers.Preparer. It rejects a switchover that would be unsafe or
+// would interrupt long-running work, and warns about a stuck archiver. It then runs a
+// checkpoint while clients can still write, to shorten the shutdown.
 func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(&ref)
 	if err != nil {
@@ -118,26 +118,26 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	}); err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
-	return drivers.Result{Address: r.Address(ref.Host), Message: fmt.Sprintf("checkpoint in %v", time.Since(began).Round(time.Millisecond)) + warning}, nil
+	return drivers.Result{Address: r.Address(ref.Host), Message: fmt.Sprintf("checkpoint took %v", time.Since(began).Round(time.Millisecond)) + warning}, nil
 }
 
 func inTheWay(vetoes []string) error {
-	return fmt.Errorf("in the way: %s: %w", strings.Join(vetoes, "; "), forestall.ErrRefused)
+	return fmt.Errorf("blocked by: %s: %w", strings.Join(vetoes, "; "), forestall.ErrRefused)
 }
 
 // openQuery counts the transactions that clients began before $1.
 const openQuery = `FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND usename IS DISTINCT FROM current_user AND xact_start < $1`
 
-// Drain implements drivers.Driver: it waits until the transactions that are
-// open now have ended. New work is the routers' to hold: a server cannot refuse
-// it without failing it. What must not be cut off is named, and refuses the drain.
+// Drain implements drivers.Driver. It waits for the transactions that are open when it
+// is called; the routers queue new ones. It fails with a list of any work that must
+// not be interrupted.
 func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("drain", err)
 	}
 	p := placeOf(ref)
-	res := drivers.Result{Address: r.Address(ref.Host), Message: "not running: nothing to drain"}
+	res := drivers.Result{Address: r.Address(ref.Host), Message: "the server is not running, so there is nothing to drain"}
 	if _, runs := p.server(); !runs {
 		return res, nil
 	}
@@ -169,11 +169,11 @@ func drain(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (string, error) {
 		late := time.Since(began) >= spec.DrainFor.D()
 		switch {
 		case len(left) == 0:
-			return fmt.Sprintf("no transaction from before is open after %v; the routers hold new work", time.Since(began).Round(time.Millisecond)), nil
+			return fmt.Sprintf("open transactions finished after %v", time.Since(began).Round(time.Millisecond)), nil
 		case late && spec.LongTransactions == forestall.TerminateTransactions:
 			return end(ctx, c, from, left)
 		case late || spec.LongTransactions == forestall.PostponeTheMove:
-			return "", fmt.Errorf("in the way after %v: %s: %w", time.Since(began).Round(time.Millisecond), strings.Join(left, "; "), forestall.ErrRefused)
+			return "", fmt.Errorf("transactions are still open after %v: %s; end them, or change postgres.drain_for or postgres.long_transactions: %w", time.Since(began).Round(time.Millisecond), strings.Join(left, "; "), forestall.ErrRefused)
 		}
 		ref.Report(50, fmt.Sprintf("waiting for %d transactions: %s", len(left), left[0]))
 		if err := owned.Sleep(ctx, 10*time.Millisecond); err != nil {

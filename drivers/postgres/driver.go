@@ -1,9 +1,9 @@
-// Package postgres is the driver for PostgreSQL 15 servers with one writer. A
-// server that it owns can be started by any means and is then a read-only
-// standby: the only way to a writer is a promotion that Activate ordered
-// (DESIGN.md, docs/adr/0030). The package decides nothing, uses no superuser
-// and no ALTER SYSTEM, puts no secret on a command line, and neither kills nor
-// deletes what it did not start or create.
+// Package postgres is the driver for PostgreSQL 15 to 18 with a single primary.
+//
+// A managed server always starts as a read-only standby, however it is started. Only
+// the driver can promote it. The driver works through a role that is not a superuser,
+// puts no password on a command line, and deletes only data that it created. See
+// DESIGN.md and docs/adr/0030.
 package postgres
 
 import (
@@ -24,7 +24,7 @@ import (
 	"github.com/forestall/forestall/internal/procset"
 )
 
-// Config is what the driver needs.
+// Config configures a Driver.
 type Config struct {
 	Log *slog.Logger
 }
@@ -45,14 +45,13 @@ type Driver struct {
 	reloads          memo[place, reloaded]
 }
 
-// New makes the driver.
+// New returns a PostgreSQL driver.
 func New(cfg Config) *Driver {
 	return &Driver{cfg: cfg, gate: gate, archiverPatience: archiverPatience}
 }
 
-// Describe implements drivers.Driver. It can prove a fence: what keeps a writer
-// from coming back is in its data directory, and whether it is there is
-// observed of each writer (forestall.DataState.Unfenceable).
+// Describe implements drivers.Driver. The driver supports fencing. Monitor reports a
+// primary whose start-up write block is missing in forestall.DataState.Unfenceable.
 func (d *Driver) Describe() drivers.Description {
 	return drivers.Description{
 		Name:  "postgres",
@@ -74,7 +73,7 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	var faults drivers.Faults
 	p := spec.Postgres
 	if p == nil {
-		faults.Add("postgres", "", "say how to run it: at least postgres.password_file")
+		faults.Add("postgres", "", "add a postgres section with at least password_file")
 		return faults.Err()
 	}
 	for _, name := range tools {
@@ -85,7 +84,7 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 		}
 	}
 	if _, err := accountOf(p); err != nil {
-		faults.Add("postgres.os_user", p.OSUser, "use a user of this node other than root: %v", err)
+		faults.Add("postgres.os_user", p.OSUser, "use an existing user other than root: %v", err)
 	}
 	if faults.Err() == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -96,12 +95,12 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	}
 	if p.PasswordFile != "" {
 		if _, err := os.Stat(p.PasswordFile); err != nil {
-			faults.Add("postgres.password_file", p.PasswordFile, "put it on this node: %v", err)
+			faults.Add("postgres.password_file", p.PasswordFile, "create the file on this node: %v", err)
 		}
 	} else if len(p.PasswordCommand) == 0 {
-		faults.Add("postgres.password_file", "", "name it, or a postgres.password_command")
+		faults.Add("postgres.password_file", "", "set this field or postgres.password_command")
 	} else if _, err := exec.LookPath(p.PasswordCommand[0]); err != nil {
-		faults.Add("postgres.password_command[0]", p.PasswordCommand[0], "install it on this node (%v)", err)
+		faults.Add("postgres.password_command[0]", p.PasswordCommand[0], "install the program on this node (%v)", err)
 	}
 	vars := hookVariables(drivers.Ref{}, "")
 	for i, a := range p.BackupHook {
@@ -116,15 +115,16 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	}
 	if len(p.Veto) > 0 {
 		if _, err := exec.LookPath(p.Veto[0]); err != nil {
-			faults.Add("postgres.veto[0]", p.Veto[0], "install it on this node (%v)", err)
+			faults.Add("postgres.veto[0]", p.Veto[0], "install the program on this node (%v)", err)
 		}
 	}
 	return faults.Err()
 }
 
-// Activate implements drivers.Driver: the server is the writer when it returns,
-// and has said so in its data. It refuses when ref.MinPosition was not replayed,
-// and where nothing was provisioned: an empty database is never made on the way.
+// Activate implements drivers.Driver. It promotes the server and returns once the
+// server has committed its epoch. It fails if the server has not been provisioned or
+// cannot replay up to ref.MinPosition. In a failover, ref.Source may be the address of
+// the fenced primary, from which the remaining WAL is fetched first.
 func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(&ref)
 	if err != nil {
@@ -198,8 +198,8 @@ func (d *Driver) ends(ctx context.Context, ref drivers.Ref, p place, port int, q
 	}
 }
 
-// Restart implements drivers.Driver: a writer becomes one again, by a new
-// promotion; anything else comes back as the standby that it was.
+// Restart implements drivers.Driver. It starts the server on its own data. A primary
+// is promoted again, and any other server resumes as a standby.
 func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(&ref)
 	if err != nil {
@@ -210,8 +210,8 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 		return res, ref.Wrap("restart", err)
 	}
 	p := placeOf(ref)
-	err = d.start(ctx, ref, p, &r, mode{})
-	res := drivers.Result{Address: r.Address(ref.Host), Message: "runs as a standby"}
+	err = d.start(ctx, ref, p, &r)
+	res := drivers.Result{Address: r.Address(ref.Host), Message: "running as a standby"}
 	if s, lerr := look(ctx, ref, p, r.Port); err == nil && lerr == nil {
 		res.Position = s.data.Replayed
 		_, err = d.raiseLimits(ctx, ref, p, &r, s)
@@ -219,14 +219,20 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	return res, ref.Wrap("restart", err)
 }
 
-// Fence implements drivers.Driver. The final position is known after a graceful
-// fence of a writer that was not cut short.
+// Fence implements drivers.Driver. It returns the final position if a primary shut
+// down cleanly. After an immediate fence, the driver briefly serves the primary's WAL
+// to the standby that replaces it.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(&ref)
+	began, p := time.Now(), placeOf(ref)
+	handoff := ref.How == forestall.AtOnce && (r.Writer || r.Fenced)
 	if err != nil {
+		// A full or read-only disk cannot store the epoch, but its WAL is still readable.
+		if handoff && r.Mine(ref) == nil && d.stop(ctx, p, 0) == nil {
+			d.offerWAL(ref, p, r.Address(ref.Host))
+		}
 		return drivers.Result{}, ref.Wrap("fence", err)
 	}
-	began, p := time.Now(), placeOf(ref)
 	patience := time.Duration(0)
 	if ref.How != forestall.AtOnce {
 		patience = grace(ctx, ref)
@@ -235,16 +241,16 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		return drivers.Result{}, ref.Wrap("fence", err)
 	}
 	res := drivers.Result{Address: r.Address(ref.Host), Empty: true}
-	// Stopped first, stored after.
+	if handoff {
+		d.offerWAL(ref, p, res.Address)
+	}
+	// The stop comes first, because it must not wait for the disk.
 	if err := r.change(p, func(r *record) {
 		if r.Writer {
 			r.Fenced, r.Writer, r.Source = true, false, ""
 		}
 	}); err != nil {
 		return res, ref.Wrap("fence", err)
-	}
-	if r.Fenced && ref.How == forestall.AtOnce && p.exists() {
-		d.offerWAL(ref, p, res.Address)
 	}
 	why := ""
 	if _, shutDown, err := p.controlHeader(); err == nil && !shutDown {
@@ -256,22 +262,22 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		case c.cleanWriter():
 			res.Position, why = c.Checkpoint, p.archiveWarning()
 		default:
-			why = fmt.Sprintf(" (it was %s)", c.State)
+			why = fmt.Sprintf(" (cluster state: %s)", c.State)
 		}
 	}
-	res.Message = fmt.Sprintf("whole process set seen empty after %v, final position %s%s", time.Since(began).Round(time.Millisecond), res.Position, why)
+	res.Message = fmt.Sprintf("all processes exited after %v, final position %s%s", time.Since(began).Round(time.Millisecond), res.Position, why)
 	return res, nil
 }
 
-// Deprovision implements drivers.Driver. A directory without our record, or
-// with another's, is left alone. An adopted server that was ordered nothing yet
-// runs on, as it did before.
+// Deprovision implements drivers.Driver. It rejects a directory that has no state file
+// or belongs to another resource. An adopted server that was never activated or fenced
+// keeps running.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	said, err := d.remove(ctx, ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("deprovision", err)
 	}
-	return drivers.Result{Empty: true, Message: "process set empty, directory removed" + said}, nil
+	return drivers.Result{Empty: true, Message: "stopped the server and removed its directory" + said}, nil
 }
 
 // remove stops ref's set, then takes away what the driver made: the record
@@ -297,7 +303,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (said string, err 
 		soon, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
 		if err := dropSlot(soon, ref, r.Source); err != nil {
-			said = fmt.Sprintf("; its slot may be left at %s, where it holds at most %s (%v)", r.Source, ref.Spec.Postgres.MaxSlotWAL, err)
+			said = fmt.Sprintf("; its replication slot may remain on %s and retain up to %s of WAL (%v)", r.Source, ref.Spec.Postgres.MaxSlotWAL, err)
 		}
 	}
 	if err := Stop(ctx, p.Drill().String()); err != nil {
@@ -307,7 +313,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (said string, err 
 		if err := d.leave(ref, p, r); err != nil {
 			return "", err
 		}
-		said += fmt.Sprintf("; the data that was there before is left in %s, read-only for as long as %s is in it", r.Adopted.Data, standbySignal)
+		said += fmt.Sprintf("; the adopted data remains in %s and is read-only until %s is removed", r.Adopted.Data, standbySignal)
 	}
 	paths := []string{p.copy(), p.Drill().String(), p.Run(), p.Conf(), p.Log()}
 	if err := discardData(ref, p, &r); err != nil {

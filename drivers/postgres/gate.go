@@ -28,7 +28,7 @@ const promoteFile = "promote"
 const permitPrefix = "promote."
 
 // errTooFew says that a standby has not replayed what it must have.
-var errTooFew = errors.New("it has not replayed the final position")
+var errTooFew = errors.New("the standby has not replayed the primary's final position")
 
 // dropPermits takes every permit back.
 func dropPermits(p place) error {
@@ -148,7 +148,7 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 		}
 	}
 	if _, err := os.Lstat(filepath.Join(p.Data(), standbySignal)); err != nil {
-		return done, fmt.Errorf("the writer is unfenceable: %s is not in its data directory (%w)", standbySignal, err)
+		return done, fmt.Errorf("the primary is unfenceable: %s is missing from its data directory (%w)", standbySignal, err)
 	}
 	// From here on it may be started by any means again. Our write need not wait
 	// for that to be on disk.
@@ -158,11 +158,10 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 	return done, errors.Join(err, <-disarmed)
 }
 
-// open lets the server through the gate: the configuration in which no start
-// succeeds goes on disk, the permit is given, the server is told, and the moment
-// it leaves recovery is waited for.
-//
-// From here on a restart makes it a writer: that is its role by this order.
+// open promotes the server through the start-up write block. It stores the role and a
+// configuration that prevents outside starts, creates the permit, signals the server
+// and calls poll until recovery has ended. From then on, Restart promotes the server
+// again.
 func (d *Driver) open(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, m mode, poll func(recovering *bool) error) (err error) {
 	m.armed = true
 	writer := *r
@@ -179,7 +178,7 @@ func (d *Driver) open(ctx context.Context, ref drivers.Ref, p place, r *record, 
 	}
 	q, ok := p.server()
 	if !ok || q.PID != pid {
-		return errors.New("the server ended")
+		return errors.New("the server has exited")
 	}
 	defer func() { err = errors.Join(err, dropPermits(p)) }() // none is left to a promotion that nobody waits for
 	// What took so long until here may have outlasted the lease.
@@ -201,19 +200,19 @@ func (d *Driver) open(ctx context.Context, ref drivers.Ref, p place, r *record, 
 	for {
 		standby := true
 		if err := poll(&standby); err != nil {
-			return fmt.Errorf("promotion: %w; its log says: %s", err, p.lastWords())
+			return fmt.Errorf("promotion failed: %w; server log: %s", err, p.lastWords())
 		}
 		if !standby {
 			return nil
 		}
 		if err := owned.Sleep(ctx, time.Millisecond); err != nil { // each is a tenth of one, and clients wait
-			return fmt.Errorf("promotion: %w", err)
+			return fmt.Errorf("wait for the promotion: %w", err)
 		}
 	}
 }
 
-// replayed waits until the standby has replayed ref.MinPosition and can be
-// promoted, for as long as it goes on; it refuses when that is not to be had.
+// replayed waits until the standby has replayed ref.MinPosition and can be promoted.
+// It fails if replay stops making progress.
 func (d *Driver) replayed(ctx context.Context, ref drivers.Ref, p place, r *record, c *pgx.Conn) (seen, error) {
 	var was forestall.Position
 	since := time.Now()
@@ -234,7 +233,7 @@ func (d *Driver) replayed(ctx context.Context, ref drivers.Ref, p place, r *reco
 		case enough && s.status == "":
 			// Nobody fills it any more, and an older timeline's file has all that was
 			// replayed: what only this file would have, nobody here ever read.
-			d.cfg.Log.Warn("setting a segment aside of which only the beginning came", "group", ref.Group, "resource", ref.Resource, "epoch", ref.Epoch, "reason", s.holed)
+			d.cfg.Log.Warn("renaming a partially received WAL segment before the promotion", "group", ref.Group, "resource", ref.Resource, "epoch", ref.Epoch, "reason", s.holed)
 			file := filepath.Join(p.Data(), "pg_wal", s.holed)
 			if err := os.Rename(file, file+".partial"); err != nil { // as PostgreSQL calls such files, and leaves them alone
 				return s, err
@@ -247,7 +246,7 @@ func (d *Driver) replayed(ctx context.Context, ref drivers.Ref, p place, r *reco
 		if s.idle && s.data.Source == "" || time.Since(since) > replayPatience {
 			return s, fmt.Errorf("%w: replayed %s, needed %s: %w", errTooFew, s.data.Replayed, ref.MinPosition, forestall.ErrRefused)
 		}
-		ref.Report(30, fmt.Sprintf("replayed %s, needed %s", s.data.Replayed, ref.MinPosition))
+		ref.Report(30, fmt.Sprintf("waiting for WAL replay: at %s, need %s", s.data.Replayed, ref.MinPosition))
 		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
 			return s, fmt.Errorf("replayed %s, needed %s: %w", s.data.Replayed, ref.MinPosition, err)
 		}
@@ -259,10 +258,10 @@ func newer(ctx context.Context, c *pgx.Conn, ref drivers.Ref) error {
 	var epoch int64
 	err := c.QueryRow(ctx, "SELECT coalesce(max(epoch), 0) FROM forestall.writer").Scan(&epoch)
 	if err != nil {
-		return fmt.Errorf("read the epoch in the data: %w", err)
+		return fmt.Errorf("read the epoch from forestall.writer: %w", err)
 	}
 	if uint64(epoch) > ref.Epoch {
-		return fmt.Errorf("the data was written by epoch %d, above %d: %w", epoch, ref.Epoch, forestall.ErrStaleEpoch)
+		return fmt.Errorf("the data was written in epoch %d, which is newer than %d: %w", epoch, ref.Epoch, forestall.ErrStaleEpoch)
 	}
 	return nil
 }
@@ -273,19 +272,19 @@ func stamp(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (forestall.Positio
 	var at forestall.Position
 	tx, err := c.Begin(ctx)
 	if err != nil {
-		return at, fmt.Errorf("write the epoch: %w", err)
+		return at, fmt.Errorf("write the epoch to forestall.writer: %w", err)
 	}
 	defer tx.Rollback(ctx) //nolint:errcheck // committed, or the connection is closed next
 	if _, err := tx.Exec(ctx, "SET LOCAL synchronous_commit = local"); err != nil {
-		return at, fmt.Errorf("write the epoch: %w", err)
+		return at, fmt.Errorf("write the epoch to forestall.writer: %w", err)
 	}
 	_, err = tx.Exec(ctx, `INSERT INTO forestall.writer (one, epoch, resource, at) VALUES (true, $1, $2, now())
 		ON CONFLICT (one) DO UPDATE SET epoch = excluded.epoch, resource = excluded.resource, at = excluded.at`, int64(ref.Epoch), string(ref.Resource))
 	if err != nil {
-		return at, fmt.Errorf("write the epoch: %w", err)
+		return at, fmt.Errorf("write the epoch to forestall.writer: %w", err)
 	}
 	if err := tx.Commit(ctx); err != nil {
-		return at, fmt.Errorf("write the epoch: %w", err)
+		return at, fmt.Errorf("write the epoch to forestall.writer: %w", err)
 	}
 	var tl, lsn string
 	if err := c.QueryRow(ctx, "SELECT substr(pg_walfile_name(l), 1, 8), l::text FROM pg_current_wal_flush_lsn() l").Scan(&tl, &lsn); err != nil {
@@ -298,7 +297,7 @@ func stamp(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (forestall.Positio
 func reload(p place) error {
 	q, ok := p.server()
 	if !ok {
-		return errors.New("the server ended")
+		return errors.New("the server has exited")
 	}
 	return q.Signal(unix.SIGHUP)
 }

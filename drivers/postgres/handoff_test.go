@@ -129,3 +129,27 @@ func TestFailoverProceedsWithoutWALHandoff(t *testing.T) {
 		one, two = two, one
 	}
 }
+
+func TestFailoverFetchesWALFromAReadOnlyDisk(t *testing.T) {
+	b := newBench(t)
+	one, two := b.pair(t)
+	crash(t, two)
+	must(t, one, "CREATE TABLE t AS SELECT 1 AS n")
+	if err := syscall.Mount(one.Dir, one.Dir, "", syscall.MS_BIND, ""); err != nil {
+		t.Skipf("needs the right to mount: %v", err)
+	}
+	t.Cleanup(func() {
+		if err := syscall.Unmount(one.Dir, syscall.MNT_DETACH); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := syscall.Mount("", one.Dir, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
+		t.Fatal(err)
+	}
+	one.Epoch, two.Epoch, one.How = 2, 2, forestall.AtOnce
+	if _, err := b.Try(t, (*Driver).Fence, one); !errors.Is(err, syscall.EROFS) {
+		t.Fatalf("fence: got %v", err)
+	}
+	b.Do(t, (*Driver).Activate, two)
+	wantSQL(t, two, "SELECT n FROM t", "1")
+}

@@ -22,7 +22,7 @@ import (
 func hexPosition(timeline, lsn string) (forestall.Position, error) {
 	n, err := strconv.ParseUint(timeline, 16, 32)
 	if err != nil {
-		return forestall.Position{}, fmt.Errorf("%q is no timeline", timeline)
+		return forestall.Position{}, fmt.Errorf("invalid timeline %q", timeline)
 	}
 	at, err := parseLSN(lsn)
 	return forestall.Position{Timeline: uint32(n), Offset: at}, err
@@ -165,8 +165,8 @@ func pageWritten(path string, offset int64) (written, known bool) {
 	return magic != [2]byte{}, err == nil
 }
 
-// Monitor implements drivers.Driver. A server that does not answer is unknown
-// in role and position, and not ready; whether it runs is seen all the same.
+// Monitor implements drivers.Driver. An unresponsive server is reported as not ready,
+// without a role or position. Whether it is running is determined from its processes.
 func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
 	ctx, cancel := context.WithTimeout(ctx, askFor)
 	defer cancel()
@@ -183,15 +183,15 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	switch {
 	case len(pids) == 0 && !r.RestedAt.IsZero():
 		o.Running, o.Ready = "no", true
-		o.ReadyWhy = fmt.Sprintf("stopped in sync at %s, at %s", r.RestedAt.Format(time.RFC3339), r.RestsAt)
+		o.ReadyWhy = fmt.Sprintf("warm standby, stopped at %s after catching up to %s", r.RestedAt.Format(time.RFC3339), r.RestsAt)
 		o.Data = &forestall.DataState{Role: forestall.RoleStandby, Received: r.RestsAt, Replayed: r.RestsAt}
 	case len(pids) == 0:
-		o.Running, o.ReadyWhy = "no", "not running; its log says: "+p.lastWords()
+		o.Running, o.ReadyWhy = "no", "not running; server log: "+p.lastWords()
 	case !whole:
-		o.ReadyWhy = fmt.Sprintf("its postmaster is gone; %d of its set are left", len(pids))
+		o.ReadyWhy = fmt.Sprintf("the postmaster has exited; %d processes remain", len(pids))
 	default:
 		if server, ok := p.server(); ok && server.Stopped() {
-			o.Running, o.ReadyWhy = "unknown", "its postmaster is stopped: nobody new gets in"
+			o.Running, o.ReadyWhy = "unknown", "the postmaster is suspended and accepts no new connections"
 			break
 		}
 		// What ends the line may be that its server was started anew.
@@ -199,7 +199,7 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 			if starting(err) {
 				err = errNotYet
 			}
-			o.Data, o.Ready, o.ReadyWhy = nil, false, "no answer: "+err.Error()
+			o.Data, o.Ready, o.ReadyWhy = nil, false, "the server does not respond: "+err.Error()
 		}
 	}
 	return o, nil
@@ -218,7 +218,7 @@ func judge(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p place, r record,
 		// two are one transaction.
 		_, err := c.Exec(ctx, "SET LOCAL synchronous_commit = local; SELECT pg_logical_emit_message(true, 'forestall', '')")
 		if o.Commits = err == nil; c.IsClosed() {
-			o.ReadyWhy = "a commit did not end: " + err.Error()
+			o.ReadyWhy = "a test commit did not complete: " + err.Error()
 			return nil
 		}
 	}
@@ -227,26 +227,26 @@ func judge(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p place, r record,
 	case s.data.Role == forestall.RoleWriter:
 		_, err := os.Lstat(filepath.Join(p.Data(), standbySignal))
 		if errors.Is(err, fs.ErrNotExist) {
-			s.data.Unfenceable = standbySignal + " is not in its data directory: a start by other means than ours would be a second writer"
+			s.data.Unfenceable = standbySignal + " is missing from the data directory, so a start outside Forestall could create a second primary"
 		}
 		if !r.Writer && !r.theirs() {
-			why = "it writes without an order of ours"
+			why = "the server is a primary, but Forestall did not promote it"
 		}
 	case r.Writer:
-		why = "it was ordered to write and does not yet"
+		why = "the server should be the primary, but is still in recovery"
 	case r.Source == "" && r.Fenced:
-		why = "it was a writer and is fenced: it needs a source"
+		why = "fenced former primary that has not rejoined as a standby"
 	case s.paused:
 		why = "WAL replay is paused, by pg_wal_replay_pause() or because the primary has a higher max_connections or similar limit; resume the replay or restart the standby"
 	case r.Source == "":
 	case s.data.Source == "":
-		why = fmt.Sprintf("it receives nothing from %s (%s): %s", r.Source, orNone(s.status), p.lastWords())
+		why = fmt.Sprintf("not receiving WAL from %s (%s); server log: %s", r.Source, orNone(s.status), p.lastWords())
 	case s.again || s.holed != "":
-		why = fmt.Sprintf("it receives the segment of %s once more, on another timeline: to promote it now would fail", s.data.Replayed)
+		why = fmt.Sprintf("cannot be promoted until it has received the WAL segment of %s on the new timeline", s.data.Replayed)
 	case s.data.Source != r.Source:
-		why = fmt.Sprintf("it receives from %s, and is to receive from %s", s.data.Source, r.Source)
+		why = fmt.Sprintf("replicating from %s instead of %s", s.data.Source, r.Source)
 	case s.data.LagBytes > spec.MaxLag:
-		why = fmt.Sprintf("%s behind (%v), allowed are %s", s.data.LagBytes, s.data.Lag.D().Round(time.Millisecond), spec.MaxLag)
+		why = fmt.Sprintf("replication lag of %s (%v) exceeds postgres.max_lag (%s)", s.data.LagBytes, s.data.Lag.D().Round(time.Millisecond), spec.MaxLag)
 	}
 	if why == "" {
 		// The user's own proof that the server answers, which may change nothing.
@@ -254,7 +254,7 @@ func judge(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p place, r record,
 			if c.IsClosed() {
 				return err
 			}
-			why = fmt.Sprintf("%q: %v", ref.Spec.Postgres.ReadyQuery, err)
+			why = fmt.Sprintf("postgres.ready_query %q failed: %v", ref.Spec.Postgres.ReadyQuery, err)
 		}
 	}
 	if o.Ready, o.ReadyWhy = why == "", why; o.Ready {

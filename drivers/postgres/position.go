@@ -20,7 +20,7 @@ func parseLSN(s string) (uint64, error) {
 	h, err1 := strconv.ParseUint(hi, 16, 32)
 	l, err2 := strconv.ParseUint(lo, 16, 32)
 	if !ok || err1 != nil || err2 != nil {
-		return 0, fmt.Errorf("%q is no position in a log", s)
+		return 0, fmt.Errorf("invalid LSN %q", s)
 	}
 	return h<<32 | l, nil
 }
@@ -28,7 +28,7 @@ func parseLSN(s string) (uint64, error) {
 func parsePosition(timeline, lsn string) (forestall.Position, error) {
 	n, err := strconv.ParseUint(timeline, 10, 32)
 	if err != nil {
-		return forestall.Position{}, fmt.Errorf("%q is no timeline", timeline)
+		return forestall.Position{}, fmt.Errorf("invalid timeline %q", timeline)
 	}
 	at, err := parseLSN(lsn)
 	return forestall.Position{Timeline: uint32(n), Offset: at}, err
@@ -49,7 +49,7 @@ func parseHistory(content string) ([]fork, error) {
 			continue
 		}
 		if len(f) < 2 {
-			return nil, fmt.Errorf("timeline history: %q", line)
+			return nil, fmt.Errorf("invalid line in the timeline history: %q", line)
 		}
 		p, err := parsePosition(f[0], f[1])
 		if err != nil {
@@ -88,13 +88,13 @@ const (
 func cheapest(l local, o origin) (means, string) {
 	switch end, known := o.endOf(l.at.Timeline); {
 	case l.broken:
-		return afresh, "a rewind was cut short"
+		return afresh, "an earlier pg_rewind was interrupted"
 	case known && l.at.Offset <= end:
-		return follow, fmt.Sprintf("its position %s is in the source's past", l.at)
+		return follow, fmt.Sprintf("position %s is in the source's history", l.at)
 	case l.rewinds:
-		return rewind, fmt.Sprintf("its position %s is not in the past of the source's timeline %d", l.at, o.timeline)
+		return rewind, fmt.Sprintf("position %s has diverged from the source's timeline %d", l.at, o.timeline)
 	default:
-		return afresh, fmt.Sprintf("its position %s is not in the past of the source's timeline %d, and without wal_log_hints and checksums it cannot be rewound", l.at, o.timeline)
+		return afresh, fmt.Sprintf("position %s has diverged from the source's timeline %d, and pg_rewind needs wal_log_hints or data checksums", l.at, o.timeline)
 	}
 }
 

@@ -23,10 +23,11 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-// Provision implements drivers.Driver: be a standby of ref.Source at ref.Tier by
-// the cheapest means that is safe. Nothing there: a base backup, or, without a
-// source, a new and empty system, the first of its group. Data whose log is a
-// part of the source's: follow it. Data that has more: rewind, else copy anew.
+// Provision implements drivers.Driver. It makes the resource a standby of ref.Source
+// at ref.Tier, by the cheapest safe method. Existing data resumes replication if it
+// has not diverged; otherwise it is rewound or copied again. A resource without data
+// takes a base backup. Without a source, Provision creates or adopts the group's first
+// server.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(&ref)
 	if err != nil {
@@ -34,10 +35,10 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	}
 	p := placeOf(ref)
 	if ref.Tier == forestall.Cold {
-		return drivers.Result{}, ref.Wrap("provision", fmt.Errorf("a cold standby has no data, and there is no source left when it is needed: %w", forestall.ErrRefused))
+		return drivers.Result{}, ref.Wrap("provision", fmt.Errorf("PostgreSQL standbys cannot be cold, because they would have no data when the primary fails; use warm or hot: %w", forestall.ErrRefused))
 	}
 	if set, err := p.members(); err == nil && len(set) == 0 && ref.Tier == forestall.Warm && !r.RestedAt.IsZero() && (ref.Source == "" || ref.Source == r.Source) {
-		return drivers.Result{Address: r.Address(ref.Host), Position: r.RestsAt, Message: "stopped in sync already"}, nil
+		return drivers.Result{Address: r.Address(ref.Host), Position: r.RestsAt, Message: "the warm standby is already provisioned"}, nil
 	}
 	began := time.Now()
 	if err := d.provision(ctx, ref, &r); err != nil {
@@ -56,7 +57,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 // rest stops a standby that is in sync; it is started again by activation.
 func (d *Driver) rest(ctx context.Context, ref drivers.Ref, p place, r *record, s seen) error {
 	if s.data.Role == forestall.RoleWriter {
-		return fmt.Errorf("it is the writer: %w", forestall.ErrRefused)
+		return fmt.Errorf("the server is the primary and cannot be stopped as a warm standby: %w", forestall.ErrRefused)
 	}
 	if err := d.stop(ctx, p, grace(ctx, ref)); err != nil {
 		return err
@@ -68,7 +69,7 @@ func (d *Driver) rest(ctx context.Context, ref drivers.Ref, p place, r *record, 
 func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) error {
 	p := placeOf(ref)
 	if _, err := os.Lstat(p.Data()); err == nil && !r.OwnData && r.Adopted == nil {
-		return fmt.Errorf("%s was there before Forestall: %w", p.Data(), forestall.ErrRefused)
+		return fmt.Errorf("%s exists and was not created by Forestall; move it away or adopt it: %w", p.Data(), forestall.ErrRefused)
 	}
 	if target := adoptionTarget(ref, *r); target != nil {
 		return d.adopt(ctx, ref, p, r, *target) // never an empty system in its place
@@ -90,7 +91,7 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) erro
 	if ref.Source != "" {
 		share()
 	}
-	if err := d.start(ctx, ref, p, r, mode{}); err != nil {
+	if err := d.start(ctx, ref, p, r); err != nil {
 		return err
 	}
 	if ref.Source == "" {
@@ -106,28 +107,28 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record) 
 		switch {
 		case err != nil:
 		case s.data.Role == forestall.RoleWriter:
-			return fmt.Errorf("it is a writer: fence it before it becomes a standby of %s: %w", ref.Source, forestall.ErrRefused)
+			return fmt.Errorf("the server is a primary and must be fenced before it can replicate from %s: %w", ref.Source, forestall.ErrRefused)
 		case s.data.Source == ref.Source && r.Source == ref.Source:
 			return nil
 		}
 	}
 	o, err := originOf(ctx, ref)
 	if err != nil {
-		return fmt.Errorf("ask the source %s: %w", ref.Source, err)
+		return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
 	}
 	l, err := d.mine(ctx, ref, p, r)
 	if err != nil {
 		return err
 	}
 	if l.system != o.system {
-		return fmt.Errorf("its data is of system %s and that of %s is of %s: remove it first (deprovision): %w", l.system, ref.Source, o.system, forestall.ErrRefused)
+		return fmt.Errorf("the data has system identifier %s, but %s has %s; remove this standby and add a new one: %w", l.system, ref.Source, o.system, forestall.ErrRefused)
 	}
 	how, why := cheapest(l, o)
 	if how == follow {
 		if has, err := hasLog(ctx, ref, l.at.Offset); err != nil {
-			return fmt.Errorf("ask the source %s: %w", ref.Source, err)
+			return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
 		} else if !has {
-			how, why = afresh, fmt.Sprintf("%s no longer has the log from %s on", ref.Source, l.at)
+			how, why = afresh, fmt.Sprintf("%s no longer has the WAL from %s on", ref.Source, l.at)
 		}
 	}
 	d.cfg.Log.Info("rejoining", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "epoch", ref.Epoch, "reason", fmt.Sprintf("%s: %s", how, why))
@@ -142,7 +143,7 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record) 
 			return err
 		}
 		// It may lack the log in which to look for what they have in common.
-		d.cfg.Log.Warn("not rewound: copying", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "epoch", ref.Epoch, "err", err)
+		d.cfg.Log.Warn("cannot rewind; taking a new base backup", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "epoch", ref.Epoch, "err", err)
 		ref.Report(5, "copy: "+err.Error())
 	}
 	if err := d.stop(ctx, p, 0); err != nil {
@@ -175,7 +176,7 @@ func (d *Driver) mine(ctx context.Context, ref drivers.Ref, p place, r *record) 
 		l.at, err = d.endOfWAL(ctx, ref, p, 0)
 		return l, err
 	} else if err != nil {
-		return l, fmt.Errorf("recover its data, to see how far it goes: %w", err)
+		return l, fmt.Errorf("run recovery to find the replication position: %w", err)
 	}
 	for {
 		s, err := look(ctx, ref, p, r.Port)
@@ -183,7 +184,7 @@ func (d *Driver) mine(ctx context.Context, ref drivers.Ref, p place, r *record) 
 			return l, err
 		}
 		if s.data.Role == forestall.RoleWriter {
-			return l, fmt.Errorf("it is a writer: %w", forestall.ErrRefused)
+			return l, fmt.Errorf("the server is a primary and must be fenced first: %w", forestall.ErrRefused)
 		}
 		if s.idle && s.data.Replayed.Offset == s.data.Received.Offset || s.data.Source != "" {
 			l.at = s.data.Received
@@ -193,9 +194,9 @@ func (d *Driver) mine(ctx context.Context, ref drivers.Ref, p place, r *record) 
 			l.at, err = d.endOfWAL(ctx, ref, p, 0)
 			return l, err
 		}
-		ref.Report(10, "recovering its data: replayed "+s.data.Replayed.String())
+		ref.Report(10, "recovering: replayed up to "+s.data.Replayed.String())
 		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
-			return l, fmt.Errorf("recover its data: %w", err)
+			return l, fmt.Errorf("wait for recovery: %w", err)
 		}
 	}
 }
@@ -217,7 +218,7 @@ func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p place, r *record
 			soon, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 			defer cancel()
 			if err := dropSlot(soon, ref, before); err != nil {
-				d.cfg.Log.Warn("slot may be left behind, where it holds a bounded amount", "resource", ref.Resource, "node", before, "err", err)
+				d.cfg.Log.Warn("cannot drop the replication slot on the previous source; it retains up to max_slot_wal of WAL", "resource", ref.Resource, "node", before, "err", err)
 			}
 		}()
 	}
@@ -239,7 +240,7 @@ func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p place, r *record
 func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record, diverged uint64) error {
 	if _, runs := p.server(); runs {
 		if !d.stopFast(ctx, p, ref.Spec.Postgres.StopGrace.D()) {
-			return errors.New("it did not stop cleanly, which a rewind needs")
+			return errors.New("the server did not shut down within postgres.stop_grace, and pg_rewind needs a clean shutdown")
 		}
 	}
 	if err := Stop(ctx, p.String()); err != nil {
@@ -253,7 +254,7 @@ func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record
 		return err
 	}
 	if err := checkpoint(ctx, ref); err != nil {
-		return fmt.Errorf("checkpoint at the source: %w", err)
+		return fmt.Errorf("run a checkpoint on the source: %w", err)
 	}
 	if err := saveHostFiles(p, r.files(p), a); err != nil {
 		return err
@@ -280,7 +281,7 @@ func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record
 		begin = max(begin, diverged)
 	}
 	if has, err := hasLog(ctx, ref, begin); err != nil {
-		return fmt.Errorf("ask the source %s: %w", ref.Source, err)
+		return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
 	} else if !has {
 		return fmt.Errorf("%s no longer has the WAL from %X/%X on", ref.Source, begin>>32, uint32(begin))
 	}
@@ -365,7 +366,7 @@ func (d *Driver) first(ctx context.Context, ref drivers.Ref, p place, a owned.Ac
 	cmd.Stdin = strings.NewReader(strings.NewReplacer("${role}", ref.Spec.Postgres.User, "${verifier}", verifier).Replace(bootstrap))
 	out, err := cmd.CombinedOutput() // an error does not end it
 	if err != nil || bytes.Contains(out, []byte("ERROR:")) {
-		return fmt.Errorf("make the role %s: %w: %s", ref.Spec.Postgres.User, cmp.Or(err, forestall.ErrRefused), last(string(out)))
+		return fmt.Errorf("create role %s: %w: %s", ref.Spec.Postgres.User, cmp.Or(err, forestall.ErrRefused), last(string(out)))
 	}
 	return nil
 }
@@ -380,7 +381,7 @@ const bootstrap = `CREATE ROLE ${role} LOGIN REPLICATION PASSWORD '${verifier}';
 // cannot.
 func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, walDir string) (err error) {
 	if err := makeSlot(ctx, ref); err != nil {
-		return fmt.Errorf("ask the source %s: %w", ref.Source, err)
+		return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
 	}
 	defer func() {
 		if err == nil {
@@ -389,7 +390,7 @@ func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p place, r *reco
 		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
 		defer cancel()
 		if derr := dropSlot(after, ref, ref.Source); derr != nil {
-			err = fmt.Errorf("%w; and its slot is left at %s: %w", err, ref.Source, derr)
+			err = fmt.Errorf("%w; the replication slot on %s could not be dropped: %w", err, ref.Source, derr)
 		}
 	}()
 	if hook := ref.Spec.Postgres.BackupHook; len(hook) > 0 {
@@ -400,7 +401,7 @@ func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p place, r *reco
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		d.cfg.Log.Warn("not copied from a standby: copying from the writer", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "node", ref.From, "err", err)
+		d.cfg.Log.Warn("base backup from a standby failed; copying from the primary", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "node", ref.From, "err", err)
 	}
 	return d.baseBackup(ctx, ref, p, r, a, ref.Source, walDir, "-S", slotName(ref.Resource))
 }
@@ -454,12 +455,12 @@ func (d *Driver) hook(ctx context.Context, ref drivers.Ref, p place, a owned.Acc
 			return err
 		}
 	}
-	ref.Report(10, "backup hook "+args[0])
+	ref.Report(10, "running backup hook "+args[0])
 	if _, err := run(d.command(ctx, ref, p, a, args...)); err != nil {
 		return fmt.Errorf("backup hook: %w", err)
 	}
 	if _, err := os.Stat(filepath.Join(p.copy(), "PG_VERSION")); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("backup hook %s ended well and left no data directory in %s", args[0], p.copy())
+		return fmt.Errorf("backup hook %s succeeded but created no data directory in %s", args[0], p.copy())
 	}
 	return nil
 }
@@ -474,7 +475,7 @@ func expand(s string, vars map[string]string) (string, error) {
 	out := variable.ReplaceAllStringFunc(s, func(word string) string {
 		v, ok := vars[strings.Trim(word, "${}")]
 		if !ok || !strings.HasSuffix(word, "}") {
-			unknown = fmt.Errorf("%s is not one of ${%s}", word, strings.Join(slices.Sorted(maps.Keys(vars)), "}, ${"))
+			unknown = fmt.Errorf("unknown variable %s; use one of ${%s}", word, strings.Join(slices.Sorted(maps.Keys(vars)), "}, ${"))
 		}
 		return v
 	})
@@ -517,7 +518,7 @@ func (d *Driver) caughtUp(ctx context.Context, ref drivers.Ref, p place, r recor
 	for try := 1; ; try++ {
 		s, err := look(ctx, ref, p, r.Port)
 		if err != nil {
-			return s, fmt.Errorf("%w; its log says: %s", err, p.lastWords())
+			return s, fmt.Errorf("%w; server log: %s", err, p.lastWords())
 		}
 		if restarted, err := d.raiseLimits(ctx, ref, p, &r, s); err != nil {
 			return s, err
@@ -532,12 +533,12 @@ func (d *Driver) caughtUp(ctx context.Context, ref drivers.Ref, p place, r recor
 		}
 		if s.again && s.data.LagBytes == 0 && try%nudgeEach == 0 {
 			if err := nudge(ctx, ref); err != nil {
-				d.cfg.Log.Debug("the source writes nothing, so that its standby cannot tell how far it is", "resource", ref.Resource, "err", err)
+				d.cfg.Log.Debug("cannot commit an empty transaction on the idle source to confirm the standby's position", "resource", ref.Resource, "err", err)
 			}
 		}
-		ref.Report(95, fmt.Sprintf("%s behind %s (%s)", s.data.LagBytes, r.Source, orNone(s.status)))
+		ref.Report(95, fmt.Sprintf("catching up: %s behind %s (%s)", s.data.LagBytes, r.Source, orNone(s.status)))
 		if err := owned.Sleep(ctx, 10*time.Millisecond); err != nil {
-			return s, fmt.Errorf("it does not follow %s (%s; its log says: %s): %w", r.Source, orNone(s.status), p.lastWords(), err)
+			return s, fmt.Errorf("the standby did not catch up with %s (%s; server log: %s): %w", r.Source, orNone(s.status), p.lastWords(), err)
 		}
 	}
 }
@@ -549,7 +550,7 @@ func dropSlotsOf(ctx context.Context, ref drivers.Ref, p place, port int) error 
 	err := ask(ctx, ref, p, port, `SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots
 		WHERE slot_type = 'physical' AND NOT active AND left(slot_name, length('`+slotPrefix+`')) = '`+slotPrefix+`'`, &n)
 	if err != nil {
-		return fmt.Errorf("drop the slots of its former standbys: %w", err)
+		return fmt.Errorf("drop the replication slots of former standbys: %w", err)
 	}
 	return nil
 }

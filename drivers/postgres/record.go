@@ -25,32 +25,32 @@ func (p place) exists() bool {
 	return err == nil
 }
 
-// Owns reports whether dir is that of a resource of this driver.
+// Owns reports whether dir is the directory of a PostgreSQL resource.
 func Owns(dir string) bool { return book.In(owned.PlaceOf(dir)) }
 
 const book owned.Book[record, *record] = "postgres.json"
 
-// record is what the driver knows of one resource, on disk beside it. One verb
-// at a time writes it.
+// record is a resource's state file. Only one driver method writes it at a time.
 type record struct {
 	owned.Entry
-	Adopted *adopted `json:"adopted,omitempty"` // data is a link to that of a server which was there before us
-	// Writer says that it was ordered to write and not fenced since: a restart
-	// makes it the writer again, and Source is followed no more. Fenced, that it
-	// was one once: what it has is no standby's before it has a source.
+	Adopted *adopted `json:"adopted,omitempty"` // set for an adopted server, whose data is a link
+	// Writer is true if the server was activated and not fenced since. Restart then
+	// promotes it, and Source is ignored. Fenced is true for a former primary that has not
+	// rejoined.
 	Writer bool `json:"writer,omitempty"`
 	Fenced bool `json:"fenced,omitempty"`
-	// Source is followed, and our slot may be there.
+	// Source is the address of the replication source, which may hold a slot for this
+	// server.
 	Source    string `json:"source,omitempty"`
-	Rewinding bool   `json:"rewinding,omitempty"` // data is of no use until that is done
-	// RestedAt is when a warm standby was stopped, in sync; zero: it was not.
+	Rewinding bool   `json:"rewinding,omitempty"` // the data is unusable until pg_rewind completes
+	// RestedAt is when a warm standby was stopped after catching up to RestsAt, or zero.
 	RestedAt time.Time          `json:"rested_at,omitzero"`
 	RestsAt  forestall.Position `json:"rests_at,omitzero"`
-	// Sync is what a writer waits for; it holds for each commit once it is Settled.
+	// Sync is the synchronous standby set. Settled is true once it applies to every
+	// commit.
 	Sync    forestall.Synchrony `json:"sync,omitzero"`
 	Settled bool                `json:"settled,omitempty"`
-	// Released: the server is its owner's again, and what is left of ours is only to
-	// be taken away.
+	// Released is true once the server is no longer managed and only cleanup remains.
 	Released bool `json:"released,omitempty"`
 	// Accepted is the last configuration that passed validation. Rejected is the digest
 	// of a later one that did not.

@@ -88,7 +88,7 @@ func (p place) life() (pid int, began string, err error) {
 	}
 	lines := strings.Split(string(b), "\n")
 	if len(lines) < 3 {
-		return 0, "", errors.New("postmaster.pid is not whole")
+		return 0, "", errors.New("postmaster.pid is incomplete")
 	}
 	pid, err = strconv.Atoi(lines[0])
 	return pid, lines[2], err
@@ -235,10 +235,9 @@ func (d *Driver) stop(ctx context.Context, p place, grace time.Duration) error {
 	return Stop(ctx, p.String())
 }
 
-// Stop kills the whole process set of the resource in dir at once and returns
-// nil when it was seen empty. It is the guardian's way to stop: it needs no
-// agent, no epoch, no record and, to kill, no disk; the permit to write is taken
-// back after.
+// Stop kills all processes of the resource in dir and returns nil once none is left.
+// The guardian uses it to fence a server: it needs no agent, epoch or state file, and
+// it touches the disk only after the kill, to remove promotion permits.
 func Stop(ctx context.Context, dir string) error {
 	p := placeOf(drivers.Ref{Dir: dir})
 	drill := place{p.Drill()} // that its agent left behind

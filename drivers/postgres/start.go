@@ -27,7 +27,7 @@ var (
 
 // start runs the server as a standby, of r.Source if that is set, and returns when it
 // accepts connections. A start never makes a primary.
-func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record, _ mode) error {
+func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record) error {
 	for {
 		if err := d.recoverData(ctx, ref, p, r); !errors.Is(err, errNoHotStandby) {
 			return err

@@ -387,7 +387,7 @@ func TestAFenceKillsWhatIsStoppedWithinASecond(t *testing.T) {
 	if err := server.Ended(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if o := b.Observe(t, ref); o.Running != "yes" || o.Ready || !strings.Contains(o.ReadyWhy, "postmaster is gone") {
+	if o := b.Observe(t, ref); o.Running != "yes" || o.Ready || !strings.Contains(o.ReadyWhy, "postmaster has exited") {
 		t.Errorf("%+v", o)
 	}
 	if err := Stop(t.Context(), ref.Dir); err != nil {
@@ -577,7 +577,7 @@ func TestEachVetoHasItsOwnWordsAndNoneIsNone(t *testing.T) {
 		if err == nil {
 			return ""
 		}
-		said, ours := strings.CutPrefix(err.Error(), "prepare pg-1: in the way: ")
+		said, ours := strings.CutPrefix(err.Error(), "prepare pg-1: blocked by: ")
 		if !ours || !errors.Is(err, forestall.ErrRefused) {
 			t.Fatal(err)
 		}
@@ -673,7 +673,7 @@ func TestEachVetoHasItsOwnWordsAndNoneIsNone(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	signal(syscall.SIGSTOP, all...)
-	if got := vetoes(ref); !strings.Contains(got, "cannot be asked") {
+	if got := vetoes(ref); !strings.Contains(got, "cannot query the server") {
 		t.Errorf("got %q", got)
 	}
 	signal(syscall.SIGCONT, all...)

@@ -69,7 +69,7 @@ func parseAnyOf(names string) (forestall.Synchrony, bool) {
 func waiting(names, commit string, weaker []string) (*forestall.Synchrony, []string) {
 	s, ours := parseAnyOf(names)
 	if !ours {
-		return nil, append([]string{fmt.Sprintf("the server has synchronous_standby_names = %s, which is not Forestall's", names)}, weaker...)
+		return nil, append([]string{fmt.Sprintf("synchronous_standby_names = %s was set outside Forestall", names)}, weaker...)
 	}
 	if s.K == 0 {
 		return &s, nil
@@ -85,27 +85,26 @@ func synchrony(ref drivers.Ref, want forestall.Synchrony) (forestall.Synchrony, 
 	s := forestall.Synchrony{K: want.K, Members: slices.Compact(slices.Sorted(slices.Values(want.Members)))}
 	switch {
 	case s.K < 0 || s.K > len(s.Members) || s.K == 0 && len(s.Members) > 0:
-		return s, fmt.Errorf("%d of %d standbys cannot be waited for: %w", want.K, len(s.Members), forestall.ErrInvalid)
+		return s, fmt.Errorf("cannot require %d synchronous standbys from a set of %d: %w", want.K, len(s.Members), forestall.ErrInvalid)
 	case slices.Contains(s.Members, ref.Resource):
-		return s, fmt.Errorf("%s cannot wait for itself: %w", ref.Resource, forestall.ErrInvalid)
+		return s, fmt.Errorf("%s cannot be its own synchronous standby: %w", ref.Resource, forestall.ErrInvalid)
 	case strings.ContainsAny(quoted(s.Members), "\n\x00'\\") || strings.Count(quoted(s.Members), `"`) != 2*len(s.Members):
-		return s, fmt.Errorf("a member of %s is no resource: %w", s, forestall.ErrInvalid)
+		return s, fmt.Errorf("the synchronous standby set %s contains an invalid resource ID: %w", s, forestall.ErrInvalid)
 	}
 	return s, nil
 }
 
-// Synchronize has ref's server, when it is the writer, wait before it
-// acknowledges a commit for what want says. It bears the epoch, may be repeated,
-// and returns when it was seen that every commit from now on waits so. Cut short,
-// the server waits for what it did, for what is asked, or for more. One that is
-// not running, or a standby, will wait so from its first commit as a writer.
+// Synchronize implements drivers.Synchronizer. It sets the synchronous standbys and
+// returns once every later commit is known to wait for them. It is idempotent. If it
+// is interrupted, commits wait for the old set, the new set or more. A standby or a
+// stopped server applies the set from its first commit as a primary.
 //
-// Whoever may be promoted without loss must be agreed before this is asked to
-// wait for fewer, and after it returned for more (docs/adr/0040, 0065).
+// The caller must remove a standby from the promotable set before this call drops it,
+// and may add one only after this call has returned (safety rule 3).
 func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestall.Synchrony) (drivers.Result, error) {
 	r, err := admit(&ref)
 	if err != nil {
-		return drivers.Result{}, ref.Wrap("set synchrony of", err)
+		return drivers.Result{}, ref.Wrap("set the synchronous standbys of", err)
 	}
 	res := drivers.Result{Address: r.Address(ref.Host)}
 	began := time.Now()
@@ -113,12 +112,12 @@ func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestal
 		res.Message, err = d.settle(ctx, ref, placeOf(ref), &r, want)
 	}
 	if err == nil {
-		res.Message = fmt.Sprintf("waits for %s, %s after %v", want, res.Message, time.Since(began).Round(time.Millisecond))
+		res.Message = fmt.Sprintf("commits wait for %s (%s, took %v)", want, res.Message, time.Since(began).Round(time.Millisecond))
 		if s, bad := look(ctx, ref, placeOf(ref), r.Port); bad == nil { // one that does not run has no position
 			res.Position = s.data.Replayed
 		}
 	}
-	return res, ref.Wrap("set synchrony of", err)
+	return res, ref.Wrap("set the synchronous standbys of", err)
 }
 
 func (d *Driver) settle(ctx context.Context, ref drivers.Ref, p place, r *record, want forestall.Synchrony) (string, error) {
@@ -134,10 +133,10 @@ func (d *Driver) settle(ctx context.Context, ref drivers.Ref, p place, r *record
 	}
 	was, settled := r.Sync, r.Settled
 	if _, runs := p.server(); !runs {
-		return "from its next start on", r.change(p, func(r *record) { r.Sync, r.Settled = want, false })
+		return "effective at the next start", r.change(p, func(r *record) { r.Sync, r.Settled = want, false })
 	}
 	if settled && anyOf(was) == anyOf(want) {
-		return "as it did", d.seen(ctx, ref, p, r.Port, anyOf(want), prioritiesOf(want, false))
+		return "unchanged", d.seen(ctx, ref, p, r.Port, anyOf(want), prioritiesOf(want, false))
 	}
 	if err := r.change(p, func(r *record) { r.Sync, r.Settled = want, false }); err != nil {
 		return "", err
@@ -158,10 +157,10 @@ func (d *Driver) settle(ctx context.Context, ref drivers.Ref, p place, r *record
 	// that was asked for afterwards begins after that.
 	if want.K > 0 && (!settled || was.K == 0) {
 		if err := d.statement(ctx, ref, p, r.Port, "CHECKPOINT"); err != nil {
-			return "", fmt.Errorf("have the checkpointer read it: %w", err)
+			return "", fmt.Errorf("run a checkpoint to apply synchronous_standby_names: %w", err)
 		}
 	}
-	return "as each of its senders knows", r.change(p, func(r *record) { r.Settled = true })
+	return "confirmed by all WAL senders", r.change(p, func(r *record) { r.Settled = true })
 }
 
 // put has the server read a list, and waits until each sender has.
@@ -198,9 +197,9 @@ func (d *Driver) seen(ctx context.Context, ref drivers.Ref, p place, port int, n
 		if is == names && other == "" {
 			return nil
 		}
-		ref.Report(50, fmt.Sprintf("synchronous_standby_names is %q, to be %q; not yet known to %s", is, names, other))
+		ref.Report(50, fmt.Sprintf("waiting for a reload: synchronous_standby_names is %q, want %q (pending WAL sender: %q)", is, names, other))
 		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
-			return fmt.Errorf("synchronous_standby_names is %q, to be %q, and not yet known to the senders of %q (%v): %w", is, names, other, p.lastWords(), err)
+			return fmt.Errorf("the reload did not complete: synchronous_standby_names is %q, want %q (pending WAL sender: %q; server log: %v): %w", is, names, other, p.lastWords(), err)
 		}
 	}
 }
