@@ -114,7 +114,7 @@ func (a *app) adoption(ctx context.Context, file, dir string) error {
 				fmt.Fprintf(w, "%s:\n  %s\n", f.Path, strings.Join(f.Lines, "\n  "))
 			}
 			fmt.Fprintf(w, "roles:\n  %s\nslots:\n  %s\nthe server:\n  %s\n", said.Roles, said.Slots, said.Server)
-			drawFindings(w, said.Findings)
+			drawChecks(w, said.Findings)
 		})
 		if err != nil {
 			return err
@@ -133,13 +133,13 @@ func (a *app) adoption(ctx context.Context, file, dir string) error {
 
 func drawPreflight(w io.Writer, r preflighted) {
 	facts(w, "server", r.DataDir, "version", fmt.Sprintf("%d.%d", r.Version/10000, r.Version%10000))
-	drawFindings(w, r.Findings)
+	drawChecks(w, r.Findings)
 	if len(r.Findings) == 0 {
 		fmt.Fprintln(w, "\nNo findings: the server can be adopted.")
 	}
 }
 
-func drawFindings(w io.Writer, findings []postgres.Finding) {
+func drawChecks(w io.Writer, findings []postgres.Finding) {
 	for _, f := range findings {
 		kind := string(f.Needs)
 		if kind == "" {
