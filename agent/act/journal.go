@@ -47,7 +47,7 @@ func openJournal(path string, limit int, log *slog.Logger) (*journal, error) {
 	}
 	if err != nil {
 		j.entries = nil
-		log.Warn("results of earlier tasks are lost and will be found out again", "err", fmt.Errorf("%s: %w: set aside as .damaged", path, err))
+		log.Warn("task journal is corrupt; tasks that the leader resends will run again", "err", fmt.Errorf("%s: %w; renamed with the suffix .damaged", path, err))
 		if err := os.Rename(path, path+".damaged"); err != nil {
 			return nil, fmt.Errorf("journal is damaged: %w", err)
 		}

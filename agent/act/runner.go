@@ -1,6 +1,6 @@
-// Package act carries out the leader's tasks through drivers: one at a time for
-// each resource, once for each task id, never below the stored epoch, and with
-// a look afterwards where the outcome is not known. It decides nothing.
+// Package act executes the leader's tasks through drivers. It runs one task at a time
+// per resource, runs each task ID once, and rejects tasks of an outdated epoch. If a
+// task is interrupted, it reports the resource's status with the result.
 package act
 
 import (
@@ -21,38 +21,40 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 )
 
-// Admitter keeps the highest epoch of each group: the guardian. It refuses an
-// order below that, and stores a higher one before it returns.
+// Admitter tracks the highest epoch of each group. Admit rejects a lower epoch, and
+// stores a higher one before it returns. The guardian implements it.
 type Admitter interface {
 	Admit(ctx context.Context, group forestall.GroupID, epoch uint64, glass string) error
 }
 
-// Leases holds the writer role of groups that have one writer: agent/lease.
+// Leases manages the leases of single-writer groups. lease.Keeper implements it.
 type Leases interface {
-	// Hold returns when resource holds epoch, with a context that ends when that is lost.
+	// Hold acquires the lease, and returns a context that is cancelled when the lease is
+	// lost.
 	Hold(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch uint64) (context.Context, error)
 	MayWrite(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch uint64) bool
-	// Drop burns every epoch up to epoch, unless another than resource holds it;
-	// nil: on disk, and its holder was seen stopped.
+	// Drop permanently revokes epochs up to epoch, unless another resource holds the
+	// lease. It returns nil when that is on disk and the holder has stopped.
 	Drop(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch uint64) error
-	// Release ends the guard of resource and leaves it running.
+	// Release stops enforcing the lease and leaves resource running.
 	Release(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch uint64) error
-	// Withhold ends promises to writers of epochs up to epoch elsewhere, and tells
-	// for how long the last one binds still.
+	// Withhold stops peer grants for epochs up to epoch, and returns the remaining
+	// duration of the last grant.
 	Withhold(ctx context.Context, group forestall.GroupID, epoch uint64) (time.Duration, error)
 }
 
-// Ask makes a request and says what was answered; nil: with success.
+// Ask calls the approval URL of a rollout and describes the response. It returns an
+// error unless the response indicates success.
 type Ask func(ctx context.Context, url string) (string, error)
 
-// Config is what a Runner needs.
+// Config configures a Runner.
 type Config struct {
 	Node     forestall.NodeID
 	Host     string // address at which this node is reached
 	Drivers  map[string]drivers.Driver
 	Guardian Admitter
 	Leases   Leases
-	Dir      string                            // of the journal
+	Dir      string                            // directory of the task journal
 	Dirs     func(forestall.ResourceID) string // each resource's own directory
 	Progress func(forestall.TaskResult)        // called from the task's goroutine; must not block
 	Ask      Ask
@@ -69,7 +71,7 @@ const (
 	progressEach = time.Second
 )
 
-// Runner runs tasks. Its methods may be called concurrently; Run once.
+// Runner executes tasks. It is safe for concurrent use. Run must be called only once.
 type Runner struct {
 	cfg     Config
 	journal *journal
@@ -89,7 +91,7 @@ type queue struct {
 	cancel context.CancelCauseFunc // of the running one
 }
 
-// New reads the journal in cfg.Dir.
+// New returns a Runner with the task results stored in cfg.Dir.
 func New(cfg Config) (*Runner, error) {
 	j, err := openJournal(filepath.Join(cfg.Dir, "tasks.json"), maxJournal, cfg.Log)
 	if err != nil {
@@ -98,11 +100,11 @@ func New(cfg Config) (*Runner, error) {
 	r := &Runner{
 		cfg: cfg, journal: j, kick: make(chan struct{}, 1), queues: map[forestall.ResourceID]*queue{}, standing: map[forestall.ResourceID]Standing{},
 		took: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "forestall_task_duration_seconds", Help: "How long do the leader's orders take here, by verb and outcome (ok, failed)?",
+			Name: "forestall_task_duration_seconds", Help: "Duration of tasks on this node, by verb and outcome (ok, failed).",
 			Buckets: []float64{0.01, 0.1, 0.5, 1, 5, 15, 60, 300},
 		}, []string{"verb", "outcome"}),
 		refused: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "forestall_tasks_refused_total", Help: "How many orders were not queued because too many were waiting?",
+			Name: "forestall_tasks_refused_total", Help: "Tasks rejected because the agent's queue was full.",
 		}),
 	}
 	if cfg.Metrics != nil {
@@ -111,12 +113,10 @@ func New(cfg Config) (*Runner, error) {
 	return r, nil
 }
 
-// Submit queues t. A task that was done is not done again: its result is
-// reported once more. One that waits or runs is left alone. A fence does not
-// wait: it cancels the verb that runs and goes before all that wait; and no verb
-// waits for a drill, a preparation, a question, a change of synchrony or the end of a
-// promise.
-// The error wraps forestall.ErrUnavailable when too many tasks wait (retry safe).
+// Submit queues t, which may cancel the running task (see Queue.Add). If t has already
+// finished, its result is reported again. If it is already queued, nothing happens.
+// When the queue is full, the error wraps forestall.ErrUnavailable and the call can be
+// retried.
 func (r *Runner) Submit(t forestall.Task) error {
 	if res, ok := r.journal.again(t.ID); ok {
 		r.cfg.Progress(res)
@@ -147,7 +147,7 @@ func (r *Runner) Submit(t forestall.Task) error {
 	return nil
 }
 
-// Do has t done in its turn and returns how it ended. An error: it may be done yet.
+// Do submits t and waits for its result. After an error, the task may still run.
 func (r *Runner) Do(ctx context.Context, t forestall.Task) (forestall.TaskResult, error) {
 	if err := r.Submit(t); err != nil {
 		return forestall.TaskResult{}, err
@@ -166,10 +166,10 @@ func (r *Runner) Do(ctx context.Context, t forestall.Task) (forestall.TaskResult
 	}
 }
 
-// Results gives what is done and not yet acknowledged, oldest first.
+// Results returns the unacknowledged results, oldest first.
 func (r *Runner) Results() []forestall.TaskResult { return r.journal.pending() }
 
-// Ack says that the leader has these results.
+// Ack records that the leader has received these results.
 func (r *Runner) Ack(ids ...forestall.TaskID) error {
 	if err := r.journal.ack(ids); err != nil {
 		return fmt.Errorf("act: %w", err)
@@ -177,8 +177,9 @@ func (r *Runner) Ack(ids ...forestall.TaskID) error {
 	return nil
 }
 
-// Standing tells what orders do and did to resource. A state that was observed
-// between two equal ones, neither Busy, is not of their making unless Down.
+// Standing returns the effect of tasks on resource. If two calls return equal values
+// that are neither Busy nor Down, no task caused a state that was observed between
+// them.
 func (r *Runner) Standing(resource forestall.ResourceID) Standing {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -187,7 +188,7 @@ func (r *Runner) Standing(resource forestall.ResourceID) Standing {
 	return s
 }
 
-// Forget drops what is kept of a resource that is here no more.
+// Forget discards the state of a resource that was removed from this node.
 func (r *Runner) Forget(resource forestall.ResourceID) {
 	r.removeFallback(resource)
 	r.mu.Lock()
@@ -195,9 +196,9 @@ func (r *Runner) Forget(resource forestall.ResourceID) {
 	delete(r.standing, resource)
 }
 
-// Run runs tasks until ctx ends, which ends the verbs too: a driver leaves a
-// state from which the same task can be repeated. It reports nothing about
-// those it cut off; the server asks again.
+// Run executes tasks until ctx ends, which also cancels the running ones. Cancelled
+// tasks report no result. The leader sends them again, and drivers must allow them to
+// be repeated.
 func (r *Runner) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -246,7 +247,7 @@ func (r *Runner) run(ctx, tctx context.Context, t *forestall.Task) {
 		r.took.WithLabelValues(string(t.Verb), outcome).Observe(res.Took.D().Seconds())
 		// The leader goes on while this gets on disk.
 		if err := r.journal.add(res, r.cfg.Progress); err != nil { // it may be done again, which a driver allows
-			r.cfg.Log.Error("task's result not on disk", "resource", t.Resource, "operation", t.ID, "err", err)
+			r.cfg.Log.Error("cannot store the task's result", "resource", t.Resource, "operation", t.ID, "err", err)
 		}
 		r.cfg.Log.Info("task "+outcome, "group", t.Group, "resource", t.Resource, "operation", t.ID, "epoch", t.Epoch, "reason", res.Message, "took", res.Took.D())
 	}
@@ -267,14 +268,14 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 	no := func(err error) forestall.TaskResult { return forestall.TaskResult{Message: err.Error()} }
 	var spec forestall.GroupSpec
 	if err := json.Unmarshal(t.Spec, &spec); err != nil {
-		return no(fmt.Errorf("read the order's spec: %w", err))
+		return no(fmt.Errorf("parse the task's group spec: %w", err))
 	}
 	d, ok := r.cfg.Drivers[spec.Driver]
 	if !ok {
 		return no(fmt.Errorf("this agent has no driver %q: %w", spec.Driver, forestall.ErrUnknown))
 	}
 	if t.Node != r.cfg.Node {
-		return no(fmt.Errorf("the order is for node %s, this is %s: %w", t.Node, r.cfg.Node, forestall.ErrRefused))
+		return no(fmt.Errorf("the task is for node %s, but this is node %s: %w", t.Node, r.cfg.Node, forestall.ErrRefused))
 	}
 	timeout := t.Timeout.D()
 	if timeout <= 0 {
@@ -316,7 +317,7 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 	default:
 		return Result(got, err)
 	}
-	return no(fmt.Errorf("%w; then seen: %s", err, look(ctx, d, ref)))
+	return no(fmt.Errorf("%w; status afterwards: %s", err, look(ctx, d, ref)))
 }
 
 // spread keeps questions that are due at the same time from coming at once.
@@ -357,7 +358,7 @@ func (r *Runner) verbOf(d drivers.Driver, t forestall.Task) (Verb, error) {
 		}, nil
 	case forestall.VerbSynchronize:
 		if !can || t.Sync == nil {
-			return nil, fmt.Errorf("driver %s cannot have a writer wait for standbys: %w", d.Describe().Name, forestall.ErrInvalid)
+			return nil, fmt.Errorf("driver %s does not support synchronous replication: %w", d.Describe().Name, forestall.ErrInvalid)
 		}
 		return synchronize, nil
 	case forestall.VerbActivate, forestall.VerbBreakGlass:
@@ -386,14 +387,14 @@ func (r *Runner) verbOf(d drivers.Driver, t forestall.Task) (Verb, error) {
 			return r.Release, nil
 		}
 		return func(context.Context, drivers.Ref) (drivers.Result, error) {
-			return drivers.Result{Message: "it runs on as it is"}, nil
+			return drivers.Result{Message: "left running unchanged"}, nil
 		}, nil
 	case forestall.VerbWithhold: // no driver's: single puts ours in its place
 		return func(context.Context, drivers.Ref) (drivers.Result, error) {
-			return drivers.Result{}, fmt.Errorf("many writers need no promise: %w", forestall.ErrInvalid)
+			return drivers.Result{}, fmt.Errorf("multi-writer groups do not use peer lease grants: %w", forestall.ErrInvalid)
 		}, nil
 	}
-	return nil, fmt.Errorf("this agent does not know the verb %q: %w", t.Verb, forestall.ErrInvalid)
+	return nil, fmt.Errorf("this agent does not support task type %q; upgrade it: %w", t.Verb, forestall.ErrInvalid)
 }
 
 // look says what is there, in words; it has a deadline of its own, since that
@@ -403,14 +404,14 @@ func look(ctx context.Context, d drivers.Driver, ref drivers.Ref) string {
 	defer cancel()
 	o, err := d.Monitor(ctx, ref)
 	if err != nil {
-		return "nothing (" + err.Error() + ")"
+		return "unknown (" + err.Error() + ")"
 	}
 	var s string
 	switch o.Running {
 	case "yes":
 		s = "running"
 	case "no":
-		return "not running, its whole process set is gone"
+		return "not running, all processes have exited"
 	default:
 		s = "unknown whether running"
 	}

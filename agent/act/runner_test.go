@@ -315,7 +315,7 @@ func TestAFenceGoesFirstAndEndsWhatRuns(t *testing.T) {
 		if got := b.result("3"); len(got) != 1 || !got[0].Empty {
 			t.Fatalf("fence: %+v", got)
 		}
-		if got := b.result("1"); len(got) != 1 || got[0].OK || got[0].Message != "superseded by fence 3; then seen: not running, its whole process set is gone" {
+		if got := b.result("1"); len(got) != 1 || got[0].OK || got[0].Message != "superseded by fence 3; status afterwards: not running, all processes have exited" {
 			t.Errorf("provision: %+v", got)
 		}
 		if got := b.result("2"); len(got) != 1 || got[0].OK || !strings.Contains(got[0].Message, forestall.ErrStaleEpoch.Error()) {
@@ -417,7 +417,7 @@ func TestAVerbPastItsDeadlineIsFollowedByALook(t *testing.T) {
 		b.submit(t, order("1", forestall.VerbActivate, "r1", 1))
 		time.Sleep(11 * time.Second)
 		got := b.result("1")
-		if len(got) != 1 || got[0].OK || got[0].Message != "timed out after 10s (context deadline exceeded); then seen: running, not ready (503)" || got[0].Took.D() != 10*time.Second {
+		if len(got) != 1 || got[0].OK || got[0].Message != "timed out after 10s (context deadline exceeded); status afterwards: running, not ready (503)" || got[0].Took.D() != 10*time.Second {
 			t.Errorf("%+v", got)
 		}
 	})
@@ -426,9 +426,9 @@ func TestAVerbPastItsDeadlineIsFollowedByALook(t *testing.T) {
 func TestBadOrdersAreAnsweredAndChangeNothing(t *testing.T) {
 	for name, spoil := range map[string]func(*forestall.Task){
 		"has no driver":  func(t *forestall.Task) { t.Spec = []byte(`{"driver":"abacus"}`) },
-		"read the order": func(t *forestall.Task) { t.Spec = []byte(`{"driver":`) },
+		"parse the task": func(t *forestall.Task) { t.Spec = []byte(`{"driver":`) },
 		"is for node":    func(t *forestall.Task) { t.Node = "n2" },
-		"the verb":       func(t *forestall.Task) { t.Verb = "dance" },
+		"task type":      func(t *forestall.Task) { t.Verb = "dance" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			story(t, func(t *testing.T, b *bench) {

@@ -64,7 +64,7 @@ func (s SingleWriter) release(ctx context.Context, ref drivers.Ref, do Verb) (dr
 func (s SingleWriter) write(ctx context.Context, ref drivers.Ref, do Verb) (drivers.Result, error) {
 	held, err := s.Leases.Hold(ctx, ref.Group, ref.Resource, ref.Epoch)
 	if err != nil {
-		return drivers.Result{}, fmt.Errorf("hold the lease: %w", err)
+		return drivers.Result{}, fmt.Errorf("acquire the lease: %w", err)
 	}
 	return s.writeWhile(ctx, held, ref, do)
 }
@@ -79,7 +79,7 @@ func (s SingleWriter) writeWhile(ctx, held context.Context, ref drivers.Ref, do 
 	}
 	ref.MayWrite = func(ctx context.Context) error {
 		if !s.Leases.MayWrite(ctx, ref.Group, ref.Resource, ref.Epoch) {
-			return fmt.Errorf("epoch %d was lost on the way: %w", ref.Epoch, forestall.ErrRefused)
+			return fmt.Errorf("the lease of epoch %d was lost during the promotion: %w", ref.Epoch, forestall.ErrRefused)
 		}
 		return nil
 	}
@@ -90,7 +90,7 @@ func (s SingleWriter) writeWhile(ctx, held context.Context, ref drivers.Ref, do 
 	if !lost && (err != nil || s.Leases.MayWrite(ctx, ref.Group, ref.Resource, ref.Epoch)) {
 		return got, err
 	}
-	err = fmt.Errorf("epoch %d was lost while %s became the writer: %w", ref.Epoch, ref.Resource, cmp.Or(err, errLate))
+	err = fmt.Errorf("the lease of epoch %d was lost while %s was being promoted: %w", ref.Epoch, ref.Resource, cmp.Or(err, errLate))
 	ref.How = forestall.AtOnce
 	fenced, bad := s.fence(ctx, ref, s.Fence)
 	return drivers.Result{Empty: fenced.Empty}, errors.Join(err, bad)
@@ -124,9 +124,9 @@ func (s SingleWriter) withhold(ctx context.Context, ref drivers.Ref) (drivers.Re
 			return drivers.Result{}, err
 		}
 		if left == 0 {
-			return drivers.Result{Message: "promises nothing, and no promise binds"}, nil
+			return drivers.Result{Message: "peer lease grants have stopped and none is outstanding"}, nil
 		}
-		ref.Progress(0, fmt.Sprintf("the writer may go on by a promise for %s", left.Round(time.Millisecond)))
+		ref.Progress(0, fmt.Sprintf("waiting %s for the writer's peer lease grant to expire", left.Round(time.Millisecond)))
 		if err := s.Sleep(ctx, left); err != nil {
 			return drivers.Result{}, fmt.Errorf("a peer lease grant is still valid for %s: %w", left, err)
 		}
@@ -134,7 +134,7 @@ func (s SingleWriter) withhold(ctx context.Context, ref drivers.Ref) (drivers.Re
 }
 
 // errLate is no refusal: it may have written.
-var errLate = errors.New("it may have written")
+var errLate = errors.New("it may have accepted writes")
 
 func sleep(ctx context.Context, d time.Duration) error {
 	select {

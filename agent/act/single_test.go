@@ -60,7 +60,7 @@ func TestAWriterIsMadeOnlyUnderALeaseAndFencedBeforeItIsSaidToBe(t *testing.T) {
 		},
 		"refused": {
 			task: single("t", forestall.VerbActivate, ""), mind: mind{refuse: forestall.ErrRefused},
-			asked: []string{"hold r1 4"}, message: "hold the lease",
+			asked: []string{"hold r1 4"}, message: "acquire the lease",
 		},
 		"void before": {
 			task: single("t", forestall.VerbActivate, ""), mind: mind{void: true},
@@ -140,7 +140,7 @@ func TestAuthorityThatIsLostDuringAnActivationFencesAtOnce(t *testing.T) {
 				time.Sleep(time.Second)
 				synctest.Wait()
 				got := b.result("t")
-				if len(got) != 1 || got[0].OK || !got[0].Empty || !strings.Contains(got[0].Message, "epoch 4 was lost while r1 became the writer") {
+				if len(got) != 1 || got[0].OK || !got[0].Empty || !strings.Contains(got[0].Message, "epoch 4 was lost while r1 was being promoted") {
 					t.Errorf("result %+v", got)
 				}
 				if got[0].Refused {

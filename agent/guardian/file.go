@@ -18,8 +18,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // file is what the guard file holds.
 type file struct {
-	// Blind says that an earlier one was unreadable: groups that are not listed
-	// here may have had any epoch.
+	// Blind is true if an earlier file was unreadable. The epochs of groups that are not
+	// listed here are then unknown.
 	Blind  bool                       `json:"blind,omitempty"`
 	Groups map[forestall.GroupID]kept `json:"groups"`
 }
@@ -69,7 +69,7 @@ func encode(f file) ([]byte, error) {
 func decode(data []byte) (f file, err error) {
 	const head = len("forestall.guard/v1 00000000\n")
 	if len(data) <= head+1 || data[len(data)-1] != '\n' {
-		return f, fmt.Errorf("guard file of %d bytes is cut short", len(data))
+		return f, fmt.Errorf("guard file is truncated (%d bytes)", len(data))
 	}
 	body := data[head : len(data)-1]
 	if string(data[:head]) != fmt.Sprintf("forestall.guard/v1 %08x\n", crc32.Checksum(body, castagnoli)) {

@@ -6,31 +6,31 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Break lets a resource write by a person's word alone: no server gives a lease,
-// and no end of one stops it (docs/adr/0115). From then on nothing is promised to
-// the writer of that epoch, and no order for the group is taken but by who names
-// the glass. The caller looks first.
+// Break records a break-glass promotion: the resource may write without a lease and is
+// not stopped by lease expiry (docs/adr/0115). Afterwards the node gives no peer
+// grants to earlier epochs, and admits only tasks that carry b.ID. The caller must
+// call Look first.
 func (g Group) Break(b forestall.BrokenGlass) (Group, error) {
 	no := func(format string, args ...any) (Group, error) {
-		return g, fmt.Errorf("break glass for %s: %s: %w", b.Resource, fmt.Sprintf(format, args...), forestall.ErrRefused)
+		return g, fmt.Errorf("break-glass promotion of %s: %s: %w", b.Resource, fmt.Sprintf(format, args...), forestall.ErrRefused)
 	}
 	switch {
 	case g.Blind:
-		return no("the guard file is unreadable, so what this node promised to another writer is not known")
+		return no("the guard file is unreadable, so another writer may hold a peer lease grant from this node")
 	case b.ID == "" || b.Resource == "":
-		return no("a glass has an id and a resource")
+		return no("an ID and a resource are required")
 	case b.Epoch <= g.Epoch:
-		return g, fmt.Errorf("break glass for %s: epoch %d is not above the stored %d: %w", b.Resource, b.Epoch, g.Epoch, forestall.ErrStaleEpoch)
+		return g, fmt.Errorf("break-glass promotion of %s: epoch %d is not above the stored epoch %d: %w", b.Resource, b.Epoch, g.Epoch, forestall.ErrStaleEpoch)
 	case g.Glass.ID != "" && g.Glass.ID == b.ID:
 		return g, nil
 	case g.Glass.ID != "":
-		return no("%s writes by one already", g.Glass.Resource)
+		return no("%s has already been promoted with break-glass", g.Glass.Resource)
 	case g.Holder != "":
 		return no("%s holds the lease of epoch %d", g.Holder, g.Epoch)
 	case g.Stopping != "":
 		return no("%s is still being stopped", g.Stopping)
 	case g.Bound() > 0:
-		return no("the writer of epoch %d has this node's promise for another %v", g.Promised.Epoch, g.Bound())
+		return no("the writer of epoch %d holds a peer lease grant from this node for another %v", g.Promised.Epoch, g.Bound())
 	}
 	g.Withheld, g.Glass = max(g.Withheld, b.Epoch-1), b // only servers raise the epoch of a group
 	return g, nil

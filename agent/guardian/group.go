@@ -1,12 +1,11 @@
-// Package guardian keeps the end of a writer's lease on the writer's own host
-// (DESIGN rules 1, 2 and 9): the highest epoch of every group on disk, the
-// lease counted from when its request was sent, and the order to stop. It runs
-// as a process of its own, so that an agent that is killed, stopped or frozen
-// stops nothing it should not, and keeps nothing alive that it should not.
+// Package guardian stops a writer on its own host when its lease expires (safety rules
+// 1, 2 and 9). It stores the highest epoch of each group on disk, and counts each
+// lease from the time when it was requested. The guardian is a separate process, so it
+// keeps working if the agent is killed or frozen.
 //
-// Group is the pure part: values and the clock in, values and effects out.
-// Guardian does the effects; Serve and Client put a socket between it and the
-// agent. It refuses to decide who writes: servers grant, it only takes away.
+// Group is a pure state machine for one group. Guardian adds the clock, the disk and
+// the stopping of processes. Serve and Client connect it to the agent through a Unix
+// socket. The guardian never selects a writer; the servers do.
 package guardian
 
 import (
@@ -16,21 +15,21 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Clock is one reading of the host's clocks. They disagree when the host was
-// suspended (Boot runs on, Mono stands) or paused from outside (Wall is set
-// right afterwards); such a gap voids authority.
+// Clock is one reading of the host's clocks. They diverge if the host is suspended
+// (Boot advances, Mono does not) or paused by a hypervisor (Wall is corrected
+// afterwards). Such a gap suspends the right to write until the next renewal.
 type Clock struct {
 	Mono time.Duration `json:"mono"` // CLOCK_MONOTONIC
 	Boot time.Duration `json:"boot"` // CLOCK_BOOTTIME
 	Wall time.Duration `json:"wall"` // CLOCK_REALTIME since 1970; may be stepped
 }
 
-// Tolerances of the clocks.
+// Clock tolerances.
 const (
-	// Gap is how far two clocks may part between two looks, and how late a look
-	// may be, before authority is void. NTP slews by at most 500 ppm: 0.5 ms a second.
+	// Gap is the largest tolerated divergence of two clocks between checks, and the
+	// largest tolerated delay of a check. NTP slews by at most 0.5 ms per second.
 	Gap = 500 * time.Millisecond
-	// Tick is how often a held lease is looked at.
+	// Tick is the interval at which a held lease is checked.
 	Tick = 100 * time.Millisecond
 	// What is kept of a lease at its end for stopping, because what must have ended
 	// by then is not begun then: one part in stopShare, at least stopLeast. On two
@@ -40,23 +39,23 @@ const (
 	stopLeast = 250 * time.Millisecond
 )
 
-// ErrBurned is why an epoch is never granted again: it was revoked, or its lease
-// ended. It is a forestall.ErrRefused.
-var ErrBurned = fmt.Errorf("burned: %w", forestall.ErrRefused)
+// ErrBurned is returned for an epoch that can never be granted again, because it was
+// revoked or its lease expired. It wraps forestall.ErrRefused.
+var ErrBurned = fmt.Errorf("permanently revoked: %w", forestall.ErrRefused)
 
-// Group is what the guardian knows of one group. The exported fields are
-// durable. The rest is new when the guardian starts, which makes the lease of a
-// durable Holder one that is over, and earlier tickets worthless (Born).
+// Group is the guardian's state for one group. Only the exported fields are stored on
+// disk. After they are loaded, the lease of Holder therefore counts as expired, and
+// earlier tickets are invalid (see Born).
 type Group struct {
-	Epoch    uint64               `json:"epoch"`              // highest ever admitted or granted
-	Burned   uint64               `json:"burned,omitempty"`   // no epoch up to this one is ever granted again
-	Holder   forestall.ResourceID `json:"holder,omitempty"`   // that has the writer role by Epoch; empty: none
-	Stopping forestall.ResourceID `json:"stopping,omitempty"` // must be stopped and was not yet seen to be
-	Blind    bool                 `json:"blind,omitempty"`    // the guard file was unreadable once: Epoch is not the highest
-	Promised Promise              `json:"promised,omitzero"`  // to a writer elsewhere, and not given back
-	Withheld uint64               `json:"withheld,omitempty"` // nothing is promised to an epoch up to this one
-	// Glass was broken for a resource here, which writes without a lease and is no
-	// Holder; zero: none was.
+	Epoch    uint64               `json:"epoch"`              // highest epoch ever admitted or granted
+	Burned   uint64               `json:"burned,omitempty"`   // epochs up to this one are permanently revoked
+	Holder   forestall.ResourceID `json:"holder,omitempty"`   // the writer of Epoch; empty if there is none on this node
+	Stopping forestall.ResourceID `json:"stopping,omitempty"` // a former writer that is not yet confirmed to have stopped
+	Blind    bool                 `json:"blind,omitempty"`    // the guard file was unreadable, so Epoch may be too low
+	Promised Promise              `json:"promised,omitzero"`  // the outstanding peer grant to a writer on another node
+	Withheld uint64               `json:"withheld,omitempty"` // epochs up to this one get no more peer grants
+	// Glass is the break-glass promotion on this node, if any. Its resource writes without
+	// a lease and is not the Holder.
 	Glass forestall.BrokenGlass `json:"glass,omitzero"`
 
 	age    time.Duration // time passed since the guardian began, by whichever clock saw most of it
@@ -74,17 +73,18 @@ type Group struct {
 	later  string        // JSON of what a later release wrote of it in the guard file
 }
 
-// Born begins the life of g in a guardian that is known by the random number n.
-// When a promise was given is not known any more, so it counts anew.
+// Born initializes g in a new guardian process, which the random number n identifies.
+// A stored peer grant restarts at its full duration, because its start time is
+// unknown.
 func (g Group) Born(n uint64) Group {
 	g.gaps, g.bound, g.forgot = n, g.slow+g.Promised.For, g.Blind
 	return g
 }
 
-// Ticket is made when a request for a lease is sent, and given back with the
-// answer: the lease counts from there (rule 2).
+// Ticket records when a lease was requested. It is passed to Grant with the response,
+// so that the lease counts from the request (safety rule 2).
 type Ticket struct {
-	Sent time.Duration `json:"sent"` // the guardian's age
+	Sent time.Duration `json:"sent"` // time since the guardian started
 	Gaps uint64        `json:"gaps"`
 }
 
@@ -103,10 +103,10 @@ func differs(a, b Group) bool {
 		a.Promised != b.Promised || a.Withheld != b.Withheld || a.Glass.ID != b.Glass.ID
 }
 
-// Look compares the clocks, and ends a lease that is over. The lease ages by the
-// longest time that any clock saw pass, so that pauses too short to be a gap
-// cannot add up; a wall clock that is set forward ages it too, which is the
-// safe way to be wrong.
+// Look advances g to now, detects clock gaps, and ends an expired lease. The lease
+// ages by the largest advance of any clock, so that short pauses cannot accumulate
+// unnoticed. Setting the wall clock forward therefore shortens the lease, which is
+// safe.
 func (g Group) Look(now Clock) Group {
 	if g.last != (Clock{}) {
 		mono, boot, wall := now.Mono-g.last.Mono, now.Boot-g.last.Boot, now.Wall-g.last.Wall
@@ -126,11 +126,12 @@ func (g Group) Look(now Clock) Group {
 	return g
 }
 
-// Admit takes an order that bears epoch, for which no lease is needed. It
-// refuses one below the highest seen (forestall.ErrStaleEpoch), and everything
-// while the guard file is unreadable, until epoch exceeds all ever issued
-// (forestall.ErrRefused). A later epoch ends the lease of the earlier one. Where
-// glass was broken it refuses whoever does not name it: they do not know.
+// Admit checks and records the epoch of a task. A higher epoch ends the current lease.
+// A lower one is rejected with forestall.ErrStaleEpoch.
+//
+// Admit returns forestall.ErrRefused if the guard file was unreadable and epoch does
+// not exceed every epoch ever issued. It also does so after a break-glass promotion,
+// unless glass is the ID of that promotion.
 func (g Group) Admit(epoch uint64, glass string) (Group, error) {
 	if g.broken(epoch, glass) {
 		return g, nil
@@ -148,8 +149,9 @@ func (g Group) Admit(epoch uint64, glass string) (Group, error) {
 	return g, nil
 }
 
-// Floor tells a blind group the highest epoch that was ever issued, learned
-// from a server by a round trip that began after the guardian did.
+// Floor sets the highest epoch ever issued, for a group whose guard file was
+// unreadable. The value must come from a server request that was sent after the
+// guardian started.
 func (g Group) Floor(issued uint64) Group {
 	g.floor = max(g.floor, issued, 1)
 	return g
@@ -158,7 +160,7 @@ func (g Group) Floor(issued uint64) Group {
 func (g Group) sees(epoch uint64) error {
 	switch {
 	case g.Blind && g.floor == 0:
-		return fmt.Errorf("epoch %d: the guard file is unreadable and no server has yet said which epochs were issued: %w", epoch, forestall.ErrRefused)
+		return fmt.Errorf("epoch %d: the guard file is unreadable and the highest issued epoch is unknown: %w", epoch, forestall.ErrRefused)
 	case g.Blind && epoch <= g.floor:
 		return fmt.Errorf("epoch %d: the guard file is unreadable, so an epoch above %d is needed: %w", epoch, g.floor, forestall.ErrRefused)
 	case epoch < g.Epoch:
@@ -167,13 +169,13 @@ func (g Group) sees(epoch uint64) error {
 	return nil
 }
 
-// Ticket is taken when a request is sent, after a look.
+// Ticket returns the ticket for a request that is about to be sent. The caller must
+// call Look first.
 func (g Group) Ticket() Ticket { return Ticket{Sent: g.age, Gaps: g.gaps} }
 
-// Grant takes a server's answer to the request of t: the right to write as
-// epoch for ttl from t.Sent, less what stopping may take, which begins when
-// Stored is called. The caller looks first. A refusal that is not ErrBurned may
-// be otherwise for the next request.
+// Grant lets holder write in epoch for ttl from t.Sent, minus a reserve for stopping
+// it. A new grant takes effect when Stored is called. The caller must call Look first.
+// After a refusal other than ErrBurned, a new request may succeed.
 func (g Group) Grant(t Ticket, holder forestall.ResourceID, epoch uint64, ttl time.Duration) (Group, error) {
 	no := func(format string, args ...any) (Group, error) {
 		return g, fmt.Errorf("grant of epoch %d to %s: %s: %w", epoch, holder, fmt.Sprintf(format, args...), forestall.ErrRefused)
@@ -185,11 +187,11 @@ func (g Group) Grant(t Ticket, holder forestall.ResourceID, epoch uint64, ttl ti
 	until := end - max(ttl/stopShare, stopLeast)
 	switch {
 	case epoch <= g.Burned:
-		return g, fmt.Errorf("grant of epoch %d to %s: all up to %d are %w", epoch, holder, g.Burned, ErrBurned)
+		return g, fmt.Errorf("grant of epoch %d to %s: epochs up to %d are %w", epoch, holder, g.Burned, ErrBurned)
 	case t.Gaps != g.gaps:
-		return no("the clocks had a gap since it was asked for")
+		return no("the host was paused or its clock jumped after the request was sent")
 	case g.age >= until:
-		return no("it ended %v ago", g.age-until)
+		return no("the lease expired %v ago", g.age-until)
 	case g.Stopping != "":
 		return no("%s is still being stopped", g.Stopping)
 	case g.Holder != "" && g.Holder != holder:
@@ -197,9 +199,9 @@ func (g Group) Grant(t Ticket, holder forestall.ResourceID, epoch uint64, ttl ti
 	case g.Glass.ID != "" && (epoch < g.Glass.Epoch || holder != g.Glass.Resource):
 		return no("%s", g.Glass)
 	case g.Bound() > 0:
-		return no("the writer of epoch %d has this node's promise for another %v", g.Promised.Epoch, g.Bound())
+		return no("the writer of epoch %d holds a peer lease grant from this node for another %v", g.Promised.Epoch, g.Bound())
 	case g.forgot && g.slow < forestall.Outlasting(ttl):
-		return no("the guard file was unreadable, and another writer may have this node's promise for %v", forestall.Outlasting(ttl)-g.slow)
+		return no("the guard file was unreadable, so another writer may hold a peer lease grant from this node for %v", forestall.Outlasting(ttl)-g.slow)
 	}
 	if epoch > g.Epoch || g.Holder == "" {
 		g.stored, g.until, g.end = false, 0, 0 // nothing of a lease before it counts
@@ -211,14 +213,15 @@ func (g Group) Grant(t Ticket, holder forestall.ResourceID, epoch uint64, ttl ti
 	return g.mend(), nil
 }
 
-// Stored says that saved, an earlier value of g, is on disk.
+// Stored records that saved, an earlier value of g, has been written to disk.
 func (g Group) Stored(saved Group) Group {
 	g.stored = g.stored || g.Epoch == saved.Epoch && g.Holder == saved.Holder
 	return g
 }
 
-// Revoke ends every right up to epoch for good, whether or not it was held: a
-// late answer brings none back. Its holder seen stopped is rule 1's proof (a).
+// Revoke permanently revokes all epochs up to epoch, held or not, so that a late grant
+// cannot restore them. Once the holder has stopped, it counts as fenced (safety rule
+// 1).
 func (g Group) Revoke(epoch uint64) Group {
 	if g.Glass.ID != "" && g.Glass.Epoch <= epoch {
 		g.Stopping = g.Glass.Resource
@@ -234,8 +237,8 @@ func (g Group) Revoke(epoch uint64) Group {
 	return g
 }
 
-// Release lets holder go on for ever, in nobody's care: its group is no more. The
-// epoch is burned all the same, so that nothing late makes it a lease again.
+// Release stops guarding holder and leaves it running, because its group is no longer
+// managed. It also revokes the epoch, so that a late grant cannot start a new lease.
 func (g Group) Release(holder forestall.ResourceID, epoch uint64) Group {
 	switch {
 	case g.Holder == holder && g.Epoch == epoch:
@@ -246,7 +249,7 @@ func (g Group) Release(holder forestall.ResourceID, epoch uint64) Group {
 	return g
 }
 
-// Stopped says that the process set of r was seen empty.
+// Stopped records that all processes of r have exited.
 func (g Group) Stopped(r forestall.ResourceID) Group {
 	if g.Stopping == r {
 		g.Stopping = ""
@@ -254,12 +257,12 @@ func (g Group) Stopped(r forestall.ResourceID) Group {
 	return g
 }
 
-// Held is a lease as the guardian knows it.
+// Held describes a lease that the guardian holds.
 type Held struct {
 	Resource forestall.ResourceID `json:"resource"`
 	Epoch    uint64               `json:"epoch"`
-	TTL      time.Duration        `json:"ttl"`  // as it was granted last
-	Left     time.Duration        `json:"left"` // for how long it may still go on; 0 while its authority is void
+	TTL      time.Duration        `json:"ttl"`  // duration of the last grant
+	Left     time.Duration        `json:"left"` // time until the writer is stopped; 0 after a clock gap
 }
 
 // held is the lease of the holder at now.
@@ -271,7 +274,7 @@ func (g Group) held(now Clock) Held {
 	return h
 }
 
-// Left is how long the holder, if there is one, may still go on; never negative.
+// Left returns the time until the holder must be stopped, or 0 if there is no holder.
 func (g Group) Left() time.Duration {
 	if g.Holder == "" {
 		return 0
@@ -279,9 +282,9 @@ func (g Group) Left() time.Duration {
 	return max(0, g.until-g.age)
 }
 
-// Overdue says what should have been stopped for so long, at now, that whoever
-// was to do it cannot be at it: half of what is kept for stopping has passed.
-// Late is that even the lease is over; wait, for how long nothing can be overdue.
+// Overdue returns the resource that the guardian has failed to stop within half of the
+// time reserved for that. late is true if the lease itself has expired. If no resource
+// is overdue, wait is the time until one can be.
 func (g Group) Overdue(now Clock) (r forestall.ResourceID, late bool, wait time.Duration) {
 	r = g.Stopping
 	if g.Holder != "" {
@@ -294,8 +297,8 @@ func (g Group) Overdue(now Clock) (r forestall.ResourceID, late bool, wait time.
 	return r, age >= g.end, 0
 }
 
-// MayWrite reports whether holder may begin to write as epoch now. It looks at
-// the clocks itself: a gap that no Look has seen yet counts.
+// MayWrite reports whether holder may start writing in epoch at now. It also detects a
+// clock gap since the last call to Look.
 func (g Group) MayWrite(now Clock, holder forestall.ResourceID, epoch uint64) bool {
 	if g.Glass.ID != "" {
 		return g.Glass.Resource == holder && g.Glass.Epoch == epoch

@@ -21,29 +21,28 @@ import (
 // that waits for something else must not go on for long.
 const stopFor = time.Second
 
-// Config is what a Guardian needs.
+// Config configures a Guardian.
 type Config struct {
-	// Dir is where the guard file lives: not on the disk of the resources that
-	// it guards, where there is a choice.
+	// Dir is the directory of the guard file. If possible, it should not be on the same
+	// disk as the guarded resources.
 	Dir string
-	// Stop makes a resource unable to act, by means that need no agent, and
-	// returns nil only when its whole process set was seen empty. It is called
-	// again until it does.
+	// Stop stops a resource without help from the agent. It must return nil only after all
+	// of the resource's processes have exited, and is retried until it does.
 	Stop func(ctx context.Context, resource forestall.ResourceID) error
-	// Clock reads the host's clocks; nil: the real ones.
+	// Clock reads the host's clocks. The default is Now.
 	Clock func() Clock
 	Log   *slog.Logger
-	// Page is where a mate reads what is held; nil: there is no mate.
+	// Page shares the leases with the backup guardian. It is nil if there is none.
 	Page *Page
-	// Mate is the command line of the mate that Serve keeps (Mate); empty: none,
-	// and a guardian that is killed or frozen stops nothing.
+	// Mate is the command line of the backup guardian that Serve keeps running. If it is
+	// empty, no writer is stopped while the guardian is dead or frozen.
 	Mate []string
-	// Watchdog resets the host when it is not kicked; nil: there is none.
+	// Watchdog is an optional device that resets the host if the guardian fails.
 	Watchdog Watchdog
 }
 
-// Guardian carries out what its groups ask for. All methods may be called
-// concurrently, while Run runs: it is Run that stops and stores.
+// Guardian enforces the leases of one node. Its methods are safe for concurrent use.
+// They require Run to be running, since Run stops writers and writes the guard file.
 type Guardian struct {
 	cfg  Config
 	path string
@@ -61,8 +60,8 @@ type Guardian struct {
 	failed  error                         // why the last store did not work; nil: it did
 }
 
-// New reads the guard file of cfg.Dir, which it makes when it is missing. An
-// unreadable one is no error: every group is then blind (Group.Floor).
+// New creates cfg.Dir if necessary and loads the guard file. An unreadable file is not
+// an error, but sets Group.Blind for every group.
 func New(cfg Config) (*Guardian, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("guardian: %w", err)
@@ -77,7 +76,7 @@ func New(cfg Config) (*Guardian, error) {
 	}
 	f, err := load(g.path)
 	if err != nil {
-		cfg.Log.Error("guard file unreadable: nothing is granted until an epoch exceeds all ever issued", "err", err)
+		cfg.Log.Error("guard file is unreadable; this node rejects tasks and leases for every epoch that may have been issued", "err", err)
 		f.Blind = true
 	}
 	g.blind, g.groups = f.Blind, map[forestall.GroupID]Group{}
@@ -91,7 +90,7 @@ func New(cfg Config) (*Guardian, error) {
 	// it was cut off, as one that had not been scheduled meanwhile.
 	lives, err := cfg.Page.read()
 	if err != nil {
-		cfg.Log.Warn("no leases from a guardian before this one", "err", err)
+		cfg.Log.Warn("cannot read the leases of the previous guardian", "err", err)
 	}
 	for id, s := range lives {
 		f := g.groups[id]
@@ -137,7 +136,7 @@ func (g *Guardian) show() {
 		return
 	}
 	if err := g.cfg.Page.write(g.groups); err != nil {
-		g.cfg.Log.Error("the mate cannot be told", "err", err)
+		g.cfg.Log.Error("cannot share the leases with the backup guardian", "err", err)
 	}
 }
 
@@ -196,8 +195,8 @@ func (g *Guardian) until(ctx context.Context, cond func() bool) error {
 	}
 }
 
-// Run looks at held leases every Tick, stops and stores what must be, until
-// ctx ends. It sleeps while nothing is held.
+// Run checks the leases every Tick, stops writers whose lease has ended, and writes
+// the guard file, until ctx ends. It is idle while no lease is held.
 func (g *Guardian) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -232,7 +231,7 @@ func (g *Guardian) look() (halt []forestall.ResourceID, again time.Duration) {
 	for id, s := range maps.Clone(g.groups) {
 		next := s.Look(now)
 		if s.Holder != next.Holder {
-			g.cfg.Log.Warn("lease over: stopping the writer", "group", id, "resource", s.Holder, "epoch", s.Epoch)
+			g.cfg.Log.Warn("lease expired; stopping the writer", "group", id, "resource", s.Holder, "epoch", s.Epoch)
 		}
 		g.put(id, next)
 		if r := next.Stopping; r != "" && !g.halting[r] {
@@ -254,7 +253,7 @@ func (g *Guardian) look() (halt []forestall.ResourceID, again time.Duration) {
 func (g *Guardian) halt(ctx context.Context, r forestall.ResourceID) {
 	err := stop(ctx, g.cfg.Stop, r)
 	if err != nil {
-		g.cfg.Log.Error("writer not stopped; trying again", "resource", r, "err", err)
+		g.cfg.Log.Error("cannot stop the writer; retrying", "resource", r, "err", err)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -312,7 +311,7 @@ func (g *Guardian) store(ctx context.Context) {
 		g.broadcast()
 		g.mu.Unlock()
 		if err != nil {
-			g.cfg.Log.Warn("guard file not written; trying again", "err", err)
+			g.cfg.Log.Warn("cannot write the guard file; retrying", "err", err)
 			select {
 			case <-ctx.Done():
 			case <-time.After(Tick):
@@ -322,17 +321,17 @@ func (g *Guardian) store(ctx context.Context) {
 	}
 }
 
-// Admit takes an order that bears epoch: see Group.Admit.
+// Admit checks and stores the epoch of a task. See Group.Admit.
 func (g *Guardian) Admit(ctx context.Context, id forestall.GroupID, epoch uint64, glass string) error {
 	return g.step(ctx, id, func(s Group) (Group, error) { return s.Admit(epoch, glass) })
 }
 
-// Break lets a resource write by a person's word: see Group.Break.
+// Break stores a break-glass promotion. See Group.Break.
 func (g *Guardian) Break(ctx context.Context, id forestall.GroupID, b forestall.BrokenGlass) error {
 	return g.step(ctx, id, func(s Group) (Group, error) { return s.Break(b) })
 }
 
-// Glass gives what was broken here, of every group where one was.
+// Glass returns the break-glass promotions on this node, by group.
 func (g *Guardian) Glass(context.Context) (map[forestall.GroupID]forestall.BrokenGlass, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -345,7 +344,7 @@ func (g *Guardian) Glass(context.Context) (map[forestall.GroupID]forestall.Broke
 	return out, nil
 }
 
-// Floor says which epoch of id is the highest ever issued: see Group.Floor.
+// Floor sets the highest epoch ever issued for a group. See Group.Floor.
 func (g *Guardian) Floor(_ context.Context, id forestall.GroupID, issued uint64) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -355,7 +354,7 @@ func (g *Guardian) Floor(_ context.Context, id forestall.GroupID, issued uint64)
 	return nil
 }
 
-// Ticket is taken when a lease of id is asked for.
+// Ticket returns the ticket for a lease request that is about to be sent.
 func (g *Guardian) Ticket(_ context.Context, id forestall.GroupID) (Ticket, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -368,13 +367,13 @@ func (g *Guardian) Ticket(_ context.Context, id forestall.GroupID) (Ticket, erro
 	return s.Ticket(), nil
 }
 
-// Grant takes the answer: see Group.Grant.
+// Grant applies and stores a lease grant. See Group.Grant.
 func (g *Guardian) Grant(ctx context.Context, id forestall.GroupID, t Ticket, holder forestall.ResourceID, epoch uint64, ttl time.Duration) error {
 	return g.step(ctx, id, func(s Group) (Group, error) { return s.Grant(t, holder, epoch, ttl) })
 }
 
-// Revoke ends every right up to epoch and returns nil only when it is burned
-// on disk and nothing of the group is still to be stopped: rule 1's proof (a).
+// Revoke permanently revokes all epochs up to epoch. It returns nil only after that is
+// on disk and the group's writer on this node has stopped (safety rule 1).
 func (g *Guardian) Revoke(ctx context.Context, id forestall.GroupID, epoch uint64) error {
 	err := g.step(ctx, id, func(s Group) (Group, error) { return s.Revoke(epoch), nil })
 	if err != nil {
@@ -386,24 +385,24 @@ func (g *Guardian) Revoke(ctx context.Context, id forestall.GroupID, epoch uint6
 	return nil
 }
 
-// Release ends the guard of holder and leaves it running: see Group.Release.
+// Release stops guarding holder and leaves it running. See Group.Release.
 func (g *Guardian) Release(ctx context.Context, id forestall.GroupID, holder forestall.ResourceID, epoch uint64) error {
 	return g.step(ctx, id, func(s Group) (Group, error) { return s.Release(holder, epoch), nil })
 }
 
-// Promise gives a writer elsewhere this node's word, once that is on disk: see
-// Group.Promise.
+// Promise gives a peer grant to a writer on another node, and returns when it is on
+// disk. See Group.Promise.
 func (g *Guardian) Promise(ctx context.Context, id forestall.GroupID, epoch uint64, ttl time.Duration, round uint64) error {
 	return g.step(ctx, id, func(s Group) (Group, error) { return s.Promise(epoch, ttl, round) })
 }
 
-// Acquit takes it back: see Group.Acquit.
+// Acquit releases a peer grant. See Group.Acquit.
 func (g *Guardian) Acquit(ctx context.Context, id forestall.GroupID, round uint64) error {
 	return g.step(ctx, id, func(s Group) (Group, error) { return s.Acquit(round), nil })
 }
 
-// Withhold ends promises to epochs up to epoch, on disk, and tells for how long
-// the last one binds still: see Group.Withhold.
+// Withhold durably stops peer grants for epochs up to epoch, and returns the remaining
+// duration of the last grant. See Group.Withhold.
 func (g *Guardian) Withhold(ctx context.Context, id forestall.GroupID, epoch uint64) (left time.Duration, err error) {
 	err = g.step(ctx, id, func(s Group) (Group, error) {
 		next, err := s.Withhold(epoch)
@@ -413,7 +412,7 @@ func (g *Guardian) Withhold(ctx context.Context, id forestall.GroupID, epoch uin
 	return left, err
 }
 
-// Leases gives what is held now.
+// Leases returns the current leases, by group.
 func (g *Guardian) Leases(context.Context) (map[forestall.GroupID]Held, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -433,7 +432,7 @@ func (g *Guardian) MayWrite(_ context.Context, id forestall.GroupID, holder fore
 	return g.group(id).MayWrite(g.cfg.Clock(), holder, epoch)
 }
 
-// Epochs gives the highest stored epoch of every group.
+// Epochs returns the highest stored epoch of each group.
 func (g *Guardian) Epochs(context.Context) (map[forestall.GroupID]uint64, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

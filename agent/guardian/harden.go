@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Harden makes this process one that goes on when the host is in trouble: its
-// memory stays, it is the last to be killed for memory, it is scheduled before
-// others, and it is in no control group that is killed with the agent. Each is
-// done where the host allows it; what it does not allow is warned of, with what
-// would. name is shown by ps: `pkill forestall-agent` does not mean this one.
+// Harden helps the calling process survive an overloaded host. It locks the process's
+// memory, exempts it from the OOM killer, raises its priority, and moves it out of the
+// agent's cgroup. For each step that the host does not permit, it logs a warning with
+// the remedy. It also renames the process, so that signals sent to the agent by name
+// do not reach it.
 func Harden(name, cgroup string, log *slog.Logger) {
 	for _, h := range []struct {
 		do     func() error
@@ -28,11 +28,11 @@ func Harden(name, cgroup string, log *slog.Logger) {
 		},
 		{
 			func() error { return os.WriteFile("/proc/self/oom_score_adj", []byte("-1000"), 0) },
-			"may be killed when memory runs out", "give CAP_SYS_RESOURCE",
+			"may be killed when memory runs out", "grant CAP_SYS_RESOURCE",
 		},
-		{prefer, "has no priority", "give CAP_SYS_NICE"},
-		{func() error { return moveTo(cgroup) }, "is in the agent's control group", "delegate one (cgroup), or use KillMode=process"},
-		{func() error { return os.WriteFile("/proc/self/comm", []byte(name), 0) }, "has the agent's name", "none"},
+		{prefer, "cannot raise its scheduling priority", "grant CAP_SYS_NICE"},
+		{func() error { return moveTo(cgroup) }, "is in the agent's control group", "set cgroup in the agent's configuration, or use KillMode=process"},
+		{func() error { return os.WriteFile("/proc/self/comm", []byte(name), 0) }, "cannot set its process name", "none"},
 	} {
 		if err := h.do(); err != nil {
 			log.Warn(name+" "+h.lacks, "reason", h.remedy, "err", err)

@@ -18,17 +18,16 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// PageFD is the descriptor by which a mate gets its page.
+// PageFD is the file descriptor on which the backup guardian inherits the Page.
 const PageFD = 3
 
 // mateFile names the mate of a guardian's directory: its process number.
 const mateFile = "mate"
 
-// Mate is a second process that stops what its guardian should have stopped and
-// did not: one that was killed or is not scheduled. It grants nothing, answers
-// nobody and keeps nothing but what the page says; so it also carries the page
-// from one guardian to the next. It is done when ctx ends, another mate took its
-// place, or the directory is gone.
+// Mate runs the backup guardian, which stops writers when the guardian is dead or
+// frozen. It only reads page, and by keeping it open passes the leases on to the next
+// guardian. It returns when ctx ends, another backup guardian replaces it, or dir is
+// removed.
 func Mate(ctx context.Context, dir string, page *Page, stop func(context.Context, forestall.ResourceID) error, log *slog.Logger) error {
 	me := strconv.Itoa(os.Getpid())
 	path := filepath.Join(dir, mateFile)
@@ -57,9 +56,9 @@ func Mate(ctx context.Context, dir string, page *Page, stop func(context.Context
 		if page, _ := formerPage(dir); page != nil { // of the one that it names
 			return nil
 		}
-		log.Warn("the guardian's mate has its number on disk written anew", "err", fmt.Errorf("%s is damaged: it names no mate", path))
+		log.Warn("rewriting the backup guardian's PID file", "err", fmt.Errorf("%s does not contain the PID of a backup guardian", path))
 		if err := named(path, me); err != nil {
-			log.Error("a next guardian will not find its mate", "err", err)
+			log.Error("cannot write the PID file; a restarted guardian will not find the backup guardian", "err", err)
 		}
 	}
 }
@@ -106,9 +105,9 @@ func (m *mate) look(ctx context.Context) time.Duration {
 		}
 		err := stop(ctx, m.stop, r)
 		if err == nil {
-			m.log.Warn("the guardian did not stop a writer whose lease ended; its mate did", "group", id, "resource", r, "epoch", g.Epoch)
+			m.log.Warn("the backup guardian stopped a writer whose lease expired, because the guardian did not", "group", id, "resource", r, "epoch", g.Epoch)
 		} else {
-			m.log.Error("writer not stopped; trying again", "group", id, "resource", r, "err", err)
+			m.log.Error("cannot stop the writer; retrying", "group", id, "resource", r, "err", err)
 		}
 	}
 	return again
@@ -155,7 +154,7 @@ func accompany(ctx context.Context, argv []string, page *Page, former *os.Proces
 		err := cmd.Start()
 		if former != nil && err == nil {
 			if err := former.Signal(unix.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
-				log.Warn("the former mate was not ended", "err", err)
+				log.Warn("cannot stop the previous backup guardian", "err", err)
 			}
 			former = nil
 		}
@@ -172,7 +171,7 @@ func accompany(ctx context.Context, argv []string, page *Page, former *os.Proces
 			}
 			return nil
 		case err := <-ended:
-			log.Error("the guardian's mate ended; starting another", "err", err)
+			log.Error("the backup guardian exited; restarting it", "err", err)
 		}
 		select {
 		case <-ctx.Done():

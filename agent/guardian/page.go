@@ -15,15 +15,15 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Page is memory that a guardian shares with its mate: what is held, and until
-// when. It is no file on any disk, so that neither waits for one; it lives as
-// long as one of the two does.
+// Page is shared memory in which the guardian publishes its leases to the backup
+// guardian. Access never waits for a disk. The page exists as long as either process
+// does.
 type Page struct{ f *os.File }
 
 // pageName is how the kernel names it in /proc.
 const pageName = "forestall-leases"
 
-// NewPage makes an empty one.
+// NewPage creates an empty Page.
 func NewPage() (*Page, error) {
 	fd, err := unix.MemfdCreate(pageName, unix.MFD_CLOEXEC)
 	if err != nil {
@@ -32,7 +32,7 @@ func NewPage() (*Page, error) {
 	return OpenPage(os.NewFile(uintptr(fd), pageName)), nil
 }
 
-// OpenPage is the page in f, such as an inherited one.
+// OpenPage returns the Page backed by f, which is typically inherited.
 func OpenPage(f *os.File) *Page { return &Page{f} }
 
 // live is a Group with what is not durable of it.
@@ -121,12 +121,12 @@ func (p *Page) once() (map[forestall.GroupID]Group, error) {
 
 func decodePage(data []byte) (map[forestall.GroupID]Group, error) {
 	if len(data) < pageHead {
-		return nil, errors.New("guardian: the page is cut short")
+		return nil, errors.New("guardian: shared lease memory is truncated")
 	}
 	n, sum := binary.LittleEndian.Uint32(data), binary.LittleEndian.Uint32(data[4:])
 	body := data[pageHead:]
 	if uint64(n) > uint64(len(body)) || crc32.Checksum(body[:n], castagnoli) != sum {
-		return nil, errors.New("guardian: the page is being written, or damaged")
+		return nil, errors.New("guardian: shared lease memory is being written or is corrupt")
 	}
 	var lives map[forestall.GroupID]live
 	if err := json.Unmarshal(body[:n], &lives); err != nil {

@@ -7,38 +7,40 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Promise is the last word that this node gave to the writer of a group on
-// another node: that nobody here gets the group's lease while it goes on without
-// servers (DESIGN rule 9, docs/adr/0090). The zero value is none.
+// Promise is a peer lease grant. With it, this node guarantees to a writer on another
+// node that it will not acquire the group's lease for some time. The writer can then
+// keep running without the servers (safety rule 9, docs/adr/0090). The zero value
+// means no grant.
 type Promise struct {
-	Epoch uint64        `json:"epoch"` // the writer's
-	For   time.Duration `json:"for"`   // counted from when it was given
-	Round uint64        `json:"round"` // random: by this it is given back
+	Epoch uint64        `json:"epoch"` // the writer's epoch
+	For   time.Duration `json:"for"`   // duration, from when the grant was given
+	Round uint64        `json:"round"` // random ID, used to release the grant
 }
 
-// Promise binds this node for ttl and the drift from now on. It is given once
-// the value is on disk. The writer counts its lease from before it asked.
+// Promise blocks this node from acquiring the lease for ttl plus clock drift. The
+// caller must store the result before it responds. The writer counts its lease from
+// before its request.
 func (g Group) Promise(epoch uint64, ttl time.Duration, round uint64) (Group, error) {
 	no := func(format string, args ...any) (Group, error) {
-		return g, fmt.Errorf("promise to epoch %d: %s: %w", epoch, fmt.Sprintf(format, args...), forestall.ErrRefused)
+		return g, fmt.Errorf("peer lease grant for epoch %d: %s: %w", epoch, fmt.Sprintf(format, args...), forestall.ErrRefused)
 	}
 	switch {
 	case g.Blind: // one that was withheld may be forgotten
 		return no("the guard file is unreadable")
 	case epoch < max(g.Epoch, g.Promised.Epoch): // its writer cannot be any more
-		return g, fmt.Errorf("promise to epoch %d: %d was seen here: %w", epoch, max(g.Epoch, g.Promised.Epoch), forestall.ErrStaleEpoch)
+		return g, fmt.Errorf("peer lease grant for epoch %d: this node has seen epoch %d: %w", epoch, max(g.Epoch, g.Promised.Epoch), forestall.ErrStaleEpoch)
 	case epoch <= g.Withheld:
-		return no("a server was told that there are no more")
+		return no("the leader has ordered this node to stop granting")
 	case g.Holder != "" || g.Stopping != "" || g.Glass.ID != "":
-		return no("the group has or had its writer here")
+		return no("a writer of the group is running or stopping on this node")
 	}
 	g.Promised = Promise{Epoch: epoch, For: forestall.Outlasting(ttl), Round: round}
 	g.bound = max(g.bound, g.slow+g.Promised.For)
 	return g, nil
 }
 
-// Acquit takes the promise of round back from this node: its writer has a later
-// lease by a server, or was stopped. A later round's promise stays.
+// Acquit releases the peer grant of round, after its writer has stopped or has renewed
+// with a server. A grant of a later round is not affected.
 func (g Group) Acquit(round uint64) Group {
 	if g.Promised.Round == round {
 		g.Promised, g.bound = Promise{}, 0
@@ -46,16 +48,16 @@ func (g Group) Acquit(round uint64) Group {
 	return g
 }
 
-// Withhold ends all promises to epochs up to epoch, for good. When Bound is 0
-// after that, no writer goes on by a promise of this node.
+// Withhold permanently stops peer grants for epochs up to epoch. Once Bound returns 0,
+// no writer can be relying on a grant from this node.
 func (g Group) Withhold(epoch uint64) (Group, error) {
 	if g.Blind {
-		return g, fmt.Errorf("withhold promises to epoch %d: the guard file is unreadable, and with it what was promised: %w", epoch, forestall.ErrRefused)
+		return g, fmt.Errorf("stop peer lease grants for epoch %d: the guard file is unreadable, so earlier grants are unknown: %w", epoch, forestall.ErrRefused)
 	}
 	g.Withheld = max(g.Withheld, epoch)
 	return g, nil
 }
 
-// Bound is for how long a promise that was given binds still, by whichever clock
-// saw least time pass.
+// Bound returns the remaining duration of the last peer grant, measured by the slowest
+// clock.
 func (g Group) Bound() time.Duration { return max(0, g.bound-g.slow) }

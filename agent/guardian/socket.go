@@ -27,7 +27,7 @@ type call struct {
 	Ticket Ticket                 `json:"ticket,omitzero"`
 	TTL    time.Duration          `json:"ttl,omitempty"`
 	Round  uint64                 `json:"round,omitempty"`
-	Glass  string                 `json:"glass,omitempty"` // that an order names
+	Glass  string                 `json:"glass,omitempty"` // ID of the break-glass promotion that a task carries
 	Break  *forestall.BrokenGlass `json:"break,omitempty"`
 }
 
@@ -46,9 +46,9 @@ type reply struct {
 // resource to stop.
 const callTimeout = 2 * time.Second
 
-// Serve is the guardian process: it holds cfg.Dir alone, answers on the unix
-// socket at path and returns when ctx ends. It touches no process then: what
-// holds a lease keeps it until that ends, by the next guardian or by the mate.
+// Serve runs the guardian process. It locks cfg.Dir and serves the Unix socket at path
+// until ctx ends. It stops no writer when it returns; the next guardian or the backup
+// guardian enforces the remaining leases.
 func Serve(ctx context.Context, path string, cfg Config) error {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return fmt.Errorf("guardian: %w", err)
@@ -131,7 +131,7 @@ func (g *Guardian) answer(ctx context.Context, c net.Conn) {
 	}
 	c.SetDeadline(time.Now().Add(callTimeout)) //nolint:errcheck // as above
 	if err := json.NewEncoder(c).Encode(r); err != nil {
-		g.cfg.Log.Debug("guardian's answer not delivered", "err", err)
+		g.cfg.Log.Debug("cannot send the guardian's response", "err", err)
 	}
 }
 
@@ -163,22 +163,23 @@ func (g *Guardian) do(ctx context.Context, q call) (r reply, err error) {
 		r.Left, err = g.Withhold(ctx, q.Group, q.Epoch)
 	case "break":
 		if q.Break == nil {
-			return r, fmt.Errorf("guardian: break what?: %w", forestall.ErrInvalid)
+			return r, fmt.Errorf("guardian: break-glass request has no details: %w", forestall.ErrInvalid)
 		}
 		err = g.Break(ctx, q.Group, *q.Break)
 	case "glass":
 		r.Glass, err = g.Glass(ctx)
 	default:
-		err = fmt.Errorf("guardian: unknown question %q: %w", q.Op, forestall.ErrInvalid)
+		err = fmt.Errorf("guardian: unknown request %q: %w", q.Op, forestall.ErrInvalid)
 	}
 	return r, err
 }
 
-// Client asks a guardian on its socket, each time on a fresh connection, so
-// that it survives the guardian's restart. It may be used concurrently.
+// Client calls a guardian through its socket. It opens a connection per call, so it
+// keeps working after the guardian restarts. It is safe for concurrent use.
 type Client struct{ path string }
 
-// Dial names the socket; it connects only when something is asked.
+// Dial returns a Client for the socket at path. It does not connect until the first
+// call.
 func Dial(path string) *Client { return &Client{path: path} }
 
 // ask returns what the guardian answered. No answer is an error that wraps
@@ -213,8 +214,8 @@ func (c *Client) ask(ctx context.Context, q call) (r reply, err error) {
 	return r, errors.New(r.Error)
 }
 
-// Outlast returns when the guardian has ended, which closes its connections; else after
-// the time that it waits for a question, or when ctx ends.
+// Outlast blocks until the guardian exits, ctx ends, or the call timeout of two
+// seconds passes.
 func (c *Client) Outlast(ctx context.Context) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unix", c.path)
@@ -236,85 +237,85 @@ type told struct {
 func (e told) Error() string { return e.text }
 func (e told) Unwrap() error { return e.is }
 
-// Admit is Guardian.Admit.
+// Admit calls Guardian.Admit.
 func (c *Client) Admit(ctx context.Context, id forestall.GroupID, epoch uint64, glass string) error {
 	_, err := c.ask(ctx, call{Op: "admit", Group: id, Epoch: epoch, Glass: glass})
 	return err
 }
 
-// Break is Guardian.Break.
+// Break calls Guardian.Break.
 func (c *Client) Break(ctx context.Context, id forestall.GroupID, b forestall.BrokenGlass) error {
 	_, err := c.ask(ctx, call{Op: "break", Group: id, Break: &b})
 	return err
 }
 
-// Glass is Guardian.Glass.
+// Glass calls Guardian.Glass.
 func (c *Client) Glass(ctx context.Context) (map[forestall.GroupID]forestall.BrokenGlass, error) {
 	r, err := c.ask(ctx, call{Op: "glass"})
 	return r.Glass, err
 }
 
-// Floor is Guardian.Floor.
+// Floor calls Guardian.Floor.
 func (c *Client) Floor(ctx context.Context, id forestall.GroupID, issued uint64) error {
 	_, err := c.ask(ctx, call{Op: "floor", Group: id, Epoch: issued})
 	return err
 }
 
-// Ticket is Guardian.Ticket.
+// Ticket calls Guardian.Ticket.
 func (c *Client) Ticket(ctx context.Context, id forestall.GroupID) (Ticket, error) {
 	r, err := c.ask(ctx, call{Op: "ticket", Group: id})
 	return r.Ticket, err
 }
 
-// Grant is Guardian.Grant.
+// Grant calls Guardian.Grant.
 func (c *Client) Grant(ctx context.Context, id forestall.GroupID, t Ticket, holder forestall.ResourceID, epoch uint64, ttl time.Duration) error {
 	_, err := c.ask(ctx, call{Op: "grant", Group: id, Ticket: t, Holder: holder, Epoch: epoch, TTL: ttl})
 	return err
 }
 
-// Revoke is Guardian.Revoke; ctx bounds the wait.
+// Revoke calls Guardian.Revoke; ctx bounds the wait.
 func (c *Client) Revoke(ctx context.Context, id forestall.GroupID, epoch uint64) error {
 	_, err := c.ask(ctx, call{Op: "revoke", Group: id, Epoch: epoch})
 	return err
 }
 
-// Release is Guardian.Release.
+// Release calls Guardian.Release.
 func (c *Client) Release(ctx context.Context, id forestall.GroupID, holder forestall.ResourceID, epoch uint64) error {
 	_, err := c.ask(ctx, call{Op: "release", Group: id, Holder: holder, Epoch: epoch})
 	return err
 }
 
-// MayWrite is Guardian.MayWrite; no answer is a no.
+// MayWrite calls Guardian.MayWrite. It returns false if the guardian does not respond.
 func (c *Client) MayWrite(ctx context.Context, id forestall.GroupID, holder forestall.ResourceID, epoch uint64) bool {
 	r, err := c.ask(ctx, call{Op: "may_write", Group: id, Holder: holder, Epoch: epoch})
 	return err == nil && r.Yes
 }
 
-// Epochs is Guardian.Epochs.
+// Epochs calls Guardian.Epochs.
 func (c *Client) Epochs(ctx context.Context) (map[forestall.GroupID]uint64, error) {
 	r, err := c.ask(ctx, call{Op: "epochs"})
 	return r.Epochs, err
 }
 
-// Leases is Guardian.Leases.
+// Leases calls Guardian.Leases.
 func (c *Client) Leases(ctx context.Context) (map[forestall.GroupID]Held, error) {
 	r, err := c.ask(ctx, call{Op: "leases"})
 	return r.Leases, err
 }
 
-// Promise is Guardian.Promise; no answer is none.
+// Promise calls Guardian.Promise. After an error, the grant must not be relied on.
 func (c *Client) Promise(ctx context.Context, id forestall.GroupID, epoch uint64, ttl time.Duration, round uint64) error {
 	_, err := c.ask(ctx, call{Op: "promise", Group: id, Epoch: epoch, TTL: ttl, Round: round})
 	return err
 }
 
-// Acquit is Guardian.Acquit.
+// Acquit calls Guardian.Acquit.
 func (c *Client) Acquit(ctx context.Context, id forestall.GroupID, round uint64) error {
 	_, err := c.ask(ctx, call{Op: "acquit", Group: id, Round: round})
 	return err
 }
 
-// Withhold is Guardian.Withhold.
+// Withhold calls Guardian.Withhold.
 func (c *Client) Withhold(ctx context.Context, id forestall.GroupID, epoch uint64) (time.Duration, error) {
 	r, err := c.ask(ctx, call{Op: "withhold", Group: id, Epoch: epoch})
 	return r.Left, err

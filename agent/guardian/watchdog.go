@@ -10,15 +10,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Watchdog resets the host unless it is kicked: what is left where everything
-// of ours was killed or frozen at once.
+// Watchdog resets the host unless it is kicked regularly. It fences the writer if the
+// agent and both guardians are killed or frozen together.
 type Watchdog interface {
-	Kick() error   // arms it, and puts the reset off
-	Disarm() error // there is nothing to guard
+	Kick() error   // arms the watchdog and postpones the reset
+	Disarm() error // called when no lease is held
 }
 
-// WatchdogDevice is a Linux watchdog device such as /dev/watchdog
-// (Documentation/watchdog/watchdog-api.rst). It is held only while armed.
+// WatchdogDevice is a Linux watchdog device such as /dev/watchdog. The device is open
+// only while it is armed.
 type WatchdogDevice struct {
 	Path    string
 	Timeout time.Duration // from the last kick to the reset; whole seconds
@@ -44,7 +44,8 @@ func (w *WatchdogDevice) Kick() error {
 	return nil
 }
 
-// Disarm implements Watchdog: 'V' before the close says that it is meant.
+// Disarm implements Watchdog. It writes the magic close character 'V' before closing
+// the device.
 func (w *WatchdogDevice) Disarm() error {
 	if w.f == nil {
 		return nil
@@ -79,7 +80,7 @@ func (g *Guardian) watch(ctx context.Context) {
 		}
 		if now := fmt.Sprint(err); err != nil && now != said {
 			said = now
-			g.cfg.Log.Error("the watchdog does not guard", "err", err)
+			g.cfg.Log.Error("watchdog device failed; it may not reset the host when needed", "err", err)
 		}
 	}
 }

@@ -1,7 +1,10 @@
-// Package lease asks for the writer role on behalf of this node's resources and
-// asks again before it ends (DESIGN rule 2, docs/adr/0040). Authority itself is
-// the guardian's: what is not renewed it ends by itself, and this package may be
-// killed, stopped or late at any line. It decides nothing and stops nothing.
+// Package lease acquires and renews the writer leases of a node (safety rule 2,
+// docs/adr/0040). The guardian enforces them: it stops a writer whose lease is not
+// renewed. This package can therefore be killed or delayed at any point without
+// risking two writers.
+//
+// State holds the protocol's decisions, and Keeper runs them. Standing tells the
+// node's routers which epochs are still valid.
 package lease
 
 import (
@@ -20,7 +23,7 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 )
 
-// Guardian is what is needed of agent/guardian.
+// Guardian is the part of guardian.Guardian that a Keeper uses.
 type Guardian interface {
 	Ticket(ctx context.Context, group forestall.GroupID) (guardian.Ticket, error)
 	Grant(ctx context.Context, group forestall.GroupID, t guardian.Ticket, holder forestall.ResourceID, epoch uint64, ttl time.Duration) error
@@ -31,25 +34,26 @@ type Guardian interface {
 	Withhold(ctx context.Context, group forestall.GroupID, epoch uint64) (time.Duration, error)
 }
 
-// Answer is the leader's, confirmed by a quorum after it was asked.
+// Answer is the leader's response to a lease request. A quorum confirmed the leader
+// after the request arrived.
 type Answer struct {
 	Granted  bool
-	Released bool // not granted, and not taken away: nobody cares for the group any more
+	Released bool // the group is no longer managed; the writer keeps running without a lease
 	TTL      time.Duration
-	Reason   string // of a refusal
-	// What a writer does when no server answers (forestall.Failsafe ...), who must
-	// promise then, and of which revision of the state that is.
+	Reason   string // why the request was refused
+	// OnControlLoss is the writer's policy for when no server responds, and Members are
+	// the nodes whose grants it then needs. Both come from the cluster state at Revision.
 	OnControlLoss string
 	Members       []Member
 	Revision      uint64
 }
 
-// Renew asks the leader whether resource holds epoch of group, and tells it the
-// revision of the answer that the writer goes by (0: none), and whether the guardian
-// lets it write as that epoch already. An error is no answer, and says nothing.
+// Renew requests a lease from the leader. revision is that of the last Answer that the
+// writer applied, or 0. holds is true if the guardian already holds this epoch. An
+// error means that the outcome is unknown.
 type Renew func(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch, revision uint64, holds bool) (Answer, error)
 
-// ErrLost is the cause of the end of what depended on a lease.
+// ErrLost is the cause with which the context returned by Hold is cancelled.
 var ErrLost = errors.New("the lease was lost")
 
 // Bounds.
@@ -65,7 +69,8 @@ const (
 // again is the pace of requests that got no answer.
 var again = backoff.Policy{Min: 20 * time.Millisecond, Max: 250 * time.Millisecond}
 
-// Keeper holds leases. Its methods may be called concurrently; Run once.
+// Keeper acquires and renews leases. It is safe for concurrent use. Run must be called
+// only once.
 type Keeper struct {
 	guardian Guardian
 	renew    Renew
@@ -89,12 +94,12 @@ type lease struct {
 	lost  context.CancelCauseFunc
 }
 
-// New makes a keeper that holds nothing yet.
+// New returns a Keeper without leases. metrics may be nil.
 func New(g Guardian, renew Renew, peers Peers, log *slog.Logger, metrics prometheus.Registerer) *Keeper {
 	k := &Keeper{
 		guardian: g, renew: renew, peers: peers, log: log, kick: make(chan struct{}, 1), leases: map[forestall.GroupID]*lease{}, owed: map[forestall.GroupID]Round{},
 		asked: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "forestall_lease_requests_total", Help: "How many requests for a writer's lease were made, by outcome (granted, refused, unanswered; alone: extended without servers)?",
+			Name: "forestall_lease_requests_total", Help: "Writer lease requests by outcome: granted, refused, unanswered, or alone (extended without the servers).",
 		}, []string{"outcome"}),
 	}
 	if metrics != nil {
@@ -103,10 +108,10 @@ func New(g Guardian, renew Renew, peers Peers, log *slog.Logger, metrics prometh
 	return k
 }
 
-// Hold returns when resource holds epoch of group by the guardian's word, and
-// keeps it so until Drop. The returned context is ctx, and ends, with ErrLost as
-// its cause, when the lease is lost. Holding what is held already is a renewal.
-// A refusal wraps forestall.ErrRefused, and no answer within ctx ErrUnavailable.
+// Hold acquires the lease of epoch for resource, and keeps renewing it until Drop. If
+// the lease is already held, Hold renews it. The returned context is derived from ctx,
+// and is cancelled with ErrLost when the lease is lost. The error wraps
+// forestall.ErrRefused for a refusal, and forestall.ErrUnavailable if ctx ends first.
 func (k *Keeper) Hold(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch uint64) (context.Context, error) {
 	wanted := State{Resource: resource, Epoch: epoch}
 	var why error // of the last request that was not cut short
@@ -144,15 +149,15 @@ func (k *Keeper) put(l *lease, a Answer) {
 	signal(k.kick)
 }
 
-// MayWrite is the guardian's.
+// MayWrite reports whether the guardian lets resource write in epoch.
 func (k *Keeper) MayWrite(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch uint64) bool {
 	return k.guardian.MayWrite(ctx, group, resource, epoch)
 }
 
-// Drop burns every epoch of group up to epoch, and returns nil when that is on
-// disk and the resource was seen stopped by the guardian itself. Where another
-// resource of this node holds the lease there is nothing of this one's to burn,
-// and a fence of a standby does not end the writer beside it.
+// Drop permanently revokes the group's epochs up to epoch. It returns nil when that is
+// on disk and the guardian has confirmed that the resource has stopped. It does
+// nothing if another resource on this node holds the lease, so fencing a standby does
+// not stop a writer on the same node.
 func (k *Keeper) Drop(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch uint64) error {
 	held, err := k.guardian.Leases(ctx)
 	if err != nil {
@@ -190,13 +195,14 @@ func (k *Keeper) owe(group forestall.GroupID, r Round) {
 	}
 }
 
-// Withhold is the guardian's.
+// Withhold stops peer grants for epochs up to epoch, and returns the remaining
+// duration of the last grant.
 func (k *Keeper) Withhold(ctx context.Context, group forestall.GroupID, epoch uint64) (time.Duration, error) {
 	return k.guardian.Withhold(ctx, group, epoch)
 }
 
-// Release lets resource go on for ever, in nobody's care: see Guardian.Release.
-// Where another holds the lease, or nobody does, nothing is changed.
+// Release stops renewing and enforcing the lease of resource, and leaves it running.
+// It does nothing unless resource holds the lease.
 func (k *Keeper) Release(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch uint64) error {
 	if err := k.guardian.Release(ctx, group, resource, epoch); err != nil {
 		return err
@@ -246,8 +252,8 @@ func next(sent time.Time, ttl time.Duration) time.Time {
 	return sent.Add(every - time.Duration(rand.Int64N(int64(every/4)+1)))
 }
 
-// Run renews what is held until ctx ends: first what the guardian holds since
-// before this agent's life.
+// Run renews leases until ctx ends, including those that the guardian held before this
+// process started.
 func (k *Keeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -12,20 +12,19 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Member is a node with another resource of the group: one of those that could
-// be made the writer in place of ours.
+// Member is another node of the group, which could take over as the writer.
 type Member struct {
 	Node forestall.NodeID
-	Peer string // host:port at which its agent is asked; empty: it cannot be
-	Key  string // SHA-256, hexadecimal, of its public key; empty: not known
+	Peer string // host:port of the agent's peer API; empty if it has none
+	Key  string // hexadecimal SHA-256 of the agent's public key; empty if unknown
 }
 
-// Peers asks the agents of other nodes.
+// Peers sends requests to the agents of other nodes.
 type Peers interface {
-	// Promise returns nil when nobody on m gets the lease of group for ttl and the
-	// drift from then on.
+	// Promise requests a peer grant. If it returns nil, m will not acquire the group's
+	// lease for ttl plus clock drift.
 	Promise(ctx context.Context, m Member, group forestall.GroupID, epoch uint64, ttl time.Duration, round uint64) error
-	// Acquit gives the promise of round back.
+	// Acquit releases the peer grant of round.
 	Acquit(ctx context.Context, m Member, group forestall.GroupID, round uint64) error
 }
 
@@ -85,12 +84,12 @@ func (k *Keeper) promised(ctx context.Context, group forestall.GroupID, s State,
 	defer cancel()
 	for _, m := range r.Members {
 		wg.Go(func() {
-			err := errors.New("its agent has no address for others")
+			err := errors.New("its agent has no peer address")
 			if m.Peer != "" {
 				err = k.peers.Promise(ctx, m, group, s.Epoch, s.TTL, r.ID)
 			}
 			if err != nil {
-				err = fmt.Errorf("%s does not promise: %w", m.Node, err)
+				err = fmt.Errorf("no peer lease grant from %s: %w", m.Node, err)
 			}
 			answers <- err
 		})
@@ -116,7 +115,7 @@ func (k *Keeper) acquit(ctx context.Context, group forestall.GroupID, r Round) {
 		}
 		wg.Go(func() {
 			if err := k.peers.Acquit(ctx, m, group, r.ID); err != nil {
-				k.log.Debug("a promise is not given back; it ends by itself", "group", group, "node", m.Node, "err", err)
+				k.log.Debug("cannot release a peer lease grant; it will expire", "group", group, "node", m.Node, "err", err)
 			}
 		})
 	}

@@ -11,14 +11,14 @@ import (
 	"github.com/forestall/forestall/agent/guardian"
 )
 
-// Ask asks for how long epoch of group stands, wherever it is held: Granted, for
-// TTL from when it was asked.
+// Ask queries whether an epoch is still valid. If the Answer is Granted, the epoch is
+// valid for TTL from when the query was sent.
 type Ask func(ctx context.Context, group forestall.GroupID, epoch uint64) (Answer, error)
 
-// Standing knows which epochs of single writers stand, for the routers of this
-// node: what was answered under one that may be over is passed on to nobody
-// (docs/adr/0060). A writer of this node is no exception: one way of knowing.
-// Its methods may be called concurrently; Run once.
+// Standing tracks which writer epochs are valid. The node's routers use it to withhold
+// responses from a writer whose lease may have expired (docs/adr/0043). Local and
+// remote writers are treated alike. It is safe for concurrent use. Run must be called
+// only once.
 type Standing struct {
 	ask    Ask // the leader
 	holder Ask // the writer's own agent, where the leader does not say that it stands
@@ -40,13 +40,14 @@ type stand struct {
 	failed int  // questions in a row without an answer
 }
 
-// NewStanding makes one that watches nothing yet.
+// NewStanding returns a Standing that queries the leader with ask, and falls back to
+// querying the writer's agent with holder.
 func NewStanding(ask, holder Ask, clock func() guardian.Clock, log *slog.Logger) *Standing {
 	return &Standing{ask: ask, holder: holder, clock: clock, log: log, kick: make(chan struct{}, 1), groups: map[forestall.GroupID]*stand{}}
 }
 
-// Stands reports whether what was chosen in epoch of group may still answer. Of
-// a group that is not watched it is true: its writers are many.
+// Stands reports whether epoch is still valid for group. It returns true for untracked
+// groups, which have multiple writers.
 func (s *Standing) Stands(group forestall.GroupID, epoch uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,15 +67,15 @@ func passed(since, now guardian.Clock) time.Duration {
 	return max(now.Mono-since.Mono, now.Boot-since.Boot, now.Wall-since.Wall, 0)
 }
 
-// Set says which epochs routes lead to now, by group with a single writer. None
-// of the new ones stands before the leader said so.
+// Set replaces the tracked epochs. A new epoch is not valid until a query has
+// confirmed it.
 func (s *Standing) Set(epochs map[forestall.GroupID]uint64) {
 	s.set(epochs, false)
 	signal(s.kick)
 }
 
-// Watch is Set, and returns when each new one was asked for once, so that a route
-// which is put in force next works at once; without an answer, that comes later.
+// Watch is like Set, but queries each new epoch once before it returns, so that a
+// route applied next works immediately. Run retries failed queries.
 func (s *Standing) Watch(ctx context.Context, epochs map[forestall.GroupID]uint64) {
 	var wg sync.WaitGroup
 	for group, g := range s.set(epochs, true) {
@@ -133,10 +134,10 @@ func (s *Standing) renew(ctx context.Context, group forestall.GroupID, g *stand)
 	case err != nil: // says nothing
 		g.failed++
 		g.due = time.Now().Add(again.Delay(g.failed))
-		s.log.Debug("not known whether the epoch stands; asking again", "group", group, "epoch", g.epoch, "err", err)
+		s.log.Debug("cannot confirm the writer's epoch; retrying", "group", group, "epoch", g.epoch, "err", err)
 	case !a.Granted:
 		if g.ttl > 0 {
-			s.log.Info("the epoch stands no more: nothing is passed on that is answered under it", "group", group, "epoch", g.epoch, "reason", a.Reason)
+			s.log.Info("the writer's epoch is no longer valid; the router stops forwarding its responses", "group", group, "epoch", g.epoch, "reason", a.Reason)
 		}
 		g.ttl, g.failed, g.due = 0, 0, began.Add(again.Max+time.Duration(rand.Int64N(int64(again.Max))))
 	default: // what is left by the writer's own word may be next to nothing
@@ -151,7 +152,7 @@ func timed(ctx context.Context, within time.Duration, ask Ask, group forestall.G
 	return ask(ctx, group, epoch)
 }
 
-// Run keeps asking for what is watched until ctx ends.
+// Run refreshes the tracked epochs until ctx ends.
 func (s *Standing) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -46,7 +46,7 @@ func (l *Loop) models(ctx context.Context, view scheduler.View, now time.Time) {
 	}
 	commit := func(c ...fsm.Command) {
 		if err := l.Commit(ctx, c...); err != nil {
-			l.cfg.Log.Warn("what models did is not committed", "reason", fmt.Sprintf("%d of %T", len(c), c[0]), "err", err)
+			l.cfg.Log.Warn("model results not committed", "reason", fmt.Sprintf("%d of %T", len(c), c[0]), "err", err)
 		}
 	}
 	for _, c := range all {
@@ -67,10 +67,10 @@ const mostOpen = 512
 // against is why a promoted model may have no say any more; empty: it may.
 func against(m forestall.Model, alarms []forestall.Alarm) string {
 	if _, err := consolidate.Parse(m.Parameters); err != nil {
-		return "this release cannot run it: " + err.Error()
+		return "this release cannot run the model: " + err.Error()
 	}
 	if t := calibrate.Lately(m.Version, alarms); calibrate.Fallen(t, *m.Merit) {
-		return fmt.Sprintf("of its newest %d alarms %d were true, and it was promoted over %.1f %%", t.Known(), t.True, float64(m.Merit.Bar)/10)
+		return fmt.Sprintf("only %[2]d of its last %[1]d predictions were correct; its promotion required more than %.1[3]f %%", t.Known(), t.True, float64(m.Merit.Bar)/10)
 	}
 	return ""
 }
@@ -101,7 +101,7 @@ func (l *Loop) alarms(s fsm.State, known []forestall.Alarm, sayings []scheduler.
 		if !foretold {
 			r, _ := s.Resource(id)
 			why = fmt.Sprintf("%s failed: %s", id, l.failed[id])
-			a = forestall.Alarm{ID: fmt.Sprintf("%s-failure-%d", id, now.Unix()), Group: r.Group, Resource: id, At: now, Reason: "no model had foretold it"}
+			a = forestall.Alarm{ID: fmt.Sprintf("%s-failure-%d", id, now.Unix()), Group: r.Group, Resource: id, At: now, Reason: "no model predicted the failure"}
 		}
 		ended(a, forestall.Outcome{Label: forestall.Verified, Reason: why})
 	}
@@ -135,7 +135,7 @@ func (l *Loop) alarms(s fsm.State, known []forestall.Alarm, sayings []scheduler.
 				a.Reason += "; "
 			}
 			a.By = append(slices.Clone(a.By), model)
-			a.Reason += fmt.Sprintf("%s says %.1f %%", model, float64(say.By[model])/10)
+			a.Reason += fmt.Sprintf("%s predicts %.1f %%", model, float64(say.By[model])/10)
 			if model == say.Acting && say.Why != "" {
 				a.Reason += ": " + say.Why
 			}

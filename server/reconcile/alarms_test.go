@@ -38,7 +38,7 @@ func TestModelsAreJudgedByTheSameAlarms(t *testing.T) {
 		},
 		"only the learned one does, and it works on": {
 			[]span{{10, 100, 700, false}, {41 * 60, 0, 0, false}},
-			[]string{"learned/a refuted: shop-1 still works 40m1s later"},
+			[]string{"learned/a refuted: shop-1 had not failed 40m1s later"},
 		},
 		"it does so for long":              {[]span{{3 * 3600, 0, 700, false}}, []string{"learned/a refuted", "learned/a refuted", "learned/a refuted"}},
 		"it fails and nobody had said so":  {[]span{{60, 399, 399, false}, {1, 0, 0, true}, quiet}, []string{" verified: shop-1 failed: killed"}},
@@ -141,10 +141,10 @@ func TestAModelThatDoesWorseIsDemoted(t *testing.T) {
 	strange.Standing, strange.Merit = forestall.Promoted, learned.Merit
 	must("ann", fsm.PutModel{Model: strange})
 	l.models(t.Context(), scheduler.View{}, noon)
-	if m, _ := s.Model("learned/b"); m.Standing != forestall.InShadow || !strings.Contains(m.Reason, "cannot run it") {
+	if m, _ := s.Model("learned/b"); m.Standing != forestall.InShadow || !strings.Contains(m.Reason, "cannot run the model") {
 		t.Errorf("what nobody can read is %+v", m)
 	}
-	if m, _ := s.Model(learned.Version); m.Actor != fsm.ActorLeader || !strings.Contains(m.Reason, "of its newest 20 alarms 15 were true, and it was promoted over 80.0 %") {
+	if m, _ := s.Model(learned.Version); m.Actor != fsm.ActorLeader || !strings.Contains(m.Reason, "only 15 of its last 20 predictions were correct; its promotion required more than 80.0 %") {
 		t.Errorf("it says %q, by %q", m.Reason, m.Actor)
 	}
 }

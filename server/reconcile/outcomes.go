@@ -47,7 +47,7 @@ func (l *Loop) outcomes(s fsm.State, now time.Time) (all []fsm.Command) {
 		out, known := p.outcome(s, now)
 		switch {
 		case op.Escalated:
-			out, known = forestall.Outcome{Label: forestall.Verified, Reason: fmt.Sprintf("%s failed while work was moved away from it", op.Source)}, true
+			out, known = forestall.Outcome{Label: forestall.Verified, Reason: fmt.Sprintf("%s failed during the switchover", op.Source)}, true
 		case out.Label == forestall.Verified && op.Kind == forestall.Switchover && op.State == forestall.Succeeded:
 			out.LeadTime = forestall.Duration(out.At.Sub(op.EndedAt))
 		}
@@ -113,20 +113,20 @@ func (p prediction) outcome(s fsm.State, now time.Time) (forestall.Outcome, bool
 		case op.Predictive: // what becomes of it holds here too
 			return forestall.Outcome{}, false
 		case op.RequestedBy == fsm.ActorPlanner && (op.Kind == forestall.Restart || op.Kind == forestall.Failover):
-			return said(forestall.Verified, op.CreatedAt, "%s failed %s later, and %s followed", p.source, op.CreatedAt.Sub(p.from).Round(time.Millisecond), op.ID)
+			return said(forestall.Verified, op.CreatedAt, "%s failed %s later, which triggered %s", p.source, op.CreatedAt.Sub(p.from).Round(time.Millisecond), op.ID)
 		}
-		return said(forestall.Censored, op.CreatedAt, "%s by %s hides whether %s would have failed", op.ID, op.RequestedBy, p.source)
+		return said(forestall.Censored, op.CreatedAt, "%s by %s intervened, so it is unknown whether %s would have failed", op.ID, op.RequestedBy, p.source)
 	}
 	r, there := s.Resource(p.source)
 	g, _ := s.Group(p.group)
 	switch age := now.Sub(p.from); {
 	case !there:
-		return said(forestall.Censored, now, "%s is not there any more: nobody can know", p.source)
+		return said(forestall.Censored, now, "%s was removed, so the outcome is unknown", p.source)
 	case r.Phase == forestall.Retiring: // it ends by our doing
 	case r.Health == forestall.Broken && r.HealthSince.After(p.from):
 		return said(forestall.Verified, r.HealthSince, "%s failed %s later: %s", p.source, r.HealthSince.Sub(p.from).Round(time.Millisecond), r.Reason)
 	case age > patience*g.Spec.WithDefaults().Policy.Horizon.D():
-		return said(forestall.Refuted, now, "%s still works %s later", p.source, age.Round(time.Second))
+		return said(forestall.Refuted, now, "%s had not failed %s later", p.source, age.Round(time.Second))
 	}
 	return forestall.Outcome{}, false
 }

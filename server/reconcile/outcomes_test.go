@@ -33,11 +33,11 @@ func TestWhatBecameOfAPrediction(t *testing.T) {
 		says   string
 	}{
 		"too early to know":     {"shop-1", nil, 39 * time.Minute, "", ""},
-		"it outlived it":        {"shop-1", nil, 41 * time.Minute, forestall.Refuted, "shop-1 still works 41m0s later"},
+		"it outlived it":        {"shop-1", nil, 41 * time.Minute, forestall.Refuted, "shop-1 had not failed 41m0s later"},
 		"it failed":             {"shop-1", []request{down}, 2 * time.Minute, forestall.Verified, "shop-1 failed 1m0s later: killed at its memory limit"},
-		"it was mended already": {"shop-1", restart(fsm.ActorPlanner), time.Hour, forestall.Verified, "shop-1 failed 1m1s later, and again followed"},
-		"a person restarted it": {"shop-1", restart("ann"), time.Hour, forestall.Censored, "again by ann hides"},
-		"it is gone":            {"shop-9", nil, time.Minute, forestall.Censored, "shop-9 is not there any more"},
+		"it was mended already": {"shop-1", restart(fsm.ActorPlanner), time.Hour, forestall.Verified, "shop-1 failed 1m1s later, which triggered again"},
+		"a person restarted it": {"shop-1", restart("ann"), time.Hour, forestall.Censored, "again by ann intervened"},
+		"it is gone":            {"shop-9", nil, time.Minute, forestall.Censored, "shop-9 was removed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := fsm.New()

@@ -8,36 +8,37 @@ import (
 	"github.com/forestall/forestall/server/lease"
 )
 
-// Renewal is what a writer asks: whether it holds an epoch still. It goes by the
-// answer of Revision; 0: by none.
+// Renewal is a request to acquire or renew a writer lease. Revision is that of the
+// last Grant that the writer applied, or 0.
 type Renewal struct {
 	Group    forestall.GroupID
 	Resource forestall.ResourceID
 	Epoch    uint64
 	Revision uint64
-	Holds    bool // its guardian lets it write as Epoch: it asks to go on, not to begin
+	Holds    bool // the guardian already holds Epoch, so this is not a first acquisition
 }
 
-// Grant is the answer to a Renewal.
+// Grant is the response to a Renewal.
 type Grant struct {
-	TTL    time.Duration // from when it was asked; 0: not granted
-	Reason string        // of a refusal
-	// Unknown: it is neither granted nor refused, and the writer does as if nobody
-	// had answered. The reason says why.
+	TTL    time.Duration // counted from when the request was sent; 0 if not granted
+	Reason string        // why the lease was not granted
+	// Unknown is true if the leader can neither grant nor refuse. The writer treats this
+	// like a missing response.
 	Unknown bool
-	// What the writer does when no server answers, and who must promise then
-	// (docs/adr/0090).
+	// OnControlLoss is the writer's policy for when no server responds, and Members are
+	// the resources whose nodes must then give peer grants (docs/adr/0090).
 	OnControlLoss string
 	Members       []forestall.Resource
 	Revision      uint64
 }
 
-// Renew answers by s, which must be the newest state after it was asked, and notes
-// the renewal in clock. It may be called concurrently.
+// Renew decides a lease request and records a grant in clock. s must come from a
+// linearizable read that began after the request arrived. Renew is safe for concurrent
+// use.
 func Renew(s fsm.State, clock *lease.Clock, ask Renewal, now time.Time) Grant {
 	if s.Recovers(ask.Group) { // its guardian knows better who writes than we do (docs/adr/0150)
 		if !ask.Holds {
-			return Grant{Unknown: true, Reason: "servers took up an older state, and nobody accepted yet what runs"}
+			return Grant{Unknown: true, Reason: "the cluster state was restored and the group has not been accepted yet; run forestall group accept"}
 		}
 		clock.Heard(ask.Group, now)
 		return Grant{TTL: clock.TTL()} // of no revision: it goes by what it was told before
@@ -46,7 +47,7 @@ func Renew(s fsm.State, clock *lease.Clock, ask Renewal, now time.Time) Grant {
 		return Grant{Reason: err.Error()}
 	}
 	if !clock.Renewed(ask.Group, ask.Epoch, now) {
-		return Grant{Reason: "an older epoch than one already renewed, or one whose end is relied on"}
+		return Grant{Reason: "the epoch has been superseded or its writer is being fenced"}
 	}
 	clock.Knows(ask.Group, ask.Epoch, ask.Revision)
 	r, _ := s.Resource(ask.Resource)

@@ -11,9 +11,9 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// Rests is for how long from now on, at most for most, rounds would change nothing
-// if agents went on to say what they say now: to the second, and never too long by
-// what waits for a time to come. The simulator skips that time.
+// Rests returns how long reconcile passes would change nothing if agents kept
+// reporting the same values. The result is rounded down to a second and capped at
+// most. The simulator skips this time.
 func (l *Loop) Rests(now time.Time, most time.Duration) time.Duration {
 	s := l.cfg.State()
 	now = now.UTC()

@@ -178,7 +178,7 @@ func metric(signal string) canary.Metric {
 	if probe, ok := strings.CutPrefix(signal, "probe."); ok {
 		return canary.Metric{Name: "probe " + probe + " takes", Unit: "seconds", Least: enough, Slack: unnoticed}
 	}
-	return canary.Metric{Name: "the slowest 1 % of answers take", Unit: "seconds", Slack: unnoticed}
+	return canary.Metric{Name: "the slowest 1 % of responses take", Unit: "seconds", Slack: unnoticed}
 }
 
 // connect counts the connections that routers made since the last look, and those that
@@ -211,9 +211,9 @@ func (t *trial) connect(routers map[forestall.NodeID]forestall.RouterStatus, dst
 // themselves. Who has just started is not compared by how long it takes.
 func (t *trial) compare(routers map[forestall.NodeID]forestall.RouterStatus, dst forestall.ResourceID, warm bool) {
 	if t.copies == nil {
-		t.copies = &canary.Errors{Name: "copied reads", Least: enough}
+		t.copies = &canary.Errors{Name: "mirrored requests", Least: enough}
 		t.Errors = append(t.Errors, t.copies)
-		t.points[copied] = &canary.Points{Metric: canary.Metric{Name: "a copied read takes", Unit: "seconds", Slack: unnoticed}}
+		t.points[copied] = &canary.Points{Metric: canary.Metric{Name: "a mirrored request takes", Unit: "seconds", Slack: unnoticed}}
 		t.Points = append(t.Points, t.points[copied])
 	}
 	var reads, copies canary.Count
@@ -258,7 +258,7 @@ func (l *Loop) clear(ctx context.Context, now time.Time) {
 			continue
 		}
 		if err := l.Commit(ctx, step.Commands...); err != nil {
-			l.cfg.Log.Warn("what a rollout has left is not removed", "group", res.Group, "resource", res.ID, "err", err)
+			l.cfg.Log.Warn("removal of an instance left by a rollout not committed", "group", res.Group, "resource", res.ID, "err", err)
 		}
 	}
 }

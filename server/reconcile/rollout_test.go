@@ -124,12 +124,12 @@ func TestAReleaseIsJudgedByCopiesOfReadsBesideTheReads(t *testing.T) {
 		want                  forestall.Judgement
 		why                   string
 	}{
-		{"nothing was copied", 60, 0, 0, 0, 0, 0, forestall.Inconclusive, "0 copied reads of the new release and 0 of the old, 30 of each are needed"},
-		{"as good", 30, 10, 0.02, 0, 0, 0, forestall.Pass, "a copied read takes 20ms, 20ms at the old release"},
-		{"slower", 30, 10, 0.03, 0, 0, 0, forestall.Fail, "a copied read takes 30ms, 20ms at the old release"},
+		{"nothing was copied", 60, 0, 0, 0, 0, 0, forestall.Inconclusive, "0 mirrored requests of the new release and 0 of the old, 30 of each are needed"},
+		{"as good", 30, 10, 0.02, 0, 0, 0, forestall.Pass, "a mirrored request takes 20ms, 20ms on the old release"},
+		{"slower", 30, 10, 0.03, 0, 0, 0, forestall.Fail, "a mirrored request takes 30ms, 20ms on the old release"},
 		{"slower when it has just started", 30, 10, 0.03, 0, 0, 30, forestall.Pass, "0 % of "},
-		{"it fails", 30, 10, 0.02, 3, 0, 0, forestall.Fail, "copied reads fail, 0 % of 595"},
-		{"it fails where the old one does", 30, 10, 0.02, 3, 3, 0, forestall.Pass, "copied reads fail, 29.9 % of 595"},
+		{"it fails", 30, 10, 0.02, 3, 0, 0, forestall.Fail, "mirrored requests fail, 0 % of 595"},
+		{"it fails where the old one does", 30, 10, 0.02, 3, 3, 0, forestall.Pass, "mirrored requests fail, 29.9 % of 595"},
 	} {
 		tr, totals := newTrial(), [2]int{}
 		tr.Errors = nil // of what is no copy

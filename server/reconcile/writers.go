@@ -25,7 +25,7 @@ func (l *Loop) fenceable(ctx context.Context, now time.Time) {
 		}
 		for _, c := range operation.Fenceable(s, g.Spec.ID, seen, now) {
 			if err := l.Commit(ctx, c); err != nil {
-				l.cfg.Log.Warn("what stops a writer is not committed", "group", g.Spec.ID, "err", err)
+				l.cfg.Log.Warn("writer's fencing method not committed", "group", g.Spec.ID, "err", err)
 			}
 		}
 	}
@@ -44,7 +44,7 @@ func (l *Loop) synchronize(ctx context.Context, now time.Time) {
 			continue
 		}
 		if err := l.Commit(ctx, step.Commands...); err != nil {
-			l.cfg.Log.Warn("for whom a writer waits is not committed", "group", g.Spec.ID, "err", err)
+			l.cfg.Log.Warn("synchronous standby set not committed", "group", g.Spec.ID, "err", err)
 		}
 	}
 }
@@ -83,7 +83,7 @@ func (l *Loop) told(ctx context.Context) {
 	}
 	for _, c := range c { // one request each: one that is refused must not hold back the others
 		if err := l.Commit(ctx, c); err != nil {
-			l.cfg.Log.Warn("what agents do without servers is not committed", "reason", fmt.Sprintf("%T", c), "err", err)
+			l.cfg.Log.Warn("peer address, epoch or membership update not committed", "reason", fmt.Sprintf("%T", c), "err", err)
 		}
 	}
 }

@@ -23,9 +23,8 @@ import (
 	"github.com/forestall/forestall/routing"
 )
 
-// Agent is one node: a real agent with the fake driver, a router that only
-// remembers, and a guardian. Driver, Sink and guardian outlive it, as processes and
-// the routes on disk do.
+// Agent is a real agent with a fake driver, a recording router and a guardian. These
+// three survive a restart of the agent, as workloads and stored routes do.
 type Agent struct {
 	Node   forestall.NodeID
 	Driver *fake.Driver
@@ -40,7 +39,7 @@ type Agent struct {
 	done     chan error
 }
 
-// Agent makes a node that joins by token when it starts.
+// Agent creates a node, which joins with a token when it is started.
 func (c *Cluster) Agent(node forestall.NodeID, token string) *Agent {
 	a := &Agent{Node: node, Driver: &fake.Driver{}, Sink: &Sink{}, c: c, host: c.Net.Host(string(node)), Config: agent.DefaultConfig()}
 	a.Config.Node, a.Config.Address, a.Config.DataDir = node, a.host.IP().String(), c.path(string(node))
@@ -59,7 +58,7 @@ func (a *Agent) Start() {
 	host := a.host
 	log := a.c.log.logger(string(a.Node), a.noticed)
 	parts := agent.Parts{
-		Drivers: map[string]drivers.Driver{"process": a.Driver, "postgres": a.Driver}, // whose groups say for whom a writer waits
+		Drivers: map[string]drivers.Driver{"process": a.Driver, "postgres": a.Driver}, // supports synchronous replication
 		Probes:  map[string]probes.Probe{"tcp": a.c.probe},
 		Router: func(_ string, stands func(forestall.GroupID, uint64) bool, _ func(forestall.Route) routing.Advice) (agent.Router, error) {
 			a.Sink.mu.Lock()
@@ -88,7 +87,7 @@ func (a *Agent) Start() {
 			}
 			g.Transport = transport
 		},
-		// This host's own troubles are none of the bubble's.
+		// Ignore the telemetry of the machine that runs the test.
 		Collect: func(cc *collect.Config) {
 			cc.Proc, cc.Sys, cc.Kmsg = a.c.path("void"), a.c.path("void"), a.c.path("void")
 		},
@@ -168,7 +167,8 @@ func (c *clock) now() guardian.Clock {
 	return guardian.Clock{Mono: now, Boot: now + c.paused, Wall: now + c.paused + c.wall}
 }
 
-// Stop ends the agent and returns what Run returned. What it started runs on.
+// Stop stops the agent and returns the result of agent.Run. Its resources keep
+// running.
 func (a *Agent) Stop() error {
 	if a.done == nil {
 		return nil
@@ -177,7 +177,7 @@ func (a *Agent) Stop() error {
 	return a.Wait()
 }
 
-// Wait returns what Run returned, once it did.
+// Wait blocks until the agent has exited and returns the result of agent.Run.
 func (a *Agent) Wait() error {
 	err := <-a.done
 	a.done = nil
@@ -185,8 +185,8 @@ func (a *Agent) Wait() error {
 	return err
 }
 
-// Crash kills the agent and returns when nothing of it is left. With power, the
-// guardian and what runs on the host live on.
+// Crash kills the agent and waits for it to exit. If the host keeps its power, the
+// guardian and the resources keep running.
 func (a *Agent) Crash(power bool) {
 	a.host = a.host.Reborn()
 	_ = a.Stop() // whatever it says of a network that is gone
@@ -201,7 +201,7 @@ func (a *Agent) Crash(power bool) {
 	}
 }
 
-// On is the agent of a node.
+// On returns the agent of a node.
 func (c *Cluster) On(node forestall.NodeID) *Agent {
 	for _, a := range c.Agents {
 		if a.Node == node {
@@ -219,8 +219,8 @@ type slow struct {
 	took  map[forestall.ResourceID]func(time.Duration) time.Duration
 }
 
-// Slow makes the probes of a resource take as long as took says, given how long
-// ago this was called. nil ends that.
+// Slow sets the probe latency of a resource. took receives the time since this call. A
+// nil function restores normal latency.
 func (c *Cluster) Slow(id forestall.ResourceID, took func(time.Duration) time.Duration) {
 	c.slow.mu.Lock()
 	defer c.slow.mu.Unlock()
@@ -253,7 +253,7 @@ func (c *Cluster) probe(ctx context.Context, t probes.Target) probes.Result {
 	return probes.Result{Verdict: probes.Fail, Took: took, Reason: "refused"}
 }
 
-// Sink is a router that remembers routes and what they were.
+// Sink is a router that only records its routes.
 type Sink struct {
 	mu      sync.Mutex // guards all below
 	routes  map[forestall.GroupID]forestall.Route
@@ -282,7 +282,7 @@ func (s *Sink) Apply(_ context.Context, r forestall.Route) error {
 	return nil
 }
 
-// Remove forgets a group whose route was taken away.
+// Remove deletes the route of a group.
 func (s *Sink) Remove(_ context.Context, group forestall.GroupID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -306,14 +306,14 @@ func (s *Sink) Status() []forestall.RouterStatus {
 	return out
 }
 
-// Route is what is applied for a group.
+// Route returns the current route of a group.
 func (s *Sink) Route(group forestall.GroupID) forestall.Route {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.routes[group]
 }
 
-// Passes reports whether a router would pass on what the group's writer answers.
+// Passes reports whether a router would forward responses from the group's writer.
 func (s *Sink) Passes(group forestall.GroupID) bool {
 	s.mu.Lock()
 	stands, epoch := s.stands, s.routes[group].Epoch
@@ -321,7 +321,7 @@ func (s *Sink) Passes(group forestall.GroupID) bool {
 	return stands(group, epoch)
 }
 
-// Changes counts what Apply and Remove changed.
+// Changes returns the number of changes made by Apply and Remove.
 func (s *Sink) Changes() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,10 +1,9 @@
-// Package bubble runs a whole cluster inside a testing/synctest bubble: real
-// servers (Raft, serf, gRPC and REST on one port, TLS), real agents with the
-// fake driver, over internal/memnet. Time is the bubble's, so that a test waits
-// for an hour in a moment; only goroutine order is left to chance. It replaces
-// what touches the outside and nothing else, and opens no real socket.
+// Package bubble runs a whole cluster inside a testing/synctest bubble. It uses real
+// servers (Raft, serf, gRPC, REST and TLS) and real agents with the fake driver,
+// connected through internal/memnet. Time is virtual and no real socket is opened;
+// only goroutine scheduling is nondeterministic.
 //
-// Most tests tell one story; TestStorm draws faults from a seed and looks for more.
+// Most tests run one fixed scenario. TestStorm generates faults from a seed.
 package bubble
 
 import (
@@ -47,19 +46,19 @@ const (
 // callWithin bounds each call that the harness makes itself.
 const callWithin = 5 * time.Second
 
-// Config changes what New makes.
+// Config configures a Cluster.
 type Config struct {
-	Name   string   // of the cluster; default bubble
-	Extra  []string // servers that have the cluster's trust beside s1 to s3, and also expect three
+	Name   string   // cluster name; default "bubble"
+	Extra  []string // further servers that get certificates besides s1 to s3; they also expect three voters
 	Server func(*server.Config)
 	Parts  func(*server.Parts)
 }
 
-// Cluster is servers, agents, an operator and the network between them. It must
-// be made and used inside a bubble; all of it ends with the test.
+// Cluster is a set of servers and agents, an API client, and their network. It must be
+// created and used inside a bubble, and stops when the test ends.
 type Cluster struct {
 	Net     *memnet.Network
-	API     *client.Client // as an admin, to any server, from a host of its own
+	API     *client.Client // admin client, on a separate host, for any server
 	Servers []*Server
 	Agents  []*Agent
 
@@ -76,7 +75,7 @@ type Cluster struct {
 	onTask  func(forestall.TaskID)
 }
 
-// Server is one server and what it keeps over restarts.
+// Server is one server and its persistent state.
 type Server struct {
 	ID forestall.ServerID
 
@@ -92,7 +91,7 @@ type Server struct {
 	done   chan error // holds what Run returned; nil: it does not run
 }
 
-// New makes trust for servers s1, s2, s3 and an operator, and starts nothing.
+// New creates certificates for servers s1 to s3 and an operator. It starts nothing.
 func New(t testing.TB, cfg Config) *Cluster {
 	t.Helper()
 	if cfg.Name == "" {
@@ -158,7 +157,7 @@ func (c *Cluster) addresses() []string {
 	return out
 }
 
-// Dial makes the operator's client.
+// Dial creates the operator's API client.
 func (c *Cluster) Dial() {
 	c.t.Helper()
 	keeper, err := tlsx.Load(c.path("trust", "operator"), c.log.logger("operator", nil))
@@ -204,14 +203,14 @@ func (c *Cluster) Apply(spec forestall.GroupSpec) {
 	Call(c, c.API.ApplyGroup, &forestallpb.ApplyGroupRequest{Spec: m})
 }
 
-// Order starts an operation as a person would, and returns its id.
+// Order starts a manual operation and returns its ID.
 func (c *Cluster) Order(q *forestallpb.StartOperationRequest) forestall.OperationID {
 	c.t.Helper()
 	q.Reason = "the test asks for it"
 	return forestall.OperationID(Call(c, c.API.StartOperation, q).GetOperation().GetId())
 }
 
-// Server returns the server of that id, made at first use.
+// Server returns the server with the given ID, creating it on first use.
 func (c *Cluster) Server(id forestall.ServerID) *Server {
 	for _, s := range c.Servers {
 		if s.ID == id {
@@ -230,7 +229,7 @@ func (c *Cluster) Server(id forestall.ServerID) *Server {
 	return s
 }
 
-// Start runs the server on what it kept.
+// Start starts the server from its persistent state.
 func (s *Server) Start() {
 	s.c.t.Helper()
 	if s.c.cfg.Server != nil {
@@ -259,7 +258,7 @@ func (s *Server) Start() {
 	go func() {
 		err := server.Run(ctx, s.cfg, s.c.log.logger(string(s.ID), s.noticed), parts)
 		if ctx.Err() == nil {
-			s.c.Fault("server %s ended by itself: %v", s.ID, err)
+			s.c.Fault("server %s exited unexpectedly: %v", s.ID, err)
 		}
 		done <- err
 	}()
@@ -297,7 +296,7 @@ func (s *Server) noticed(message string, attrs map[string]slog.Value) {
 	}
 }
 
-// Stop ends the server as a signal would, and returns what Run returned.
+// Stop shuts the server down gracefully and returns the result of server.Run.
 func (s *Server) Stop() error {
 	done := s.end()
 	if done == nil {
@@ -312,8 +311,8 @@ func (s *Server) Stop() error {
 	return err
 }
 
-// Crash ends the server as a loss of power would, and returns when nothing of it is
-// left. It says no last word, and what it was writing is on its disk only if kept.
+// Crash simulates a power loss and waits for the server to exit. The server sends no
+// further messages. Writes in progress reach its disk only if kept is true.
 func (s *Server) Crash(kept bool) {
 	s.host = s.host.Reborn()
 	s.disk = s.disk.Crash(kept)
@@ -338,7 +337,7 @@ func (s *Server) Runs() bool {
 	return s.done != nil
 }
 
-// State is what the server has applied.
+// State returns the state that the server has applied.
 func (s *Server) State() fsm.State {
 	if p := s.state.Load(); p != nil {
 		return *p
@@ -379,23 +378,23 @@ func (s *Server) applied(state fsm.State, events []forestall.Event) {
 	}
 }
 
-// OnEvent has f called for each event as each server applies it, from the
-// goroutine that applies: f must not wait. nil ends that.
+// OnEvent registers f to be called whenever a server applies an event. f runs on the
+// applying goroutine and must not block. nil unregisters it.
 func (c *Cluster) OnEvent(f func(*Server, forestall.Event)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.onEvent = f
 }
 
-// OnTask has f called when an agent has carried a task out and before it says so,
-// from the goroutine that does it: f must not wait. nil ends that.
+// OnTask registers f to be called after an agent executes a task and before it reports
+// the result. f runs on the task's goroutine and must not block. nil unregisters it.
 func (c *Cluster) OnTask(f func(forestall.TaskID)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.onTask = f
 }
 
-// Fault notes a broken promise; the test fails with all of them.
+// Fault records an invariant violation, which fails the test.
 func (c *Cluster) Fault(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -404,7 +403,7 @@ func (c *Cluster) Fault(format string, args ...any) {
 	}
 }
 
-// Leader is the server that leads the newest term; nil while none does.
+// Leader returns the leader of the latest term, or nil if there is none.
 func (c *Cluster) Leader() *Server {
 	var leader *Server
 	for _, s := range c.Servers {
@@ -432,8 +431,8 @@ func (c *Cluster) Group(id forestall.GroupID) forestall.Group {
 	return g
 }
 
-// Agreed reports whether all running servers have applied as much, and fails the
-// test where two of them then differ.
+// Agreed reports whether all running servers have applied the same index. It fails the
+// test if their states then differ.
 func (c *Cluster) Agreed() bool {
 	var states []fsm.State
 	for _, s := range c.Servers {
@@ -454,7 +453,7 @@ func (c *Cluster) Agreed() bool {
 	return len(states) > 0
 }
 
-// Connected is how many agents report to the leader, as it says.
+// Connected returns the number of agents that the leader reports as connected.
 func (c *Cluster) Connected() int {
 	s, err := Try(c, c.API.GetStatus, &forestallpb.GetStatusRequest{})
 	if err != nil {
@@ -463,7 +462,7 @@ func (c *Cluster) Connected() int {
 	return int(s.GetNodesConnected())
 }
 
-// Until waits until ok, and fails the test with what was awaited after a while.
+// Until waits for ok to return true, and fails the test on timeout.
 func (c *Cluster) Until(within time.Duration, what string, ok func() bool) {
 	c.t.Helper()
 	for end := time.Now().Add(within); !ok(); time.Sleep(50 * time.Millisecond) {

@@ -1,6 +1,8 @@
-// Package replay runs real servers (Raft, serf, gRPC and REST on one port, TLS) through
-// faults that are drawn from a seed, so that the same can be seen again. Its test binary,
-// built for WebAssembly, is run by its command wasi with one more seed: that of the
-// goroutines' order and of all else that Go leaves to chance (docs/adr/0171). It has no
-// code of its own, and no agents: they are full of what only Linux has.
+// Package replay tests real servers (Raft, serf, gRPC, REST and TLS) under
+// reproducible faults that are generated from a seed. Its test binary is built for
+// WebAssembly and run by the wasi command, where a second seed fixes goroutine
+// scheduling and all other randomness.
+//
+// The package contains only tests. It runs no agents, because they need Linux system
+// calls.
 package replay

@@ -106,7 +106,7 @@ func TestRollout(t *testing.T) {
 		t.Fatal(err)
 	}
 	finish = load(t, c.Dir, listen)
-	if said, err := start("1.3", "--mirror", "1m"); err == nil || !strings.Contains(said, "at 0 %: fail: ") || !strings.Contains(said, "copied reads fail") {
+	if said, err := start("1.3", "--mirror", "1m"); err == nil || !strings.Contains(said, "at 0 %: fail: ") || !strings.Contains(said, "mirrored requests fail") {
 		t.Error("a release that fails was not taken back by copies alone")
 	}
 	if got := finish(); got.Failed > 0 || got.OK == 0 {
