@@ -2,6 +2,8 @@ module github.com/forestall/forestall
 
 go 1.26.0
 
+ignore node_modules
+
 // raft-boltdb/v2 is held at v2.2.2: v2.3.1 imports go-metrics/compat, which
 // go-metrics v0.7.0 (needed by raft v1.8.0, serf v0.11.0 and memberlist v0.7.0)
 // no longer has. See docs/adr/0002-dependencies.md before raising it.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -81,6 +82,9 @@ func (b backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item) 
 		case <-scores.C:
 			if err := b.serves(); err != nil {
 				return err
+			}
+			if c := rpc.CallerOf(ctx); b.revoked(c) {
+				return fmt.Errorf("watch: %w: the access of %s was revoked or has expired", forestall.ErrPermissionDenied, c.Name)
 			}
 			if !w.Scores {
 				continue

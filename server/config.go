@@ -68,6 +68,8 @@ type Config struct {
 	// Metrics is a loopback address that serves /metrics without a client certificate, for
 	// a local Prometheus. By default, metrics are served only on the listen address.
 	Metrics string `json:"metrics,omitempty"`
+	// Web configures an additional listener for browsers and API tokens.
+	Web WebConfig `json:"web,omitzero"`
 }
 
 // Webhook is one receiver of alerts.
@@ -157,6 +159,7 @@ func (c Config) Check() error {
 			fault(fmt.Sprintf("webhooks[%d].url", i), w.URL, "use an http or https URL")
 		}
 	}
+	c.Web.check(fault)
 	if len(faults) == 0 {
 		return nil
 	}

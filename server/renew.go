@@ -24,6 +24,8 @@ func (b backend) reissue(ctx context.Context, c rpc.Caller, req *forestallpb.Enr
 	switch {
 	case req.GetName() != "" && req.GetName() != c.Name:
 		err = fmt.Errorf("%w: cannot renew under the name %s", forestall.ErrPermissionDenied, req.GetName())
+	case c.Token != "":
+		err = fmt.Errorf("%w: a token cannot be exchanged for a certificate", forestall.ErrPermissionDenied)
 	case c.Role == rpc.RoleOperator:
 		err = c.MayView()
 	case c.Role == rpc.RoleAgent:

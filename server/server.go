@@ -7,17 +7,16 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"net"
 	"net/http"
 	"path/filepath"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,10 +24,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
@@ -42,6 +39,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/lease"
 	"github.com/forestall/forestall/server/port"
 	"github.com/forestall/forestall/server/reconcile"
@@ -70,6 +68,8 @@ type Server struct {
 	removed   atomic.Bool                        // from the cluster: see watchMembership
 	agreed    atomic.Pointer[[]consensus.Server] // the first member list that this server agreed to: see bootstrap
 	lock      io.Closer                          // of the data directory
+	history   history.Store
+	ui        fs.FS
 }
 
 // Parts lets in-process tests replace a server's external dependencies. The zero value
@@ -82,6 +82,8 @@ type Parts struct {
 	Gossip func(*gossip.Config)
 	// Webhooks is the client that posts alerts. The default is http.DefaultClient.
 	Webhooks *http.Client
+	// UI holds the files of the web UI. If it is nil, the server has no UI.
+	UI fs.FS
 }
 
 // Run serves until ctx is done or a fatal error occurs. A leader transfers leadership
@@ -113,7 +115,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, log: log, registry: prometheus.NewRegistry(), events: newBroker(),
+		cfg: cfg, log: log, registry: prometheus.NewRegistry(), events: newBroker(), ui: parts.UI,
 		wake: make(chan struct{}, 1), peers: &peers{dial: parts.Dial, conns: map[string]*grpc.ClientConn{}}, webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
 	}
 	var undo []func()
@@ -199,7 +201,7 @@ func (s *Server) run(ctx context.Context) error {
 	gateway := hex.EncodeToString(secret)
 	grpcServer, health := rpc.New(rpc.Config{Backend: backend{s}, Identify: s.identify, GatewaySecret: gateway, Log: s.log, Metrics: s.registry})
 	handler, err := apihttp.New(apihttp.Config{
-		GRPC: grpcServer,
+		GRPC: grpcServer, UI: s.ui, SessionCookie: s.sessionCookie(),
 		OnBehalf: func(ctx context.Context, r *http.Request) (context.Context, bool) {
 			c, ok := s.callerOf(r)
 			return rpc.Gateway(ctx, gateway, c), ok
@@ -227,6 +229,10 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { return s.tellHealth(ctx, health) })
 	g.Go(func() error { return s.node.Run(ctx, s.lead) })
 	g.Go(func() error { <-ctx.Done(); s.peers.close(); return nil })
+	g.Go(func() error { s.replicateHistory(ctx); return nil })
+	if s.cfg.Web.Listen != "" {
+		g.Go(func() error { return s.serveWeb(ctx, handler) })
+	}
 	if s.cfg.Metrics != "" {
 		g.Go(func() error { return s.plainMetrics(ctx) })
 	}
@@ -311,6 +317,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return l.run(ctx) })
+	g.Go(func() error { s.recordHistory(ctx); return nil })
 	g.Go(func() error { return s.admitServers(ctx) })
 	g.Go(func() error { return s.watchServers(ctx) })
 	g.Go(func() error { s.tellWhoLeads(ctx, term); return nil })
@@ -492,58 +499,6 @@ func (s *Server) gossipAddresses() []string {
 	return out
 }
 
-// identify reads the caller from the verified certificate of the connection.
-func (s *Server) identify(ctx context.Context) (rpc.Caller, bool) {
-	p, found := peer.FromContext(ctx)
-	if !found {
-		return rpc.Caller{}, false
-	}
-	t, isTLS := p.AuthInfo.(credentials.TLSInfo)
-	if !isTLS {
-		return rpc.Caller{}, false
-	}
-	return s.proved(t.State)
-}
-
-func (s *Server) callerOf(r *http.Request) (rpc.Caller, bool) {
-	if r.TLS == nil {
-		return rpc.Caller{}, false
-	}
-	c, ok := s.proved(*r.TLS)
-	c.From = r.RemoteAddr
-	return c, ok
-}
-
-// proved is who the peer of a connection has proved to be. A person whose access was
-// revoked may do nothing.
-func (s *Server) proved(cs tls.ConnectionState) (rpc.Caller, bool) {
-	id, ok := tlsx.IdentityOf(cs)
-	if !ok {
-		return rpc.Caller{}, false
-	}
-	c := rpc.Caller{Name: id.Name, Role: id.Role, Access: rpc.Access(id.Access), Key: tlsx.KeyID(cs.VerifiedChains[0][0]), Issued: tlsx.Issued(cs.VerifiedChains[0][0])}
-	if s.revoked(c) {
-		c.Access = ""
-	}
-	return c, true
-}
-
-// revoked reports whether the newest token of that name ended what c may do. This
-// server may not have heard yet that a newer one was made, or that c has used it.
-func (s *Server) revoked(c rpc.Caller) bool {
-	t, known := s.node.State().Token(c.Name)
-	if !known || c.Role != rpc.RoleOperator {
-		return false
-	}
-	switch holder(c.Name, c.Key) {
-	case t.UsedBy:
-		return t.Role == forestall.Revoked
-	case t.Former:
-		return true
-	}
-	return c.Issued.Before(t.CreatedAt.Truncate(time.Second)) // a certificate knows no less
-}
-
 // sign issues the certificate of one who joins, and says which key it is for.
 func (s *Server) sign(req *forestallpb.EnrollRequest, id tlsx.Identity) (chain []byte, key string, err error) {
 	host, _, err := net.SplitHostPort(req.GetAddress())
@@ -585,44 +540,4 @@ func stands(g forestall.Group, epoch uint64, left time.Duration) *forestallpb.Re
 
 func renewal(granted bool, ttl time.Duration, reason string) *forestallpb.RenewResponse {
 	return &forestallpb.RenewResponse{Granted: granted, Ttl: durationpb.New(ttl), Reason: reason}
-}
-
-// peers keeps one connection to each server that calls are forwarded to.
-type peers struct {
-	tls  *tls.Config
-	dial func(ctx context.Context, network, address string) (net.Conn, error)
-
-	mu     sync.Mutex // guards all below
-	conns  map[string]*grpc.ClientConn
-	closed bool
-}
-
-func (p *peers) to(addr string) (*grpc.ClientConn, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if c, ok := p.conns[addr]; ok {
-		return c, nil
-	}
-	if p.closed { // a call that had begun before
-		return nil, fmt.Errorf("this server is shutting down: %w", forestall.ErrUnavailable)
-	}
-	opts := []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(p.tls))}
-	if p.dial != nil {
-		opts = append(opts, grpc.WithContextDialer(func(ctx context.Context, a string) (net.Conn, error) { return p.dial(ctx, "tcp", a) }))
-	}
-	c, err := grpc.NewClient("passthrough:///"+addr, opts...)
-	if err != nil {
-		return nil, err
-	}
-	p.conns[addr] = c
-	return c, nil
-}
-
-func (p *peers) close() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.closed = true
-	for _, c := range p.conns {
-		_ = c.Close()
-	}
 }

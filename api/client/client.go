@@ -44,7 +44,9 @@ type Client struct {
 	forestallpb.ControlPlaneClient
 	Agent      forestallpb.AgentLinkClient
 	Enrollment forestallpb.EnrollmentClient
-	conn       *grpc.ClientConn
+	// Console has the calls for sign-in, API tokens, summaries and history.
+	Console forestallpb.ConsoleClient
+	conn    *grpc.ClientConn
 }
 
 // pause is between attempts; with its jitter five attempts take about 2 s.
@@ -88,6 +90,7 @@ func Dial(cfg Config) (*Client, error) {
 		ControlPlaneClient: forestallpb.NewControlPlaneClient(conn),
 		Agent:              forestallpb.NewAgentLinkClient(conn),
 		Enrollment:         forestallpb.NewEnrollmentClient(conn),
+		Console:            forestallpb.NewConsoleClient(conn),
 		conn:               conn,
 	}, nil
 }

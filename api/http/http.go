@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"net"
 	nethttp "net/http"
@@ -61,6 +62,10 @@ type Config struct {
 	// Schemas holds JSON Schema documents by name ("group", "environment").
 	Schemas map[string][]byte
 	Log     *slog.Logger
+	// UI holds the files of the web UI. If it is nil or empty, /ui/ explains how to build them.
+	UI fs.FS
+	// SessionCookie is the name of the cookie that holds a browser session.
+	SessionCookie string
 }
 
 // Handler serves the HTTP API. [Handler.Run] must be running for it to handle calls.
@@ -123,10 +128,14 @@ func New(cfg Config) (*Handler, error) {
 			md, _ := metadata.FromOutgoingContext(ctx) // OnBehalf's, which the gateway would replace
 			return md
 		}),
+		runtime.WithForwardResponseOption(h.setCookie),
 		runtime.WithIncomingHeaderMatcher(func(string) (string, bool) { return "", false }),
 		runtime.WithOutgoingHeaderMatcher(func(string) (string, bool) { return "", false }),
 	)
-	if err := forestallpb.RegisterControlPlaneHandler(context.Background(), gateway, conn); err != nil {
+	if err := errors.Join(
+		forestallpb.RegisterControlPlaneHandler(context.Background(), gateway, conn),
+		forestallpb.RegisterConsoleHandler(context.Background(), gateway, conn),
+	); err != nil {
 		return nil, fmt.Errorf("register REST routes: %w", errors.Join(err, conn.Close()))
 	}
 	h.mux = h.routes(gateway)
@@ -157,8 +166,7 @@ func (q strictQuery) Parse(m proto.Message, values url.Values, filter *utilities
 	return q.DefaultQueryParser.Parse(m, values, filter)
 }
 
-// routes lists every path; all but /healthz ask for a certificate, and what
-// tells of the cluster for one that may read it (docs/adr/0019).
+// routes lists every path. Only /healthz, sign-in and the UI's files need no credentials.
 func (h *Handler) routes(gateway nethttp.Handler) nethttp.Handler {
 	mux := nethttp.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w nethttp.ResponseWriter, _ *nethttp.Request) { document(w, "text/plain", []byte("ok\n")) })
@@ -169,6 +177,10 @@ func (h *Handler) routes(gateway nethttp.Handler) nethttp.Handler {
 		mux.Handle("GET /schema/"+name+".json", h.viewers(file("application/schema+json", schema)))
 	}
 	mux.Handle("GET /v1/watch", h.known(nethttp.HandlerFunc(h.watch)))
+	mux.Handle("GET /{$}", nethttp.RedirectHandler("/ui/", nethttp.StatusFound))
+	mux.HandleFunc("GET /ui/", h.page)
+	mux.HandleFunc("GET /ui/assets/{name}", h.asset)
+	mux.Handle("POST /v1/session", h.signIn(gateway))
 	mux.Handle("/v1/", h.known(gateway))
 	// A browser sends its certificate with any site's request.
 	return nethttp.NewCrossOriginProtection().Handler(mux)

@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-var errNoCertificate = fmt.Errorf("%w: a client certificate of this cluster is required", forestall.ErrPermissionDenied)
+var errNoCertificate = fmt.Errorf("%w: use a client certificate of this cluster, a valid API token, or a session from forestall ui", forestall.ErrPermissionDenied)
 
 // watch streams server-sent events: "event" with id index.seq, "score", and
 // "resync" when the history after the asked revision is gone. It goes on after

@@ -43,6 +43,8 @@ type Caller struct {
 	From   string    `json:"from"`             // network address
 	Issued time.Time `json:"issued,omitzero"`  // when the certificate was issued
 	Key    string    `json:"key,omitempty"`    // hex SHA-256 of the certificate's public key
+	// Token is the ID of the API token or session that the caller used, if any.
+	Token string `json:"token,omitempty"`
 }
 
 func (c Caller) String() string {
@@ -133,6 +135,18 @@ var rules = map[string]rule{
 	forestallpb.ControlPlane_WaiveNode_FullMethodName:          {need: Admin, where: leader, write: true},
 	forestallpb.ControlPlane_ListEvents_FullMethodName:         {need: Viewer, where: unlessStale},
 	forestallpb.ControlPlane_Watch_FullMethodName:              {need: Viewer},
+
+	forestallpb.Console_GetIdentity_FullMethodName:        {need: Viewer},
+	forestallpb.Console_CreateSignInCode_FullMethodName:   {need: Viewer, where: leader, write: true},
+	forestallpb.Console_SignIn_FullMethodName:             {need: anybody, where: leader, write: true},
+	forestallpb.Console_SignOut_FullMethodName:            {need: Viewer, where: leader, write: true},
+	forestallpb.Console_CreateAPIToken_FullMethodName:     {need: Admin, where: leader, write: true},
+	forestallpb.Console_ListGroupSummaries_FullMethodName: {need: Viewer, where: leader},
+	forestallpb.Console_GetHistory_FullMethodName:         {need: Viewer, where: leaderIfKnow},
+	forestallpb.Console_ListHistory_FullMethodName:        {need: Viewer},
+	forestallpb.Console_GetGroupDocument_FullMethodName:   {need: Viewer, where: leader},
+	forestallpb.Console_ParseGroupDocument_FullMethodName: {need: Operator},
+	forestallpb.Console_ListDrivers_FullMethodName:        {need: Viewer},
 
 	forestallpb.Enrollment_Enroll_FullMethodName: {need: anybody, where: leader, write: true},
 

@@ -62,7 +62,11 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
 	)
 	h := health.NewServer()
-	forestallpb.RegisterControlPlaneServer(s, &controlPlane{backend: cfg.Backend})
+	plane := &controlPlane{backend: cfg.Backend}
+	forestallpb.RegisterControlPlaneServer(s, plane)
+	if b, ok := cfg.Backend.(ConsoleBackend); ok {
+		forestallpb.RegisterConsoleServer(s, console{plane: plane, backend: b})
+	}
 	forestallpb.RegisterEnrollmentServer(s, enrollment{backend: cfg.Backend})
 	forestallpb.RegisterAgentLinkServer(s, agentLink{backend: cfg.Backend})
 	grpc_health_v1.RegisterHealthServer(s, h)

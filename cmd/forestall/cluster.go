@@ -362,14 +362,14 @@ func (a *app) token() *cobra.Command {
 					var rows [][]string
 					for _, t := range r.GetTokens() {
 						by, _, used := strings.Cut(t.GetUsedBy(), " (") // by which key, -o json tells
-						rows = append(rows, []string{t.GetId(), t.GetRole(), t.GetEnvironment(), t.GetCreatedBy(), when(!used, stamp(t.GetExpiresAt())), by})
+						rows = append(rows, []string{t.GetId(), cmp.Or(t.GetGrant().GetAccess(), t.GetRole()), t.GetEnvironment(), t.GetCreatedBy(), when(!used, stamp(t.GetExpiresAt())), by})
 					}
 					table(w, "TOKEN ROLE ENVIRONMENT BY EXPIRES USED-BY", rows)
 				})
 			})
 		},
 	}
-	return noun("token", "Manage join tokens for agents, servers and users", "  forestall token create --environment west", create, list,
+	return noun("token", "Manage join tokens, API tokens and browser sessions", "  forestall token create --environment west", create, a.createAPIToken(), list,
 		a.remove("revoke", "token", "Revoke a token, and the access of the user who logged in with it", "7f3a", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
 			_, err := c.RevokeToken(ctx, &forestallpb.RevokeTokenRequest{Id: id, RequestId: rand.Text()})
 			return err

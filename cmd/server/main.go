@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/internal/tlsx"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server"
+	"github.com/forestall/forestall/ui"
 )
 
 const usage = `usage:
@@ -100,7 +101,7 @@ func run(ctx context.Context, args []string) error {
 	if err := join(ctx, cfg); err != nil {
 		return err
 	}
-	return server.Run(ctx, cfg, log, server.Parts{})
+	return server.Run(ctx, cfg, log, server.Parts{UI: ui.Files()})
 }
 
 // join gets a certificate where there is none yet.

@@ -129,7 +129,7 @@ func (p *Port) Serve(ctx context.Context, rpc *grpc.Server, rest http.Handler) e
 		ReadHeaderTimeout: readHeaderTimeout,
 		IdleTimeout:       idleTimeout,
 		ErrorLog:          log.New(debugWriter{p.cfg.Log}, "", 0),
-		ConnState:         p.seeOff,
+		ConnContext:       p.expireAnonymous,
 		TLSNextProto: map[string]func(*http.Server, *tls.Conn, http.Handler){
 			RaftProtocol: func(_ *http.Server, c *tls.Conn, _ http.Handler) { p.acceptRaft(c) },
 		},
@@ -151,18 +151,30 @@ func (p *Port) Serve(ctx context.Context, rpc *grpc.Server, rest http.Handler) e
 	return nil
 }
 
-// seeOff closes a connection that has shown no certificate in time. However slowly it
-// speaks, and whatever it leaves open, it would count among maxConns for ever.
-func (p *Port) seeOff(conn net.Conn, state http.ConnState) {
-	c, ok := conn.(*tls.Conn)
-	if !ok || state != http.StateNew {
-		return
+type authenticatedKey struct{}
+
+// Authenticated marks the connection of a request as one whose client presented a
+// valid token. Other connections without a certificate are closed after a minute.
+func Authenticated(ctx context.Context) {
+	if flag, ok := ctx.Value(authenticatedKey{}).(*atomic.Bool); ok {
+		flag.Store(true)
 	}
+}
+
+// expireAnonymous closes a connection that does not authenticate in time, so that
+// anonymous clients cannot use up maxConns.
+func (p *Port) expireAnonymous(ctx context.Context, conn net.Conn) context.Context {
+	c, ok := conn.(*tls.Conn)
+	if !ok {
+		return ctx
+	}
+	var authenticated atomic.Bool
 	time.AfterFunc(strangersStay, func() {
-		if len(c.ConnectionState().VerifiedChains) == 0 && c.NetConn().Close() == nil {
+		if !authenticated.Load() && len(c.ConnectionState().VerifiedChains) == 0 && c.NetConn().Close() == nil {
 			p.refused.WithLabelValues("stranger").Inc()
 		}
 	})
+	return context.WithValue(ctx, authenticatedKey{}, &authenticated)
 }
 
 func stop(srv *http.Server) {

@@ -63,7 +63,7 @@ func Up(ctx context.Context, bin string, ends Ends, disk forestall.Bytes, throug
 	if err := os.WriteFile(c.Secret, []byte(rand.Text()+"\n"), 0o600); err != nil {
 		return c, err
 	}
-	ports, err := local.Ports(6)
+	ports, err := local.Ports(9)
 	if err != nil {
 		return c, err
 	}
@@ -91,8 +91,8 @@ func (c *Cluster) startServers(ports []string) error {
 	}
 	c.Servers = ports[:len(ids)]
 	for i, id := range ids {
-		conf := fmt.Sprintf("schema: forestall.server/v1\nid: %s\ndata_dir: %s\ntls_dir: %s\nlisten: %s\ngossip: %s\nbootstrap_expect: 3\nprofile: fast\njoin: [%q]\n",
-			id, filepath.Join(c.Dir, id), filepath.Join(trust, id), c.Servers[i], ports[3+i], ports[3+(i+1)%3])
+		conf := fmt.Sprintf("schema: forestall.server/v1\nid: %s\ndata_dir: %s\ntls_dir: %s\nlisten: %s\ngossip: %s\nbootstrap_expect: 3\nprofile: fast\njoin: [%q]\nweb: {listen: %q}\n",
+			id, filepath.Join(c.Dir, id), filepath.Join(trust, id), c.Servers[i], ports[3+i], ports[3+(i+1)%3], ports[6+i])
 		path := filepath.Join(c.Dir, id+".yaml")
 		if err := os.WriteFile(path, []byte(conf), 0o600); err != nil {
 			return err

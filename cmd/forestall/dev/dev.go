@@ -92,6 +92,11 @@ func Run(ctx context.Context, o Options) error {
 	}
 	res.Departs = conf.Departures(sample)
 	scr.say("up in %.1f s, in %s; seed %d", res.ClusterUp, c.Dir, o.Seed)
+	link, _, err := c.conn.SignInLink(ctx)
+	if err != nil {
+		return err
+	}
+	scr.say("web UI (one-time link; forestall ui prints another): %s", link)
 	if o.Serve {
 		return serve(ctx, c, o)
 	}

@@ -1,0 +1,87 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// rankedGroup is a group with the values that order it by risk.
+type rankedGroup struct {
+	*forestall.Group
+	state forestall.State
+	score forestall.FailureScore // the highest of an active resource; zero if none has one
+	nodes []string
+}
+
+// risk is the Failure Score, except that a group that is down ranks above any score.
+func (g *rankedGroup) risk() int {
+	if g.state == noneActive || g.state == forestall.Failed {
+		return 101
+	}
+	return int(g.score.Percent) // whole points, so that noise does not reorder the list
+}
+
+func rank(s State, live Live, g forestall.Group) *rankedGroup {
+	resources := s.ResourcesOf(g.Spec.ID)
+	out := &rankedGroup{Group: &g, state: groupState(resources)}
+	for _, r := range resources {
+		if !r.Carries() {
+			continue
+		}
+		out.nodes = append(out.nodes, string(r.Node))
+		if score, ok := live.Score(r.ID); ok && score.Percent >= out.score.Percent {
+			out.score = score
+		}
+	}
+	return out
+}
+
+func (c console) ListGroupSummaries(ctx context.Context, r *forestallpb.ListGroupSummariesRequest) (*forestallpb.ListGroupSummariesResponse, error) {
+	size, offset := int(cmp.Or(r.GetPageSize(), defaultPage)), int(r.GetOffset())
+	switch {
+	case size < 0 || size > maxPage:
+		return nil, &forestall.FieldError{Field: "page_size", Value: fmt.Sprint(size), Remedy: fmt.Sprintf("use a number in [1, %d]", maxPage)}
+	case offset < 0:
+		return nil, &forestall.FieldError{Field: "offset", Value: fmt.Sprint(offset), Remedy: "use 0 or more"}
+	}
+	s, err := c.plane.backend.Read(ctx, Default)
+	if err != nil {
+		return nil, err
+	}
+	view, search := c.plane.statusView(s), strings.ToLower(strings.TrimSpace(r.GetSearch()))
+	var all []*rankedGroup
+	for g := range s.Groups() {
+		if !strings.Contains(string(g.Spec.ID), search) {
+			continue
+		}
+		if r.GetUnprotected() {
+			if state := view.protection(g).State; state == "" || state == forestall.Protected {
+				continue
+			}
+		}
+		all = append(all, rank(s, view.live, g))
+	}
+	slices.SortFunc(all, func(a, b *rankedGroup) int {
+		return cmp.Or(cmp.Compare(b.risk(), a.risk()), cmp.Compare(badness(a.state), badness(b.state)), cmp.Compare(a.Spec.ID, b.Spec.ID))
+	})
+	out := &forestallpb.ListGroupSummariesResponse{Total: int32(len(all))}
+	for _, g := range all[min(offset, len(all)):min(offset+size, len(all))] {
+		policy := g.Spec.WithDefaults().Policy
+		m := &forestallpb.GroupSummary{
+			Id: string(g.Spec.ID), Driver: g.Spec.Driver, State: string(g.state), Nodes: g.nodes, Autonomy: string(policy.Autonomy),
+			Preprovision: int32(policy.PreProvision), Activate: int32(policy.Activate), Protection: convert.Protection(view.protection(*g.Group)),
+		}
+		if g.score.Resource != "" {
+			m.Score = convert.Score(g.score)
+		}
+		out.Groups = append(out.Groups, m)
+	}
+	return out, nil
+}

@@ -1,0 +1,56 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+func (a *app) ui() *cobra.Command {
+	return &cobra.Command{
+		Use: "ui", Short: "Print a one-time link that opens the web UI with your role", Example: "  forestall ui",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				link, expires, err := c.SignInLink(ctx)
+				if err != nil {
+					return err
+				}
+				fmt.Fprintf(a.err, "open this link in a browser; it works once, until %s\n", expires.Format(time.RFC3339))
+				return a.plain(map[string]any{"link": link, "expires_at": expires}, func(w io.Writer) { fmt.Fprintln(w, link) })
+			})
+		},
+	}
+}
+
+func (a *app) createAPIToken() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "create-api NAME", Short: "Create a bearer token for curl and scripts; it is shown once", Args: cobra.ExactArgs(1),
+		Example: "  forestall token create-api deploy --role operator --ttl 90d > deploy.token",
+	}
+	role := cmd.Flags().String("role", "viewer", "role of the token: "+strings.Join(forestall.Accesses, ", "))
+	ttl := cmd.Flags().String("ttl", "30d", "lifetime of the token, at most 365d")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		lifetime, err := forestall.ParseDuration(*ttl)
+		if err != nil {
+			return usageError{fmt.Errorf("--ttl: %w", err)}
+		}
+		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			r, err := c.Console.CreateAPIToken(ctx, &forestallpb.CreateAPITokenRequest{Name: args[0], Role: *role, Ttl: durationpb.New(lifetime.D())})
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(a.err, "valid until %s; to revoke it: forestall token revoke %s\n", stamp(r.GetToken().GetExpiresAt()), r.GetToken().GetId())
+			return a.show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
+		})
+	}
+	return cmd
+}

@@ -1,0 +1,91 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"net/http"
+	"time"
+
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+
+	"github.com/forestall/forestall"
+	apihttp "github.com/forestall/forestall/api/http"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/server/port"
+)
+
+// identify returns the caller of a gRPC call.
+func (s *Server) identify(ctx context.Context) (rpc.Caller, bool) {
+	p, found := peer.FromContext(ctx)
+	if !found {
+		return rpc.Caller{}, false
+	}
+	t, isTLS := p.AuthInfo.(credentials.TLSInfo)
+	if !isTLS {
+		return rpc.Caller{}, false
+	}
+	var secret string
+	if header := metadata.ValueFromIncomingContext(ctx, "authorization"); len(header) == 1 {
+		secret = apihttp.BearerToken(header[0])
+	}
+	return s.authenticate(ctx, &t.State, secret)
+}
+
+func (s *Server) callerOf(r *http.Request) (rpc.Caller, bool) {
+	c, ok := s.authenticate(r.Context(), r.TLS, apihttp.Secret(r, s.sessionCookie()))
+	c.From = r.RemoteAddr
+	return c, ok
+}
+
+// authenticate identifies a caller by its client certificate or, if it has none, by a
+// token. cs is nil for plain HTTP.
+func (s *Server) authenticate(ctx context.Context, cs *tls.ConnectionState, secret string) (rpc.Caller, bool) {
+	if cs != nil && len(cs.VerifiedChains) > 0 {
+		return s.proved(*cs)
+	}
+	c, ok := s.bearer(ctx, secret)
+	if ok {
+		port.Authenticated(ctx)
+	}
+	return c, ok
+}
+
+// sessionCookie includes the cluster's name, because browsers share cookies between
+// all ports of a host.
+func (s *Server) sessionCookie() string { return "forestall-session-" + s.identity.Identity().Cluster }
+
+// proved is who the peer of a connection has proved to be. A person whose access was
+// revoked may do nothing.
+func (s *Server) proved(cs tls.ConnectionState) (rpc.Caller, bool) {
+	id, ok := tlsx.IdentityOf(cs)
+	if !ok {
+		return rpc.Caller{}, false
+	}
+	c := rpc.Caller{Name: id.Name, Role: id.Role, Access: rpc.Access(id.Access), Key: tlsx.KeyID(cs.VerifiedChains[0][0]), Issued: tlsx.Issued(cs.VerifiedChains[0][0])}
+	if s.revoked(c) {
+		c.Access = ""
+	}
+	return c, true
+}
+
+// revoked reports whether the newest token of that name ended what c may do. This
+// server may not have heard yet that a newer one was made, or that c has used it.
+func (s *Server) revoked(c rpc.Caller) bool {
+	if s.grantEnded(c) {
+		return true
+	}
+	t, known := s.node.State().Token(c.Name)
+	if !known || c.Role != rpc.RoleOperator {
+		return false
+	}
+	switch holder(c.Name, c.Key) {
+	case t.UsedBy:
+		return t.Role == forestall.Revoked
+	case t.Former:
+		return true
+	}
+	return c.Issued.Before(t.CreatedAt.Truncate(time.Second)) // a certificate knows no less
+}

@@ -1,0 +1,226 @@
+// Package history keeps a day of Failure Scores and metrics in bounded memory. Each
+// series is stored at three resolutions, and each interval holds its maximum, so a
+// short spike stays visible after downsampling. Merging by maximum is idempotent,
+// which lets servers copy history from each other in any order.
+package history
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// Step is the finest resolution.
+	Step = 2 * time.Second
+	// Retention is the longest window that can be queried.
+	Retention = 24 * time.Hour
+	// Score is the signal name of the Failure Score.
+	Score = "score"
+
+	// maxSeries bounds the store. A series takes about 5 kB.
+	maxSeries = 16384
+	// idleAfter is how long a series must be without data before it may be evicted.
+	idleAfter = 15 * time.Minute
+)
+
+var resolutions = [...]struct{ step, window time.Duration }{
+	{Step, 15 * time.Minute}, {30 * time.Second, 3 * time.Hour}, {5 * time.Minute, Retention},
+}
+
+// Meta identifies and describes a series.
+type Meta struct {
+	Group, Resource, Signal string
+	Unit                    string
+	Limit                   float64
+}
+
+func (m Meta) key() string { return m.Group + "/" + m.Resource + "/" + m.Signal }
+
+// Series is one signal at one resolution. Times are the starts of the intervals that
+// have data, in Unix seconds.
+type Series struct {
+	Meta
+	Step   time.Duration
+	Times  []uint32
+	Values []float32
+}
+
+type entry struct {
+	Meta
+	rings   [len(resolutions)]ring
+	updated time.Time
+}
+
+// Store holds the history. The zero value is empty and safe for concurrent use.
+type Store struct {
+	mu     sync.Mutex
+	series map[string]*entry
+}
+
+// entry returns the series for m. It creates one only while the store has fewer than
+// limit series; a Failure Score may use the whole store.
+func (s *Store) entry(m Meta, limit int) *entry {
+	key := m.key()
+	e := s.series[key]
+	if m.Signal == Score {
+		limit = maxSeries
+	}
+	if e == nil && len(s.series) < limit {
+		e = &entry{}
+		for i, r := range resolutions {
+			e.rings[i] = newRing(r.step, r.window)
+		}
+		if s.series == nil {
+			s.series = map[string]*entry{}
+		}
+		s.series[key] = e
+	}
+	if e != nil {
+		e.Meta = m
+	}
+	return e
+}
+
+// Record adds a value. In a large cluster, the store stops accepting new series for
+// metrics that do not contribute to a score long before it is full.
+func (s *Store) Record(m Meta, now time.Time, value float64, contributes bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	limit := maxSeries / 4
+	if contributes {
+		limit = maxSeries * 3 / 4
+	}
+	e := s.entry(m, limit)
+	if e == nil {
+		return
+	}
+	for i, r := range resolutions {
+		if e.updated.Sub(now) > r.window { // the clock was set back
+			e.rings[i] = newRing(r.step, r.window)
+		}
+		e.rings[i].put(now.Unix(), float32(value))
+	}
+	e.updated = now
+}
+
+// Merge adds a series that another store exported.
+func (s *Store) Merge(in Series) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := s.entry(in.Meta, maxSeries)
+	for n := 0; e != nil && n < min(len(in.Times), len(in.Values)); n++ {
+		at := int64(in.Times[n])
+		e.updated = time.Unix(max(e.updated.Unix(), at), 0)
+		for i, r := range resolutions {
+			if r.step >= in.Step {
+				e.rings[i].put(at, in.Values[n])
+			}
+		}
+	}
+}
+
+// Prune drops expired series. If the store is nearly full, it also drops idle ones.
+func (s *Store) Prune(now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.series, func(_ string, e *entry) bool {
+		idle := now.Sub(e.updated)
+		return idle > Retention || idle > idleAfter && len(s.series) >= maxSeries*2/3
+	})
+}
+
+// Query returns a group's series at the finest resolution that covers window.
+func (s *Store) Query(group string, now time.Time, window time.Duration) []Series {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var out []Series
+	for _, e := range s.series {
+		if e.Group == group {
+			out = e.appendTo(out, covering(window), now.Add(-window))
+		}
+	}
+	slices.SortFunc(out, func(a, b Series) int {
+		return cmp.Or(cmp.Compare(a.Resource, b.Resource), cmp.Compare(a.Signal, b.Signal))
+	})
+	return out
+}
+
+// Export returns one page of the data that Merge needs to reproduce the last window
+// of every series. Pass next as after to get the following page; it is empty after
+// the last one.
+func (s *Store) Export(now time.Time, window time.Duration, after string) (out []Series, next string) {
+	const pageBytes = 1 << 20
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	size := 0
+	for _, key := range slices.Sorted(maps.Keys(s.series)) {
+		if key <= after {
+			continue
+		}
+		first := len(out)
+		for i := range covering(window) + 1 {
+			out = s.series[key].appendTo(out, i, now.Add(-window))
+		}
+		for _, added := range out[first:] {
+			size += len(key) + 32 + 9*len(added.Times)
+		}
+		if size >= pageBytes {
+			return out, key
+		}
+	}
+	return out, ""
+}
+
+// covering returns the index of the finest resolution that covers window.
+func covering(window time.Duration) int {
+	i := 0
+	for i < len(resolutions)-1 && window > resolutions[i].window {
+		i++
+	}
+	return i
+}
+
+func (e *entry) appendTo(out []Series, resolution int, from time.Time) []Series {
+	s := Series{Meta: e.Meta, Step: resolutions[resolution].step}
+	r := &e.rings[resolution]
+	size := int64(len(r.values))
+	for n := max(from.Unix()/r.step, r.newest-size+1, 0); n <= r.newest; n++ {
+		if v := r.values[n%size]; v != missing {
+			s.Times, s.Values = append(s.Times, uint32(n*r.step)), append(s.Values, v)
+		}
+	}
+	if len(s.Times) == 0 {
+		return out
+	}
+	return append(out, s)
+}
+
+// missing marks an interval without data. It is below every value.
+const missing = -math.MaxFloat32
+
+// ring holds the newest intervals of one resolution.
+type ring struct {
+	step   int64 // seconds
+	newest int64 // interval number since the Unix epoch
+	values []float32
+}
+
+func newRing(step, window time.Duration) ring {
+	return ring{step: int64(step.Seconds()), values: slices.Repeat([]float32{missing}, int(window/step)+1)}
+}
+
+func (r *ring) put(at int64, v float32) {
+	n, size := at/r.step, int64(len(r.values))
+	if n <= r.newest-size || math.IsNaN(float64(v)) || math.IsInf(float64(v), 0) {
+		return
+	}
+	for skipped := max(r.newest, n-size) + 1; skipped <= n; skipped++ {
+		r.values[skipped%size] = missing
+	}
+	r.newest = max(r.newest, n)
+	r.values[n%size] = max(r.values[n%size], v)
+}

@@ -1,0 +1,121 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/net/netutil"
+)
+
+// maxWebConnections bounds the web listener. Further clients wait.
+const maxWebConnections = 1024
+
+// WebConfig configures an additional listener for the web UI and the REST API. Both
+// are always available on the server's main port too.
+type WebConfig struct {
+	// Listen is the host:port of the additional listener. It accepts sessions and API
+	// tokens, and does not ask for a client certificate. Default: none.
+	Listen string `json:"listen,omitempty"`
+	// CertFile is the listener's certificate chain in PEM format. A renewed file takes
+	// effect without a restart. Without a certificate the listener serves plain HTTP,
+	// which is allowed only on a loopback address.
+	CertFile string `json:"cert_file,omitempty"`
+	// KeyFile is the private key of the certificate, in PEM format.
+	KeyFile string `json:"key_file,omitempty"`
+	// URL is the address that sign-in links use, such as that of a load balancer.
+	// Default: the address of this listener, or else of the main port.
+	URL string `json:"url,omitempty"`
+}
+
+func (w WebConfig) check(fault func(field, value, remedy string)) {
+	host, _, err := net.SplitHostPort(w.Listen)
+	switch {
+	case w.Listen == "" && w.CertFile+w.KeyFile == "":
+	case err != nil:
+		fault("web.listen", w.Listen, "use host:port")
+	case (w.CertFile == "") != (w.KeyFile == ""):
+		fault("web.key_file", w.KeyFile, "set both web.cert_file and web.key_file")
+	case w.CertFile == "" && host != "localhost" && !net.ParseIP(host).IsLoopback():
+		fault("web.listen", w.Listen, "set web.cert_file and web.key_file, or use a loopback address")
+	}
+	if u, err := url.Parse(w.URL); w.URL != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RequestURI() != "/") {
+		fault("web.url", w.URL, "use an http or https URL without a path, such as https://forestall.example.com")
+	}
+}
+
+// WebURL implements rpc.ConsoleBackend.
+func (b backend) WebURL() string {
+	w := b.cfg.Web
+	switch {
+	case w.URL != "":
+		return strings.TrimSuffix(w.URL, "/")
+	case w.Listen == "":
+		return "https://" + b.cfg.advertise()
+	case w.CertFile == "":
+		return "http://" + w.Listen
+	}
+	host, port, _ := net.SplitHostPort(w.Listen)
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host, _, _ = net.SplitHostPort(b.cfg.advertise())
+	}
+	return "https://" + net.JoinHostPort(host, port)
+}
+
+// serveWeb runs the web listener until ctx ends.
+func (s *Server) serveWeb(ctx context.Context, handler http.Handler) error {
+	config, err := s.cfg.Web.tlsConfig(s.log)
+	if err != nil {
+		return err
+	}
+	l, err := net.Listen("tcp", s.cfg.Web.Listen)
+	if err != nil {
+		return fmt.Errorf("web.listen: %w", err)
+	}
+	if l = netutil.LimitListener(l, maxWebConnections); config != nil {
+		l = tls.NewListener(l, config)
+	}
+	srv := &http.Server{
+		Handler: handler, TLSConfig: config, MaxHeaderBytes: 16 << 10, ReadTimeout: 30 * time.Second, IdleTimeout: time.Minute,
+		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+	}
+	defer context.AfterFunc(ctx, func() { _ = srv.Close() })()
+	if err := srv.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+		return fmt.Errorf("web.listen: %w", err)
+	}
+	return nil
+}
+
+// tlsConfig returns nil for plain HTTP. The files are read at each handshake. While
+// they are unreadable or only half renewed, the last valid pair stays in use.
+func (w WebConfig) tlsConfig(log *slog.Logger) (*tls.Config, error) {
+	if w.CertFile == "" {
+		return nil, nil
+	}
+	var current atomic.Pointer[tls.Certificate]
+	load := func() error {
+		pair, err := tls.LoadX509KeyPair(w.CertFile, w.KeyFile)
+		if err != nil {
+			return fmt.Errorf("web.cert_file and web.key_file: %w", err)
+		}
+		current.Store(&pair)
+		return nil
+	}
+	return &tls.Config{
+		MinVersion: tls.VersionTLS13, NextProtos: []string{"h2", "http/1.1"},
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+			if err := load(); err != nil {
+				log.Warn("keeping the previous web certificate", "err", err)
+			}
+			return current.Load(), nil
+		},
+	}, load()
+}
