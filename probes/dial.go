@@ -12,15 +12,14 @@ import (
 	"time"
 )
 
-// MaxAnswer is how much a resource may send in one probe, in bytes: no answer
-// fills the agent's memory.
+// MaxAnswer is the maximum number of bytes that one probe reads from a connection.
 const MaxAnswer = 256 << 10
 
-// ErrTooMuch is what reading more than MaxAnswer gives.
-var ErrTooMuch = fmt.Errorf("it sent more than %d KiB", MaxAnswer>>10)
+// ErrTooMuch is returned by a read beyond MaxAnswer.
+var ErrTooMuch = fmt.Errorf("the response exceeds %d KiB", MaxAnswer>>10)
 
-// Dial connects to address. The connection ends with ctx and gives at most
-// MaxAnswer bytes.
+// Dial connects to address. Reads and writes fail once ctx is done, and at most
+// MaxAnswer bytes can be read.
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	c, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, network, address) // it is short, and each option a system call
 	if err != nil {
@@ -50,9 +49,10 @@ func (b *bounded) Close() error {
 	return b.Conn.Close()
 }
 
-// TLS is how a probe encrypts by how, the value of its option tls: verify, any, or
-// nothing for a nil Config. A handshake that verifies writes to ends when the first
-// certificate of the server's chain ends.
+// TLS returns the client configuration for how, the value of a probe's tls option:
+// "verify" checks the certificate, "any" accepts any certificate, and "" returns nil.
+// A verified handshake stores the earliest expiry time of the certificate chain in
+// ends.
 func TLS(t Target, how string, ends *time.Time) (*tls.Config, error) {
 	if how == "" {
 		return nil, nil
@@ -68,7 +68,7 @@ func TLS(t Target, how string, ends *time.Time) (*tls.Config, error) {
 		}
 		c.RootCAs = x509.NewCertPool()
 		if !c.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, Unclear(fmt.Errorf("options.ca_file: %s has no certificate in PEM", file))
+			return nil, Unclear(fmt.Errorf("options.ca_file: %s contains no PEM certificate", file))
 		}
 	}
 	c.VerifyConnection = func(s tls.ConnectionState) error {
@@ -82,7 +82,8 @@ func TLS(t Target, how string, ends *time.Time) (*tls.Config, error) {
 	return c, nil
 }
 
-// Secret is the text of the file that an option names; empty where it names none.
+// Secret returns the contents of the file that the option names, without trailing
+// newlines. It returns "" if the option is not set.
 func Secret(t Target, option string) (string, error) {
 	file := t.Spec.Options[option]
 	if file == "" {

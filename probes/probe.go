@@ -1,6 +1,6 @@
-// Package probes is the contract of active checks that prove a completed unit
-// of work: each on a fresh connection, with a deadline, from a stated vantage
-// point. A probe that cannot tell says so; that is neither pass nor fail.
+// Package probes defines active health checks and the helpers that all probe types
+// share. Each run uses a new connection and has a deadline. A probe that cannot assess
+// its resource is inconclusive, which counts as neither pass nor fail.
 package probes
 
 import (
@@ -16,26 +16,26 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Verdict is what a probe found.
+// Verdict is the outcome of a probe.
 type Verdict string
 
-// The verdicts.
+// The possible verdicts.
 const (
 	Pass         Verdict = "pass"
 	Fail         Verdict = "fail"
-	Inconclusive Verdict = "inconclusive" // such as: no such executable here
+	Inconclusive Verdict = "inconclusive" // the probe could not run, for example because a file is missing
 )
 
-// Target is what to probe.
+// Target describes a resource and the probe to run against it.
 type Target struct {
 	Resource forestall.ResourceID
 	Address  string // host:port
 	Spec     forestall.ProbeSpec
-	Vars     forestall.Variables // for ${...} in exec commands
-	Group    forestall.GroupSpec // as whom to connect, for probes that must
+	Vars     forestall.Variables // values of ${...} variables in exec commands
+	Group    forestall.GroupSpec // supplies the credentials for database probes
 }
 
-// Host is where the resource is.
+// Host returns the host part of the resource's address.
 func (t Target) Host() string {
 	host, _, err := net.SplitHostPort(t.Address)
 	if err != nil {
@@ -44,7 +44,8 @@ func (t Target) Host() string {
 	return host
 }
 
-// Endpoint is host:port, with the port of the probe's options where it has one.
+// Endpoint returns the host:port to connect to. The port option overrides the
+// resource's port.
 func (t Target) Endpoint() string {
 	if port := t.Spec.Options["port"]; port != "" {
 		return net.JoinHostPort(t.Host(), port)
@@ -56,35 +57,36 @@ func (t Target) Endpoint() string {
 type Result struct {
 	Verdict Verdict
 	Took    time.Duration
-	Reason  string // in words, with numbers
-	// Limits are the figures of a passing probe that must stay below one.
+	Reason  string // human-readable explanation
+	// Limits holds the values of a passing probe that have an upper bound, for
+	// forecasting.
 	Limits []Limit
-	// Ends is when the resource fails by itself, such as by its certificate; zero:
-	// not that one knows.
+	// Ends is a known future failure time, such as a certificate's expiry. It is zero if
+	// there is none.
 	Ends time.Time
 }
 
-// Limit is a figure that fails its probe when it reaches Limit.
+// Limit is a measured value and the bound at which its probe fails.
 type Limit struct {
 	Subject      string
 	Value, Limit float64
 }
 
-// Probe runs one check. It keeps nothing between calls, opens a fresh
-// connection and returns before ctx's deadline.
+// Probe runs one check on a new connection. It keeps no state between calls and
+// returns by ctx's deadline.
 type Probe func(ctx context.Context, t Target) Result
 
-// Answer is what a unit of work gave.
+// Answer is the result of a Work function.
 type Answer struct {
 	Reason string
 	Ends   time.Time
-	// Value is what the answer says of a subject, as text, or why it says nothing;
-	// nil: nothing can be asked.
+	// Value returns the value of an expectation's subject, or an error if the response has
+	// none. It is nil if the probe type has no subjects.
 	Value func(subject string) (string, error)
 }
 
-// Unclear marks an error that says nothing about the resource: the probe could not
-// be made, or was not let in.
+// Unclear wraps err so that the probe is inconclusive instead of failed. Use it when
+// the probe could not run or its login was rejected.
 func Unclear(err error) error { return unclear{err} }
 
 type unclear struct{ error }
@@ -96,11 +98,11 @@ func isUnclear(err error) bool {
 	return ok
 }
 
-// Work does one unit of it and says what came of that.
+// Work performs the protocol-specific part of a probe.
 type Work func(ctx context.Context, t Target) (Answer, error)
 
-// Run is a Probe by work: the deadline, the time it took and the expectations are
-// looked after here.
+// Run calls work with the probe's timeout, measures its duration and checks the
+// expectations. A panic in work fails the probe.
 func Run(ctx context.Context, t Target, work Work) Result {
 	timeout := cmp.Or(max(t.Spec.Timeout.D(), 0), time.Second)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no result within %v", timeout))
@@ -131,7 +133,7 @@ func Run(ctx context.Context, t Target, work Work) Result {
 func unharmed(ctx context.Context, work Work, t Target) (a Answer, err error) {
 	defer func() {
 		if fault := recover(); fault != nil {
-			err = fmt.Errorf("the answer could not be read: %v", fault)
+			err = fmt.Errorf("the response could not be read: %v", fault)
 		}
 	}()
 	return work(ctx, t)
@@ -164,19 +166,19 @@ func judge(expected []string, a Answer, took time.Duration) (limits []Limit, err
 	return limits, nil
 }
 
-// Values is an Answer's Value for subjects without names.
+// Values returns an Answer.Value function that looks subjects up in all.
 func Values(all map[string]string) func(string) (string, error) {
 	return func(subject string) (string, error) {
 		v, ok := all[subject]
 		if !ok {
-			return "", errors.New("there is none")
+			return "", errors.New("no such value")
 		}
 		return v, nil
 	}
 }
 
-// Line is what a resource said, for people: the beginning of its first line,
-// without what would confuse a terminal.
+// Line returns up to 120 bytes of the first line of a response, with control
+// characters escaped for display.
 func Line(said string) string {
 	said, _, _ = strings.Cut(strings.TrimSpace(said), "\n")
 	quoted := strconv.QuoteToGraphic(strings.TrimSpace(said[:min(len(said), 120)]))

@@ -27,7 +27,7 @@ func TestWhatWorkCameToIsTheVerdict(t *testing.T) {
 		"done":                        {func(context.Context, Target) (Answer, error) { return Answer{Reason: "ok"}, nil }, nil, Pass, "ok", 0},
 		"as expected":                 {func(context.Context, Target) (Answer, error) { return Answer{Reason: "ok", Value: values}, nil }, []string{"value < 8", "value > 6", "took < 1h"}, Pass, "ok", 1},
 		"not as expected":             {func(context.Context, Target) (Answer, error) { return Answer{Value: values}, nil }, []string{"value < 8", "value < 7"}, Fail, `value is "7", expected < 7`, 0},
-		"without what is expected":    {func(context.Context, Target) (Answer, error) { return Answer{Value: values}, nil }, []string{"other < 8"}, Fail, "there is none", 0},
+		"without what is expected":    {func(context.Context, Target) (Answer, error) { return Answer{Value: values}, nil }, []string{"other < 8"}, Fail, "no such value", 0},
 		"an expectation of nothing":   {func(context.Context, Target) (Answer, error) { return Answer{}, nil }, []string{"value < 8"}, Inconclusive, "has no value", 0},
 		"an expectation that is none": {func(context.Context, Target) (Answer, error) { return Answer{}, nil }, []string{"value"}, Inconclusive, "expect[0]", 0},
 		"failed":                      {func(context.Context, Target) (Answer, error) { return Answer{}, errors.New("refused") }, nil, Fail, "refused", 0},

@@ -24,7 +24,7 @@ import (
 )
 
 // errLeft says that processes of an earlier start are in the way.
-var errLeft = errors.New("processes of an earlier start are left")
+var errLeft = errors.New("processes from a previous start are still running")
 
 // start brings ref's process up, once: one that runs already is left alone. In
 // the order in which it may be cut short: the record gets a fresh permission,
@@ -70,7 +70,7 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 		return r, err
 	}
 	if r, err = book.Read(owned.PlaceOf(ref.Dir)); err == nil && r.PID == 0 {
-		err = errors.New("the helper ended before it started the command")
+		err = errors.New("the launcher exited before it started the command")
 	}
 	d.watch.Announce(ref.Resource)
 	return r, err
@@ -141,7 +141,7 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 	err = cmd.Start()
 	tell.Close() //nolint:errcheck // the child has its own
 	if err != nil {
-		return fmt.Errorf("start the helper: %w", err)
+		return fmt.Errorf("start the launcher: %w", err)
 	}
 	if err := cmd.Process.Release(); err != nil {
 		return err
@@ -159,10 +159,10 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 	return nil
 }
 
-// ExecWithLimits is the helper: cmd/agent runs it, with what follows its hidden
-// word, in the process that is to become the command. It takes the record's
-// permission, writes down its own pid, sets the resource limits and executes
-// the command, so it returns only errors; the waiting driver is told too.
+// ExecWithLimits is the launcher. cmd/agent calls it in the process that will become
+// the workload. It checks the start token in the state file, records its PID, sets the
+// resource limits and the user, and executes the command. It returns only on an error,
+// which it also writes to the driver on file descriptor 3.
 func ExecWithLimits(args []string) error {
 	tell := os.NewFile(3, "driver")
 	unix.CloseOnExec(3)
@@ -182,7 +182,7 @@ func execWithLimits(args []string) error {
 		return err
 	}
 	if f.NArg() == 0 || *word == "" {
-		return errors.New("no command or no permission given")
+		return errors.New("missing command or start token")
 	}
 	if err := claim(*dir, *word); err != nil {
 		return err
@@ -231,18 +231,18 @@ func claim(dir, word string) error {
 		return err
 	}
 	if r.Launch != word || r.PID != 0 {
-		return errors.New("the permission to start was taken back")
+		return errors.New("the start was canceled by a stop or a newer start")
 	}
 	self, ok := procset.Look(os.Getpid())
 	if !ok {
-		return errors.New("own start time not readable")
+		return errors.New("cannot read the process start time from /proc")
 	}
 	return book.Edit(p, &r, func(r *record) { r.PID, r.Start, r.Boot = self.PID, self.Start, boot() })
 }
 
-// Delegate says whether dir can be Config.Cgroup: a cgroup v2 directory in which
-// this process may make groups. It passes the memory controller on to them where
-// that is possible; where not, memory is bound by rlimit.
+// Delegate checks that dir can be used as Config.Cgroup: it must be a cgroup v2
+// directory in which this process can create groups. It also tries to enable the
+// memory controller for those groups. Without it, memory is limited by an rlimit.
 func Delegate(dir string) error {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {

@@ -1,8 +1,10 @@
-// Package process is the driver for ordinary operating-system processes: an
-// instance is a command in a session of its own, with its own directory, port
-// and limits. It outlives the agent, is found again by record or marker, and is
-// never started twice. The package decides nothing, uses no shell, and neither
-// kills nor deletes what it did not start or create.
+// Package process is the driver for ordinary programs. Each instance is a command that
+// runs without a shell in its own session, with its own directory, port and resource
+// limits.
+//
+// An instance survives a restart of the agent and is never started twice. The driver
+// kills only processes that it started, or their descendants, and deletes only
+// directories that it created.
 package process
 
 import (
@@ -28,16 +30,16 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// Config is what the driver needs.
+// Config configures a Driver.
 type Config struct {
-	// Helper is the command that runs ExecWithLimits, such as
-	// /proc/self/exe exec-with-limits, which is right even after an upgrade.
+	// Helper is the command that runs ExecWithLimits. A command based on /proc/self/exe
+	// keeps working after the binary is replaced.
 	Helper []string
-	// Cgroup is a cgroup v2 directory that is delegated to this agent; empty:
-	// process sets are found by session and marker, memory is bound by rlimit.
+	// Cgroup is a cgroup v2 directory delegated to the agent. If it is empty, the driver
+	// finds an instance's processes through /proc and limits memory with an rlimit.
 	Cgroup string
-	// Check makes one HTTP request on a fresh connection and says what was
-	// answered (probes/http.Check).
+	// Check sends one HTTP request on a new connection and describes the response. It is
+	// used for the ready, drain and serve requests; see probes/http.Check.
 	Check func(ctx context.Context, address string, c forestall.HTTPCheck) (string, error)
 	Log   *slog.Logger
 	// Probes holds the implementation of each probe type, for readiness and drills.
@@ -52,7 +54,7 @@ type Driver struct {
 	probeRuns sync.Map // resource directory to *probeRun
 }
 
-// New makes the driver.
+// New returns a process driver.
 func New(cfg Config) *Driver { return &Driver{cfg: cfg} }
 
 // Describe implements drivers.Driver.
@@ -68,7 +70,7 @@ func (d *Driver) Describe() drivers.Description {
 		},
 	}
 	if d.cfg.Cgroup == "" {
-		out.Unfenceable = "a delegated cgroup v2 directory: without it a process escapes the process set that drops its environment and either leaves its session or outlives the first process with none of the resource's files open"
+		out.Unfenceable = "the agent has no delegated cgroup v2 directory, so a child process could escape fencing; set cgroup in the agent's configuration"
 	}
 	return out
 }
@@ -78,7 +80,7 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	var faults drivers.Faults
 	p := spec.Process
 	if p == nil {
-		faults.Add("process", "", "give the command to run")
+		faults.Add("process", "", "add a process section with the command to run")
 		return faults.Err()
 	}
 	vars := forestall.ProcessVariables()
@@ -129,10 +131,10 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	return faults.Err()
 }
 
-// Provision implements drivers.Driver. Hot: started with the source's data and
-// ready. Warm: that, then frozen: memory stays used, no CPU is, and what
-// happened at the source since must be caught up on activation. Cold: directory
-// and port.
+// Provision implements drivers.Driver. A hot standby is started, with ${source} set,
+// and Provision waits for its readiness check. A warm standby must also pass the
+// probes and is then frozen: it uses memory but no CPU, and catches up when activated.
+// A cold standby gets only a directory and a port.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if ref.Tier == forestall.Cold {
 		r, err := change(ctx, ref, func(r *record) (err error) {
@@ -246,7 +248,8 @@ func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result,
 	return d.serve(ctx, ref, "activate", func(*record) bool { return true })
 }
 
-// Restart implements drivers.Driver: one that served is asked to serve again.
+// Restart implements drivers.Driver. If the instance was active, it receives the serve
+// request again.
 func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	return d.serve(ctx, ref, "restart", func(r *record) bool { return r.Serving })
 }
@@ -261,9 +264,9 @@ func (d *Driver) serve(ctx context.Context, ref drivers.Ref, verb string, should
 		if c := ref.Spec.Process.Serve; c != nil {
 			s, err := d.cfg.Check(ctx, r.Address(ref.Host), *c)
 			if err != nil {
-				return drivers.Result{Address: r.Address(ref.Host)}, ref.Wrap(verb, fmt.Errorf("ask it to serve: %w", err))
+				return drivers.Result{Address: r.Address(ref.Host)}, ref.Wrap(verb, fmt.Errorf("process.serve request: %w", err))
 			}
-			said += "; serves: " + s
+			said += "; serving: " + s
 		}
 		r, err = change(ctx, ref, func(r *record) error { r.Serving = true; return nil })
 	}
@@ -284,15 +287,15 @@ func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	case !r.alive():
 		out.Message = "not running: nothing to drain"
 	case c == nil:
-		out.Message = "no drain request is configured: the routers drain"
+		out.Message = "no process.drain request is configured; only the routers drain connections"
 	default:
 		out.Message, err = d.cfg.Check(ctx, out.Address, *c)
 	}
 	return out, ref.Wrap("drain", err)
 }
 
-// Fence implements drivers.Driver: SIGTERM, the spec's grace, SIGKILL, until
-// the process set was seen empty.
+// Fence implements drivers.Driver. It sends SIGTERM, waits for up to
+// process.stop_grace, and then sends SIGKILL until no process of the instance is left.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	began := time.Now()
 	r, err := change(ctx, ref, func(r *record) error { r.Serving = false; return nil })
@@ -305,7 +308,7 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	d.watch.Reap(ref.Resource, r.first())
 	return drivers.Result{
 		Address: r.Address(ref.Host), Empty: true,
-		Message: fmt.Sprintf("whole process set seen empty after %v%s", time.Since(began).Round(time.Millisecond), d.exit(ref.Resource)),
+		Message: fmt.Sprintf("all processes stopped after %v%s", time.Since(began).Round(time.Millisecond), d.exit(ref.Resource)),
 	}, nil
 }
 
@@ -314,10 +317,10 @@ func grace(ctx context.Context, ref drivers.Ref) time.Duration {
 	return owned.Grace(ctx, ref.Spec.Process.StopGrace.D())
 }
 
-// Drill implements drivers.Driver: a copy in a directory of its own, on another
-// port, with the data of ref.Source, or of the running resource, or a copy of
-// its data at rest. It must become ready and pass the group's first http probe;
-// then it is stopped and removed, whatever came of it.
+// Drill implements drivers.Driver. It starts a temporary copy in a separate directory
+// and on another port. The copy gets its data from ref.Source, from the running
+// instance, or from a copy of the data directory. It must become ready and pass the
+// group's probes, and is always removed afterwards.
 func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := change(ctx, ref, func(*record) error { return nil })
 	if err != nil {
@@ -361,7 +364,7 @@ func (d *Driver) rehearse(ctx context.Context, ref, aside drivers.Ref, own recor
 			return "", err
 		}
 		if err := os.CopyFS(owned.PlaceOf(aside.Dir).Data(), os.DirFS(data)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return "", fmt.Errorf("copy the data aside: %w", err)
+			return "", fmt.Errorf("copy the data directory: %w", err)
 		}
 	}
 	r, said, err := d.up(ctx, aside)
@@ -375,13 +378,13 @@ func (d *Driver) rehearse(ctx context.Context, ref, aside drivers.Ref, own recor
 	return "copy " + said + report, nil
 }
 
-// Deprovision implements drivers.Driver. A directory without our record, or
-// with another's, is left alone.
+// Deprovision implements drivers.Driver. It does not touch a directory that has no
+// state file or belongs to another resource.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if err := d.remove(ctx, ref); err != nil {
 		return drivers.Result{}, ref.Wrap("deprovision", err)
 	}
-	return drivers.Result{Empty: true, Message: "process set empty, directory removed"}, nil
+	return drivers.Result{Empty: true, Message: "all processes stopped and directory removed"}, nil
 }
 
 // remove stops ref's set, then takes away what the driver made: the record
@@ -410,7 +413,8 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
 	return book.Remove(p, paths...)
 }
 
-// Monitor implements drivers.Driver.
+// Monitor implements drivers.Driver. An instance is ready if its readiness check
+// passes and the group's probes have passed since it was started.
 func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

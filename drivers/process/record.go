@@ -23,14 +23,15 @@ const lockFile = "process.lock"
 // record is what the driver knows of one resource, on disk beside it.
 type record struct {
 	owned.Entry
-	// Launch is the permission to start, a random word: the helper executes the
-	// command only while it finds its own word here, and writes PID under the
-	// same lock. Empty: nothing may start.
+	// Launch is a random start token. The launcher executes the command only if it finds
+	// its own token here, and writes PID under the same lock. If Launch is empty, no start
+	// is allowed.
 	Launch string `json:"launch,omitempty"`
-	PID    int    `json:"pid,omitempty"`   // 0: none known
-	Start  uint64 `json:"start,omitempty"` // field 22 of /proc/PID/stat: with PID and Boot, one process for ever
+	PID    int    `json:"pid,omitempty"`   // 0 if unknown
+	Start  uint64 `json:"start,omitempty"` // start time from /proc/PID/stat; with PID and Boot it identifies the process
 	Boot   string `json:"boot,omitempty"`
-	// Serving says that it was last asked to serve, and neither drained nor fenced since.
+	// Serving is true if the instance was activated and has not been drained or fenced
+	// since.
 	Serving bool `json:"serving,omitempty"`
 	// SyncedAt is when the readiness request last passed before a freeze; zero:
 	// not frozen.

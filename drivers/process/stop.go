@@ -25,9 +25,9 @@ type target struct {
 	cgroup string // the resource's own control group; empty: none
 }
 
-// Stop kills the whole process set of resource at once and returns nil when it
-// was seen empty. It is the guardian's way to stop: it needs no agent, no epoch
-// and, to kill, no disk; that nothing starts afterwards is stored after.
+// Stop immediately kills all processes of the resource and returns nil once none is
+// left. The guardian uses it, so it needs no agent or epoch. It kills first and only
+// then writes to disk to cancel a pending start.
 func Stop(ctx context.Context, dir string, resource forestall.ResourceID, cgroup string) error {
 	t := target{dir, resource, groupDir(cgroup, resource)}
 	r, err := book.Read(owned.PlaceOf(dir))
@@ -64,7 +64,7 @@ func (t target) stop(ctx context.Context, grace time.Duration) error {
 		left, err := r.members(t.dir, t.cgroup)
 		switch {
 		case err != nil:
-			return fmt.Errorf("look at the process set of %s: %w", t.id, err)
+			return fmt.Errorf("list the processes of %s: %w", t.id, err)
 		case len(left) > 0:
 			empty = 0
 			t.kill(r)
@@ -77,7 +77,7 @@ func (t target) stop(ctx context.Context, grace time.Duration) error {
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
-			return fmt.Errorf("%d processes of %s are left (%s): %w", len(left), t.id, list(left), ctx.Err())
+			return fmt.Errorf("%d processes of %s are still running (%s): %w", len(left), t.id, list(left), ctx.Err())
 		}
 	}
 }

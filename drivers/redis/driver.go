@@ -1,10 +1,10 @@
-// Package redis is the driver for Redis 7.0 servers with one writer. A server
-// that it owns can be started by any means and is then a replica of nobody that
-// takes no write: the only way to a writer is an activation (DESIGN.md,
-// docs/adr/0072). What Redis does not promise it does not promise either: a
-// failover may lose acknowledged writes. The package decides nothing, uses no
-// Sentinel and no cluster, and neither kills nor deletes what it did not start or
-// create.
+// Package redis is the driver for Redis 7 and 8 and for Valkey, with one primary and
+// asynchronous replicas. It does not use Sentinel or cluster mode.
+//
+// A managed server always starts as a read-only replica, even if something else starts
+// it. Only Activate makes it a primary. A switchover loses no acknowledged write, but
+// a failover can. The driver stops only servers that use its data directories, and
+// deletes only what it created. See DESIGN.md and docs/adr/0072.
 package redis
 
 import (
@@ -29,7 +29,7 @@ import (
 	"github.com/forestall/forestall/internal/resp"
 )
 
-// Config is what the driver needs.
+// Config configures a Driver.
 type Config struct {
 	Log *slog.Logger
 }
@@ -42,7 +42,7 @@ type Driver struct {
 	reloads  sync.Map // resource directory to reloaded
 }
 
-// New makes the driver.
+// New returns a Redis driver.
 func New(cfg Config) *Driver { return &Driver{cfg: cfg} }
 
 // Describe implements drivers.Driver.
@@ -64,23 +64,23 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	var faults drivers.Faults
 	r := spec.Redis
 	if r == nil {
-		faults.Add("redis", "", "say how to run it: at least redis.password_file")
+		faults.Add("redis", "", "add a redis section with at least redis.password_file")
 		return faults.Err()
 	}
 	if _, err := exec.LookPath(r.Server); err != nil {
-		faults.Add("redis.server", r.Server, "install redis-server on this node, or name the program (%v)", err)
+		faults.Add("redis.server", r.Server, "install Redis or Valkey on this node, or correct the path (%v)", err)
 	} else if _, err := d.version(r); errors.Is(err, errUnsupported) {
 		faults.Add("redis.server", r.Server, "%v", err)
 	}
 	if _, err := owned.AccountOf(r.OSUser, custom); err != nil {
-		faults.Add("redis.os_user", r.OSUser, "use a user of this node other than root: %v", err)
+		faults.Add("redis.os_user", r.OSUser, "use an existing user other than root: %v", err)
 	}
 	if _, err := password(r.PasswordFile); err != nil {
-		faults.Add("redis.password_file", r.PasswordFile, "put it on this node: %v", err)
+		faults.Add("redis.password_file", r.PasswordFile, "create the file on this node and make it readable by the agent: %v", err)
 	}
 	if r.ClientPasswordFile != "" {
 		if _, err := password(r.ClientPasswordFile); err != nil {
-			faults.Add("redis.client_password_file", r.ClientPasswordFile, "put it on this node: %v", err)
+			faults.Add("redis.client_password_file", r.ClientPasswordFile, "create the file on this node and make it readable by the agent: %v", err)
 		}
 	}
 	if r.RequireSync {
@@ -89,28 +89,29 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	return faults.Err()
 }
 
-// Provision implements drivers.Driver: be a replica of ref.Source; without one
-// the first of its group, empty or with the data it has.
+// Provision implements drivers.Driver. It makes the server a replica of ref.Source.
+// Without a source, it starts the group's first server, empty or with its existing
+// data.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := book.Admit(ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("provision", err)
 	}
 	if ref.Tier != forestall.Hot {
-		return drivers.Result{}, ref.Wrap("provision", fmt.Errorf("tier %s: a Redis replica is hot or none: %w", ref.Tier, forestall.ErrRefused))
+		return drivers.Result{}, ref.Wrap("provision", fmt.Errorf("tier %s is not supported for Redis; use hot: %w", ref.Tier, forestall.ErrRefused))
 	}
 	began := time.Now()
 	s, err := d.provision(ctx, ref, &r)
 	return drivers.Result{
 		Address: r.Address(ref.Host), Position: s.position(),
-		Message: fmt.Sprintf("at %s after %v", s.position(), time.Since(began).Round(time.Millisecond)),
+		Message: fmt.Sprintf("ready at position %s after %v", s.position(), time.Since(began).Round(time.Millisecond)),
 	}, ref.Wrap("provision", err)
 }
 
 func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) (state, error) {
 	p := placeOf(ref.Dir)
 	if _, err := os.Stat(p.Data()); err == nil && !r.OwnData {
-		return state{}, fmt.Errorf("%s was there before Forestall: %w", p.Data(), forestall.ErrRefused)
+		return state{}, fmt.Errorf("%s was not created by Forestall; move it away and retry: %w", p.Data(), forestall.ErrRefused)
 	}
 	if err := r.change(p, func(r *record) { r.OwnData = true }); err != nil {
 		return state{}, err
@@ -142,17 +143,17 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record, 
 		return err
 	}
 	if s.writer && !s.stray {
-		return fmt.Errorf("it is a writer: fence it before it becomes a replica of %s: %w", ref.Source, forestall.ErrRefused)
+		return fmt.Errorf("the server is a primary and must be fenced before it can replicate from %s: %w", ref.Source, forestall.ErrRefused)
 	}
 	from, err := there(ctx, ref, ref.Source)
 	if err != nil {
-		return fmt.Errorf("ask the source %s: %w", ref.Source, err)
+		return fmt.Errorf("query source %s: %w", ref.Source, err)
 	}
 	if from.loading {
 		return fmt.Errorf("source %s is still loading its data", ref.Source)
 	}
 	if from.timeline < s.timeline {
-		return fmt.Errorf("its data is of timeline %d and that of %s of %d: to copy would lose it: %w", s.timeline, ref.Source, from.timeline, forestall.ErrRefused)
+		return fmt.Errorf("the local data (timeline %d) is newer than that of %s (timeline %d), and replicating would erase it: %w", s.timeline, ref.Source, from.timeline, forestall.ErrRefused)
 	}
 	if err := r.change(p, func(r *record) {
 		r.Source, r.Writer, r.Fenced, r.Final = ref.Source, false, false, forestall.Position{}
@@ -213,16 +214,16 @@ func caughtUp(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (sta
 				return s, nil
 			}
 		}
-		ref.Report(50, "following "+r.Source)
+		ref.Report(50, "synchronizing with "+r.Source)
 		if err := owned.Sleep(ctx, 10*time.Millisecond); err != nil {
-			return s, fmt.Errorf("it does not follow %s (its log says: %s): %w", r.Source, placeOf(ref.Dir).lastWords(), err)
+			return s, fmt.Errorf("the replica has not caught up with %s (server log: %s): %w", r.Source, placeOf(ref.Dir).lastWords(), err)
 		}
 	}
 }
 
-// Activate implements drivers.Driver: the server takes writes when it returns,
-// and has written so in its data. It refuses when ref.MinPosition was not
-// reached, and where nothing was provisioned.
+// Activate implements drivers.Driver. When it returns, the server accepts writes and
+// its data contains the new timeline. It fails if the server was not provisioned or
+// has not reached ref.MinPosition.
 func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := book.Admit(ref)
 	if err != nil {
@@ -247,7 +248,7 @@ func (d *Driver) write(ctx context.Context, ref drivers.Ref, r record) (drivers.
 	if err != nil {
 		return res, err
 	}
-	res.Message = fmt.Sprintf("writes as epoch %d at %s after %v", ref.Epoch, s.position(), time.Since(began).Round(time.Millisecond))
+	res.Message = fmt.Sprintf("promoted in epoch %d at position %s after %v", ref.Epoch, s.position(), time.Since(began).Round(time.Millisecond))
 	return res, nil
 }
 
@@ -296,13 +297,13 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 		return s, err
 	}
 	if !s.writer || s.timeline != timeline {
-		return s, fmt.Errorf("it does not say that it writes as timeline %d: %+v", timeline, s)
+		return s, fmt.Errorf("the server is not a primary on timeline %d after its promotion: %+v", timeline, s)
 	}
 	return s, nil
 }
 
 // errTooFew says that a replica has not got what it must have.
-var errTooFew = errors.New("it has not replayed the final position")
+var errTooFew = errors.New("the replica has not replayed the former primary's final position")
 
 // reached waits until the data goes as far as it must, for as long as it goes
 // on; it refuses when that is not to be had.
@@ -320,7 +321,7 @@ func reached(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (stat
 		}
 		switch {
 		case s.syncing || s.loading || r.Source != "" && s.timeline == 0:
-			err = fmt.Errorf("its copy of %s is not whole: %w", r.Source, forestall.ErrRefused)
+			err = fmt.Errorf("the full synchronization from %s is incomplete: %w", r.Source, forestall.ErrRefused)
 		case !at.Less(ref.MinPosition):
 			return s, nil
 		default:
@@ -339,15 +340,15 @@ func reached(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (stat
 	}
 }
 
-// Drain implements drivers.Driver. Each command of Redis is whole before the
-// next, so nothing is open; new work is the routers' to hold.
+// Drain implements drivers.Driver. Redis has no open transactions to wait for, and the
+// routers queue new connections, so Drain only records the task.
 func (d *Driver) Drain(_ context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := book.Admit(ref)
-	return drivers.Result{Address: r.Address(ref.Host), Message: "no command of Redis stays open; the routers hold new work"}, ref.Wrap("drain", err)
+	return drivers.Result{Address: r.Address(ref.Host), Message: "nothing to drain; the routers queue new connections"}, ref.Wrap("drain", err)
 }
 
-// Fence implements drivers.Driver. The final position is known after a graceful
-// fence of a writer that was not cut short.
+// Fence implements drivers.Driver. The result has a final position only if a primary
+// completed a graceful shutdown.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := book.Admit(ref)
 	if err != nil {
@@ -377,12 +378,12 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	}
 	return drivers.Result{
 		Address: r.Address(ref.Host), Empty: true, Position: r.Final,
-		Message: fmt.Sprintf("whole process set seen empty after %v, final position %s", time.Since(began).Round(time.Millisecond), r.Final),
+		Message: fmt.Sprintf("all processes stopped after %v, final position %s", time.Since(began).Round(time.Millisecond), r.Final),
 	}, nil
 }
 
-// Restart implements drivers.Driver: a writer becomes one again; anything else
-// comes back as the replica that it was.
+// Restart implements drivers.Driver. A primary is promoted again, and a replica
+// reconnects to its source.
 func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := book.Admit(ref)
 	if err != nil {
@@ -394,7 +395,7 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	}
 	p := placeOf(ref.Dir)
 	err = d.start(ctx, ref, p, &r, false)
-	res := drivers.Result{Address: r.Address(ref.Host), Message: "runs as a replica"}
+	res := drivers.Result{Address: r.Address(ref.Host), Message: "running as a replica"}
 	if err == nil {
 		res.Position, err = d.resume(ctx, ref, p, r)
 	}
@@ -417,12 +418,12 @@ func (d *Driver) resume(ctx context.Context, ref drivers.Ref, p place, r record)
 	return s.position(), err
 }
 
-// Release implements drivers.Releaser: the server runs on as it is, and a writer's
-// next start is that of a writer. A replica has no source on disk: its next start
-// is that of one which takes no write.
+// Release implements drivers.Releaser. The server keeps running. For a primary,
+// Release removes the start-up write block from redis.conf. A replica's source is not
+// stored there, so it restarts read-only and without replicating.
 func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if !Owns(ref.Dir) {
-		return drivers.Result{Message: "it is its owner's already"}, nil
+		return drivers.Result{Message: "already released"}, nil
 	}
 	r, err := book.Admit(ref)
 	if err != nil {
@@ -433,7 +434,7 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 }
 
 func (d *Driver) release(ctx context.Context, ref drivers.Ref, p place, r record) (string, error) {
-	said := "it is a replica that takes no write when it starts again"
+	said := "the replica keeps running and will be read-only when restarted with"
 	if r.Writer {
 		a, err := owned.AccountOf(ref.Spec.Redis.OSUser, custom)
 		if err != nil {
@@ -447,7 +448,7 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p place, r record
 		if err := p.configure(a, text+"min-replicas-to-write "+least(ref)+"\n"); err != nil {
 			return "", err
 		}
-		said = "it runs on, and takes writes when it starts again"
+		said = "the primary keeps running and will accept writes when restarted with"
 	}
 	if ref.LetGo != nil {
 		if err := ref.LetGo(ctx); err != nil {
@@ -462,8 +463,8 @@ func least(ref drivers.Ref) string {
 	return cmp.Or(settings(ref)[minReplicas], "0")
 }
 
-// Drill implements drivers.Driver: a server aside loads what this one saves,
-// takes a write, and is gone.
+// Drill implements drivers.Driver. It saves a snapshot, loads it into a temporary
+// server, writes a key there and removes that server.
 func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := book.Admit(ref)
 	if err != nil {
@@ -499,7 +500,7 @@ func (d *Driver) drill(ctx context.Context, ref drivers.Ref, aside place) (strin
 	other.Dir = aside.String()
 	before, err := save(ctx, ref, placeOf(ref.Dir), aside)
 	if err != nil {
-		return "", fmt.Errorf("save what is to be rehearsed: %w", err)
+		return "", fmt.Errorf("save a snapshot for the drill: %w", err)
 	}
 	if err := d.start(ctx, other, aside, &record{}, true); err != nil {
 		return "", err
@@ -514,18 +515,18 @@ func (d *Driver) drill(ctx context.Context, ref drivers.Ref, aside place) (strin
 		return "", err
 	}
 	if s.timeline < before.timeline {
-		return "", fmt.Errorf("the copy is of timeline %d, it is of %d", s.timeline, before.timeline)
+		return "", fmt.Errorf("the copy has timeline %d, but the original has %d", s.timeline, before.timeline)
 	}
 	for _, command := range [][]string{{"REPLICAOF", "NO", "ONE"}, {"CONFIG", "SET", "min-replicas-to-write", "0", "maxmemory", "0"}, {"SET", "forestall:drill", "1"}} {
 		if _, err := c.Do(ctx, command...); err != nil {
-			return "", fmt.Errorf("the copy: %w", err)
+			return "", fmt.Errorf("test the copy: %w", err)
 		}
 	}
 	n, err := c.Do(ctx, "DBSIZE")
 	if err != nil {
-		return "", fmt.Errorf("the copy: %w", err)
+		return "", fmt.Errorf("test the copy: %w", err)
 	}
-	return fmt.Sprintf("a copy of timeline %d loaded, took a write and has %v keys, after %v", s.timeline, n, time.Since(began).Round(time.Millisecond)), nil
+	return fmt.Sprintf("a copy of timeline %d loaded, accepted a write and has %v keys, after %v", s.timeline, n, time.Since(began).Round(time.Millisecond)), nil
 }
 
 // save has the server in p save its data, and puts that into aside. A replica
@@ -557,7 +558,7 @@ func save(ctx context.Context, ref drivers.Ref, p, aside place) (state, error) {
 			}
 			asked, had = true, done
 		case status != "ok":
-			return s, fmt.Errorf("it ended as %q; its log says: %s", status, p.lastWords())
+			return s, fmt.Errorf("BGSAVE finished with status %q; server log: %s", status, p.lastWords())
 		case done != had:
 			return s, os.Rename(filepath.Join(p.Data(), dumpFile), filepath.Join(aside.Data(), dumpFile))
 		}
@@ -568,13 +569,13 @@ func save(ctx context.Context, ref drivers.Ref, p, aside place) (state, error) {
 	}
 }
 
-// Deprovision implements drivers.Driver. A directory without our record, or
-// with another's, is left alone.
+// Deprovision implements drivers.Driver. It does not touch a directory that has no
+// state file or belongs to another resource.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if err := d.remove(ctx, ref); err != nil {
 		return drivers.Result{}, ref.Wrap("deprovision", err)
 	}
-	return drivers.Result{Empty: true, Message: "process set empty, directory removed"}, nil
+	return drivers.Result{Empty: true, Message: "all processes stopped and directory removed"}, nil
 }
 
 // remove stops ref's set, then takes away what the driver made: the record
@@ -599,8 +600,8 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
 	return book.Remove(p.Place, paths...)
 }
 
-// Monitor implements drivers.Driver. A server that does not answer is unknown
-// in role and position, and not ready; whether it runs is seen all the same.
+// Monitor implements drivers.Driver. A server that does not respond is reported as
+// running but not ready, with an unknown role and position.
 func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
 	ctx, cancel := context.WithTimeout(ctx, askFor)
 	defer cancel()
@@ -615,7 +616,7 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	}
 	o.PIDs, o.Running = len(pids), "yes"
 	if len(pids) == 0 {
-		o.Running, o.ReadyWhy = "no", "not running; its log says: "+p.lastWords()
+		o.Running, o.ReadyWhy = "no", "not running; server log: "+p.lastWords()
 		return o, nil
 	}
 	d.judge(ctx, ref, p, r, &o)
@@ -626,7 +627,7 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 func (d *Driver) judge(ctx context.Context, ref drivers.Ref, p place, r record, o *forestall.Observed) {
 	s, err := ask(ctx, ref, p)
 	if err != nil {
-		o.ReadyWhy = "no answer: " + err.Error()
+		o.ReadyWhy = "no response: " + err.Error()
 		return
 	}
 	at := s.position()
@@ -641,26 +642,26 @@ func (d *Driver) judge(ctx context.Context, ref drivers.Ref, p place, r record, 
 	var why string
 	switch {
 	case o.Data.Role == forestall.RoleWriter && !r.Writer:
-		why = "it writes without an order of ours"
+		why = "the server accepts writes, but Forestall did not promote it"
 	case o.Data.Role == forestall.RoleWriter:
 	case s.loading:
-		why = "it loads its data"
+		why = "the server is loading its data"
 	case r.Writer:
-		why = "it was ordered to write and does not"
+		why = "the server should be the primary but does not accept writes"
 	case s.stray:
-		why = "somebody else promoted it; it takes no write"
+		why = "the server was promoted outside Forestall and rejects writes"
 	case r.Fenced:
-		why = "it was a writer and is fenced: it needs a source"
+		why = "the former primary is fenced and has not rejoined as a replica"
 	case r.Source == "":
 	case s.syncing:
-		why = "it gets a whole copy of " + r.Source
+		why = "full synchronization in progress from " + r.Source
 	case !s.linked || s.source != r.Source:
-		why = fmt.Sprintf("it receives nothing from %s: %s", r.Source, p.lastWords())
+		why = fmt.Sprintf("not replicating from %s: %s", r.Source, p.lastWords())
 	default:
 		lag, known := behind(ctx, ref, r, s)
 		o.Data.LagBytes = lag
 		if known && lag > ref.Spec.Redis.MaxLag {
-			why = fmt.Sprintf("%s behind, allowed are %s", lag, ref.Spec.Redis.MaxLag)
+			why = fmt.Sprintf("replication lag is %s, above redis.max_lag (%s)", lag, ref.Spec.Redis.MaxLag)
 		}
 	}
 	if o.Ready, o.ReadyWhy = why == "", why; o.Ready {
@@ -677,7 +678,7 @@ func ungated(p place) string {
 	}
 	for _, line := range []string{"replicaof " + nobodyHost + " " + nobodyPort, "min-replicas-to-write " + bolt} {
 		if !bytes.Contains(b, []byte("\n"+line+"\n")) {
-			return fmt.Sprintf("conf/redis.conf does not say %q: a start by other means than ours would be a second writer", line)
+			return fmt.Sprintf("conf/redis.conf lacks %q, so a start outside Forestall could create a second primary", line)
 		}
 	}
 	return ""

@@ -34,13 +34,13 @@ func code(timeline uint32) string {
 func next(had uint32, epoch uint64) (uint32, error) {
 	switch of := uint64(had / lives); {
 	case epoch >= 1<<24:
-		return 0, fmt.Errorf("epoch %d: this driver counts to %d: %w", epoch, 1<<24-1, forestall.ErrRefused)
+		return 0, fmt.Errorf("epoch %d exceeds the Redis driver's maximum of %d: %w", epoch, 1<<24-1, forestall.ErrRefused)
 	case of > epoch:
-		return 0, fmt.Errorf("the data was written by epoch %d, above %d: %w", of, epoch, forestall.ErrStaleEpoch)
+		return 0, fmt.Errorf("the data was written in epoch %d, which is newer than %d: %w", of, epoch, forestall.ErrStaleEpoch)
 	case of < epoch:
 		return uint32(epoch) * lives, nil
 	case had%lives == lives-1:
-		return 0, fmt.Errorf("epoch %d came up %d times already: move it: %w", epoch, lives, forestall.ErrRefused)
+		return 0, fmt.Errorf("the primary of epoch %d has been started %d times, which is the limit; fail over to begin a new epoch: %w", epoch, lives, forestall.ErrRefused)
 	}
 	return had + 1, nil
 }
@@ -170,7 +170,7 @@ func parse(info map[string]string) (state, error) {
 		s.source = net.JoinHostPort(info["master_host"], info["master_port"])
 	}
 	if info["role"] != "master" && info["role"] != "slave" {
-		return s, fmt.Errorf("INFO: no role in it")
+		return s, fmt.Errorf("the INFO response has no valid role")
 	}
 	if s.source == nobodyHost+":"+nobodyPort {
 		s.source, s.linked = "", false

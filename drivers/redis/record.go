@@ -12,7 +12,7 @@ func placeOf(dir string) place { return place{owned.PlaceOf(dir)} }
 
 func (p place) socket() string { return p.At("run", "s") }
 
-// Owns reports whether dir is that of a resource of this driver.
+// Owns reports whether dir is the directory of a resource of this driver.
 func Owns(dir string) bool { return book.In(owned.PlaceOf(dir)) }
 
 const book owned.Book[record, *record] = "redis.json"
@@ -21,14 +21,14 @@ const book owned.Book[record, *record] = "redis.json"
 // at a time writes it.
 type record struct {
 	owned.Entry
-	// Writer says that it was ordered to write and not fenced since: a restart
-	// makes it the writer again. Fenced, that it was one once: what it has is no
-	// standby's before it has a source.
+	// Writer is true if the server was promoted and not fenced since, so a restart
+	// promotes it again. Fenced is true for a former primary that has not rejoined as a
+	// replica.
 	Writer bool   `json:"writer,omitempty"`
 	Fenced bool   `json:"fenced,omitempty"`
-	Source string `json:"source,omitempty"` // is followed
-	// Final is where a writer that was stopped with grace ended. Its data, read
-	// again, says no offset: Redis begins to count anew.
+	Source string `json:"source,omitempty"` // address that the server replicates from
+	// Final is the position at which a primary shut down gracefully. It is stored because
+	// Redis resets its offset at a restart.
 	Final forestall.Position `json:"final,omitzero"`
 	// Server is the program that was last started.
 	Server string `json:"server,omitempty"`

@@ -326,7 +326,7 @@ func TestDataOfALaterWriterIsNotGivenUpForOlder(t *testing.T) {
 	b.Do(t, (*Driver).Activate, standby)
 	b.Do(t, (*Driver).Fence, standby)
 	standby.Source = at.Address
-	if _, err := b.Try(t, (*Driver).Provision, standby); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "to copy would lose it") {
+	if _, err := b.Try(t, (*Driver).Provision, standby); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "would erase it") {
 		t.Error(err)
 	}
 }

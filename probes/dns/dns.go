@@ -1,5 +1,5 @@
-// Package dns has a name server answer one question. It asks the resource itself
-// and no resolver of the host's.
+// Package dns probes a name server with one query. It queries the resource directly,
+// not through the host's resolver.
 package dns
 
 import (
@@ -21,7 +21,7 @@ import (
 // tries are how often the question is sent by UDP, which loses packets.
 const tries = 3
 
-// Probe is a probes.Probe of type dns; options name and type say what to ask.
+// Probe implements the dns probe type. The options name and type select the query.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
@@ -33,11 +33,11 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	case err != nil:
 		return probes.Answer{}, fmt.Errorf("%s %s: %w", kind, name, err)
 	case reply.Rcode != dns.RcodeSuccess:
-		return probes.Answer{}, fmt.Errorf("%s %s: the answer is %s", kind, name, dns.RcodeToString[reply.Rcode])
+		return probes.Answer{}, fmt.Errorf("%s %s: the server returned %s", kind, name, dns.RcodeToString[reply.Rcode])
 	}
 	found, ttl := read(reply, question.Question[0].Qtype)
 	if len(found) == 0 {
-		return probes.Answer{}, fmt.Errorf("%s %s: the answer has no such record", kind, name)
+		return probes.Answer{}, fmt.Errorf("%s %s: the response has no such record", kind, name)
 	}
 	all := strings.Join(found, ", ")
 	return probes.Answer{
@@ -72,7 +72,7 @@ func timedOut(err error) bool {
 func once(ctx context.Context, question *dns.Msg, network, server string, wait time.Duration) (*dns.Msg, error) {
 	reply, _, err := (&dns.Client{Net: network, Timeout: max(wait, time.Millisecond)}).ExchangeContext(ctx, question, server)
 	if err == nil && (!reply.Response || len(reply.Question) != 1 || !strings.EqualFold(reply.Question[0].Name, question.Question[0].Name) || reply.Question[0].Qtype != question.Question[0].Qtype) {
-		return nil, errors.New("the answer is to another question")
+		return nil, errors.New("the response does not match the query")
 	}
 	return reply, err
 }

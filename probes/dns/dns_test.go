@@ -94,7 +94,7 @@ func TestANameServerPassesByTheRecordsThatItGives(t *testing.T) {
 		{"many.test", "A", "answer contains 192.0.2.199", time.Minute, probes.Pass, ""},
 		{"lost.test", "A", "", 1500 * time.Millisecond, probes.Pass, ""},
 		{"silent.test", "A", "", 60 * time.Millisecond, probes.Fail, "no result within 60ms"},
-		{"other.test", "A", "", time.Minute, probes.Fail, "another question"},
+		{"other.test", "A", "", time.Minute, probes.Fail, "does not match"},
 	} {
 		options := map[string]string{"name": c.name}
 		if c.kind != "" {

@@ -1,9 +1,11 @@
-// Package exec runs a check program by the contract of Nagios plugins: exit
-// status 0 and 1 (warning) pass, 2 (critical) fails, 3 (unknown) and anything
-// else says nothing; the first line of output is the reason, and something can be
-// expected of the performance data after "|". No shell is involved. What the
-// program started is killed with it at the deadline.
-// Source: https://www.monitoring-plugins.org/doc/guidelines.html
+// Package exec runs a Nagios-compatible plugin as a probe, without a shell.
+//
+// Exit statuses 0 and 1 (warning) pass, 2 (critical) fails, and any other is
+// inconclusive. The reason is the first line of stdout, or of stderr if stdout has
+// none. Expectations can test the performance data after "|". At the deadline the
+// program's process group is killed.
+//
+// See https://www.monitoring-plugins.org/doc/guidelines.html.
 package exec
 
 import (
@@ -28,7 +30,7 @@ import (
 // thrown away.
 const maxOutput = 4 << 10
 
-// Probe is a probes.Probe of type exec; t.Spec.Command says what to run.
+// Probe implements the exec probe type. It runs t.Spec.Command.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
@@ -87,7 +89,7 @@ func read(output string) (said string, figures perfdata) {
 func (p perfdata) value(subject string) (string, error) {
 	v, ok := p[strings.TrimPrefix(subject, "perf:")]
 	if !ok {
-		return "", fmt.Errorf("the program gave none; it gave %s", strings.Join(slices.Sorted(maps.Keys(p)), ", "))
+		return "", fmt.Errorf("not in the performance data (available labels: %s)", strings.Join(slices.Sorted(maps.Keys(p)), ", "))
 	}
 	return v, nil
 }

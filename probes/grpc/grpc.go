@@ -1,6 +1,7 @@
-// Package grpc asks a resource by the gRPC health protocol whether a service
-// serves, on a fresh connection.
-// Source: https://github.com/grpc/grpc/blob/master/doc/health-checking.md
+// Package grpc probes a resource with the gRPC health checking protocol, on a new
+// connection.
+//
+// See https://github.com/grpc/grpc/blob/master/doc/health-checking.md.
 package grpc
 
 import (
@@ -19,8 +20,8 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// Probe is a probes.Probe of type grpc; option service names the service, none
-// means the server as a whole.
+// Probe implements the grpc probe type. It checks the service named by the service
+// option, or the whole server if the option is not set.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
@@ -45,9 +46,9 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	r, err := health.NewHealthClient(c).Check(ctx, &health.HealthCheckRequest{Service: service})
 	switch s := status.Convert(err); {
 	case s.Code() == codes.Unimplemented:
-		return a, probes.Unclear(errors.New("it does not speak the gRPC health protocol"))
+		return a, probes.Unclear(errors.New("the server does not implement the gRPC health protocol"))
 	case s.Code() == codes.NotFound:
-		return a, fmt.Errorf("it knows no service %q", service)
+		return a, fmt.Errorf("the server has no service %q", service)
 	case err != nil:
 		return a, fmt.Errorf("%v: %s", s.Code(), probes.Line(s.Message()))
 	case r.GetStatus() != health.HealthCheckResponse_SERVING:

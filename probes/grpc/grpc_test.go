@@ -47,7 +47,7 @@ func TestAServicePassesWhileItServes(t *testing.T) {
 		{address, "shop", probes.Pass, `"shop" is SERVING`},
 		{address, "stock", probes.Fail, `"stock" is NOT_SERVING`},
 		{address, "none", probes.Fail, `no service "none"`},
-		{dumb, "", probes.Inconclusive, "does not speak"},
+		{dumb, "", probes.Inconclusive, "does not implement"},
 		{gone.Addr().String(), "", probes.Fail, "refused"},
 	} {
 		r := Probe(t.Context(), probes.Target{Address: c.address, Spec: forestall.ProbeSpec{Options: map[string]string{"service": c.service}, Timeout: forestall.Duration(20 * time.Second)}})

@@ -1,6 +1,5 @@
-// Package http asks a resource to complete one unit of work over HTTP or HTTPS,
-// on a fresh connection, and checks the answer for the proof. It follows no
-// redirect, uses no proxy and keeps no connection.
+// Package http probes a resource with one HTTP or HTTPS request and checks the
+// response. It uses a new connection and no proxy, and does not follow redirects.
 package http
 
 import (
@@ -28,7 +27,9 @@ import (
 // maxBody is how much of an answer is read for the proof.
 const maxBody = 64 << 10
 
-// Probe is a probes.Probe of type http; t.Spec.HTTP says what to ask for.
+// Probe implements the http probe type. It sends the request in t.Spec.HTTP. The Host
+// header is the host option, the server_name option or the resource's address, in that
+// order.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
@@ -53,9 +54,9 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	return out, err
 }
 
-// Check makes one request to address (host:port) and says what was answered,
-// or why that is no success. c's missing fields mean GET, 200 and 1 s. It is
-// safe for concurrent use.
+// Check sends one request to address (host:port). It returns a summary of the
+// response, or an error if the response does not match c. The defaults are GET, status
+// 200 and a timeout of 1 s. Check is safe for concurrent use.
 func Check(ctx context.Context, address string, c forestall.HTTPCheck) (string, error) {
 	_, said, err := ask(ctx, address, "", c, nil)
 	return said, err
@@ -64,9 +65,9 @@ func Check(ctx context.Context, address string, c forestall.HTTPCheck) (string, 
 // success is the Status of a check that any of 2xx meets.
 const success = 2
 
-// Ask makes a request to address, a URL of http or https, and says what was answered,
-// or why that is no success: a status of 2xx. It waits until ctx ends, and for 10 s at
-// most. It is safe for concurrent use.
+// Ask sends a GET request to address, an http or https URL. It returns a summary of
+// the response, or an error if the status is not 2xx. It gives up after 10 s or when
+// ctx is done. Ask is safe for concurrent use.
 func Ask(ctx context.Context, address string) (string, error) {
 	u, err := url.Parse(address)
 	if err != nil {
@@ -103,7 +104,7 @@ func ask(ctx context.Context, address, host string, c forestall.HTTPCheck, secur
 	if timeout <= 0 {
 		timeout = time.Second
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no complete answer within %v", timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no complete response within %v", timeout))
 	defer cancel()
 	method, want, scheme := c.Method, strconv.Itoa(cmp.Or(c.Status, http.StatusOK)), "http://"
 	if method == "" {
@@ -141,11 +142,11 @@ func ask(ctx context.Context, address, host string, c forestall.HTTPCheck, secur
 	}
 	switch {
 	case err != nil:
-		return a, "", fmt.Errorf("%s %s: status %d, then: %w", method, c.Path, a.status, ended(ctx, err))
+		return a, "", fmt.Errorf("%s %s: status %d, but reading the body failed: %w", method, c.Path, a.status, ended(ctx, err))
 	case got != want:
 		return a, "", fmt.Errorf("%s %s: status %d instead of %s in %v: %s", method, c.Path, a.status, want, took, probes.Line(string(a.body)))
 	case c.Body != "" && !bytes.Contains(a.body, []byte(c.Body)):
-		return a, "", fmt.Errorf("%s %s: status %d in %v, but the answer does not contain %q", method, c.Path, a.status, took, c.Body)
+		return a, "", fmt.Errorf("%s %s: status %d in %v, but the body does not contain %q", method, c.Path, a.status, took, c.Body)
 	}
 	return a, fmt.Sprintf("%s %s: status %d in %v", method, c.Path, a.status, took), nil
 }
@@ -178,24 +179,24 @@ func (a answer) value(subject string) (string, error) {
 		if values := a.header.Values(name); len(values) > 0 {
 			return strings.Join(values, ", "), nil
 		}
-		return "", errors.New("the answer has no such header")
+		return "", errors.New("the response has no such header")
 	}
 	path, err := forestall.ParseJSONPath(name)
 	if err != nil {
 		return "", probes.Unclear(err)
 	}
 	if !a.whole {
-		return "", fmt.Errorf("the answer has more than %d KiB", maxBody>>10)
+		return "", fmt.Errorf("the body has more than %d KiB", maxBody>>10)
 	}
 	var doc any
 	d := json.NewDecoder(bytes.NewReader(a.body))
 	d.UseNumber()
 	if err := d.Decode(&doc); err != nil {
-		return "", fmt.Errorf("the answer is no JSON: %s", probes.Line(string(a.body)))
+		return "", fmt.Errorf("the body is not valid JSON: %s", probes.Line(string(a.body)))
 	}
 	v, ok := path.Select(doc)
 	if !ok {
-		return "", errors.New("the answer has nothing there")
+		return "", errors.New("the JSON path matches nothing")
 	}
 	return v, nil
 }

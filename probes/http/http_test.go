@@ -50,8 +50,8 @@ func TestOnlyACompletedUnitOfWorkPasses(t *testing.T) {
 		"its words":        {forestall.HTTPCheck{Path: "/busy"}, probes.Fail, "too busy now"},
 		"a redirect":       {forestall.HTTPCheck{Path: "/away"}, probes.Fail, "status 302"},
 		"a method, status": {forestall.HTTPCheck{Path: "/post", Method: "POST", Status: 201}, probes.Pass, "POST /post"},
-		"silence":          {forestall.HTTPCheck{Path: "/hang", Timeout: soon}, probes.Fail, "no complete answer within 50ms"},
-		"half an answer":   {forestall.HTTPCheck{Path: "/half", Timeout: soon}, probes.Fail, "no complete answer within 50ms"},
+		"silence":          {forestall.HTTPCheck{Path: "/hang", Timeout: soon}, probes.Fail, "no complete response within 50ms"},
+		"half an answer":   {forestall.HTTPCheck{Path: "/half", Timeout: soon}, probes.Fail, "no complete response within 50ms"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := Probe(t.Context(), probes.Target{Address: s.Listener.Addr().String(), Spec: forestall.ProbeSpec{HTTP: &c.check}})
@@ -155,7 +155,7 @@ func TestWhatIsExpectedOfTheAnswerIsLookedAt(t *testing.T) {
 		{"/", "body matches ^ev", probes.Fail, `body is "seven"`},
 		{"/json", "json:$.queue.depth < 8", probes.Pass, "status 200"},
 		{"/json", "json:$.queue.depth < 7", probes.Fail, `is "7", expected < 7`},
-		{"/json", "json:$.queue.length < 8", probes.Fail, "nothing there"},
+		{"/json", "json:$.queue.length < 8", probes.Fail, "matches nothing"},
 		{"/", "json:$.queue.depth < 8", probes.Fail, "no JSON: seven"},
 		{"/long", "json:$.queue.depth < 8", probes.Fail, "more than 64 KiB"},
 		{"/json", "took < 1h", probes.Pass, "status 200"},

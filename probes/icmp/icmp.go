@@ -1,7 +1,6 @@
-// Package icmp has a resource's host answer an echo request with the data that
-// was sent. It proves that the host and the path work, and nothing of what runs
-// there. It needs no privilege where net.ipv4.ping_group_range allows the agent's
-// group, and the capability CAP_NET_RAW elsewhere.
+// Package icmp pings a resource's host. It tests the host and the network path, not
+// the workload. The agent needs CAP_NET_RAW, or its group must be in
+// net.ipv4.ping_group_range.
 package icmp
 
 import (
@@ -25,7 +24,7 @@ import (
 // tries are how often the request is sent: networks lose packets.
 const tries = 3
 
-// Probe is a probes.Probe of type icmp.
+// Probe implements the icmp probe type.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 // family is what differs between IPv4 and IPv6.
@@ -52,7 +51,7 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 		c, err = icmp.ListenPacket(f.raw, f.any)
 	}
 	if err != nil {
-		return probes.Answer{}, probes.Unclear(fmt.Errorf("%w; let the agent's group ping by net.ipv4.ping_group_range, or give it CAP_NET_RAW", err))
+		return probes.Answer{}, probes.Unclear(fmt.Errorf("%w; add the agent's group to net.ipv4.ping_group_range, or grant the agent CAP_NET_RAW", err))
 	}
 	defer c.Close()                                                               //nolint:errcheck // it is not used again
 	defer context.AfterFunc(ctx, func() { c.SetReadDeadline(time.Unix(1, 0)) })() //nolint:errcheck // closed by then

@@ -1,6 +1,5 @@
-// Package mysql logs in to a MySQL or MariaDB server on a fresh connection and
-// has it answer one query. Of the answer it reads the first column of the first
-// row.
+// Package mysql probes a MySQL or MariaDB server. It logs in on a new connection, runs
+// one query and reads the first column of the first row.
 package mysql
 
 import (
@@ -39,8 +38,8 @@ func rejected(err error) bool {
 	return errors.Is(err, mysql.ErrUnknownPlugin) || errors.Is(err, mysql.ErrCleartextPassword) || errors.Is(err, mysql.ErrOldPassword)
 }
 
-// Probe is a probes.Probe of type mysql; the options say as whom to log in and what
-// to ask, SELECT 1 without query.
+// Probe implements the mysql probe type. The options set the account and the query,
+// which defaults to SELECT 1. A rejected login is inconclusive.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
@@ -65,7 +64,7 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	if rejected(err) {
 		return a, probes.Unclear(err)
 	}
-	a.Reason, a.Value = "query answered: "+probes.Line(value), probes.Values(map[string]string{"result": value})
+	a.Reason, a.Value = "query returned: "+probes.Line(value), probes.Values(map[string]string{"result": value})
 	return a, err
 }
 
@@ -86,7 +85,7 @@ func ask(ctx context.Context, connector driver.Connector, query string) (string,
 		return "", nil // such as an INSERT
 	}
 	if err := rows.Next(row); errors.Is(err, io.EOF) {
-		return "", errors.New("the query gave no row")
+		return "", errors.New("the query returned no rows")
 	} else if err != nil {
 		return "", err
 	}

@@ -131,10 +131,10 @@ func TestAServerPassesByAnsweringAQuery(t *testing.T) {
 		verdict                      probes.Verdict
 		reason                       string
 	}{
-		{address, "right", "", "result == 1", probes.Pass, "query answered: 1"},
-		{address, "right", "SELECT lag", "result < 10", probes.Pass, "query answered: 7"},
+		{address, "right", "", "result == 1", probes.Pass, "query returned: 1"},
+		{address, "right", "SELECT lag", "result < 10", probes.Pass, "query returned: 7"},
 		{address, "right", "SELECT lag", "result < 5", probes.Fail, `result is "7"`},
-		{address, "right", "INSERT", "", probes.Pass, "query answered"},
+		{address, "right", "INSERT", "", probes.Pass, "query returned"},
 		{address, "right", "SELECT none", "", probes.Fail, "no row"},
 		{address, "right", "SELEC", "", probes.Fail, "1064"},
 		{address, "wrong", "", "", probes.Inconclusive, "1045"},

@@ -1,8 +1,10 @@
-// Package redis asks a Redis server to complete one unit of work on a fresh
-// connection: of a writer a value that is written and read back (a key of its
-// own, forestall:probe:<host> in database 0, that expires in a minute); of a
-// replica that it gets to where its writer was when asked. A replica whose link
-// is down is not blamed, for the fault may be its writer's.
+// Package redis probes a Redis or Valkey server on a new connection.
+//
+// On a primary, it writes a key with the prefix forestall:probe: to database 0 and
+// reads it back. The key expires after a minute. A primary that has reached maxmemory
+// passes with a warning if it serves reads. A replica passes if it has reached its
+// primary's offset or is advancing. A replica whose link is down is inconclusive,
+// because the primary may be at fault.
 package redis
 
 import (
@@ -24,8 +26,8 @@ import (
 // user is as whom it comes in: Forestall's own.
 const user = "forestall"
 
-// New makes a probes.Probe of type redis, for groups that have a redis section:
-// it says where the password is.
+// New returns an implementation of the redis probe type. It logs in with the password
+// file of the group's redis section.
 func New() probes.Probe {
 	host, err := os.Hostname()
 	if err != nil {
@@ -36,7 +38,7 @@ func New() probes.Probe {
 }
 
 // errUnclear marks what says nothing about the server's health.
-var errUnclear = errors.New("this tells nothing about the server")
+var errUnclear = errors.New("the server's health is unknown")
 
 func probe(ctx context.Context, t probes.Target, key string) probes.Result {
 	if t.Group.Redis == nil {
@@ -62,7 +64,7 @@ func probe(ctx context.Context, t probes.Target, key string) probes.Result {
 func work(ctx context.Context, t probes.Target, key string) (string, error) {
 	b, err := os.ReadFile(t.Group.Redis.PasswordFile)
 	if err != nil {
-		return "", fmt.Errorf("the password: %w: %w", errUnclear, err)
+		return "", fmt.Errorf("cannot read redis.password_file, so %w: %w", errUnclear, err)
 	}
 	word := strings.TrimRight(string(b), "\r\n")
 	c, err := resp.Dial(ctx, t.Address, user, word)
@@ -100,7 +102,7 @@ func write(ctx context.Context, c *resp.Conn, key string) (string, error) {
 		return "", err
 	}
 	if got != value {
-		return "", fmt.Errorf("GET: not the value that was just written")
+		return "", fmt.Errorf("GET did not return the value that was just written")
 	}
 	return "wrote a value and read it back", nil
 }
@@ -109,12 +111,12 @@ func write(ctx context.Context, c *resp.Conn, key string) (string, error) {
 // the way there while we look.
 func advances(ctx context.Context, c *resp.Conn, info map[string]string, word string) (string, error) {
 	if info["master_link_status"] != "up" {
-		return "", fmt.Errorf("it receives nothing, and whose fault that is is not seen from here: %w", errUnclear)
+		return "", fmt.Errorf("the replication link is down (check the primary and the network): %w", errUnclear)
 	}
 	writer := net.JoinHostPort(info["master_host"], info["master_port"])
 	goal, err := ahead(ctx, writer, word)
 	if err != nil {
-		return "", fmt.Errorf("ask its writer %s how far it is: %w: %w", writer, errUnclear, err)
+		return "", fmt.Errorf("cannot read the offset of primary %s, so %w: %w", writer, errUnclear, err)
 	}
 	from := int64(-1)
 	for {
@@ -123,19 +125,19 @@ func advances(ctx context.Context, c *resp.Conn, info map[string]string, word st
 		case err != nil:
 			return "", fmt.Errorf("INFO: slave_repl_offset is %q: %w", info["slave_repl_offset"], errUnclear)
 		case at >= goal:
-			return fmt.Sprintf("has all that its writer had, up to %d", goal), nil
+			return fmt.Sprintf("caught up with the primary at offset %d", goal), nil
 		case from >= 0 && at > from:
-			return fmt.Sprintf("advances: %d bytes while asked, %d behind", at-from, goal-at), nil
+			return fmt.Sprintf("replicated %d bytes during the probe, %d bytes behind", at-from, goal-at), nil
 		case from < 0:
 			from = at
 		}
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
-			return "", fmt.Errorf("replication stands still at %d, %d bytes behind", at, goal-at)
+			return "", fmt.Errorf("replication is stalled at offset %d, %d bytes behind", at, goal-at)
 		}
 		if info, err = replication(ctx, c); err != nil {
-			return "", fmt.Errorf("replication stands still at %d, %d bytes behind: %w", at, goal-at, err)
+			return "", fmt.Errorf("replication is stalled at offset %d, %d bytes behind: %w", at, goal-at, err)
 		}
 	}
 }

@@ -175,7 +175,7 @@ func TestAReplicaPassesByGettingToItsWriter(t *testing.T) {
 	s := start(t)
 	host, port, _ := net.SplitHostPort(s.address)
 	replica := start(t, "replicaof "+host+" "+port)
-	until(t, replica.target, probes.Pass, "has all that its writer had")
+	until(t, replica.target, probes.Pass, "caught up with the primary")
 
 	if err := replica.process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
@@ -184,10 +184,10 @@ func TestAReplicaPassesByGettingToItsWriter(t *testing.T) {
 	if err := replica.process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	until(t, replica.target, probes.Pass, "has all that its writer had")
+	until(t, replica.target, probes.Pass, "caught up with the primary")
 
 	if err := s.process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	until(t, replica.target, probes.Inconclusive, "it receives nothing")
+	until(t, replica.target, probes.Inconclusive, "link is down")
 }

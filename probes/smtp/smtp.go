@@ -1,5 +1,4 @@
-// Package smtp has a mail server agree to take a message for an address, and then
-// sends none.
+// Package smtp checks that a mail server accepts a recipient. It sends no message.
 package smtp
 
 import (
@@ -13,8 +12,8 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// Probe is a probes.Probe of type smtp. Options from and to are the addresses; with
-// tls the session is encrypted by STARTTLS.
+// Probe implements the smtp probe type. The options from and to set the envelope
+// addresses, and tls enables STARTTLS.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
@@ -48,7 +47,7 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	}
 	c.Reset() //nolint:errcheck // it has agreed
 	c.Quit()  //nolint:errcheck // it has agreed
-	a.Reason = "takes mail for " + to
+	a.Reason = "accepts mail for " + to
 	return a, nil
 }
 

@@ -51,7 +51,7 @@ func TestAMailServerPassesByTakingMail(t *testing.T) {
 		verdict  probes.Verdict
 		reason   string
 	}{
-		"takes it":         {"220 mail.test", nil, nil, probes.Pass, "takes mail for root@mail.test"},
+		"takes it":         {"220 mail.test", nil, nil, probes.Pass, "accepts mail for root@mail.test"},
 		"is too busy":      {"421 try later", nil, nil, probes.Fail, "greeting: 421 try later"},
 		"has a full disk":  {"220 mail.test", map[string]string{"MAIL": "452 insufficient storage"}, nil, probes.Fail, "MAIL FROM: 452 insufficient storage"},
 		"knows nobody":     {"220 mail.test", map[string]string{"RCPT": "550 no such user\x1b"}, nil, probes.Fail, `RCPT TO: 550 no such user\x1b`},

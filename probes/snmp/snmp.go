@@ -1,5 +1,5 @@
-// Package snmp reads one object of a device by SNMP: version 3 where the options
-// name a user, else 2c.
+// Package snmp probes a device by reading one SNMP object. It uses version 3 if the
+// user option is set, and version 2c otherwise.
 package snmp
 
 import (
@@ -20,8 +20,9 @@ import (
 // tries are how often the request is sent: networks lose packets.
 const tries = 3
 
-// Probe is a probes.Probe of type snmp. Its port is 161 unless the options say
-// otherwise: the resource's own is that of its service.
+// Probe implements the snmp probe type. It uses port 161 unless the port option is
+// set. If the device reports that it rejects the credentials, the probe is
+// inconclusive.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
@@ -48,7 +49,7 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	case reply.Error != gosnmp.NoError:
 		return probes.Answer{}, fmt.Errorf("get %s: %v", oid, reply.Error)
 	case len(reply.Variables) != 1 || reply.Variables[0].Name != oid:
-		return probes.Answer{}, fmt.Errorf("get %s: the answer is about something else", oid)
+		return probes.Answer{}, fmt.Errorf("get %s: the response is for a different object", oid)
 	}
 	value, err := text(reply.Variables[0])
 	if err != nil {

@@ -82,7 +82,7 @@ func TestADevicePassesByTheValueThatItGives(t *testing.T) {
 		{uptime[1:], "lab", "value > 4200", 3 * time.Second, probes.Fail, `value is "4200"`},
 		{".1.3.6.1.2.1.1.5.0", "lab", "value == switch-1", 3 * time.Second, probes.Pass, "switch-1"},
 		{".1.3.6.1.2.1.1.6.0", "lab", "value == 1", 3 * time.Second, probes.Fail, "no such object"},
-		{".1.3.6.1.2.1.1.7.0", "lab", "value == 1", 3 * time.Second, probes.Fail, "something else"},
+		{".1.3.6.1.2.1.1.7.0", "lab", "value == 1", 3 * time.Second, probes.Fail, "different object"},
 		{uptime, "other", "value > 0", 90 * time.Millisecond, probes.Fail, ""},
 		{uptime, "none", "value > 0", 3 * time.Second, probes.Inconclusive, "community_file"},
 	} {

@@ -1,5 +1,5 @@
-// Package tcp checks that a resource accepts a connection. It proves less than
-// a completed unit of work: a stopped process whose port is still open passes.
+// Package tcp checks that a resource accepts a TCP connection. This is a weak check: a
+// hung process passes as long as its port is open.
 package tcp
 
 import (
@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// Probe is a probes.Probe of type tcp.
+// Probe implements the tcp probe type.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 func work(ctx context.Context, t probes.Target) (probes.Answer, error) {

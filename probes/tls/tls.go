@@ -1,6 +1,5 @@
-// Package tls completes a handshake as a client would and reads when the
-// certificates end. It sends nothing inside, so it proves that clients get in and
-// not that anything is done for them.
+// Package tls performs a TLS handshake and reports when the certificates expire. It
+// sends no application data.
 package tls
 
 import (
@@ -13,7 +12,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// Probe is a probes.Probe of type tls.
+// Probe implements the tls probe type.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {

@@ -128,8 +128,8 @@ func (k *look) again(statements []byte, n int) (out []byte, parsed int) {
 }
 
 var (
-	errReadOnly = errors.New("the server is a standby still")
-	errRestore  = errors.New("what the session held was not accepted")
+	errReadOnly = errors.New("the server is still a standby")
+	errRestore  = errors.New("the new server rejected the session state")
 )
 
 // ahead is a session on another server than the client's, made in its name: what
@@ -160,7 +160,7 @@ func (s *session) goAhead(ctx context.Context, e *endpoint) {
 	s.rt.p.conns.Go(func() {
 		a, err := s.loginAhead(ctx, e)
 		if err != nil {
-			s.rt.p.cfg.Log.Debug("not logged in ahead of a move", "group", s.rt.group, "err", err)
+			s.rt.p.cfg.Log.Debug("early login to the standby failed", "group", s.rt.group, "err", err)
 		}
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == tooManyConns {
 			// Its readers, and whoever looks after it, need the room more.
@@ -283,7 +283,7 @@ func (s *session) move(ctx context.Context, a *ahead) (why string, again bool) {
 	if err != nil {
 		s.rt.leave(l) // where it had joined
 		l.Close()     //nolint:errcheck // closing is all that is wanted
-		s.rt.p.cfg.Log.Debug("session not carried over yet", "group", s.rt.group, "resource", l.e.Resource, "user", user, "err", err)
+		s.rt.p.cfg.Log.Debug("session migration attempt failed", "group", s.rt.group, "resource", l.e.Resource, "user", user, "err", err)
 		e, refused := errors.AsType[*pgconn.PgError](err)
 		switch {
 		case errors.Is(err, errRestore):
@@ -411,7 +411,7 @@ func restore(ctx context.Context, l *link, messages []byte, parsed int, params m
 			}
 		case 'Z':
 			if parsed != 0 || string(m.body) != "I" {
-				return fmt.Errorf("%w: %d statements short", errRestore, parsed)
+				return fmt.Errorf("%w: %d statements were not prepared", errRestore, parsed)
 			}
 			return l.SetDeadline(time.Time{})
 		}

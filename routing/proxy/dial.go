@@ -52,7 +52,7 @@ var errChanged = errors.New("the route has changed")
 
 // errNoTurn is that the client has left before its turn to log in, or that this did
 // not come in time: no fault of the server's.
-var errNoTurn = errors.New("no turn to log in")
+var errNoTurn = errors.New("timed out in the login queue")
 
 // dial connects to e when turn has come, and gives up as soon as e takes no more: who waits
 // for a lost host must not miss the one that the route gives instead.

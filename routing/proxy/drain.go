@@ -30,7 +30,7 @@ func (rt *route) overdue(now time.Time, next *time.Time) (out []*link) {
 			}
 			continue
 		}
-		rt.p.cfg.Log.Warn("drain is over: closing the rest", "group", rt.now.Group, "resource", e.Resource, "connections", len(e.links))
+		rt.p.cfg.Log.Warn("drain deadline reached; closing the remaining connections", "group", rt.now.Group, "resource", e.Resource, "connections", len(e.links))
 		out = slices.AppendSeq(out, maps.Keys(e.links))
 	}
 	return out

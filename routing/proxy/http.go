@@ -117,10 +117,10 @@ func (*web) Addr() net.Addr { return &net.TCPAddr{} }
 // unserved is why a request was not sent: see route.connect.
 type unserved string
 
-func (u unserved) Error() string { return "no endpoint takes the request: " + string(u) }
+func (u unserved) Error() string { return "no backend is available: " + string(u) }
 
 // errLate ends a request that had no answer within listen.answer_within.
-var errLate = errors.New("the endpoints gave no answer in time")
+var errLate = errors.New("no backend responded within listen.answer_within")
 
 func (w *web) fail(rw http.ResponseWriter, _ *http.Request, err error) {
 	if errors.Is(err, errLate) {
@@ -133,11 +133,12 @@ func (w *web) fail(rw http.ResponseWriter, _ *http.Request, err error) {
 		http.Error(rw, u.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	http.Error(rw, "the endpoint gave no answer", http.StatusBadGateway)
+	http.Error(rw, "the backend did not send a valid response", http.StatusBadGateway)
 }
 
-// RoundTrip sends a request, and once more where that can do no harm: it changes nothing
-// (RFC 9110, 9.2.1), has no body, the budget allows it, and hold_for has not passed.
+// RoundTrip sends a request to a backend. It retries a failed request only if the
+// method is safe (RFC 9110, 9.2.1), there is no body, the retry budget allows it and
+// hold_for has not passed.
 func (w *web) RoundTrip(r *http.Request) (*http.Response, error) {
 	w.rt.asked.Add(1)
 	within := w.rt.spec().Listen.AnswerWithin.D()

@@ -138,7 +138,7 @@ func TestWhereAllFailRetriesAreFew(t *testing.T) {
 func TestARequestWaitsForAnEndpointAndIsThenToldThatThereIsNone(t *testing.T) {
 	well := newSite(t, "a")
 	_, _, ask := browse(t, 50*time.Millisecond, end("a", closedPort(t), 100))
-	if got := ask("GET", ""); !strings.HasPrefix(got, "503 no endpoint takes the request") {
+	if got := ask("GET", ""); !strings.HasPrefix(got, "503 no backend is available") {
 		t.Error(got)
 	}
 	_, _, ask = browse(t, time.Second, end("a", closedPort(t), 50), end("b", at(well), 50))
@@ -166,7 +166,7 @@ func TestWhoGetsNoAnswerInTimeIsToldSo(t *testing.T) {
 	if err := p.Apply(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}
-	if got := ask("GET", ""); !strings.HasPrefix(got, "504 the endpoints gave no answer in time") {
+	if got := ask("GET", ""); !strings.HasPrefix(got, "504 no backend responded within") {
 		t.Error(got)
 	}
 	<-left                                              // the endpoint need not go on

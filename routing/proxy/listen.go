@@ -75,7 +75,7 @@ func (rt *route) fail(err error, now time.Time) time.Time {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	if rt.err == nil {
-		rt.p.cfg.Log.Error("route has no listener; trying again", "group", rt.now.Group, "err", err)
+		rt.p.cfg.Log.Error("cannot listen on the route's address; retrying", "group", rt.now.Group, "err", err)
 	}
 	rt.err, rt.again = err, now.Add(relisten.Delay(rt.tries))
 	rt.tries++
@@ -88,7 +88,7 @@ func (rt *route) swap(ctx context.Context, l net.Listener, want string) net.List
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	if rt.err != nil {
-		rt.p.cfg.Log.Info("route has its listener again", "group", rt.now.Group)
+		rt.p.cfg.Log.Info("listening on the route's address again", "group", rt.now.Group)
 	}
 	rt.err, rt.tries, rt.again = nil, 0, time.Time{}
 	if ctx.Err() != nil {
@@ -113,7 +113,7 @@ func (rt *route) accept(ctx context.Context, l net.Listener) {
 			return
 		default: // out of file descriptors, most likely
 			wait = min(max(2*wait, 5*time.Millisecond), time.Second)
-			rt.p.cfg.Log.Warn("connection not accepted", "group", rt.spec().Group, "err", err)
+			rt.p.cfg.Log.Warn("failed to accept a connection", "group", rt.spec().Group, "err", err)
 			select {
 			case <-time.After(wait):
 			case <-ctx.Done():

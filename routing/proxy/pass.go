@@ -17,7 +17,7 @@ const gulp = 16 << 10
 var gulps = sync.Pool{New: func() any { return new([gulp]byte) }}
 
 // errFenced is why an answer is not given: its epoch stands no more.
-var errFenced = errors.New("the endpoint's epoch does not stand any more")
+var errFenced = errors.New("the endpoint's epoch is no longer valid")
 
 // pass says to one what the other says, until that has said all (nil) or breaks off.
 // stands, if it is not nil, is asked before anything is passed on and after that came:

@@ -1,12 +1,16 @@
-// Package proxy is the agent's own router: TCP in, TCP out, one listener a
-// route, connections spread by the route's explicit weights. It goes on with
-// the last routes it was given, from memory and over a restart from disk,
-// whether or not a server can be reached. It never sends one client's bytes to two
-// endpoints. Of a group with many writers an endpoint that does worse than the others
-// gets less than its weight (docs/adr/0200). It looks at no payload, but for the first
-// words of an answer, whether they are an error of HTTP, but for groups with
-// listen.protocol http, whose requests go each its own way (docs/adr/0275), and postgres: there it follows the messages, so that sessions can wait
-// between two transactions and go on elsewhere (docs/adr/0042).
+// Package proxy implements the agent's built-in router. It opens one listener for each
+// route and distributes traffic by the route's weights. Routes are stored on disk, so
+// the router keeps working without the servers, even after a restart.
+//
+// The route's listen.protocol selects the mode. With tcp, each connection is relayed
+// to one endpoint, and only the start of the response is inspected, for an HTTP error
+// status. With http, each request is balanced separately, and read-only requests may
+// be retried, hedged or mirrored. With postgres, the router tracks the wire protocol
+// so that it can pause sessions between transactions and migrate them to a new primary
+// (docs/adr/0042).
+//
+// In a multi-writer group, the router reduces the weight of an endpoint that performs
+// worse than its peers.
 package proxy
 
 import (
@@ -31,28 +35,28 @@ import (
 	"github.com/forestall/forestall/routing"
 )
 
-// Config is what a Proxy needs; zero fields mean the defaults that they name.
+// Config configures a Proxy. Log is required; the other fields are optional.
 type Config struct {
-	Node forestall.NodeID // routes that name nodes, and not this one, get no listener
-	File string           // the last routes; empty: not kept
-	// DialTimeout bounds one connection attempt to one endpoint. Default 1 s: a
-	// lost SYN is sent again after 1 s, and another endpoint is then the better try.
+	Node forestall.NodeID // a route whose listen.nodes excludes this node gets no listener
+	File string           // where routes are stored; empty disables storage
+	// DialTimeout limits one connection attempt to one endpoint. The default is 1 s, the
+	// time after which a lost SYN would be retransmitted.
 	DialTimeout time.Duration
-	// Advise says what there is to know of a route besides its weights. It must be quick.
-	// nil: nothing.
+	// Advise, if set, returns balancing hints for a route, such as scores and locality
+	// shares. It must not block.
 	Advise func(r forestall.Route) routing.Advice
-	// MaxConns bounds the open and held connections of all routes together.
-	// Default 16384; past it a connection is refused, and counted.
+	// MaxConns limits the open and queued connections of all routes together. Further
+	// connections are refused and counted. The default is 16384.
 	MaxConns int
-	// Authority reports whether what was chosen in that epoch of the group may
-	// still answer: no later epoch is known, and its lease, as this agent knows
-	// it, has not ended. It is asked before each part of an answer is passed on,
-	// so it must be quick; and at each change of a route, when links that stand no
-	// more are dropped. A group with many writers: always true. nil: not asked.
+	// Authority, if set, reports whether an epoch of the group is still valid: no later
+	// epoch is known and its lease has not expired. It must return true for multi-writer
+	// groups. The router calls it before it forwards each part of a response, so it must
+	// not block. It is also called on every route change, to close the connections of
+	// invalid epochs.
 	Authority func(group forestall.GroupID, epoch uint64) bool
 	Log       *slog.Logger
-	Metrics   prometheus.Registerer // nil: none
-	// Listen and Dial replace the network, for simulations; nil: TCP.
+	Metrics   prometheus.Registerer // nil disables metrics
+	// Listen and Dial replace the network in simulations. The default is TCP.
 	Listen func(address string) (net.Listener, error)
 	Dial   func(ctx context.Context, address string) (net.Conn, error)
 }
@@ -60,7 +64,8 @@ type Config struct {
 // suspectFor is how long an endpoint that refused is tried after the others.
 const suspectFor = time.Second
 
-// Proxy is a routing.Sink. Its methods may be called concurrently; Run once.
+// Proxy is the router. It implements routing.Sink and is safe for concurrent use. Run
+// must be called only once.
 type Proxy struct {
 	cfg     Config
 	open    atomic.Int64 // connections, held ones too
@@ -79,8 +84,8 @@ type Proxy struct {
 	removed []*route // to be shut by Run
 }
 
-// New reads the last routes from cfg.File; they are applied when Run begins. A
-// damaged file is an error of the log, not a reason not to start.
+// New returns a Proxy with the routes stored in cfg.File, which take effect when Run
+// starts. A corrupt file is logged and ignored.
 func New(cfg Config) (*Proxy, error) {
 	if cfg.DialTimeout <= 0 {
 		cfg.DialTimeout = time.Second
@@ -99,15 +104,15 @@ func New(cfg Config) (*Proxy, error) {
 		cfg: cfg, wake: make(chan chan struct{}), closed: make(chan struct{}), routes: map[forestall.GroupID]*route{},
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_router_refused_connections_total",
-			Help: "How many client connections did the router refuse, by group and reason (limit, hold_full, no_endpoint, protocol, late)?",
+			Help: "Client connections or requests that the router refused, by group and reason (limit, hold_full, no_endpoint, protocol, tls, late).",
 		}, []string{"group", "reason"}),
 		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_router_ended_sessions_total",
-			Help: "How many PostgreSQL sessions did the router end, by group and what kept them from being carried over?",
+			Help: "PostgreSQL sessions that the router closed, by group and by the reason they could not be migrated.",
 		}, []string{"group", "reason"}),
 		carried: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_router_carried_sessions_total",
-			Help: "How many PostgreSQL sessions went on with another server without their client's noticing, by group?",
+			Help: "PostgreSQL sessions that the router migrated to another server, by group.",
 		}, []string{"group"}),
 	}
 	if cfg.Metrics != nil {
@@ -115,7 +120,7 @@ func New(cfg Config) (*Proxy, error) {
 	}
 	saved, err := p.load()
 	if err != nil {
-		cfg.Log.Error("last routes not readable; waiting for a server", "err", err)
+		cfg.Log.Error("cannot read the stored routes; waiting for routes from a server", "err", err)
 	}
 	for _, r := range saved {
 		p.routes[r.Group] = newRoute(p, r)
@@ -123,8 +128,8 @@ func New(cfg Config) (*Proxy, error) {
 	return p, nil
 }
 
-// Run listens, connects and copies until ctx ends; then it closes what is open
-// and returns after the last connection's goroutine.
+// Run serves the routes until ctx is done. It then closes all connections and waits
+// for their goroutines.
 func (p *Proxy) Run(ctx context.Context) error {
 	p.mu.Lock()
 	p.running = true
@@ -198,12 +203,14 @@ func (p *Proxy) shut(end func()) {
 	p.conns.Wait()
 }
 
-// Apply makes r the route of its group and returns when it is in force and on
-// disk. A version that is in force already is no error; an older one is
-// forestall.ErrConflict. A route without a listen address stops listening and
-// leaves its connections alone. An address that cannot be listened on is an
-// error, stays in Status, and is tried again until it works; other routes are
-// not affected. Before Run it only takes note.
+// Apply sets the route of r's group and returns once it is in effect and stored.
+// Applying the current version again succeeds; an older one returns
+// forestall.ErrConflict. A route without a listen address closes the listener but
+// keeps its connections.
+//
+// If the address cannot be bound, Apply returns the error, Status reports it, and the
+// router keeps retrying. Other routes are not affected. Before Run has started, Apply
+// only stores the route.
 func (p *Proxy) Apply(ctx context.Context, r forestall.Route) error {
 	if err := check(r); err != nil {
 		return fmt.Errorf("route of %s: %w", r.Group, err)
@@ -235,7 +242,7 @@ func (p *Proxy) Apply(ctx context.Context, r forestall.Route) error {
 			}
 		}
 		if err := p.store(); err != nil {
-			return fmt.Errorf("route of %s is in force, but not on disk: %w", r.Group, err)
+			return fmt.Errorf("route of %s is in effect but could not be saved: %w", r.Group, err)
 		}
 	}
 	return rt.fault()
@@ -254,8 +261,8 @@ func (p *Proxy) inForce(ctx context.Context) error {
 	return nil
 }
 
-// Remove forgets the route of a group that is no more: its listener and its
-// connections are closed. A group without a route is no error.
+// Remove deletes a group's route and closes its listener and connections. It does
+// nothing if the group has no route.
 func (p *Proxy) Remove(ctx context.Context, g forestall.GroupID) error {
 	p.mu.Lock()
 	rt, known := p.routes[g]
@@ -295,7 +302,7 @@ func check(r forestall.Route) error {
 	return nil
 }
 
-// Status gives every route's counters, by group, and why a route is not offered.
+// Status returns the counters and any listener error of each route, sorted by group.
 func (p *Proxy) Status() []forestall.RouterStatus {
 	p.mu.Lock()
 	routes := slices.Collect(maps.Values(p.routes))
@@ -313,8 +320,8 @@ func (p *Proxy) Status() []forestall.RouterStatus {
 	return out
 }
 
-// Addresses gives where each group is listened on now; a port 0 in the route is
-// shown as the one that was chosen.
+// Addresses returns the bound address of each group's listener. For a route with port
+// 0, it has the port that the kernel chose.
 func (p *Proxy) Addresses() map[forestall.GroupID]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -327,7 +334,7 @@ func (p *Proxy) Addresses() map[forestall.GroupID]string {
 	return out
 }
 
-// Routes gives the newest route of every group, by group.
+// Routes returns the current route of each group, sorted by group.
 func (p *Proxy) Routes() []forestall.Route {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -382,13 +389,13 @@ func (p *Proxy) store() error {
 type collector Proxy
 
 var (
-	openDesc    = prometheus.NewDesc("forestall_router_connections", "How many connections does each endpoint have through this router?", []string{"group", "resource"}, nil)
-	totalDesc   = prometheus.NewDesc("forestall_router_connections_total", "How many connections were made to each endpoint?", []string{"group", "resource"}, nil)
-	failedDesc  = prometheus.NewDesc("forestall_router_failed_connections_total", "How many connections could not be made, or were cut by the endpoint before any byte?", []string{"group", "resource"}, nil)
-	bytesDesc   = prometheus.NewDesc("forestall_router_bytes_total", "How much was carried, both ways, by connections that ended?", []string{"group", "resource"}, nil)
-	lostDesc    = prometheus.NewDesc("forestall_router_lost_weight_ratio", "Which part of its weight does an endpoint not get from this router, because it does worse than the others?", []string{"group", "resource"}, nil)
-	offersDesc  = prometheus.NewDesc("forestall_router_offers", "Does this router offer the group's route (1), or can it not listen on its address (0)?", []string{"group"}, nil)
-	waitingDesc = prometheus.NewDesc("forestall_router_held_connections", "How many connections wait for an endpoint?", []string{"group"}, nil)
+	openDesc    = prometheus.NewDesc("forestall_router_connections", "Open connections from this router to each endpoint.", []string{"group", "resource"}, nil)
+	totalDesc   = prometheus.NewDesc("forestall_router_connections_total", "Connections that this router has opened to each endpoint.", []string{"group", "resource"}, nil)
+	failedDesc  = prometheus.NewDesc("forestall_router_failed_connections_total", "Connections to each endpoint that failed or were closed before the first response byte.", []string{"group", "resource"}, nil)
+	bytesDesc   = prometheus.NewDesc("forestall_router_bytes_total", "Bytes relayed to and from each endpoint. With protocol tcp, they are counted when the connection closes.", []string{"group", "resource"}, nil)
+	lostDesc    = prometheus.NewDesc("forestall_router_lost_weight_ratio", "Fraction of an endpoint's weight that adaptive load balancing has removed on this router.", []string{"group", "resource"}, nil)
+	offersDesc  = prometheus.NewDesc("forestall_router_offers", "1 if this router serves the group's route, 0 if it cannot listen on the address.", []string{"group"}, nil)
+	waitingDesc = prometheus.NewDesc("forestall_router_held_connections", "Client connections that are queued until an endpoint is available.", []string{"group"}, nil)
 )
 
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {

@@ -24,21 +24,21 @@ const helloWithin = time.Minute
 // ended is why a session was ended by us, by the reason in the metric, and what
 // its client is told. docs/adr/0042 says what can be carried over.
 var ended = map[string]string{
-	"credentials": "no password of its user is in listen.pass_file, or the new server refused it",
-	"prepared":    "it has prepared statements that cannot be made again",
-	"temporary":   "it has temporary tables",
-	"listen":      "it listens for notifications",
-	"lock":        "it holds advisory locks",
-	"cursor":      "it has a cursor that outlives its transaction",
-	"setting":     "it may have settings that cannot be made again",
-	"role":        "it acts as another role than the one that logged in",
-	"protocol":    "it used messages that the router does not know, or very long ones",
-	"unknown":     "its server went away before it could be asked what the session holds",
-	"restore":     "the new server did not accept what the session had set or prepared",
-	"drain":       "it was in a transaction when the drain's time was over",
-	"fenced":      "its server does not write any more",
-	"hold_time":   "no server took it over in time",
-	"hold_full":   "too many clients wait for a server",
+	"credentials": "listen.pass_file has no password for this user, or the new server rejected it",
+	"prepared":    "the session has prepared statements that cannot be migrated",
+	"temporary":   "the session has temporary tables, which cannot be migrated",
+	"listen":      "the session uses LISTEN, which cannot be migrated",
+	"lock":        "the session holds advisory locks, which cannot be migrated",
+	"cursor":      "the session has a cursor WITH HOLD, which cannot be migrated",
+	"setting":     "the session may have settings that cannot be migrated",
+	"role":        "the session has changed its role and cannot be migrated",
+	"protocol":    "the session used unsupported or oversized protocol messages and cannot be migrated",
+	"unknown":     "the session's state could not be read from the previous server",
+	"restore":     "the new server rejected the session's settings or prepared statements",
+	"drain":       "a transaction was still open at the drain deadline",
+	"fenced":      "the server is no longer the primary",
+	"hold_time":   "no server became available within listen.hold_for",
+	"hold_full":   "too many clients are waiting for a server (listen.hold_max)",
 	"shutdown":    "the router is stopping",
 }
 
@@ -112,9 +112,9 @@ func (rt *route) converse(ctx context.Context, client net.Conn) {
 	}
 	if l == nil {
 		rt.p.refused.WithLabelValues(string(rt.group), reason).Inc()
-		code, what := cannotConnectNow, fmt.Sprintf("no server of group %s takes connections now", rt.group)
+		code, what := cannotConnectNow, fmt.Sprintf("no server of group %s is accepting connections", rt.group)
 		if reason == "hold_full" {
-			code, what = tooManyConns, "too many clients wait for a server of group "+string(rt.group)
+			code, what = tooManyConns, "too many clients are waiting for a server of group "+string(rt.group)
 		}
 		s.part(ctx, fatal(code, what))
 		return
@@ -168,7 +168,7 @@ func (s *session) end(ctx context.Context) {
 		reset(s.client)
 		return
 	}
-	s.part(ctx, fatal(adminShutdown, "the session cannot go on: "+ended[why]))
+	s.part(ctx, fatal(adminShutdown, "connection closed by the Forestall router: "+ended[why]))
 }
 
 // part says the last words and lets the client read them before it is cut off:

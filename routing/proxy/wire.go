@@ -27,7 +27,7 @@ const maxMessage = 1<<30 - 1
 // maxHello is the largest startup message that PostgreSQL accepts.
 const maxHello = 10_000
 
-var errProtocol = errors.New("not PostgreSQL's protocol")
+var errProtocol = errors.New("PostgreSQL protocol violation")
 
 // message is one that has passed whole. The body of a type that nobody asked
 // for is empty.
@@ -185,7 +185,7 @@ func greet(client net.Conn, pass bool) (hello, error) {
 			return hello{}, fmt.Errorf("first message has code %d: %w", code, errProtocol)
 		}
 	}
-	return hello{}, fmt.Errorf("encryption asked for again and again: %w", errProtocol)
+	return hello{}, fmt.Errorf("too many encryption requests: %w", errProtocol)
 }
 
 // first reads one message without a type byte, no byte more. A TLS handshake
