@@ -235,4 +235,10 @@ func TestUsersAndPasswordsReloadAndSurviveAMove(t *testing.T) {
 		t.Errorf("an invalid rule: %v", err)
 	}
 	check()
+	crash(t, standby)
+	b.Do(t, (*Driver).Restart, standby)
+	check()
+	if _, err := b.Driver.Reload(t.Context(), standby); err == nil {
+		t.Error("the invalid rule is no longer reported after a restart")
+	}
 }

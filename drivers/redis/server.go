@@ -236,6 +236,7 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record,
 	if err := p.kill(ctx); err != nil {
 		return err
 	}
+	previous := lastWorking(ref, p, *r)
 	if !drill {
 		port, err := owned.FreePort(ref, ref.Spec.Redis.Port, r.Port)
 		if err != nil {
@@ -249,9 +250,37 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record,
 		}
 	}
 	a, err := d.layOut(ref, p, *r, drill)
-	if err != nil {
-		return err
+	if err == nil {
+		err = d.launch(ctx, ref, p, a)
 	}
+	// An invalid spec must not keep a crashed server down. Reload goes on reporting it.
+	if err != nil && ctx.Err() == nil && previous != "" && p.configure(a, previous) == nil && d.launch(ctx, ref, p, a) == nil {
+		ref.Report(90, "started with the previous configuration: "+err.Error())
+		return nil
+	}
+	if err != nil && ctx.Err() == nil && ref.Spec.Redis.Port == 0 && !drill {
+		r.change(p, func(r *record) { r.Port = 0 }) //nolint:errcheck // only a better chance for the next try
+	}
+	return err
+}
+
+// lastWorking returns the redis.conf with which the server last ran, or "" if
+// start must not fall back to it. A rolling restart has its own rollback.
+func lastWorking(ref drivers.Ref, p place, r record) string {
+	file, err := os.ReadFile(p.conf())
+	conf, ran := string(file), r.Writer || r.Fenced || r.Source != ""
+	port := fmt.Sprintf("\nport %d\n", cmp.Or(ref.Spec.Redis.Port, r.Port))
+	if _, userErr := owned.AccountOf(ref.Spec.Redis.OSUser, custom); userErr != nil || err != nil {
+		return ""
+	}
+	if !ran || ref.Restarting || !strings.HasSuffix(conf, "\n"+gate) || !strings.Contains(conf, port) {
+		return ""
+	}
+	return conf
+}
+
+// launch runs the server with the redis.conf in p and waits until it responds.
+func (d *Driver) launch(ctx context.Context, ref drivers.Ref, p place, a owned.Account) error {
 	cmd := exec.Command(ref.Spec.Redis.Server, p.conf()) // it outlives ctx and us
 	cmd.Dir = p.Data()
 	cmd.Env = []string{"PATH=/usr/bin:/bin", "LC_ALL=C.UTF-8", "TZ=UTC", p.Marker(), "FORESTALL_RESOURCE=" + string(ref.Resource), "FORESTALL_GROUP=" + string(ref.Group)}
@@ -262,9 +291,6 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record,
 	}
 	c, err := d.answering(ctx, ref, p)
 	if err != nil {
-		if ctx.Err() == nil && ref.Spec.Redis.Port == 0 && !drill {
-			r.change(p, func(r *record) { r.Port = 0 }) //nolint:errcheck // only a better chance for the next try
-		}
 		child.Reap()
 		return err
 	}
