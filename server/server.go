@@ -318,6 +318,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return l.run(ctx) })
 	g.Go(func() error { s.recordHistory(ctx); return nil })
+	g.Go(func() error { return s.observe(ctx) })
 	g.Go(func() error { return s.admitServers(ctx) })
 	g.Go(func() error { return s.watchServers(ctx) })
 	g.Go(func() error { s.tellWhoLeads(ctx, term); return nil })

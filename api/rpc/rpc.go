@@ -174,6 +174,9 @@ type Ask struct {
 	Alone       bool                         // for a move: leave dependent groups where they are
 	Rollout     *forestall.RolloutSpec
 	Undo        bool // for a rollout: roll back to the previous release
+	// AcceptDataLoss and PoweredOff apply to a failover; see forestall.ManualFailover.
+	AcceptDataLoss bool
+	PoweredOff     forestall.NodeID
 }
 
 // Explanation is a decision with its supporting data.

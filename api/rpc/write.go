@@ -243,6 +243,7 @@ func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartO
 	ask := Ask{
 		Group: forestall.GroupID(r.GetGroup()), Kind: forestall.OperationKind(r.GetKind()), Source: forestall.ResourceID(r.GetSource()),
 		Destination: forestall.ResourceID(r.GetDestination()), Environment: forestall.EnvironmentID(r.GetEnvironment()), Alone: r.GetAlone(), Undo: r.GetUndo(),
+		AcceptDataLoss: r.GetAcceptDataLoss(), PoweredOff: forestall.NodeID(r.GetPoweredOff()),
 	}
 	if err := check(
 		given("group", r.GetGroup(), "specify the group"),
@@ -251,6 +252,7 @@ func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartO
 			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Restart, forestall.RollingRestart, forestall.Rollout),
 		weights(&ask, r.GetWeights()),
 		alone(ask),
+		failoverOptions(ask),
 	); err != nil {
 		return nil, err
 	}
@@ -277,6 +279,19 @@ func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartO
 	}
 	out.Decision, err = decision(d)
 	return out, err
+}
+
+// failoverOptions rejects the options of a failover in other operations.
+func failoverOptions(ask Ask) error {
+	const remedy = "omit it: it applies only to a failover"
+	switch {
+	case ask.Kind == forestall.Failover:
+	case ask.AcceptDataLoss:
+		return &forestall.FieldError{Field: "accept_data_loss", Value: "true", Remedy: remedy}
+	case ask.PoweredOff != "":
+		return &forestall.FieldError{Field: "powered_off", Value: string(ask.PoweredOff), Remedy: remedy}
+	}
+	return nil
 }
 
 // alone is a word about moves.

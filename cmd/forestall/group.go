@@ -319,6 +319,8 @@ func synchrony(g *forestallpb.Group) string {
 
 // order is what the verbs that start operations have in common.
 type order struct {
+	acceptDataLoss                bool
+	poweredOff                    string
 	from, to, environment, reason string
 	dry, detach, alone            bool
 	asks                          string // what a person is asked; default: whether to start an operation of that kind
@@ -343,6 +345,10 @@ func (a *app) start(verb, short, example string, disturbs bool) *cobra.Command {
 	}
 	c.Example = strings.TrimRight("  forestall "+noun+verb+" shop "+example, " ")
 	o.flags(c)
+	if verb == "failover" {
+		c.Flags().BoolVar(&o.acceptDataLoss, "accept-data-loss", false, "promote a standby even if it may lack acknowledged writes")
+		c.Flags().StringVar(&o.poweredOff, "powered-off", "", "confirm that the unreachable `NODE` is powered off, if its primary cannot be fenced otherwise")
+	}
 	if slices.Contains([]string{"switchover", "failover", "failback"}, verb) {
 		c.Flags().BoolVar(&o.alone, "alone", false, "do not move the groups that are linked to this one by depends_on")
 	}
@@ -377,6 +383,7 @@ func (a *app) redirect() *cobra.Command {
 // begin starts an operation and stays with it to its end.
 func (a *app) begin(ctx context.Context, o order, disturbs bool, r *forestallpb.StartOperationRequest) error {
 	r.Source, r.Destination, r.Environment, r.Reason, r.ValidateOnly, r.RequestId = o.from, o.to, o.environment, o.reason, o.dry, rand.Text()
+	r.AcceptDataLoss, r.PoweredOff = o.acceptDataLoss, o.poweredOff
 	if r.GetKind() == string(forestall.Deprovision) { // what it acts on is its destination
 		r.Source, r.Destination = "", cmp.Or(o.from, o.to)
 	}

@@ -46,6 +46,10 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 			refuse("bound", "%s of %s: limit of %d signals reached", e.Signal, e.Resource, MaxPerResource)
 			continue
 		}
+		if r.blocked(e, old) {
+			delete(r.evidence, k)
+			continue
+		}
 		if k.signal == signalGone && id == r.owner && e.Value == 0 && old.Value > 0 { // it runs again, by whomever
 			*r = reborn(r.owner, e.At)
 		}
@@ -77,12 +81,18 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 			if o.Commits {
 				r.committedAt = o.At
 			}
+			if was := r.observed.Data; was != nil && o.Data != nil && was.Received.Less(o.Data.Received) {
+				r.advancedAt = o.At
+			}
 			r.observed = o
 			r.told(o.At)
 			if o.Ready {
 				r.readyAt = o.At
 			}
 		}
+	}
+	for _, st := range routers {
+		s.noteClients(id, st, at)
 	}
 	for _, of := range s.routers { // a report has all routes that the node has
 		delete(of, id)

@@ -92,6 +92,7 @@ type key struct {
 }
 
 type resource struct {
+	reach
 	owner        forestall.NodeID
 	evidence     map[key]forestall.Evidence
 	observed     forestall.Observed

@@ -55,6 +55,7 @@ func (s *Store) Tick(state State, now time.Time) {
 			}
 			maps.DeleteFunc(r.evidence, func(_ key, e forestall.Evidence) bool { return now.Sub(e.At) > gone })
 			s.failing(r, now)
+			r.describe(m, spec, members)
 			list := r.list()
 			j := job{group: g.Spec.ID, carries: m.Carries(), in: consolidate.Input{
 				Resource: m.ID, Kind: spec.Kind, Workload: spec.Workload, Horizon: spec.Policy.Horizon.D(), Evidence: list, Learned: learned, Promoted: promoted, Now: now,
@@ -280,6 +281,7 @@ func (s *Store) View(state State, now time.Time) scheduler.View {
 		// One whose host has no CPU left may not commit for its agent each second.
 		seen.Commits = seen.Running == "yes" && now.Sub(r.committedAt) <= muteAfter && !s.node(r.owner).mute(now)
 		seen.ReadOnly = seen.Running == "yes" && r.observed.Data != nil && r.observed.Data.Role == forestall.RoleStandby
+		s.observe(r, &seen, now)
 		if !seen.At.IsZero() {
 			v.Seen[id] = seen
 		}

@@ -189,7 +189,7 @@ func (s State) BudgetOf(b Budget, env forestall.EnvironmentID) (fleet, domain Bu
 	}
 	for _, id := range s.unended.all("") {
 		o, _ := s.Operation(id)
-		if o.State == forestall.AwaitingApproval || Draws(o) != b {
+		if o.State == forestall.AwaitingApproval || Draws(o) != b || s.Stalled(o, s.now) {
 			continue
 		}
 		fleet.Used++

@@ -379,7 +379,12 @@ func invariants(before, after State) error {
 	}
 	// With so few resources each budget is one operation.
 	for _, b := range []Budget{PredictiveBudget, ReactiveBudget} {
-		if fleet, _ := after.BudgetOf(b, "east"); fleet.Used > 1 || fleet.Limit != 1 {
+		// A stalled failover counts again when the clock is set back. None may start then.
+		started := slices.ContainsFunc(after.RunningOperations(), func(o forestall.Operation) bool {
+			was, _ := before.Operation(o.ID)
+			return Draws(o) == b && o.State != forestall.AwaitingApproval && (Draws(was) != b || was.State == forestall.AwaitingApproval)
+		})
+		if fleet, _ := after.BudgetOf(b, "east"); fleet.Used > 1 && (started || b == PredictiveBudget) || fleet.Limit != 1 {
 			return fmt.Errorf("%s budget: %+v", b, fleet)
 		}
 	}

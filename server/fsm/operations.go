@@ -60,11 +60,18 @@ func (t *tx) startOperation(c StartOperation) error {
 	if kept, ok := t.Resource(o.Destination); ok && o.Rollout != nil && kept.Artifact != o.Rollout.Artifact {
 		return no("%s: guard release: %s runs release %q, not %q", what, kept.ID, kept.Artifact, o.Rollout.Artifact)
 	}
+	replaced := t.preempt(&g, o)
 	if err := t.makeRoom(&g, o); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	o = t.begun(o, g)
-	if err := t.claimAll(g, o); err != nil {
+	var err error
+	if o.Manual != nil {
+		err = t.claimManual(g, &o, replaced)
+	} else {
+		err = t.claimAll(g, o)
+	}
+	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	g.Operation = o.ID
@@ -147,7 +154,7 @@ func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 			return no("guard claim: %s %s is claimed by operation %s", part.name, r.ID, r.Claim)
 		case part.need.be == nil || !part.need.be(r):
 			return no("guard %s: %s is %s/%s/%s, and a %s needs %s", part.name, r.ID, r.Role, r.Health, r.Phase, o.Kind, part.need.words)
-		case part.name == "destination" && o.Kind != forestall.PreProvision && o.RequestedBy == ActorPlanner && r.HoldDownUntil.After(t.now):
+		case part.name == "destination" && o.Kind != forestall.PreProvision && o.RequestedBy == ActorPlanner && r.HoldDownUntil.After(t.now) && !t.urgent(o):
 			return no("guard hold-down: %s recently recovered and is not eligible for another %s", r.ID, r.HoldDownUntil.Sub(t.now))
 		}
 		t.claim(r, o.ID)
@@ -378,7 +385,8 @@ func (t *tx) chooseDestination(o *forestall.Operation, id forestall.ResourceID) 
 	case r.Claim == "" && !standby(r):
 		return no("guard destination: %s is %s/%s/%s, not a usable standby", id, r.Role, r.Health, r.Phase)
 	}
-	if old, ok := t.Resource(o.Destination); ok && old.Claim == o.ID && o.Kind != forestall.Deprovision && (old.Phase == forestall.Steady || old.Phase == forestall.Quarantine) && !old.Carries() {
+	fallback := t.Has(Availability) && o.Destination == o.Source // the former primary may be needed again
+	if old, ok := t.Resource(o.Destination); ok && !fallback && old.Claim == o.ID && o.Kind != forestall.Deprovision && (old.Phase == forestall.Steady || old.Phase == forestall.Quarantine) && !old.Carries() {
 		t.claim(old, "")
 	}
 	t.claim(r, o.ID)

@@ -55,7 +55,7 @@ func TestNobodyBeginsToWriteBeforeTheFinalPositionIsReplayed(t *testing.T) {
 	}
 	for name, replayed := range map[string]forestall.Position{
 		"a byte short":               {Timeline: 3, Offset: 999},
-		"final position is unknown":                  {},
+		"final position is unknown":  {},
 		"further, on one before":     {Timeline: 2, Offset: 2000},
 		"further, on a later branch": {Timeline: 4, Offset: 2000},
 	} {

@@ -119,8 +119,7 @@ func (t *tx) noteFollower(c NoteFollower) error {
 // replicated from it. The check is skipped if no data can be lost that way, or if an
 // operator requested the failover.
 func Follows(g forestall.Group, o forestall.Operation, r forestall.Resource) error {
-	if r.StaleSince.IsZero() || r.Tier == forestall.Cold || o.Kind != forestall.Failover || o.Final.Known() || Keeps(g, o) ||
-		o.RequestedBy != ActorPlanner && !o.Escalated {
+	if r.StaleSince.IsZero() || r.Tier == forestall.Cold || o.Kind != forestall.Failover || o.Final.Known() || Keeps(g, o) || mayLoseWrites(o) {
 		return nil
 	}
 	return no("guard follower: %s has not replicated from %s since it became the writer", r.ID, o.Source)
@@ -132,7 +131,7 @@ func Follows(g forestall.Group, o forestall.Operation, r forestall.Resource) err
 // failover may accept data loss.
 func Keeps(g forestall.Group, o forestall.Operation) bool {
 	return g.Sync.Writer != "" && g.Spec.Capabilities().Sync.Standbys > 0 &&
-		o.Kind == forestall.Failover && !o.Final.Known() && (o.RequestedBy == ActorPlanner || o.Escalated)
+		o.Kind == forestall.Failover && !o.Final.Known() && !mayLoseWrites(o)
 }
 
 // checkKept is rule 3 of such a failover: who takes over is the furthest of so

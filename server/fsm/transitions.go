@@ -82,6 +82,7 @@ var rules = []rule{
 	{T10, "fencing confirmed", "standby|serving|writer/*/fencing", "none/=/quarantine", endings, false, []guard{fenced}},
 	{T11, "activation begins", "standby/healthy|degraded/steady", "=/=/activating", activators, true, []guard{ready, fit, rested, committed, wanted, replayed, kept}},
 	{T11, "activation is verified", "standby/healthy|degraded|unknown/activating", "serving|writer/=|healthy/steady", activators, false, []guard{policyRole, committed, sole, wanted}},
+	{T11, "promoted as a last resort", "none|standby/*/steady|provisioning|quarantine", "standby/unknown/activating", fencers, true, []guard{destination, single, committed, alone, lastResort}},
 	{T13, "fencing the failed active instance", "serving|writer/failed/steady|draining", "=/=/fencing", gone, true, nil},
 	{T14, "resynchronized from the active instance", "none/healthy/quarantine", "standby/=/steady", activators, false, []guard{ready, rested, addressed}},
 	{T14, "rejoining as a standby of the current writer", "none/*/quarantine", "=/unknown/provisioning", provisioners, true, []guard{single}},
@@ -138,21 +139,12 @@ var (
 		}
 		return proven(m.group, m.Proof)
 	}}
-	replayed = guard{"final-position", checkReplayed}
-	kept     = guard{"synchrony", checkKept}
-	fit      = guard{"health", func(_ *tx, m *move) error {
-		if m.before.Health != forestall.Healthy && m.operation.Kind != forestall.Failover {
-			return no("guard health: %s is %s; only a failover may activate an unhealthy resource", m.Resource, m.before.Health)
-		}
-		return nil
-	}}
-	rested = guard{"hold-down", func(t *tx, m *move) error {
-		if m.before.HoldDownUntil.After(t.now) && m.operation.RequestedBy == ActorPlanner {
-			return no("guard hold-down: %s recently recovered and is not eligible for another %s", m.Resource, m.before.HoldDownUntil.Sub(t.now))
-		}
-		return nil
-	}}
-	committed = guard{"commit-epoch", func(_ *tx, m *move) error {
+	replayed   = guard{"final-position", checkReplayed}
+	kept       = guard{"synchrony", checkKept}
+	fit        = guard{"health", func(t *tx, m *move) error { return t.healthyEnough(m.operation, m.before) }}
+	rested     = guard{"hold-down", func(t *tx, m *move) error { return t.heldDown(m.operation, m.before, t.now) }}
+	lastResort = guard{"acknowledged-writes", checkLastResort}
+	committed  = guard{"commit-epoch", func(_ *tx, m *move) error {
 		if writers(m.group) == forestall.Single && !(m.operation.NoReturn && m.operation.Epoch == m.group.Epoch) {
 			return no("guard commit-epoch: the operation must commit an epoch with fencing proof before activating a single writer")
 		}
@@ -268,7 +260,7 @@ func (t *tx) leaseOver(m *move) error {
 		return no("guard proof: the expired lease is for epoch %d, but %s is at epoch %d", l.Epoch, m.before.Group, m.group.Epoch)
 	case l.Idle <= forestall.Outlasting(ttl):
 		return no("guard proof: the lease of %s may have been renewed %s ago, and lasts %s", m.Resource, l.Idle, forestall.Outlasting(ttl))
-	case m.before.Fenceable == "":
+	case m.before.Fenceable == "" && !(t.Has(Availability) && m.before.Role == forestall.RoleStandby): // a standby that never obtained the lease
 		return no("guard proof: nothing other than its agent is known to stop %s when its lease expires", m.Resource)
 	}
 	return t.Withholds(m.before, m.Lease.Withheld)
@@ -323,6 +315,9 @@ func checkObserved(t *tx, m *move) error {
 	}
 	if m.before.Health == forestall.Healthy {
 		return no("guard observers: %s is healthy; only its own agent can mark it failed immediately", m.Resource)
+	}
+	if t.Has(Availability) && m.before.Phase == forestall.Fencing && m.before.Health == forestall.Unknown {
+		return nil // it is already out of service, and no node probes it
 	}
 	if storm, ok := t.storms.get(string(m.before.Environment)); ok && m.Proof != ProofPower && m.Proof != ProofGone {
 		return no("guard storm: %s is in storm mode (%s); out-of-band confirmation of the failure is required", m.before.Environment, storm.Reason)

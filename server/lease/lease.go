@@ -91,6 +91,14 @@ func (c *Clock) Known(g forestall.GroupID, epoch uint64) uint64 {
 	return 0
 }
 
+// Granted returns the highest epoch of g for which this leader has granted a lease, or
+// zero if it has granted none.
+func (c *Clock) Granted(g forestall.GroupID) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.held[g].epoch
+}
+
 // Left is for how long epoch stands from now on, for whoever only wants to know:
 // before that is over, nobody can be granted a later one because its lease ended.
 // It is counted as Idle is, and changes nothing.

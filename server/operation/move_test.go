@@ -109,7 +109,7 @@ func TestAFailoverThatEscalatedIsNotCancelledSinceThereIsNothingToGoBackTo(t *te
 		}
 	}
 	w.settled(time.Minute)
-	if !errors.Is(refused, forestall.ErrRefused) || !strings.Contains(refused.Error(), "shop-1 failed and shop-2 serves") {
+	if !errors.Is(refused, forestall.ErrRefused) || !strings.Contains(refused.Error(), "shop-1 has failed and shop-2 is serving") {
 		t.Errorf("cancelled: %v", refused)
 	}
 	if op, src := w.newest(), w.resource("shop-1"); op.State != forestall.Succeeded || src.Carries() || shares(w.group().Route) != "shop-2=100" {

@@ -34,12 +34,19 @@ type View struct {
 	// LeaseIdle is for how long the lease of the group's epoch cannot have been
 	// renewed, by this leader's clock; zero: it may be at any moment.
 	LeaseIdle time.Duration
+	// LeaseEpoch is the highest epoch for which this leader has granted a lease, or zero.
+	// It is set together with LeaseIdle.
+	LeaseEpoch uint64
 	// Verdict is what a rollout's new release comes to beside the old one, so far.
 	Verdict forestall.Verdict
 }
 
 // Sight is what a resource's own agent said last.
 type Sight struct {
+	// Failing is true if probes fail on the resource's own node and pass on none.
+	Failing bool
+	// Isolated is true if the resource works but no other node can reach it.
+	Isolated bool
 	// Config reports whether the group spec is in effect. It is nil if that is unknown.
 	Config *forestall.ConfigState
 
@@ -358,6 +365,8 @@ func (r run) ready(res forestall.Resource) (bool, string) {
 		return false, "its agent has not reported it yet"
 	case r.now.Sub(s.At) > freshFor:
 		return false, fmt.Sprintf("last report %s ago", r.now.Sub(s.At).Round(time.Second))
+	case s.Ready && s.Failing && res.Phase == forestall.Steady && res.Role == forestall.RoleStandby && r.op.Manual == nil:
+		return false, "its probes fail"
 	case !s.Ready && res.Tier != forestall.Cold:
 		return false, cmp.Or(s.Why, "it does not say why")
 	}

@@ -38,6 +38,8 @@ func (r run) preProvision() Step {
 			return r.patiently(verb, bad)
 		case bad != "":
 			return r.abort("provisioning: %s", bad)
+		case !done && r.vanished():
+			return r.abort("provisioning failed: the agent on %s stopped reporting", r.dst.Node)
 		case !done && r.orphaned():
 			return r.abort("provisioning: its source %s failed (%s) before it had all data", r.src.ID, r.src.Reason)
 		case !done:
@@ -111,6 +113,12 @@ func (r run) said(step string) string {
 	return ""
 }
 
+// vanished reports whether the agent that provisions the destination has been gone for
+// longer than a restart of the agent takes.
+func (r run) vanished() bool {
+	return !r.op.NoReturn && !r.v.Connected[r.dst.Node] && min(r.waited(), r.now.Sub(r.v.Seen[r.dst.ID].At)) > proveWithin
+}
+
 // orphaned reports that what is copied from is no more: its process set is gone,
 // or its host is silent, for longer than the last of a copy takes to start. A
 // source that was known to have failed when this was decided may be all there is.
@@ -124,7 +132,7 @@ func (r run) orphaned() bool {
 // prove makes a standby of what was provisioned, when it is seen ready.
 func (r run) prove() Step {
 	if ready, why := r.ready(r.dst); !ready {
-		if r.rejoins() && r.waited() > proveWithin {
+		if r.rejoins() && (r.waited() > proveWithin || r.src.Health == forestall.Broken) {
 			return r.leave("%s follows %s and is not ready: %s", r.dst.ID, r.src.ID, why)
 		}
 		return r.awaitReady(why)

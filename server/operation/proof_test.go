@@ -80,7 +80,7 @@ func TestStandbysAreComparedByWhatTheyHadOnceTheWriterHadStopped(t *testing.T) {
 		r := run{
 			now: noon.Add(time.Second), src: forestall.Resource{PhaseSince: noon}, op: forestall.Operation{Kind: forestall.Failover, RequestedBy: fsm.ActorPlanner},
 			g: forestall.Group{
-				Spec: forestall.GroupSpec{Postgres: &forestall.PostgresSpec{Sync: 1}},
+				Spec: forestall.GroupSpec{Driver: "postgres", Postgres: &forestall.PostgresSpec{Sync: 1}},
 				Sync: forestall.SyncState{Writer: "a", Held: forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"b", "c"}}},
 			},
 			v: View{Seen: map[forestall.ResourceID]Sight{"b": s, "c": s}},
@@ -150,7 +150,7 @@ func TestAWriterThatNobodyMayReplaceIsSoonStartedAgain(t *testing.T) {
 				Steps: []forestall.StepRecord{{Name: "fence-1"}},
 			},
 			g: forestall.Group{
-				Spec: forestall.GroupSpec{Postgres: &forestall.PostgresSpec{Sync: 1}},
+				Spec: forestall.GroupSpec{Driver: "postgres", Postgres: &forestall.PostgresSpec{Sync: 1}},
 				Sync: forestall.SyncState{Writer: "a", Held: forestall.Synchrony{K: c.k, Members: []forestall.ResourceID{"b"}[:c.k]}},
 			},
 		}

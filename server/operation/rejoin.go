@@ -53,6 +53,8 @@ func (r run) rejoining() Step {
 		return r.leave("it does not follow %s: %s", r.src.ID, bad)
 	case !done && (r.src.Health == forestall.Broken || !r.src.Carries()):
 		return r.leave("%s failed, which it was to follow: %s", r.src.ID, r.src.Reason)
+	case !done && r.vanished():
+		return r.leave("the agent on %s stopped reporting", r.dst.Node)
 	case !done:
 		return r.inFlight(t, res)
 	}

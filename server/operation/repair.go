@@ -22,6 +22,8 @@ func (r run) restart() Step {
 	switch {
 	case bad != "":
 		return r.fail("restart of %s: %s", r.src.ID, bad)
+	case !done && r.lost(r.src):
+		return r.fail("restart of %s: the agent on %s stopped reporting", r.src.ID, r.src.Node)
 	case !done:
 		return r.inFlight(t, res)
 	}
@@ -64,11 +66,11 @@ func (r run) anew() Step {
 		return do(r.nextEpoch("", forestall.Position{}), r.another(string(forestall.VerbActivate), "%s; epoch %d is for %s again", res.Message, r.g.NextEpoch(), r.src.ID))
 	case res.Done:
 		return r.fail("%s takes no writes: %s", r.src.ID, res.Message)
-	case fresh && s.Running == "yes" && s.Role == forestall.RoleStandby:
+	case fresh && s.Running == "yes" && s.Role == forestall.RoleStandby && r.waited() <= restartWithin+taskSlack:
 		return r.inFlight(t, res)
 	case fresh && s.Running == "no":
 		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.another(string(forestall.VerbRestart), "its process set is gone; epoch %d is for %s again", r.g.NextEpoch(), r.src.ID))
-	case r.waited() > proveWithin:
+	case r.waited() > proveWithin, r.lost(r.src):
 		return r.fail("%s is not seen gone, so it is not started again", r.src.ID)
 	}
 	return wait("%s is to be seen gone first", r.src.ID)

@@ -25,22 +25,26 @@ func (r run) singleSwitchover() Step {
 	switch {
 	case r.op.NoReturn:
 		return r.forward(verb)
-	case r.src.Health == forestall.Broken && (r.src.Phase != forestall.Fencing || !r.v.Connected[r.src.Node]): // one that is stopped seems so
+	case r.src.Health == forestall.Broken && (r.src.Phase != forestall.Fencing || !r.reachable(r.src)): // a stopped source looks failed
+		if !r.mayEscalate() {
+			return r.abort("%s failed, and a failover could lose writes: %s", r.src.ID, r.src.Reason)
+		}
 		return r.escalate()
 	case r.dst.Health == forestall.Broken:
 		return r.abort("the destination failed: %s", r.dst.Reason)
 	}
 	switch verb {
 	case "check":
-		if ready, why := r.ready(r.dst); !ready {
+		if why := r.blocker(); why != "" {
 			return r.awaitReady(why)
 		}
 		t := r.task(forestall.VerbPrepare, r.src, prepareWithin) // while work goes on
+		t.Source = r.dst.Address
 		res, done, bad := r.outcome(t)
 		switch {
-		case !done && r.v.Connected[r.src.Node]:
+		case !done:
 			return r.inFlight(t, res)
-		case res.Refused:
+		case res.Refused, !r.reachable(r.src) && bad != "":
 			return r.abort("%s is not to be moved now: %s", r.src.ID, bad)
 		}
 		said := fmt.Sprintf("%s is ready; %s: %s", r.dst.ID, r.src.ID, cmp.Or(bad, res.Message, "not prepared"))
@@ -56,7 +60,7 @@ func (r run) singleSwitchover() Step {
 		if (behind != "" || there < of) && r.since() < connectWithin {
 			return wait("%d of %d sessions have logged in at %s", there, of, r.dst.ID)
 		}
-		if ready, why := r.ready(r.dst); !ready {
+		if why := r.blocker(); why != "" {
 			return r.awaitReady(why)
 		}
 		return r.holdBack(fmt.Sprintf("%d of %d sessions have logged in at %s", there, of, r.dst.ID))
@@ -74,6 +78,10 @@ func (r run) singleSwitchover() Step {
 			return r.inFlight(t, res)
 		case r.open(r.src.ID) > 0 && r.since() < settleWithin && r.spec.Listen.HoldsSessions():
 			return wait("%d sessions may still have a request on its way to %s", r.open(r.src.ID), r.src.ID)
+		case r.blocker() != "" && r.waited() < freshFor:
+			return wait("%s cannot be promoted: %s", r.dst.ID, r.blocker())
+		case r.blocker() != "":
+			return r.abort("%s cannot be promoted: %s", r.dst.ID, r.blocker())
 		default:
 			return do(r.order(r.src.ID, fsm.T9, "drained"), r.advance("stop", "%s", cmp.Or(res.Message, "drained")))
 		}
@@ -162,6 +170,9 @@ func (r run) singleFailover() Step {
 	case r.src.Phase != forestall.Fencing && r.src.Health != forestall.Broken:
 		return r.abort("%s is back: %s", r.src.ID, r.src.Reason)
 	case r.src.Phase != forestall.Fencing:
+		if next, _, why := r.successor(); next.ID == "" { // it may still serve some clients
+			return r.awaitCandidate(why)
+		}
 		c := []fsm.Command{r.order(r.src.ID, fsm.T13, "%s", r.op.Reason)}
 		if slices.ContainsFunc(r.g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Weight > 0 }) {
 			c = append(c, r.nobody())
@@ -187,9 +198,12 @@ func (r run) proof(res forestall.Resource, with func(fsm.Transition) Step) Step 
 	case done && bad == "" && got.Empty:
 		away.Proof = fsm.ProofSelfFence
 		return with(away)
+	case r.poweredOff(res):
+		away.Proof, away.Reason = fsm.ProofPower, fmt.Sprintf("%s confirmed that %s is powered off", r.op.RequestedBy, res.Node)
+		return with(away)
 	case missing == "":
 		away.Proof, away.Lease = fsm.ProofLease, over
-		away.Reason = fmt.Sprintf("its lease of epoch %d is over for %s, and %s", over.Epoch, over.Idle.Round(time.Millisecond), res.Fenceable)
+		away.Reason = fmt.Sprintf("its lease of epoch %d is over for %s, and %s", over.Epoch, over.Idle.Round(time.Millisecond), cmp.Or(res.Fenceable, "it never began its promotion"))
 		return with(away)
 	case done && r.v.Connected[res.Node] && r.since() >= r.pause(string(forestall.VerbFence)): // it is there: ask again
 		return do(r.again("not proven: %s", cmp.Or(bad, "its process set was not seen empty")))
@@ -210,13 +224,13 @@ func (r run) leaseOver(res forestall.Resource) (over fsm.LeaseOver, missing stri
 	by := r.withheld(res)
 	goesOn := r.s.Withholds(res, by)
 	switch {
-	case res.Fenceable == "":
-		return over, fmt.Sprintf("the end of its lease is no proof (%s); its agent, or a person who knows that %s is off, must say that it is stopped",
-			cmp.Or(r.v.Seen[res.ID].Unfenceable, "nothing is known to stop it then"), res.Node)
+	case res.Fenceable == "" && !r.neverLeased(res):
+		return over, fmt.Sprintf("lease expiry does not prove that it has stopped (%s); %s",
+			cmp.Or(r.v.Seen[res.ID].Unfenceable, "its agent has not confirmed that it can be fenced"), r.fenceHint(res))
 	case r.v.LeaseIdle <= lasts:
 		return over, fmt.Sprintf("its lease ends in %s at the latest", (lasts - r.v.LeaseIdle).Round(100*time.Millisecond))
 	case goesOn != nil:
-		return over, goesOn.Error()
+		return over, goesOn.Error() + "; if this persists, " + r.fenceHint(res)
 	}
 	return fsm.LeaseOver{Epoch: r.g.Epoch, Idle: r.v.LeaseIdle, Withheld: by}, ""
 }
@@ -247,13 +261,16 @@ func (r run) succeed(away *fsm.Transition, p fsm.Proof, said string) Step {
 	if held := r.g.Sync.Held; away != nil && fsm.Keeps(r.g, r.op) && held.Quorum() > 1 {
 		return do(*away, r.nextEpoch(p, forestall.Position{}), r.another("choose", "%s; each acknowledged commit is on %s: who has most is seen next", said, held))
 	}
-	best, why := r.candidate()
+	best, unchecked, why := r.successor()
 	if best.ID == "" {
 		return r.awaitCandidate(why)
 	}
 	var c []fsm.Command
 	if away != nil {
 		c = append(c, *away)
+	}
+	if unchecked {
+		return do(append(c, r.lastResort(p, said+"; data loss accepted")...)...)
 	}
 	return do(append(c, r.nextEpoch(p, forestall.Position{}), r.numbered(forestall.VerbActivate, best, "%s; epoch %d is for %s", said, r.g.NextEpoch(), best.ID))...)
 }
@@ -266,13 +283,13 @@ func (r run) uncopied() bool { return fsm.Keeps(r.g, r.op) && r.g.Sync.Held.K ==
 // is to start the writer again.
 func (r run) awaitCandidate(why string) Step {
 	patience := proveWithin
-	if r.uncopied() {
+	if r.uncopied() || r.src.Carries() && r.reachable(r.src) {
 		patience = freshFor // a new leader may hear of one yet
 	}
 	if r.waited() > patience && !r.op.NoReturn {
 		return r.abort("nobody can take over: %s", why)
 	}
-	return wait("nobody can take over: %s", why)
+	return wait("no standby can be promoted: %s; %s", why, r.forceHint())
 }
 
 // candidate is the standby with most of the log on disk, of those that may take
@@ -297,6 +314,9 @@ func (r run) candidate() (best forestall.Resource, why string) {
 				continue
 			}
 		}
+		if r.op.Manual != nil && r.op.Manual.Target == m.ID {
+			return m, why
+		}
 		most, its := r.v.Seen[best.ID].Received, r.v.Seen[m.ID].Received
 		if best.ID == "" || most.Less(its) || its == most && m.ID == r.op.Destination {
 			best = m
@@ -316,6 +336,8 @@ func (r run) fit(m forestall.Resource) (bool, string) {
 		return false, "no fresh report of it"
 	case final.Known() && (s.Replayed.Timeline != final.Timeline || s.Replayed.Offset < final.Offset):
 		return false, fmt.Sprintf("it has replayed %s of %s", s.Replayed, final)
+	case r.s.MayActivate(r.op, m, r.now) != nil && r.op.NoReturn:
+		return false, r.s.MayActivate(r.op, m, r.now).Error()
 	case fsm.Follows(r.g, r.op, m) != nil:
 		return false, fmt.Sprintf("it has not followed %s since that began to write", r.op.Source)
 	case s.Ready, m.Tier == forestall.Cold, s.Running == "yes" && s.Replayed.Known():
@@ -338,7 +360,7 @@ func (r run) forward(verb string) Step {
 			compared, short = r.upTo(r.dst.ID, compared)
 		}
 		if why = cmp.Or(why, short); why != "" {
-			if r.waited() < proveWithin {
+			if r.waited() < catchUpWithin && r.dst.Health != forestall.Broken {
 				return wait("%s: %s", r.dst.ID, why)
 			}
 			return do(r.another("choose", "%s: %s", r.dst.ID, why))
@@ -347,11 +369,19 @@ func (r run) forward(verb string) Step {
 		begin := r.order(r.dst.ID, fsm.T11, "activating")
 		begin.Phase, begin.ReadyAt, begin.Position = forestall.Activating, seen.At, seen.Replayed
 		begin.Compared = compared
+		if err := r.try([]fsm.Command{begin}); err != nil && r.waited() >= catchUpWithin {
+			return do(r.another("choose", "%s: %v", r.dst.ID, err))
+		}
 		return do(begin)
 	case string(forestall.VerbFence):
-		return r.proof(r.dst, func(away fsm.Transition) Step {
-			return do(away, r.another("choose", "%s: %s", r.dst.ID, away.Reason))
-		})
+		for _, m := range r.s.ResourcesOf(r.op.Group) {
+			if m.Phase == forestall.Fencing {
+				return r.proof(m, func(away fsm.Transition) Step {
+					return do(away, r.another("choose", "%s: %s", m.ID, away.Reason))
+				})
+			}
+		}
+		return do(r.another("choose", "the primary is already fenced"))
 	case "choose":
 		return r.choose()
 	}
@@ -362,10 +392,18 @@ func (r run) forward(verb string) Step {
 // has it fenced, since it may have begun to write (T18).
 func (r run) promoted() Step {
 	t := r.task(forestall.VerbActivate, r.dst, activateWithin)
-	t.MinPosition = r.op.Final
+	if r.op.Kind == forestall.Failover && r.spec.Capabilities().Synchronous && r.dst.ID != r.src.ID && r.acknowledgedFence() {
+		t.Source = r.src.Address // the standby first fetches the log that it has not received
+	}
+	if !fsm.AcceptsLoss(r.op) {
+		t.MinPosition = r.op.Final
+	}
 	res, done, bad := r.outcome(t)
+	if !done && r.lost(r.dst) && !r.last() {
+		bad = fmt.Sprintf("the agent on %s stopped reporting", r.dst.Node)
+	}
 	switch {
-	case bad != "" && r.v.Connected[r.dst.Node] && r.v.Seen[r.dst.ID].Glass.IsZero() && r.attempts() < triesBeforeAFence && r.now.Sub(Since(r.op)) < activateWithin && (!res.Refused || r.s.Has(fsm.EpochAgain)):
+	case bad != "" && r.reachable(r.dst) && r.v.Seen[r.dst.ID].Glass.IsZero() && r.attempts() < triesBeforeAFence && r.now.Sub(Since(r.op)) < activateWithin && (!res.Refused || r.s.Has(fsm.EpochAgain)):
 		// It may have written before it failed, and then nobody else has that.
 		return r.onceMore(res, bad)
 	case bad != "" && (!r.v.Seen[r.dst.ID].Glass.IsZero() || r.last() && r.attempts() < triesBeforeAFence):
@@ -379,7 +417,7 @@ func (r run) promoted() Step {
 	serving.Role, serving.Phase, serving.Address = forestall.RoleWriter, forestall.Steady, res.Address
 	end := r.end()
 	end.Moved = r.op.Destination != r.op.Source
-	if !end.Moved {
+	if !end.Moved && (r.op.Manual == nil || r.steps("activate") > 1) {
 		end.State, end.Error = forestall.FailedOperation, "no standby could take over: "+string(r.op.Source)+" writes again"
 	}
 	return do(serving, r.route(routing.Only(r.g.Route, r.dst.ID, cmp.Or(res.Address, r.dst.Address)), r.g.Epoch), end)
@@ -401,34 +439,39 @@ func (r run) attempts() int { return r.op.Steps[len(r.op.Steps)-1].Attempts }
 // last: when the destination is stopped nobody is left who could take over.
 func (r run) last() bool {
 	best, _ := r.candidate()
-	return best.ID == "" && !r.v.Connected[r.src.Node]
+	return best.ID == "" && !r.reachable(r.src)
 }
 
 // choose takes the next candidate, or, where no standby is fit, the holder that
 // was stopped: it has all its own data.
 func (r run) choose() Step {
-	n := 0
-	for _, st := range r.op.Steps {
-		if strings.HasPrefix(st.Name, "choose") {
-			n++
-		}
-	}
-	if pause := min(retryAfter<<min(n, 10), retryAtMost); n > 1 && r.since() < pause {
+	// Each member gets one attempt without a delay.
+	n := r.steps("choose") - len(r.s.ResourcesOf(r.op.Group))
+	if pause := min(retryAfter<<min(max(n, 0), 10), retryAtMost); n > 0 && r.since() < pause {
 		return wait("the next attempt comes %s after the last", pause)
 	}
-	if best, _ := r.candidate(); best.ID != "" {
+	best, unchecked, why := r.successor()
+	back := r.src.Phase == forestall.Quarantine && r.reachable(r.src)
+	named := func(id forestall.ResourceID) bool {
+		return r.op.Manual != nil && r.op.Manual.Target == id && !r.tried()
+	}
+	// A standby that was chosen twice and is still a standby was refused both times.
+	refused := best.ID == r.dst.ID && r.steps("activate") > 1
+	if best.ID != "" && !(back && (named(r.src.ID) || refused || unchecked && !named(best.ID))) {
 		return r.succeed(nil, fsm.ProofGone, "the next candidate is "+string(best.ID))
 	}
 	if _, short := r.compared(); short != "" && r.waited() < freshFor {
 		return wait("%s", short) // they are being looked at
 	}
-	if r.src.Phase == forestall.Quarantine && r.v.Connected[r.src.Node] {
+	if back {
 		again := r.order(r.src.ID, fsm.T14, "its own data is all there was")
 		again.Role, again.Health, again.Phase, again.Position, again.Epoch = forestall.RoleStandby, forestall.Unknown, forestall.Activating, r.op.Final, r.g.NextEpoch()
 		next := r.numbered(forestall.VerbActivate, r.src, "no other has all data: epoch %d is for %s again", r.g.NextEpoch(), r.src.ID)
 		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), again, next)
 	}
-	_, why := r.candidate()
+	if r.s.Has(fsm.Availability) && fsm.Promoted(r.src, r.dst) && r.reachable(r.dst) {
+		return do(r.lastResort(fsm.ProofGone, "no other resource is available")...)
+	}
 	return r.awaitCandidate(why)
 }
 
@@ -436,7 +479,7 @@ func (r run) choose() Step {
 // the writer again. Each attempt has an epoch of its own, since the one before
 // may be burned.
 func (r run) regrant(undone fsm.EndOperation) Step {
-	if best, _ := r.candidate(); best.ID != "" && r.src.Health == forestall.Broken && !r.v.Connected[r.src.Node] {
+	if best, _ := r.candidate(); best.ID != "" && r.src.Health == forestall.Broken && !r.reachable(r.src) && r.mayEscalate() {
 		return r.escalate() // its own agent cannot be asked, and a standby is there
 	}
 	again := func(format string, args ...any) Step {
@@ -444,7 +487,7 @@ func (r run) regrant(undone fsm.EndOperation) Step {
 	}
 	switch {
 	case !r.v.Connected[r.src.Node]:
-		return wait("%s is to write again, and the agent on %s is not connected", r.src.ID, r.src.Node)
+		return wait("cannot restart %s as the primary: the agent on %s is not connected; %s", r.src.ID, r.src.Node, r.forceHint())
 	case r.op.Step == "undo":
 		return again("epoch %d is for %s again", r.g.NextEpoch(), r.src.ID)
 	}
@@ -452,7 +495,7 @@ func (r run) regrant(undone fsm.EndOperation) Step {
 	res, done, bad := r.outcome(t)
 	switch {
 	case bad != "":
-		if best, _ := r.candidate(); best.ID != "" && r.src.Health == forestall.Broken {
+		if best, _ := r.candidate(); best.ID != "" && r.src.Health == forestall.Broken && r.mayEscalate() {
 			return r.escalate()
 		}
 		if pause := r.pause("undo"); r.since() < pause {

@@ -35,7 +35,7 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 		return m.Role == forestall.RoleWriter && m.Phase == forestall.Steady && m.Health != forestall.Broken
 	})
 	if !can.Synchronous || i < 0 {
-		return Step{}
+		return Step{Tasks: startHeirs(s, g, v, now)}
 	}
 	writer, seen := all[i], v.Seen[all[i].ID]
 	if now.Sub(seen.At) > freshFor || seen.Running != "yes" || seen.Role == forestall.RoleStandby { // which waits for nobody, and says nothing of what it was told as a writer
@@ -50,6 +50,9 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 			return Step{}
 		}
 		can.Sync = forestall.SyncPolicy{}
+	}
+	if seen.Isolated { // its standbys must stay eligible for the failover
+		can.Sync.Degrades = false
 	}
 	order := fsm.OrderSync{Group: id, Epoch: g.Epoch}
 	var change bool
@@ -149,7 +152,7 @@ func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.
 		case m.ID == writer.ID:
 		case follows(m):
 			there = append(there, m.ID)
-		default:
+		case m.Role == forestall.RoleStandby, slices.Contains(agreed.Ordered.Members, m.ID): // attempts to add others do not restart the delay
 			left = append(left, slices.MaxFunc([]time.Time{m.PhaseSince, m.HealthSince}, time.Time.Compare))
 		}
 	}

@@ -78,7 +78,7 @@ func (p *server) acknowledge() {
 // commits plays one story, and gives what must never be and was, and in how many
 // rounds anything was held.
 func commits(rt *rapid.T, m mutant) (wrong string, held int) {
-	w := furnishedAs(rt, forestall.Single, true)
+	w := database(rt)
 	w.place("shop-3", "w2", "west", "shop-1")
 	w.place("shop-4", "w2", "west", "shop-1")
 	standbys := []forestall.ResourceID{"shop-2", "shop-3", "shop-4"}
@@ -195,7 +195,7 @@ func TestAWriterWaitsForFewerOnlyAsItsPolicySays(t *testing.T) {
 }
 
 func TestAWriterThatIsHandedBackWaitsForNobodyBeforeAStandbyGoes(t *testing.T) {
-	w := furnishedAs(t, forestall.Single, true)
+	w := database(t)
 	spec := w.group().Spec
 	spec.Driver, spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1}
 	w.setSpec(spec)
@@ -233,7 +233,7 @@ func TestAWriterThatIsHandedBackWaitsForNobodyBeforeAStandbyGoes(t *testing.T) {
 func TestAFailoverThatCannotCompareWaitsForWhoeverReturns(t *testing.T) {
 	for name, back := range map[string]forestall.NodeID{"the writer before": "e1", "the other standby": "w2"} {
 		t.Run(name, func(t *testing.T) {
-			w := furnishedAs(t, forestall.Single, true)
+			w := database(t)
 			w.place("shop-3", "w2", "west", "shop-1")
 			spec := w.group().Spec
 			spec.Driver, spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1}

@@ -24,7 +24,7 @@ func (r run) undo() Step {
 		return r.takeBack(undone)
 	case slices.Contains([]forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Failover}, r.op.Kind):
 		return r.goBack(undone)
-	case r.rejoins():
+	case r.rejoins(), r.op.Kind == forestall.PreProvision && r.steps("provision") == 0: // it existed before
 		return r.left(undone)
 	case r.adopts() && r.dst.Claim == r.op.ID && r.dst.Phase != forestall.Quarantine:
 		return r.retire(undone.Error, undone) // its driver gives it back as it runs

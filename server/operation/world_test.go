@@ -606,6 +606,17 @@ func furnishedAs(t rapid.TB, policy forestall.WriterPolicy, standby bool) *world
 	return w
 }
 
+// database returns a world with a PostgreSQL primary shop-1 on e1 and a standby shop-2 on w1.
+func database(t rapid.TB) *world {
+	w := newWorld(t, forestall.Single)
+	spec := w.group().Spec
+	spec.Driver, spec.Postgres = "postgres", &forestall.PostgresSpec{}
+	w.setSpec(spec)
+	w.place("shop-1", "e1", "east", "")
+	w.place("shop-2", "w1", "west", "shop-1")
+	return w
+}
+
 func (w *world) place(id forestall.ResourceID, n forestall.NodeID, env forestall.EnvironmentID, source forestall.ResourceID) {
 	w.t.Helper()
 	err := w.start(forestall.PreProvision, "setup", func(op *forestall.Operation) {

@@ -59,7 +59,8 @@ type Loop struct {
 	latest   map[forestall.GroupID]forestall.Decision // newest, recorded or not
 	recorded map[forestall.GroupID]forestall.Decision
 	refused  map[forestall.GroupID]refusal
-	trials   map[forestall.OperationID]*trial // of rollouts that run
+	trials   map[forestall.OperationID]*trial        // of rollouts that run
+	probed   map[forestall.ResourceID]scheduler.Seen // of this pass
 	opSeq    int
 	labelled time.Time
 	advised  map[forestall.DecisionID]bool   // recommendations without an outcome; nil: not looked for yet
@@ -99,6 +100,7 @@ func (l *Loop) Step(ctx context.Context, now time.Time) {
 	l.cfg.Agents.Assign(l.cfg.State())
 	l.cfg.Seen.Tick(l.cfg.State(), now)
 	view := l.assess(ctx, now)
+	l.probed = view.Seen
 	if led >= evidence.TTL/2 {
 		l.plan(ctx, view, now)
 	}

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -90,6 +91,7 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 		// whose end nobody may rely on.
 		if r.Phase == forestall.Fencing && s.MayRenew(r.ID, g.Epoch) != nil {
 			v.LeaseIdle = l.cfg.Leases.Idle(group, g.Epoch, l.clock)
+			v.LeaseEpoch = l.cfg.Leases.Granted(group) // after Idle, which stops further grants
 		}
 	}
 	for n := range s.Nodes() {
@@ -108,7 +110,10 @@ func (l *Loop) sights(s fsm.State, group forestall.GroupID, tasks ...forestall.T
 	}
 	for _, r := range s.ResourcesOf(group) {
 		if o, ok := l.cfg.Seen.Observed(r.ID); ok {
-			v.Seen[r.ID] = sight(o)
+			seen, probed := sight(o), l.probed[r.ID]
+			seen.Failing = slices.Contains(probed.FailingFrom, r.Node) && len(probed.PassingFrom) == 0
+			seen.Isolated = probed.Isolated
+			v.Seen[r.ID] = seen
 		}
 	}
 	return v

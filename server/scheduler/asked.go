@@ -23,6 +23,9 @@ type Asked struct {
 	Alone       bool                    `json:"alone,omitempty"`       // the rest of its unit stays
 	Artifact    string                  `json:"artifact,omitempty"`    // release that a rollout brings
 	Baseline    bool                    `json:"baseline,omitempty"`    // and a new copy of the old one beside it
+	// AcceptDataLoss and PoweredOff apply to a failover; see forestall.ManualFailover.
+	AcceptDataLoss bool             `json:"accept_data_loss,omitempty"`
+	PoweredOff     forestall.NodeID `json:"powered_off,omitempty"`
 }
 
 // StartAsked is Start for what a: the operation is that person's, and its reason
@@ -32,6 +35,12 @@ func StartAsked(d forestall.Decision, a Asked, id forestall.OperationID, s fsm.S
 	op.RequestedBy, op.Reason, op.Alone = a.By, a.Reason, a.Alone && s.Units()[d.Group] != nil
 	if op.BaselineNode = d.BaselineNode; d.BaselineNode != "" {
 		op.Baseline = d.Destination + "-base" // unused, as the destination's is
+	}
+	if op.Kind == forestall.Failover && s.Has(fsm.Availability) {
+		op.Manual = &forestall.ManualFailover{AcceptDataLoss: a.AcceptDataLoss, Target: a.Destination, PoweredOff: a.PoweredOff}
+	}
+	if a.AcceptDataLoss {
+		op.Reason += "; data loss accepted"
 	}
 	if o := overridden(d.Guards); o != "" {
 		op.Reason += "; " + o
@@ -82,7 +91,7 @@ func overridden(all []forestall.Guard) string {
 // The others say that it cannot be done.
 func overridable(name string) bool {
 	switch name {
-	case "cool-down", "hold", "storm", "destination-ready", "destination-hold-down", "destination-minimum", "failure-domain", "spend", "all-well", "still-failing", "acknowledged-writes":
+	case "cool-down", "hold", "storm", "destination-ready", "destination-hold-down", "destination-minimum", "failure-domain", "spend", "all-well", "still-failing":
 		return true
 	}
 	return false
@@ -95,7 +104,7 @@ func (k *situation) askedGuards(p proposal) []check {
 	case forestall.Switchover, forestall.Failback:
 		return []check{operation, writers, carrierThere, standbyThere, waited, coolDown, hold, storm, ready, room, rested, minimum}
 	case forestall.Failover:
-		return []check{operation, writers, kept, carrierThere, standbyThere, stillFailing, hold, storm, ready, room, rested}
+		return []check{operation, carrierThere, promotable, room, fenceable, lossless, hold, storm, ready}
 	case forestall.Restart:
 		return []check{operation, carrierThere, stillFailing, hold}
 	case forestall.RollingRestart:
@@ -148,8 +157,8 @@ func (k *situation) asked() proposal {
 		p.source = find(a.Source, k.astray())
 		p.dest = find(a.Destination, k.best(forestall.Failback, p.source, k.in.Spec.Home))
 	case forestall.Failover:
-		p.source = find(a.Source, k.worst(true))
-		p.dest = find(a.Destination, k.best(forestall.Failover, p.source))
+		p.source = find(a.Source, k.source)
+		p.dest = find(a.Destination, k.failoverTarget(p))
 	case forestall.Restart:
 		p.source = find(a.Source, k.worst(true))
 	case forestall.RollingRestart:
@@ -261,6 +270,8 @@ func carrierThere(k *situation, p proposal) forestall.Guard {
 		limit, lifts = "a carrier that failed", "a switchover moves what still works"
 	}
 	switch {
+	case m != nil && k.manual(p):
+		return guard("source", m.Carries() || k.interrupted() != nil, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), "an active instance", "omit --from")
 	case m == nil && len(k.carry) == 0:
 		return guard("source", p.kind == forestall.Failover, "nothing carries the work", limit, "a failover to a standby")
 	case m == nil && k.in.Asked.Source != "":
@@ -318,6 +329,9 @@ func standbyThere(k *situation, p proposal) forestall.Guard {
 		return guard("destination", false, fmt.Sprintf("%s is claimed by %s", m.Resource.ID, m.Claim), limit, "the end of "+string(m.Claim))
 	}
 	ok := m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Health != forestall.Broken
+	if planned := p.kind == forestall.Switchover || p.kind == forestall.Failback; ok && planned && (m.Health == forestall.Unknown || k.in.Status.Legacy && m.Health != forestall.Healthy) {
+		ok, lifts = false, "wait until the standby is healthy"
+	}
 	return guard("destination", ok, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, lifts)
 }
 

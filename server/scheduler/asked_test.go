@@ -88,10 +88,12 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 		{move, home, func(*Snapshot) {}, "destination", ""}, // none at home
 
 		{flee, flee, func(*Snapshot) {}, "", ""},
-		{move, flee, func(*Snapshot) {}, "source", ""}, // it works
+		{move, flee, func(*Snapshot) {}, "", ""}, // the source is healthy
+		{move, flee, func(in *Snapshot) { in.Status.Legacy = true }, "source", ""},
 		{flee, move, func(*Snapshot) {}, "source", ""}, // it does not
 		{flee, flee, func(in *Snapshot) { in.Members = in.Members[1:] }, "", ""},
-		{flee, flee, func(in *Snapshot) { source(in).Seen = nil }, "", "still-failing (nothing fresh is known)"},
+		{flee, flee, func(in *Snapshot) { source(in).Seen = nil }, "", ""},
+		{again, again, func(in *Snapshot) { source(in).Seen = nil }, "", "still-failing (nothing fresh is known)"},
 		{again, again, func(*Snapshot) {}, "", ""},
 		{move, again, func(*Snapshot) {}, "source", ""},
 		{again, again, func(in *Snapshot) { in.Members = in.Members[1:] }, "source", ""},
@@ -118,7 +120,7 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 		{move, forestall.Redirect, func(*Snapshot) {}, "", ""},
 		{move, forestall.Redirect, running, "operation", ""},
 		{move, forestall.Rollout, process, "", ""},
-		{move, forestall.Rollout, func(*Snapshot) {}, "writer-policy", ""}, // another driver
+		{move, forestall.Rollout, func(in *Snapshot) { in.Spec.Driver = "redis" }, "writer-policy", ""},
 		{move, forestall.Rollout, func(in *Snapshot) { process(in); in.Spec.WriterPolicy = forestall.Single }, "writer-policy", ""},
 		{move, forestall.Rollout, func(in *Snapshot) { process(in); in.Asked.Source = "shop-9" }, "source", ""},
 		{move, forestall.Rollout, func(in *Snapshot) { process(in); in.Status.Artifact = "" }, "release", ""},

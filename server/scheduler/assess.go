@@ -39,7 +39,7 @@ func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
 	released := map[forestall.GroupID]bool{}
 	restarting := map[forestall.ResourceID]bool{} // planned downtime is not a failure
 	for r := range s.Resources() {
-		if at, ok := v.Seen[r.ID]; ok && r.Carries() && r.Phase == forestall.Steady && r.Health != forestall.Broken && recent(at.At, now) && now.Sub(at.At) <= evidenceTTL/2 && at.Running == "yes" {
+		if at, ok := v.Seen[r.ID]; ok && r.Carries() && r.Phase == forestall.Steady && r.Health != forestall.Broken && recent(at.At, now) && now.Sub(at.At) <= evidenceTTL/2 && at.Running == "yes" && !at.Unreachable {
 			writing[r.Group] = true
 		}
 	}
@@ -58,7 +58,11 @@ func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
 			continue
 		}
 		one := patientOf(r, p, v, holds, now)
-		one.adrift = !writing[r.Group]
+		one.adrift, one.legacy = !writing[r.Group], !s.Has(fsm.Availability)
+		if one.adrift && r.Role == forestall.RoleStandby {
+			claim, _ := s.Operation(r.Claim)
+			one.heir = s.Heir(r) && (r.Claim == "" || moves(claim.Kind)) || moves(claim.Kind) && r.Phase == forestall.Steady
+		}
 		all = append(all, one)
 	}
 	out := latch(all, storms, now)
@@ -81,6 +85,8 @@ func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
 // patient is a resource with all that its health depends on.
 type patient struct {
 	forestall.Resource
+	heir   bool // a standby that is needed because its primary is down
+	legacy bool // see Status.Legacy
 	policy forestall.Policy
 	score  *Score
 	seen   *Seen
@@ -142,7 +148,7 @@ func (p *patient) stuck() bool {
 	if !p.PhaseSince.IsZero() && p.seen != nil && p.seen.FailingSince.Before(p.PhaseSince) && p.now.Sub(p.PhaseSince) < p.policy.OnFailure.Grace.D() {
 		return false
 	}
-	return p.visible() && len(p.seen.FailingFrom) > 0 && len(p.seen.PassingFrom) == 0
+	return p.visible() && len(p.seen.FailingFrom) > 0 && (len(p.seen.PassingFrom) == 0 || p.seen.Isolated)
 }
 
 // down: enough vantage points have seen no progress for the grace. A writer that
@@ -150,7 +156,8 @@ func (p *patient) stuck() bool {
 // connections, is overloaded: another one would be so too, and have lost them all.
 func (p *patient) down() bool {
 	f := p.policy.OnFailure
-	return p.stuck() && !p.seen.Commits && len(p.seen.FailingFrom) >= f.Observers && !p.seen.FailingSince.IsZero() && p.now.Sub(p.seen.FailingSince) >= f.Grace.D()
+	return p.stuck() && (!p.seen.Commits || p.seen.Isolated) && len(p.seen.FailingFrom)+len(p.seen.Confirmed) >= f.Observers &&
+		!p.seen.FailingSince.IsZero() && p.now.Sub(p.seen.FailingSince) >= f.Grace.D()
 }
 
 // still says what speaks against a failure.
@@ -203,8 +210,13 @@ func (p *patient) assess(storm bool) (fsm.Transition, bool) {
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
 		return to(fsm.T7, forestall.Broken, "it was started by other means than ours, and takes no writes")
 	case p.down() && !storm && !p.upheld && (p.Health == forestall.Unwell || p.Health == forestall.Unknown):
-		t.Observers = slices.Compact(slices.Sorted(slices.Values(p.seen.FailingFrom)))
+		t.Observers = append(slices.Compact(slices.Sorted(slices.Values(p.seen.FailingFrom))), p.seen.Confirmed...)
 		return to(fsm.T7, forestall.Broken, "no progress for %s, seen from %s", p.now.Sub(p.seen.FailingSince).Round(100*time.Millisecond), names(t.Observers))
+	case p.Carries() && p.Phase == forestall.Fencing && p.Health == forestall.Unknown && p.silent() && !p.upheld && !p.legacy:
+		// No node probes a primary that is being stopped.
+		return to(fsm.T7, forestall.Broken, "its node stopped reporting while it was being stopped")
+	case p.Health == forestall.Broken && p.canSucceed() && p.seen.At.After(p.HealthSince):
+		return to(fsm.T17, forestall.Unwell, "running again, and needed because the primary is down")
 	case p.silent() && p.Health != forestall.Unknown && p.Health != forestall.Broken:
 		return to(fsm.T6, forestall.Unknown, "no evidence for %s", evidenceTTL)
 	case p.Health == forestall.Healthy && !p.upheld && p.stuck():
@@ -235,6 +247,11 @@ func (p *patient) works() bool {
 	return p.Carries() && p.scored() && p.running() && !p.readOnly() && len(p.seen.FailingFrom) == 0 && len(p.seen.PassingFrom) > 0
 }
 
+// canSucceed reports whether the resource is a running standby that a failover needs.
+func (p *patient) canSucceed() bool {
+	return p.heir && p.running() && p.seen.ReadOnly && !p.seen.Silent && !p.down()
+}
+
 func (p *patient) running() bool { return p.visible() && p.seen.Running == "yes" }
 
 func because(why string) string {
@@ -262,6 +279,9 @@ func (p *patient) lostReadiness() (fsm.Transition, bool) {
 // readyAgain is T2 of a standby that had lost its readiness.
 func (p *patient) readyAgain() (fsm.Transition, bool) {
 	back := p.Role == forestall.RoleStandby && p.Claim == "" && p.visible() && p.seen.Ready && recent(p.seen.ReadyAt, p.now) && !p.gone() && !p.stuck()
+	if !back && p.canSucceed() {
+		return fsm.Transition{Resource: p.ID, Trigger: fsm.T2, ReadyAt: p.seen.At, Reason: "synchronous standby of a primary that is down"}, true
+	}
 	if !back {
 		return fsm.Transition{}, false
 	}

@@ -92,7 +92,7 @@ func (k *situation) settle(class string, p proposal) forestall.Decision {
 	if p.place != nil && p.place.why != "" {
 		p.why += "; " + p.place.why
 	}
-	p.why += k.retinue(p)
+	p.why += k.retinue(p) + k.blockedCommits(p)
 	d := forestall.Decision{Operation: p.kind, Autonomy: k.autonomy(p), Predictive: p.predictive, ForGroup: p.sake, Class: class, Reason: p.why}
 	if p.source != nil {
 		d.Source = p.source.Resource.ID

@@ -255,7 +255,7 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 		{flee, "writer-policy", single},
 		{flee, "destination-ready", func(in *Snapshot) { dest(in).Seen.Ready = false }},
 		{flee, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Alive = false }},
-		{flee, "destination-hold-down", func(in *Snapshot) { dest(in).HoldDownUntil = noon.Add(time.Second) }},
+		{flee, "destination-hold-down", func(in *Snapshot) { dest(in).HoldDownUntil, in.Status.Legacy = noon.Add(time.Second), true }},
 		{flee, "autonomy", observe},
 
 		{again, "retry", refused(again)},
@@ -814,7 +814,7 @@ func TestRetriesWaitLongerEachTime(t *testing.T) {
 		failures int
 		ago      time.Duration
 		ok       bool
-	}{{0, 0, true}, {1, 4 * time.Second, false}, {1, 5 * time.Second, true}, {3, 19 * time.Second, false}, {3, 20 * time.Second, true}, {60, 59 * time.Minute, false}, {60, time.Hour, true}} {
+	}{{0, 0, true}, {1, 4 * time.Second, false}, {1, 5 * time.Second, true}, {3, 19 * time.Second, false}, {3, 20 * time.Second, true}, {60, 59 * time.Second, false}, {60, time.Minute, true}} {
 		in := situations[forestall.Failover]()
 		in.Attempts = []Attempt{{Kind: forestall.Failover, Failures: c.failures, EndedAt: noon.Add(-c.ago)}}
 		if d := Decide(in); (d.Operation != "") != c.ok {

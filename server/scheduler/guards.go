@@ -76,7 +76,10 @@ func (k *situation) guardsOf(p proposal) []check {
 	case forestall.Failback:
 		all = slices.Concat([]check{operation}, joint, []check{coolDown, retry, hold, window, storm, budgetDomain, budgetFleet, writers, ready, room, rested, quiet, minimum, waited, drilled})
 	case forestall.Failover:
-		all = slices.Concat([]check{operation, stillFailing, retry, hold, budgetReactive, writers, kept}, survivor())
+		all = []check{operation, stillFailing, retry, backOff, hold, budgetReactive, writers, kept, ready, room}
+		if k.in.Status.Legacy {
+			all = append(all, rested)
+		}
 	case forestall.Restart:
 		all = []check{operation, stillFailing, retry, hold} // moves nothing: draws on no budget (ADR 0009)
 	case forestall.PreProvision:
@@ -190,6 +193,9 @@ func operation(k *situation, p proposal) forestall.Guard {
 		return guard("operation", true, string(op.Kind)+" "+string(op.ID)+" gives way", "one at a time", "")
 	}
 	lifts := "the end of " + string(op.ID)
+	if k.in.Asked != nil && !op.NoReturn {
+		lifts += ", or run forestall operation cancel " + string(op.ID)
+	}
 	if op.State == forestall.AwaitingApproval {
 		lifts = "forestall operation approve " + string(op.ID) + ", or cancel"
 	}
@@ -237,6 +243,8 @@ func retry(k *situation, p proposal) forestall.Guard {
 		wait = max(wait, k.pol.HoldDown.D())
 	case forestall.Drill: // nothing is at stake meanwhile but the rehearsal
 		wait = k.pol.CoolDown.D()
+	case forestall.Failover, forestall.Restart: // the group is down meanwhile
+		full = retryWithin
 	default:
 	}
 	wait = min(wait<<min(a.Failures-1, 10), max(full, wait))
@@ -408,6 +416,8 @@ func stillFailing(k *situation, p proposal) forestall.Guard {
 	case m == nil:
 		return guard("still-failing", true, "nothing carries the work", "", "")
 	case !k.seen(m):
+	case m.Seen.Isolated:
+		value, ok = "unreachable from "+names(slices.Concat(m.Seen.FailingFrom, m.Seen.Confirmed)), true
 	case len(m.Seen.PassingFrom) > 0 && m.Seen.Running != "no":
 		value = "probes pass from " + names(m.Seen.PassingFrom)
 	case m.Seen.Running == "no":
@@ -432,7 +442,9 @@ func ready(k *situation, p proposal) forestall.Guard {
 		value = fmt.Sprintf("nothing fresh is known of %s", m.Resource.ID)
 	case m.Seen.Running == "no":
 		value = fmt.Sprintf("%s is not running", m.Resource.ID)
-	case len(m.Seen.FailingFrom) > 0 && len(m.Seen.PassingFrom) == 0:
+	case k.unprobed(p):
+		value = fmt.Sprintf("%s has not passed a probe yet", m.Resource.ID)
+	case len(failingProbes(p)) > 0:
 		value = fmt.Sprintf("probes of %s fail from %s", m.Resource.ID, names(m.Seen.FailingFrom))
 	case k.behind(m, p):
 		value = fmt.Sprintf("%s has not followed %s since that began to write", m.Resource.ID, p.source.Resource.ID)
@@ -479,7 +491,7 @@ func room(k *situation, p proposal) forestall.Guard {
 	}
 	n := k.site(p.dest)
 	value := fmt.Sprintf("%s has %d of %d slots used, is %s and %s", p.dest.Node, n.Used, n.Slots, not(n.Alive, "alive"), not(n.Connected, "connected"))
-	return guard("destination-capacity", n.Alive && n.Connected && n.Used <= n.Slots, value, "alive, connected, not overcommitted", "the node's return, or a slot on it")
+	return guard("destination-capacity", n.Alive && n.Connected && (n.Used <= n.Slots || k.manual(p)), value, "alive, connected, not overcommitted", "the node's return, or a slot on it")
 }
 
 // healthier by the margin, by a fresh score of its own: unknown is not healthy.

@@ -94,6 +94,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 		case only != "" && n.ID != only:
 		case !n.Alive || !n.Connected || n.Used >= n.Slots:
 		case k.source != nil && k.source.Node == n.ID && k.in.Spec.WriterPolicy != forestall.Multi: // it would fail with its writer
+		case k.occupied(n.ID):
 		case k.heldAt(e.Environment.ID, n.ID) != nil:
 			held = append(held, n)
 		default:
@@ -247,6 +248,12 @@ func (k *situation) best(kind forestall.OperationKind, source *Member, env ...fo
 			if !ask(k, proposal{kind: kind, source: source, dest: m}).OK {
 				n++
 			}
+		}
+		if p := (proposal{kind: kind, source: source, dest: m}); kind == forestall.Failover && !(ready(k, p).OK && room(k, p).OK) {
+			n += len(checks) // the other checks are only preferences
+		}
+		if kind == forestall.Failover && k.in.Status.Held.K > 0 && !slices.Contains(k.in.Status.Held.Members, m.Resource.ID) {
+			n += len(checks)
 		}
 		return n
 	}

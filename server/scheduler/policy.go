@@ -29,6 +29,7 @@ func policy() []rule {
 		{"failed-restart", false, (*situation).restartable, (*situation).restart},
 		{"failed-irreplaceable", true, (*situation).irreplaceable, (*situation).revive},
 		{"failed-move", false, func(k *situation) bool { return k.failed() && len(k.standby) > 0 }, (*situation).failover},
+		{"quarantine-full", true, func(k *situation) bool { return k.overflow() != nil && !k.urgent() }, (*situation).trimQuarantine},
 		{"failed-no-standby", false, (*situation).failed, (*situation).replace},
 		{"follow", true, (*situation).called, (*situation).follow},
 		{"go-along", true, func(k *situation) bool { return k.leaver() != nil }, (*situation).goAlong},
@@ -66,7 +67,11 @@ func (k *situation) busy() bool {
 	case op.Kind == forestall.Drill:
 		return k.source != nil && !k.failed() && !k.risky()
 	}
-	return !(k.failed() && k.givesWay(op, proposal{}))
+	repair := proposal{}
+	if len(k.standby) > 0 || k.restartable() || k.irreplaceable() {
+		repair.kind = forestall.Failover
+	}
+	return !(k.failed() && k.givesWay(op, repair))
 }
 
 // givesWay reports that op does not stand in the way of p: the state machine
@@ -75,7 +80,7 @@ func (k *situation) givesWay(op *RunningOperation, p proposal) bool {
 	if op.Kind == forestall.Drill {
 		return p.kind != forestall.Drill
 	}
-	return op.State == forestall.AwaitingApproval && op.RequestedBy == fsm.ActorPlanner && !p.predictive
+	return k.preempts(op, p) || op.State == forestall.AwaitingApproval && op.RequestedBy == fsm.ActorPlanner && !p.predictive
 }
 
 func (k *situation) awaitOperation() proposal {
@@ -196,10 +201,16 @@ func (k *situation) replace() proposal {
 	rules := k.unmet(func(forestall.StandbyRule) bool { return true })
 	p := proposal{kind: forestall.PreProvision, source: k.donor(), why: k.failure() + "; no standby is ready"}
 	switch {
+	case k.in.Spec.Capabilities().HoldsData && p.source.Health == forestall.Broken:
+		why := p.why + ", and a new one cannot be copied from a failed primary; bring " + string(p.source.Node) + " back"
+		if len(k.lost)+len(k.broken)+len(k.quar) > 0 {
+			why += ", or promote another copy with forestall group failover " + string(k.in.Spec.ID) + " --accept-data-loss"
+		}
+		return proposal{why: why}
 	case rules != nil:
 		p.act, p.place = true, k.placeBy(rules, false)
 	case k.have() > 0:
-		return proposal{why: p.why + " yet: " + names(ids(slices.Concat(k.coming, k.lost)))}
+		return proposal{why: p.why + " yet: " + names(ids(slices.Concat(k.coming, k.lost, k.broken)))}
 	case p.source.Health != forestall.Broken:
 		p.act, p.place = true, k.placeHome()
 		p.why += ", and another instance has the data"
@@ -225,20 +236,20 @@ func (k *situation) donor() *Member {
 // not ready, or failed; or, while fewer stand by than there should, what is in
 // quarantine. After some tries in a row that failed it is left to be replaced.
 func (k *situation) stray() *Member {
-	const tries = 3
 	writes := k.source != nil && k.source.Health != forestall.Broken && k.source.Phase == forestall.Steady && k.seen(k.source) && k.source.Seen.Running == "yes"
-	if k.in.Spec.WriterPolicy == forestall.Multi || !writes || k.attempt(forestall.PreProvision).Failures >= tries {
+	if k.in.Spec.WriterPolicy == forestall.Multi || !writes {
 		return nil
 	}
 	all := slices.Concat(k.lost, k.broken)
-	if len(k.standby)+len(k.coming)+len(all) < max(1, k.floor()) {
+	if k.have() < max(1, k.floor()) {
 		all = append(all, k.quar...)
 	}
 	for _, m := range all {
 		// One that fails again and again is tried at the pace of a standby that lost
 		// its readiness.
 		rested := m.Health != forestall.Broken || m.Phase == forestall.Quarantine || k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= evidenceTTL
-		if m.Claim == "" && k.seen(m) && k.site(m).Connected && rested {
+		rested = rested || k.gone(m) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL
+		if m.Claim == "" && k.seen(m) && k.site(m).Connected && rested && k.repairable(m) && !k.partitioned(m) {
 			return m
 		}
 	}
@@ -306,7 +317,7 @@ func (k *situation) standReady() proposal {
 	case n > 0:
 		p.why += fmt.Sprintf("standing by: %s; the move comes at %d", names(ids(k.standby)), k.pol.Activate)
 	case k.have() > 0:
-		p.why += "not ready yet: " + names(ids(slices.Concat(k.coming, k.lost)))
+		p.why += "not ready yet: " + names(ids(slices.Concat(k.coming, k.lost, k.broken)))
 	default:
 		p.why += "no rule of the group wants a standby at this score"
 	}
@@ -317,7 +328,11 @@ func (k *situation) standReady() proposal {
 // the hold-down; or what a saga that gave up left behind. Its agent must say so.
 func (k *situation) remains() *Member {
 	for _, m := range slices.Concat(k.broken, k.lost) {
-		if m.Claim == "" && k.seen(m) && !m.Seen.Ready && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= k.pol.HoldDown.D() {
+		// A database's standby keeps its data while it can be repaired, or until it is replaced.
+		if k.in.Spec.Capabilities().HoldsData && m.Role == forestall.RoleStandby && k.repairable(m) && len(k.standby) < max(1, k.floor()) {
+			continue
+		}
+		if m.Claim == "" && k.seen(m) && (!m.Seen.Ready || len(failingProbes(proposal{dest: m})) > 0) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= k.pol.HoldDown.D() {
 			return m
 		}
 	}

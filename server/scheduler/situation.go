@@ -208,12 +208,11 @@ func (k *situation) attempt(kind forestall.OperationKind) Attempt {
 	return Attempt{Kind: kind}
 }
 
-// have is how many standbys there are or will be. One that failed is none, and
-// one that is no longer ready counts for a hold-down, in which it may come back.
+// have counts the standbys that are ready, being provisioned or expected to recover.
 func (k *situation) have() int {
 	n := len(k.standby) + len(k.coming)
-	for _, m := range k.lost {
-		if k.site(m).Connected && k.in.Now.Sub(m.PhaseSince) < k.pol.HoldDown.D() {
+	for _, m := range slices.Concat(k.lost, k.broken) {
+		if k.recovering(m) {
 			n++
 		}
 	}

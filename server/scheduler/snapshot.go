@@ -28,12 +28,16 @@ type Snapshot struct {
 	Budgets    Budgets                               `json:"budgets"`
 	Activation map[forestall.Tier]forestall.Duration `json:"activation,omitempty"` // measured, by tier
 	Attempts   []Attempt                             `json:"attempts,omitempty"`   // by kind
+	Streaks    []Streak                              `json:"streaks,omitempty"`    // recent runs of automatic failovers
 	Asked      *Asked                                `json:"asked,omitempty"`      // nil: the planner's own decision
 	Unit       *Unit                                 `json:"unit,omitempty"`       // nil: the group moves by itself
 }
 
 // Status is what the cluster knows of the group.
 type Status struct {
+	// Legacy is true while the cluster feature version is below fsm.Availability.
+	Legacy bool `json:"legacy,omitempty"`
+
 	Epoch         uint64               `json:"epoch"`
 	Operation     *RunningOperation    `json:"operation,omitempty"`
 	Routed        bool                 `json:"routed"` // it has carried work before
@@ -52,6 +56,11 @@ type RunningOperation struct {
 	Kind        forestall.OperationKind  `json:"kind"`
 	State       forestall.OperationState `json:"state"`
 	RequestedBy string                   `json:"requested_by"`
+	Source      forestall.ResourceID     `json:"source,omitempty"`
+	Destination forestall.ResourceID     `json:"destination,omitempty"`
+	NoReturn    bool                     `json:"no_return,omitempty"`  // past the point of no return
+	CleanStop   bool                     `json:"clean_stop,omitempty"` // the primary stopped at a known final position
+	Deleting    bool                     `json:"deleting,omitempty"`   // the operation deletes or releases the group
 }
 
 // Member is a resource of the group with what is known of it now; nil: nothing.
@@ -89,6 +98,9 @@ type Budgets struct {
 
 // Attempt is what came of the planner's last operations of one kind.
 type Attempt struct {
+	// Destinations lists the resources that the failed operations acted on.
+	Destinations []forestall.ResourceID `json:"destinations,omitempty"`
+
 	Kind     forestall.OperationKind `json:"kind"`
 	Failures int                     `json:"failures"` // in a row; failed or undone
 	Refused  bool                    `json:"refused"`  // the last one was cancelled by a person
@@ -138,7 +150,7 @@ func count(s fsm.State, v View, now time.Time) *census {
 		c.onNode[r.Node]++
 	}
 	for _, op := range s.RunningOperations() {
-		if op.State != forestall.AwaitingApproval { // draws when it is approved
+		if op.State != forestall.AwaitingApproval && !s.Stalled(op, now) { // draws when it is approved
 			c.spend(op)
 		}
 	}
@@ -214,7 +226,7 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 	in := Snapshot{
 		Planner: Version, Now: c.now, Spec: spec,
 		Status: Status{
-			Epoch: g.Epoch, Routed: len(g.Route.Endpoints) > 0,
+			Epoch: g.Epoch, Routed: len(g.Route.Endpoints) > 0, Legacy: !c.state.Has(fsm.Availability),
 			MovedAt: g.MovedAt, CoolDownUntil: g.CoolDownUntil, DrilledAt: g.DrilledAt, Held: g.Sync.Held,
 		},
 		Budgets: c.budgets,
@@ -304,9 +316,13 @@ func (c *census) history(g forestall.Group, in *Snapshot) {
 			}
 		}
 		if !op.State.Final() {
-			in.Status.Operation = &RunningOperation{ID: op.ID, Kind: op.Kind, State: op.State, RequestedBy: op.RequestedBy}
+			in.Status.Operation = &RunningOperation{
+				ID: op.ID, Kind: op.Kind, State: op.State, RequestedBy: op.RequestedBy,
+				Source: op.Source, Destination: op.Destination, NoReturn: op.NoReturn, CleanStop: op.Final.Known(), Deleting: g.Deleting,
+			}
 			continue
 		}
+		in.Streaks = extend(in.Streaks, op)
 		if op.Index < g.Index && (op.State == forestall.FailedOperation || op.State == forestall.Undone) {
 			continue // the spec was applied since, which resets the retry delay
 		}
@@ -331,12 +347,12 @@ func attempted(all []Attempt, op forestall.Operation) []Attempt {
 	a.EndedAt, a.Refused, a.Why = op.EndedAt, false, ""
 	switch op.State {
 	case forestall.Succeeded:
-		a.Failures, a.Nodes = 0, nil
+		a.Failures, a.Nodes, a.Destinations = 0, nil, nil
 	case forestall.Cancelled:
 		a.Refused = !strings.HasPrefix(op.Error, Withdrawn)
 	default:
 		a.Failures++
-		a.Why = op.Error
+		a.Why, a.Destinations = op.Error, append(a.Destinations, op.Destination)
 		if op.Node != "" {
 			a.Nodes = append(a.Nodes, op.Node)
 		}

@@ -77,6 +77,16 @@ type Seen struct {
 	FailingFrom  []forestall.NodeID `json:"failing_from,omitempty"`
 	PassingFrom  []forestall.NodeID `json:"passing_from,omitempty"`
 	FailingSince time.Time          `json:"failing_since,omitzero"`
+	// Confirmed lists the other observers that confirm the failing probes: the leader,
+	// and clients that connect through a router.
+	Confirmed []forestall.NodeID `json:"confirmed,omitempty"`
+	// Silent is true if the resource's agent has not reported for the failure grace period.
+	Silent bool `json:"silent,omitempty"`
+	// Unreachable is true if clients cannot connect to the resource.
+	Unreachable bool `json:"unreachable,omitempty"`
+	// Isolated is true if the resource works on its own host, but no other node has reached
+	// it or replicated from it for the failure grace period.
+	Isolated bool `json:"isolated,omitempty"`
 	// Commits: it commits for its own agent in time, whoever else does not get in.
 	Commits bool `json:"commits,omitempty"`
 	// ReadOnly: it runs, and takes no writes by its own agent's word.

@@ -1,0 +1,195 @@
+package evidence
+
+import (
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// Observers that are not probing nodes. Their names are not valid node IDs.
+const (
+	leaderObserver  forestall.NodeID = "the leader"
+	clientsObserver forestall.NodeID = "clients"
+)
+
+const (
+	// dialEvery is the interval of the leader's TCP check while a resource looks healthy.
+	// That check only establishes that no firewall blocks the leader.
+	dialEvery = 30 * time.Second
+	// clientMemory is how long a client connection counts as evidence.
+	clientMemory = 15 * time.Second
+)
+
+// reach records who can reach a resource. A failure to connect is evidence only if the
+// observer is known to have a network path, because firewalls commonly keep servers and
+// unrelated nodes away from a database port.
+type reach struct {
+	// Copied from the cluster state by Tick.
+	address  string // empty unless the resource is active
+	policy   forestall.OnFailure
+	replicas []forestall.Resource // other members of a group that holds data
+
+	// path is true for a node whose probes have passed, and false for a firewalled node.
+	path        map[forestall.NodeID]bool
+	failingFrom []forestall.NodeID // as of the last View
+
+	dialedAt         time.Time // the leader's last TCP check
+	connectedAt      time.Time // its last success
+	firewalled       bool      // it failed while another node's probes passed
+	clientFailedAt   time.Time
+	clientServedAt   time.Time
+	advancedAt       time.Time // the replication position last changed
+	unreachableSince time.Time
+}
+
+// describe copies what reachability depends on from the cluster state.
+func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members []forestall.Resource) {
+	r.address, r.policy, r.replicas = "", spec.Policy.OnFailure, r.replicas[:0]
+	if m.Carries() {
+		r.address = m.Address
+	}
+	if !spec.Capabilities().HoldsData {
+		return
+	}
+	for _, other := range members {
+		if other.Node != m.Node {
+			r.replicas = append(r.replicas, other)
+		}
+	}
+}
+
+func (r *reach) setPath(n forestall.NodeID, open bool) {
+	if r.path == nil {
+		r.path = map[forestall.NodeID]bool{}
+	}
+	r.path[n] = open
+}
+
+// hasPath reports whether n has reached the resource, or must reach it to replicate.
+func (r *reach) hasPath(n forestall.NodeID) bool {
+	return r.path[n] || slices.ContainsFunc(r.replicas, func(m forestall.Resource) bool { return m.Node == n })
+}
+
+// blocked reports whether e is a failure of the default probe on a firewalled node: one
+// that never reached the resource and keeps failing while the resource's own probes pass.
+// The user did not ask for that probe, so such failures are ignored.
+func (r *resource) blocked(e, previous forestall.Evidence) bool {
+	if e.Signal != "probe."+forestall.DefaultProbeName || e.Value < 0.5 || e.Vantage == r.owner || r.hasPath(e.Vantage) {
+		return false
+	}
+	for k, own := range r.evidence {
+		if k.vantage == r.owner && probing(k.signal) && own.Value < 0.5 && previous.Value >= 0.5 && own.At.After(previous.At) {
+			r.setPath(e.Vantage, false)
+		}
+	}
+	_, firewalled := r.path[e.Vantage]
+	return firewalled
+}
+
+// noteClients compares a router's counters with its previous report.
+func (s *Store) noteClients(node forestall.NodeID, st forestall.RouterStatus, at time.Time) {
+	before := s.routers[st.Group][node].Endpoints
+	for _, e := range st.Endpoints {
+		r := s.resources[e.Resource]
+		i := slices.IndexFunc(before, func(b forestall.EndpointStatus) bool { return b.Resource == e.Resource })
+		switch {
+		case r == nil || i < 0:
+		case e.Failed > before[i].Failed:
+			r.clientFailedAt = at
+		case slices.Contains(r.failingFrom, node): // its open connections may hang
+		case e.Open > 0 || e.Total > before[i].Total:
+			r.clientServedAt = at
+		}
+	}
+}
+
+// Dials returns the addresses, by resource, that the leader should check with a TCP
+// connect now. The caller passes each result to Dialed.
+func (s *Store) Dials(now time.Time) map[forestall.ResourceID]string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	due := map[forestall.ResourceID]string{}
+	for id, r := range s.resources {
+		suspect := !r.failingSince.IsZero() || s.node(r.owner).mute(now)
+		if r.address != "" && (now.Sub(r.dialedAt) >= dialEvery || suspect && r.leaderHasPath()) {
+			due[id] = r.address
+		}
+	}
+	return due
+}
+
+// Dialed records the result of the leader's TCP check of a resource.
+func (s *Store) Dialed(id forestall.ResourceID, connected bool, at time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.resources[id]
+	if r == nil {
+		return
+	}
+	if connected {
+		r.connectedAt, r.firewalled = at, false
+	} else if failing, passing, _ := s.vantages(r, at); len(failing) == 0 && len(passing) > 0 {
+		r.firewalled = true
+	}
+	r.dialedAt = at
+}
+
+func (r *reach) leaderHasPath() bool { return !r.connectedAt.IsZero() && !r.firewalled }
+
+// observe adds the leader's and the clients' observations to seen, which holds the probe
+// results, and derives whether the resource is unreachable or isolated.
+func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
+	for _, n := range seen.PassingFrom {
+		r.setPath(n, true)
+	}
+	r.failingFrom = seen.FailingFrom
+	grace := max(r.policy.Grace.D(), muteAfter)
+	silent := now.Sub(s.node(r.owner).reported) >= grace && now.Sub(s.since) >= grace
+	seen.Silent = silent
+	refused := r.leaderHasPath() && r.dialedAt.After(r.connectedAt) && now.Sub(r.dialedAt) <= TTL
+	witnesses := 0
+	for _, n := range seen.FailingFrom {
+		if n != r.owner && r.hasPath(n) {
+			witnesses++
+		}
+	}
+	clients := witnesses > 0 && now.Sub(r.clientFailedAt) <= clientMemory && !r.clientServedAt.After(r.failingSince.Add(time.Second))
+	if len(seen.FailingFrom) > 0 && (silent || refused) {
+		seen.Confirmed = append(seen.Confirmed, leaderObserver)
+	}
+	if clients {
+		seen.Confirmed = append(seen.Confirmed, clientsObserver)
+	}
+	remote := slices.ContainsFunc(seen.PassingFrom, func(n forestall.NodeID) bool { return n != r.owner })
+	cutOff := r.address != "" && !remote && witnesses > 0 && witnesses+len(seen.Confirmed) >= max(2, r.policy.Observers)
+	seen.Unreachable = cutOff || clients || silent && refused && !remote
+	switch {
+	case !cutOff:
+		r.unreachableSince = time.Time{}
+		return
+	case r.unreachableSince.IsZero():
+		r.unreachableSince = now
+	}
+	// An overloaded primary also fails its probes, but it still replicates and accepts
+	// TCP connections. Replacing it would only move the load.
+	stalled, replicating := s.replication(r, grace, now)
+	works := len(seen.PassingFrom) > 0 || seen.Commits && stalled && now.Sub(r.connectedAt) > grace
+	seen.Isolated = works && !replicating && now.Sub(r.unreachableSince) >= grace
+}
+
+// replication reports whether a running standby of r has received nothing within the
+// given time, and whether one has received something.
+func (s *Store) replication(r *resource, within time.Duration, now time.Time) (stalled, replicating bool) {
+	for _, m := range r.replicas {
+		switch standby := s.resources[m.ID]; {
+		case standby == nil || m.Role != forestall.RoleStandby || standby.observed.Data == nil || s.node(m.Node).mute(now):
+		case now.Sub(standby.advancedAt) < within:
+			replicating = true
+		default:
+			stalled = true
+		}
+	}
+	return stalled, replicating
+}

@@ -1,0 +1,48 @@
+package server
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// maxDials limits the leader's concurrent TCP checks.
+const maxDials = 64
+
+// observe checks whether active resources accept TCP connections from the leader, until
+// ctx is done. It sends no data. A server never runs a group's probes, because they can
+// name programs and secret files.
+func (s *Server) observe(ctx context.Context) error {
+	dial := s.peers.dial
+	if dial == nil {
+		dial = new(net.Dialer).DialContext
+	}
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		var checks errgroup.Group
+		checks.SetLimit(maxDials)
+		for id, address := range s.seen.Dials(time.Now().UTC()) {
+			checks.Go(func() error {
+				ctx, cancel := context.WithTimeout(ctx, time.Second)
+				defer cancel()
+				conn, err := dial(ctx, "tcp", address)
+				s.seen.Dialed(id, err == nil, time.Now().UTC())
+				if err != nil {
+					return nil
+				}
+				return conn.Close()
+			})
+		}
+		if err := checks.Wait(); err != nil {
+			s.log.Debug("failed to close the connection of a TCP check", "err", err)
+		}
+	}
+}

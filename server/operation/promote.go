@@ -1,0 +1,154 @@
+package operation
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// catchUpWithin is how long a stopped primary's successor may take to become promotable
+// before another standby, or the former primary, is chosen. Clients wait meanwhile.
+const catchUpWithin = 10 * time.Second
+
+// blocker returns what would prevent the promotion of a switchover's destination, or "".
+// It is checked before clients are held, and again before the primary is stopped.
+func (r run) blocker() string {
+	if ready, why := r.ready(r.dst); !ready {
+		return why
+	}
+	if err := r.s.MayActivate(r.op, r.dst, r.now); err != nil {
+		return err.Error()
+	}
+	src, dst := r.v.Seen[r.src.ID], r.v.Seen[r.dst.ID]
+	switch {
+	case !r.v.Connected[r.dst.Node]:
+		return fmt.Sprintf("the agent on %s is not connected", r.dst.Node)
+	case r.dst.Phase != forestall.Steady:
+		return fmt.Sprintf("it is in phase %s", r.dst.Phase)
+	case dst.Replayed.Known() && dst.Running == "no":
+		return "it is stopped, so it cannot receive the primary's last writes; switch over to a hot standby"
+	case dst.Replayed.Known() && dst.Replayed.Timeline < src.Replayed.Timeline:
+		return fmt.Sprintf("it is on timeline %d and the primary is on timeline %d", dst.Replayed.Timeline, src.Replayed.Timeline)
+	}
+	return ""
+}
+
+// reachable reports whether the agent of res is connected and reporting. The connection
+// to a lost host can stay open for some time.
+func (r run) reachable(res forestall.Resource) bool {
+	seen, ok := r.v.Seen[res.ID]
+	return r.v.Connected[res.Node] && (!ok || r.now.Sub(seen.At) <= freshFor)
+}
+
+// acknowledgedFence reports whether the source's agent is alive and serves the fenced
+// primary's log. A host that was fenced by lease expiry has been silent for a whole lease.
+func (r run) acknowledgedFence() bool {
+	return r.reachable(r.src) && r.now.Sub(r.v.Seen[r.src.ID].At) < max(r.s.Cluster().LeaseTTL, 2*time.Second)
+}
+
+// lost reports whether the agent of res has been silent for too long to wait for its task.
+func (r run) lost(res forestall.Resource) bool {
+	return r.now.Sub(r.v.Seen[res.ID].At) > 2*freshFor && r.waited() > 2*freshFor
+}
+
+// mayEscalate reports whether a move whose source failed may continue as a failover. With
+// asynchronous replication that can lose writes, which needs consent (safety rule 3).
+func (r run) mayEscalate() bool {
+	can := r.spec.Capabilities()
+	return r.op.Kind == forestall.Failover || !can.HoldsData || can.Sync.Standbys > 0 || r.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
+}
+
+// successor returns the resource to promote, or why there is none. unchecked is true if
+// it is promoted without data checks, because an operator accepted data loss.
+func (r run) successor() (next forestall.Resource, unchecked bool, why string) {
+	best, why := r.candidate()
+	if !fsm.AcceptsLoss(r.op) {
+		return best, false, why
+	}
+	chosen := r.op.Manual.Target == r.dst.ID && best.ID != r.dst.ID
+	if (best.ID == "" || chosen) && !r.tried() && fsm.Promotable(r.dst) && r.reachable(r.dst) {
+		return r.dst, true, ""
+	}
+	return best, false, why
+}
+
+// tried reports whether this operation has already attempted a promotion.
+func (r run) tried() bool { return r.steps(string(forestall.VerbActivate)) > 0 }
+
+// lastResort returns the commands that begin the promotion of a destination that is not a
+// ready standby. The driver starts it on its own data.
+func (r run) lastResort(p fsm.Proof, why string) []fsm.Command {
+	begin := r.order(r.dst.ID, fsm.T11, "%s", why)
+	begin.Role, begin.Health, begin.Phase, begin.Epoch = forestall.RoleStandby, forestall.Unknown, forestall.Activating, r.g.NextEpoch()
+	return []fsm.Command{
+		r.nextEpoch(p, forestall.Position{}), begin,
+		r.numbered(forestall.VerbActivate, r.dst, "%s; epoch %d granted to %s", why, r.g.NextEpoch(), r.dst.ID),
+	}
+}
+
+// neverLeased reports whether res was to be promoted but never obtained a lease: the last
+// one that this leader granted was the former primary's. An agent promotes only while it
+// holds a lease, so res is still a standby.
+func (r run) neverLeased(res forestall.Resource) bool {
+	return r.s.Has(fsm.Availability) && res.Role == forestall.RoleStandby && r.src.Phase == forestall.Quarantine &&
+		r.v.LeaseEpoch != 0 && r.v.LeaseEpoch <= r.src.Epoch
+}
+
+// poweredOff reports whether an operator confirmed that the node of res is powered off,
+// the node has stayed silent, and the lease has expired.
+func (r run) poweredOff(res forestall.Resource) bool {
+	return r.op.Manual != nil && r.op.Manual.PoweredOff == res.Node && !r.reachable(res) && !r.v.Seen[res.ID].At.After(r.op.CreatedAt) &&
+		r.v.LeaseIdle > forestall.Outlasting(r.s.Cluster().LeaseTTL)
+}
+
+// forceHint names the command that ends a wait for a resource with all acknowledged writes.
+func (r run) forceHint() string {
+	return fmt.Sprintf("to promote another copy anyway, run forestall group failover %s --accept-data-loss", r.op.Group)
+}
+
+// fenceHint names the command that ends a wait for the fencing of res.
+func (r run) fenceHint(res forestall.Resource) string {
+	return fmt.Sprintf("restart its agent, or power off %s and run forestall group failover %s --powered-off %s", res.Node, r.op.Group, res.Node)
+}
+
+// startHeirs returns the tasks that start the stopped synchronous standbys of a group whose
+// primary is down, so that a failover can promote one. It applies only if each of them has
+// every acknowledged write: a standby that is still recovering understates its position,
+// so it must not take part in a comparison.
+func startHeirs(s fsm.State, g forestall.Group, v View, now time.Time) []forestall.Task {
+	if g.Sync.Held.Quorum() != 1 || g.Deleting || g.Spec.Policy.Autonomy == forestall.Observe {
+		return nil
+	}
+	op, _ := s.Operation(g.Operation)
+	var tasks []forestall.Task
+	for _, id := range g.Sync.Held.Members {
+		m, _ := s.Resource(id)
+		seen := v.Seen[id]
+		held := slices.ContainsFunc(fsm.Modes(), func(e fsm.ModeEffect) bool {
+			_, ok := s.HoldAt(now, e.Mode, m.Group, id)
+			return ok
+		})
+		if s.Heir(m) && !held && fsm.Restarting(op) != id && seen.Running == "no" && now.Sub(seen.At) <= freshFor {
+			tasks = append(tasks, forestall.Task{
+				ID:   forestall.TaskID(fmt.Sprintf("%s.start.%d", id, now.Truncate(restartWithin).Unix())),
+				Node: m.Node, Verb: forestall.VerbRestart, Group: m.Group, Resource: id, Epoch: g.Epoch,
+				Role: forestall.RoleStandby, Tier: m.Tier, Timeout: forestall.Duration(restartWithin),
+			})
+		}
+	}
+	return tasks
+}
+
+// steps counts the operation's steps whose name begins with verb.
+func (r run) steps(verb string) (n int) {
+	for _, st := range r.op.Steps {
+		if strings.HasPrefix(st.Name, verb) {
+			n++
+		}
+	}
+	return n
+}

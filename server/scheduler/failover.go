@@ -1,0 +1,232 @@
+package scheduler
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// manual reports whether p is a failover that an operator requested, in a cluster that
+// supports one in any state.
+func (k *situation) manual(p proposal) bool {
+	return k.in.Asked != nil && p.kind == forestall.Failover && !k.in.Status.Legacy
+}
+
+// preempts reports whether starting p would end the running operation.
+func (k *situation) preempts(op *RunningOperation, p proposal) bool {
+	next := forestall.Operation{Kind: p.kind}
+	if k.manual(p) {
+		next.Manual = &forestall.ManualFailover{}
+	}
+	return !k.in.Status.Legacy && !op.Deleting &&
+		fsm.Preempts(k.in.Spec.WriterPolicy, forestall.Operation{Kind: op.Kind, State: op.State, NoReturn: op.NoReturn}, next)
+}
+
+// interrupted returns the running move if it has fenced the primary and not yet promoted
+// another one.
+func (k *situation) interrupted() *RunningOperation {
+	if op := k.in.Status.Operation; op != nil && op.NoReturn && len(k.carry) == 0 {
+		return op
+	}
+	return nil
+}
+
+// failoverTarget returns the default destination of a manual failover: the best standby
+// whose node is connected, or else the connected resource that is likely to have the most data.
+func (k *situation) failoverTarget(p proposal) *Member {
+	best := k.best(forestall.Failover, p.source)
+	if !k.manual(p) || k.in.Spec.WriterPolicy == forestall.Multi || best != nil && k.site(best).Connected {
+		return best
+	}
+	former := slices.SortedStableFunc(slices.Values(k.quar), func(a, b *Member) int { return b.PhaseSince.Compare(a.PhaseSince) })
+	var promoting []*Member
+	for i, m := range k.in.Members {
+		if m.Phase == forestall.Activating || m.Phase == forestall.Fencing {
+			promoting = append(promoting, &k.in.Members[i])
+		}
+	}
+	all := slices.Concat(k.standby, k.lost, k.coming, k.broken, promoting, former)
+	if k.interrupted() != nil {
+		all = slices.Concat(former, promoting, all)
+	}
+	for _, m := range all {
+		if fsm.Promotable(m.Resource) && k.site(m).Connected {
+			return m
+		}
+	}
+	return best
+}
+
+// promotable checks the destination of a manual failover. A single writer can fail over
+// to any copy of its data; lossless decides whether that needs the operator's consent.
+func promotable(k *situation, p proposal) forestall.Guard {
+	m := p.dest
+	if m == nil || !k.manual(p) || k.in.Spec.WriterPolicy == forestall.Multi {
+		return standbyThere(k, p)
+	}
+	return guard("destination", fsm.Promotable(m.Resource), fmt.Sprintf("%s is %s", m.Resource.ID, m.State()),
+		"a standby or a former primary", "choose another resource with --to")
+}
+
+// lossless checks that a manual failover keeps every acknowledged write.
+func lossless(k *situation, p proposal) forestall.Guard {
+	can, held, m, op := k.in.Spec.Capabilities(), k.in.Status.Held, p.dest, k.interrupted()
+	remedy := "repeat the command with --accept-data-loss (API: accept_data_loss)"
+	if p.source != nil && p.source.Health != forestall.Broken {
+		remedy = "use forestall group switchover " + string(k.in.Spec.ID) + ", which loses nothing, or " + remedy
+	}
+	result := func(ok bool, format string, args ...any) forestall.Guard {
+		value := fmt.Sprintf(format, args...)
+		if a := k.in.Asked; !ok && a.AcceptDataLoss {
+			ok, value = true, value+"; "+a.By+" accepted data loss"
+		}
+		return guard("acknowledged-writes", ok, value, "no data loss", remedy)
+	}
+	switch {
+	case m == nil, k.in.Spec.WriterPolicy == forestall.Multi:
+		return result(true, "not applicable")
+	case op != nil && m.Resource.ID == op.Source:
+		return result(true, "%s is the former primary and has all acknowledged writes", op.Source)
+	case op != nil && m.Resource.ID == op.Destination && m.Phase != forestall.Steady:
+		return result(true, "%s passed the data checks when its promotion began", op.Destination)
+	case m.Role != forestall.RoleStandby || m.Health == forestall.Broken:
+		return result(false, "%s is %s, so its data cannot be verified", m.Resource.ID, m.State())
+	case op != nil && op.CleanStop:
+		return result(true, "the primary stopped cleanly, and only a resource with all of its writes is promoted")
+	case !can.HoldsData:
+		return result(m.Phase == forestall.Steady, "%s is %s", m.Resource.ID, m.State())
+	case can.Sync.Standbys == 0:
+		return result(false, "replication is asynchronous, so writes that %s has not received would be lost", m.Resource.ID)
+	case !slices.Contains(held.Members, m.Resource.ID):
+		return result(false, "%s is not confirmed to have all acknowledged writes", m.Resource.ID)
+	}
+	n := 0
+	for i, other := range k.in.Members {
+		if slices.Contains(held.Members, other.Resource.ID) && k.seen(&k.in.Members[i]) && other.Seen.Running == "yes" {
+			n++
+		}
+	}
+	return result(n >= held.Quorum(), "every acknowledged write is on %s; %d running, %d needed", held, n, held.Quorum())
+}
+
+// fenceable checks that a manual failover can prove that the primary has stopped.
+func fenceable(k *situation, p proposal) forestall.Guard {
+	const name, limit = "writer-policy", "a primary that can be fenced"
+	off := k.in.Asked.PoweredOff
+	i := slices.IndexFunc(k.in.Members, func(m Member) bool { return m.Node == off })
+	switch {
+	case off == "":
+	case !k.manual(p):
+		return guard(name, false, "--powered-off requires cluster feature version 5", limit, "upgrade all servers and wait until the version is raised")
+	case i < 0:
+		return guard(name, false, fmt.Sprintf("node %s hosts no resource of this group", off), limit, "pass the primary's node to --powered-off")
+	case k.site(&k.in.Members[i]).Connected:
+		return guard(name, false, fmt.Sprintf("node %s is not powered off: its agent is reporting", off), limit, "omit --powered-off")
+	}
+	if k.in.Spec.WriterPolicy == forestall.Multi {
+		return writers(k, p)
+	}
+	i = slices.IndexFunc(k.in.Members, func(m Member) bool {
+		return m.Carries() || m.Phase == forestall.Activating || m.Phase == forestall.Fencing
+	})
+	if i < 0 {
+		return guard(name, true, "no resource can write", limit, "")
+	}
+	m := &k.in.Members[i]
+	switch {
+	case k.site(m).Connected:
+		return guard(name, true, fmt.Sprintf("the agent on %s stops %s", m.Node, m.Resource.ID), limit, "")
+	case m.Node == off:
+		return guard(name, true, fmt.Sprintf("%s confirmed that %s is powered off", k.in.Asked.By, off), limit, "")
+	case m.Fenceable != "" && k.pol.OnControlLoss != forestall.KeepWriting:
+		return guard(name, true, fmt.Sprintf("%s stops when its lease expires", m.Resource.ID), limit, "")
+	}
+	return guard(name, false, fmt.Sprintf("%s is unreachable, and lease expiry does not prove that %s has stopped", m.Node, m.Resource.ID), limit,
+		fmt.Sprintf("power off %s, then repeat the command with --powered-off %s", m.Node, m.Node))
+}
+
+// blockedCommits warns that the primary promoted by p will wait for a synchronous standby.
+func (k *situation) blockedCommits(p proposal) string {
+	sync := k.in.Spec.Capabilities().Sync
+	switch {
+	case p.kind != forestall.Failover || p.dest == nil || sync.Standbys == 0 || len(k.standby) > sync.Standbys:
+		return ""
+	case sync.Degrades:
+		return fmt.Sprintf("; commits on the new primary wait up to %s for a synchronous standby (sync_policy)", sync.DegradeAfter)
+	}
+	return "; commits on the new primary wait until a synchronous standby is available (sync_policy: strict)"
+}
+
+// Back-off of repeated failovers. Failovers are consecutive if each replaces the instance
+// that the previous one activated, within failoverMemory.
+const (
+	freeFailovers  = 2 // consecutive failovers without a delay
+	backOffFirst   = 15 * time.Second
+	backOffMax     = 5 * time.Minute
+	failoverMemory = 2 * backOffMax
+)
+
+// Streak describes a group's latest run of consecutive automatic failovers.
+type Streak struct {
+	Count       int                  `json:"count"`       // number of failovers
+	Destination forestall.ResourceID `json:"destination"` // resource that the last one activated
+	EndedAt     time.Time            `json:"ended_at"`    // when the last one ended
+}
+
+// extend adds an ended operation to the streaks, of which each instance has its own.
+func extend(streaks []Streak, op forestall.Operation) []Streak {
+	if op.Kind != forestall.Failover || op.State != forestall.Succeeded || op.RequestedBy != fsm.ActorPlanner {
+		return streaks
+	}
+	next := Streak{Count: 1, Destination: op.Destination, EndedAt: op.EndedAt}
+	streaks = slices.DeleteFunc(streaks, func(s Streak) bool {
+		expired := op.CreatedAt.Sub(s.EndedAt) >= failoverMemory
+		if s.Destination == op.Source && !expired {
+			next.Count += s.Count
+		}
+		return expired || s.Destination == op.Source || s.Destination == op.Destination
+	})
+	return append(streaks, next)
+}
+
+// backOff delays a failover when the previous ones did not help. A lost host and a crashed
+// database are always replaced at once.
+func backOff(k *situation, p proposal) forestall.Guard {
+	const name = "failover-backoff"
+	m := p.source
+	i := slices.IndexFunc(k.in.Streaks, func(s Streak) bool { return m != nil && s.Destination == m.Resource.ID })
+	if i < 0 || k.in.Streaks[i].Count < freeFailovers {
+		return guard(name, true, "no repeated failovers", "", "")
+	}
+	if m.Seen == nil || m.Seen.Silent || !k.site(m).Connected || k.in.Spec.Capabilities().HoldsData && k.gone(m) {
+		return guard(name, true, "not applied to a lost host or a crashed database", "", "")
+	}
+	s := k.in.Streaks[i]
+	delay := min(backOffFirst<<min(s.Count-freeFailovers, 10), backOffMax)
+	return guard(name, k.in.Now.Sub(s.EndedAt) >= delay, fmt.Sprintf("%d consecutive failovers, the last %s ago", s.Count, k.age(s.EndedAt)), delay.String()+" since the last failover",
+		"check the dependencies that all instances share, or run forestall group failover "+string(k.in.Spec.ID))
+}
+
+// failingProbes returns the nodes from which the destination's probes fail, if they pass
+// from none. A failover ignores the source's node, whose network may be the problem.
+func failingProbes(p proposal) []forestall.NodeID {
+	if len(p.dest.Seen.PassingFrom) > 0 {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(p.dest.Seen.FailingFrom), func(n forestall.NodeID) bool {
+		return p.kind == forestall.Failover && p.source != nil && n == p.source.Node && n != p.dest.Node
+	})
+}
+
+// unprobed reports whether the destination is a new standby that has no probe result yet,
+// while the source is running but fails its probes. The same fault may affect both.
+func (k *situation) unprobed(p proposal) bool {
+	m := p.dest
+	return p.kind == forestall.Failover && p.source != nil && k.running(p.source) && !k.in.Spec.Capabilities().HoldsData &&
+		m.Tier == forestall.Hot && len(m.Seen.PassingFrom) == 0 && k.in.Now.Sub(m.PhaseSince) < evidenceTTL
+}
+
+func (k *situation) running(m *Member) bool { return k.seen(m) && m.Seen.Running == "yes" }
