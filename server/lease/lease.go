@@ -1,11 +1,10 @@
-// Package lease is the leader's clock for the writer role: who holds it, until
-// when it binds, and when another epoch may be granted. It lives in memory and
-// dies with leadership; epochs themselves are in Raft (DESIGN section 3).
+// Package lease tracks writer leases on the leader, to determine when a lease has
+// expired and a new epoch may be granted. The state is in memory and lasts for one
+// leadership. Epochs are stored in Raft.
 //
-// Rules 1 and 2: a new leader counts every holder it has not heard of as having
-// renewed at the very moment it was elected, so it waits one whole lease (and
-// the drift) before it lets anything rely on an expiry. Every call takes the
-// time from the caller's monotonic clock.
+// A new leader assumes that every lease was renewed at the moment of its election. It
+// therefore waits a full lease, plus clock drift, before it relies on an expiry
+// (safety rules 1 and 2). Callers pass in readings of a monotonic clock.
 package lease
 
 import (
@@ -15,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Clock is one leadership's view of all leases. Safe for concurrent use.
+// Clock tracks all leases during one leadership. It is safe for concurrent use.
 type Clock struct {
 	ttl   time.Duration
 	since time.Time // leadership began
@@ -36,12 +35,12 @@ func New(ttl time.Duration, since time.Time) *Clock {
 	return &Clock{ttl: ttl, since: since, held: map[forestall.GroupID]hold{}}
 }
 
-// TTL is how long a renewal lasts, counted by the holder from when it sent it.
+// TTL returns the lease duration. The holder counts it from when it sent its request.
 func (c *Clock) TTL() time.Duration { return c.ttl }
 
-// Renewed notes a renewal for epoch that arrived at now, after leadership was
-// confirmed. It reports false for an epoch older than one already seen, and for
-// one whose end somebody relies on.
+// Renewed records a renewal that arrived at now. The caller must have confirmed its
+// leadership. Renewed returns false if a later epoch has been renewed, or if Idle has
+// been called for this one.
 func (c *Clock) Renewed(g forestall.GroupID, epoch uint64, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -59,8 +58,8 @@ func (c *Clock) Renewed(g forestall.GroupID, epoch uint64, now time.Time) bool {
 	return true
 }
 
-// Heard notes that a lease of g was renewed at now by a word that is not ours, since
-// we do not know which epoch it has: nobody may rely on an earlier end.
+// Heard records a renewal of an unknown epoch, which happens after a restore. It
+// postpones the expiry like any other renewal.
 func (c *Clock) Heard(g forestall.GroupID, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -70,8 +69,8 @@ func (c *Clock) Heard(g forestall.GroupID, now time.Time) {
 	}
 }
 
-// Knows notes what the holder of epoch said with a renewal that was accepted: it
-// goes by an answer of the state of revision.
+// Knows records the state revision that the holder of epoch confirmed in an accepted
+// renewal.
 func (c *Clock) Knows(g forestall.GroupID, epoch, revision uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,7 +80,7 @@ func (c *Clock) Knows(g forestall.GroupID, epoch, revision uint64) {
 	}
 }
 
-// Known is the newest that the holder of epoch said so; 0: nothing yet.
+// Known returns the highest revision that the holder of epoch has confirmed, or 0.
 func (c *Clock) Known(g forestall.GroupID, epoch uint64) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -99,9 +98,8 @@ func (c *Clock) Granted(g forestall.GroupID) uint64 {
 	return c.held[g].epoch
 }
 
-// Left is for how long epoch stands from now on, for whoever only wants to know:
-// before that is over, nobody can be granted a later one because its lease ended.
-// It is counted as Idle is, and changes nothing.
+// Left returns the remaining duration of the lease of epoch. Until then, expiry cannot
+// justify a later epoch. Unlike Idle, Left has no side effect.
 func (c *Clock) Left(g forestall.GroupID, epoch uint64, now time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -112,12 +110,13 @@ func (c *Clock) Left(g forestall.GroupID, epoch uint64, now time.Time) time.Dura
 	return max(0, c.ttl-now.Sub(last))
 }
 
-// Idle is for how long no holder of epoch can have renewed, counted from the
-// newest renewal, and not from before this leadership. From the first call on
-// for an epoch, Renewed refuses it: what the answer proves stays true. So it is
-// asked only about a holder that is being fenced. More than TTL and the drift is
-// rule 1's proof (b), only where stopping does not depend on the agent. A now of
-// another kind of clock than New got proves nothing: 0.
+// Idle returns the time since the last renewal, or since the leadership began if that
+// is later. It also makes Renewed reject epoch from now on, so call it only for a
+// writer that is being fenced.
+//
+// A result above the TTL plus clock drift proves that the writer has stopped, provided
+// that stopping it does not depend on its agent (safety rule 1). Idle returns 0 if
+// only one of now and the time passed to New has a monotonic reading.
 func (c *Clock) Idle(g forestall.GroupID, epoch uint64, now time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,7 +1,7 @@
-// Package reconcile is what a leader does, one round at a time: it turns what agents
-// said into health, decisions and the next steps of operations, and has those
-// committed and ordered. It starts no goroutine and takes the time from its caller,
-// so that the simulator runs the very code that leads (docs/adr/0130).
+// Package reconcile implements the leader's control loop. Each pass turns agent
+// reports into health changes, decisions and operation steps, commits them, and sends
+// assignments and tasks. The package starts no goroutines and takes the time from its
+// caller, so the simulator runs the same code as the server.
 package reconcile
 
 import (
@@ -19,30 +19,32 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// Agents are the nodes that report to this leader.
+// Agents is the leader's connection to the agents.
 type Agents interface {
 	Connected(forestall.NodeID) bool
-	// Assign has each know what it has to do by the state, where that changed.
+	// Assign sends each agent its assignment, if that has changed. See Assigner.
 	Assign(fsm.State)
-	// Order has a task be in flight: it is called again for as long as it is.
+	// Order ensures that a task has been sent. It is called in every pass until the task
+	// ends.
 	Order(fsm.State, forestall.Task, time.Time)
-	// Peers is where other agents ask each of them.
+	// Peers returns the peer API address of each connected agent.
 	Peers() map[forestall.NodeID]string
 }
 
-// Listener is told what a round did.
+// Listener is notified of the results of a pass.
 type Listener interface {
 	Decided(forestall.Decision)
 	Ended(forestall.Operation)
-	// Foretold is how long before its source failed a move was complete.
+	// Foretold receives the time between a completed switchover and the failure of its
+	// source.
 	Foretold(time.Duration)
 }
 
-// Config is one leadership. Since and all times given to the Loop are readings of
-// one clock, monotonic where there is such a reading.
+// Config configures a Loop for one leadership. Since and all times passed to the Loop
+// must come from the same clock, with monotonic readings if it has them.
 type Config struct {
 	Term     uint64
-	Since    time.Time // it began
+	Since    time.Time // start of the leadership
 	Propose  func(context.Context, fsm.Request) (fsm.Result, error)
 	State    func() fsm.State
 	Seen     *evidence.Store
@@ -52,8 +54,8 @@ type Config struct {
 	Log      *slog.Logger
 }
 
-// Loop is the memory of one leadership. It begins with that and ends with it: what
-// it did lives in the log. Only one goroutine may use it.
+// Loop holds the in-memory state of one leadership. Everything durable is in the Raft
+// log. Except for Commit, its methods must be called from one goroutine.
 type Loop struct {
 	cfg      Config
 	latest   map[forestall.GroupID]forestall.Decision // newest, recorded or not
@@ -69,7 +71,7 @@ type Loop struct {
 	clock    time.Time                       // of this round, with its monotonic reading: leases go by that
 }
 
-// New begins a leadership.
+// New returns the Loop for a new leadership.
 func New(cfg Config) *Loop {
 	return &Loop{
 		cfg: cfg, latest: map[forestall.GroupID]forestall.Decision{}, recorded: map[forestall.GroupID]forestall.Decision{},
@@ -91,9 +93,9 @@ func (r refusal) again(now time.Time) refusal {
 	return r
 }
 
-// Step is one round at now. Each part works on the newest state, since the part
-// before may have changed it; a proposal that fails is tried again next round, from
-// what is then true.
+// Step runs one reconcile pass. Each stage reads the latest state, because the
+// previous stage may have changed it. A failed proposal is recomputed in the next
+// pass.
 func (l *Loop) Step(ctx context.Context, now time.Time) {
 	led := now.Sub(l.cfg.Since)
 	l.clock, now = now, now.UTC()
@@ -119,7 +121,7 @@ func (l *Loop) Step(ctx context.Context, now time.Time) {
 	}
 }
 
-// Decision is the newest about a group, recorded or not.
+// Decision returns the latest decision for a group, whether or not it was committed.
 func (l *Loop) Decision(g forestall.GroupID) (forestall.Decision, bool) {
 	d, ok := l.latest[g]
 	return d, ok
@@ -209,8 +211,8 @@ func (l *Loop) operationID(d forestall.Decision) forestall.OperationID {
 	}
 }
 
-// Commit proposes commands as one request of the leader's own. Other goroutines may
-// call it.
+// Commit proposes commands as one request on behalf of the leader. It is safe for
+// concurrent use.
 func (l *Loop) Commit(ctx context.Context, commands ...fsm.Command) error {
 	actor := fsm.ActorLeader
 	if len(commands) > 0 {

@@ -127,7 +127,7 @@ func sight(o forestall.Observed) operation.Sight {
 		s.Glass = o.Glass.At
 	}
 	if o.Data == nil {
-		s.Unfenceable = "its driver does not say that the end of a lease stops it"
+		s.Unfenceable = "its driver does not report that lease expiry stops it"
 		return s
 	}
 	s.Role = o.Data.Role
