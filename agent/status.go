@@ -73,7 +73,7 @@ func (a *Agent) serveOn(ctx context.Context, l net.Listener, address string) (ne
 					a.log.Warn("log level not changed", "err", err)
 				}
 			}
-			a.log.Info("configuration reloaded: log_level and metrics applied; other changes need a restart")
+			a.log.Info("metrics address and log level reloaded; other configuration changes require a restart")
 			if cfg.Metrics != address {
 				return cfg.Metrics, nil
 			}

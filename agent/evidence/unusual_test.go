@@ -64,7 +64,7 @@ func TestTheUsualOutlivesARestart(t *testing.T) {
 	if err := again.Load(data, noon.Add(1400*time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	if e := hours(again, 1400, 1, true, 0.3); e.Signals != nil || !strings.HasSuffix(e.Reason, "for 2 s more") {
+	if e := hours(again, 1400, 1, true, 0.3); e.Signals != nil || !strings.HasSuffix(e.Reason, "2 s remaining") {
 		t.Errorf("before its first row: %+v", e)
 	}
 	if e := hours(again, 1402, 4, true, 0.9); e.Signals == nil || !strings.HasPrefix(e.Reason, "host cpu busy") {

@@ -42,7 +42,7 @@ func TestTheManualHasAGoodExampleOfEachProbe(t *testing.T) {
 		if kind == "postgres" || kind == "redis" {
 			group = "driver: " + kind + "\n" + kind + ": {password_file: /etc/x}\n"
 		}
-		g, err := conf.DecodeGroup("services.md", []byte("schema: forestall.group/v1\nid: shop\nkind: service\nhome: east\n"+group+"probes:\n  - "+example))
+		g, err := conf.DecodeGroup("services.md", []byte("schema: forestall.group/v1\nid: shop\nkind: database\nhome: east\n"+group+"probes:\n  - "+example))
 		if err != nil {
 			t.Errorf("%s%v", line, err)
 			continue

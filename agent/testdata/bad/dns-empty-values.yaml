@@ -1,4 +1,4 @@
-# want: dns.groups: name the groups that have a name in the zone
+# want: dns.groups: list the groups to publish in the zone
 schema: forestall.agent/v1
 node: east-1
 address: 10.0.0.7

@@ -1,8 +1,8 @@
 # want: dns.listen: :: use host:port, such as 10.0.1.1:53
-# want: dns.zone: DB_example: use a domain of up to 63 characters in lower case that is served by agents alone, such as db.example.com
+# want: dns.zone: DB_example: use a lowercase domain of up to 63 characters that only agents serve, such as db.example.com
 # want: dns.groups[1]: shop: name each group once
-# want: dns.groups[2]: eu.shop: leave it out: resources of shop have names that end so
-# want: dns.groups[3]: a..b: leave it out: it cannot be a name in a domain
+# want: dns.groups[2]: eu.shop: remove this group: its name could collide with the records of the resources of shop
+# want: dns.groups[3]: a..b: remove this group: its ID is not a valid DNS name
 # want: dns.ttl: 1.5s: use whole seconds, up to 1h; 1s is the default
 # want: dns.hosts[0]: -: use the full name of a host, such as a1.example.com
 schema: forestall.agent/v1

@@ -1,4 +1,4 @@
-# want: haproxy.backends: name the group and the backend that follows its route
+# want: haproxy.backends: list at least one group with its HAProxy backend
 schema: forestall.agent/v1
 node: east-1
 address: 10.0.0.7

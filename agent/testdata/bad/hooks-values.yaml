@@ -1,6 +1,6 @@
 # want: hooks[0].exec: give either exec or url
 # want: hooks[1].exec: lead: use the absolute path of a program
-# want: hooks[1].token_file: /t: use the absolute path of a file, with url
+# want: hooks[1].token_file: /t: use an absolute path, and only together with url
 # want: hooks[2].url: http://lb.example.com: use https://, or http:// on a loopback address
 # want: hooks[2].on_drift: fix: use report or reassert
 schema: forestall.agent/v1

@@ -1,4 +1,4 @@
-# want: schema: forestall.agent/v9: this release reads forestall.agent/v1
+# want: schema: forestall.agent/v9: this release supports forestall.agent/v1
 schema: forestall.agent/v9
 node: east-1
 address: 10.0.0.7

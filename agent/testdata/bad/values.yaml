@@ -1,11 +1,11 @@
-# want: node: East_1: name the node: 1 to 63 of a-z, 0-9, '-' and '.'
-# want: environment: the east: use the id of an environment: 1 to 63 of a-z, 0-9, '-' and '.'
+# want: node: East_1: name the node, using 1 to 63 characters from a-z, 0-9, '-' and '.'
+# want: environment: the east: use an environment ID of 1 to 63 characters from a-z, 0-9, '-' and '.'
 # want: address: 10.0.0.7:80: give the host name or IP address, without a port, at which this node is reached
 # want: slots: 0: use 1 to 10000: how many resources the node may hold
 # want: servers[1]: s2: use host:port of a server's listen address
 # want: gossip: 7401: use host:port
 # want: gossip_advertise: 10.0.0.7: use host:port
-# want: metrics: 0.0.0.0:9101: use a loopback address, such as 127.0.0.1:9101: it is served without a certificate
+# want: metrics: 0.0.0.0:9101: use a loopback address, such as 127.0.0.1:9101; this endpoint has no authentication
 # want: cgroup: forestall.slice: use the absolute path of a delegated cgroup v2 directory, such as /sys/fs/cgroup/forestall.slice
 # want: watchdog: dog: use the absolute path of a watchdog device, such as /dev/watchdog
 # want: log_level: loud: use debug, info, warn or error

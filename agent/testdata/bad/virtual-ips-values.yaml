@@ -1,4 +1,4 @@
-# want: virtual_ips[0].address: 10.0.0.100/24: use an IP address that no host has for itself, without a network, such as 10.0.1.100
+# want: virtual_ips[0].address: 10.0.0.100/24: use an unassigned IP address without a prefix length, such as 10.0.1.100
 # want: virtual_ips[0].interface: name the interface that gets the address, such as eth0
 # want: virtual_ips[1].group: shop: name each group once
 # want: virtual_ips[2].address: 10.0.0.7: give each group an address of its own

@@ -1,4 +1,4 @@
-# want: xds.groups: name the groups that clients are told of
+# want: xds.groups: list the groups to publish to xDS clients
 schema: forestall.agent/v1
 node: east-1
 address: 10.0.0.7

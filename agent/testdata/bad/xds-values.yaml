@@ -1,5 +1,5 @@
-# want: xds.listen: 10.0.0.7:7610: use a loopback address, such as 127.0.0.1:7610: it is served without a certificate
-# want: xds.groups[1]: Shop: name a group: 1 to 63 of a-z, 0-9, '-' and '.'
+# want: xds.listen: 10.0.0.7:7610: use a loopback address, such as 127.0.0.1:7610; this endpoint has no authentication
+# want: xds.groups[1]: Shop: use a group ID of 1 to 63 characters from a-z, 0-9, '-' and '.'
 schema: forestall.agent/v1
 node: east-1
 address: 10.0.0.7
