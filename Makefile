@@ -1,7 +1,6 @@
-# One flag set for development, CI and releases: what is tested is what ships,
-# and every step after the first finds its packages compiled in Go's cache.
-# Without the tag gRPC brings html/template, which may call any method by its name:
-# all methods of all types stay in, a fifth of each program.
+# Development, CI and releases use the same flags, so they share Go's build cache. The
+# grpcnotrace tag drops gRPC's use of html/template, which prevents dead-code
+# elimination and accounts for a fifth of each binary.
 SHELL       := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 MAKEFLAGS   += --no-print-directory
@@ -9,8 +8,8 @@ MAKEFLAGS   += --no-print-directory
 export GOFLAGS     += -trimpath -buildvcs=false -tags=grpcnotrace
 export CGO_ENABLED ?= 0
 
-# The version holds no date and no path, so one commit always links to the same
-# bytes; only these programs are stamped, so a commit relinks, not recompiles.
+# The version contains no date or path, so builds are reproducible. It is set at link
+# time, so a new commit does not force a recompile.
 VERSION := $(shell git describe --tags --always --dirty --match 'v*' 2>/dev/null || echo devel)
 COMMIT  := $(shell git rev-parse --verify HEAD 2>/dev/null)
 MODULE  := github.com/forestall/forestall
@@ -21,12 +20,12 @@ FLIPS    ?= 2000
 ROUNDS   ?= 1
 BUF      := tools/node_modules/.bin/buf
 LINT     := go tool -modfile=tools/lint/go.mod
-# What `make generate` writes. Nothing else lives under these patterns.
+# Outputs of `make generate`. No other file may match these patterns.
 GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/openapi.json server/fsm/wire/*.pb.go
-# What they were made of, and what came of it: one line of sha256sum each.
+# Checksums of the generators' inputs and outputs.
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
-STEPS := deps generate-check build lint check-tests compat smoke sim $(if $(filter 0,$(shell id -u)),test-field-short jepsen-short)
+STEPS := deps generate-check build docs-check lint check-tests compat smoke sim $(if $(filter 0,$(shell id -u)),test-field-short jepsen-short)
 LONG  := deps build race fuzz bitrot mutants sim storm replay upgrade-test clients smoke test-field jepsen
 
 .PHONY: check-long fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help deps bench-deps build test race check-tests fuzz lint generate generate-check smoke clients demo demo-db bench-failover check
@@ -35,15 +34,15 @@ LONG  := deps build race fuzz bitrot mutants sim storm replay upgrade-test clien
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-deps: tools/node_modules/.stamp ## Install what building and testing need; safe to repeat, asks nothing
+deps: tools/node_modules/.stamp ## Install build and test dependencies (non-interactive, safe to repeat)
 	@go version | awk '{ split(substr($$3, 3), v, "."); exit !(v[1] > 1 || v[2] >= 26) }' || \
 		{ echo "deps: $$(go version): install Go 1.26 or newer" >&2; exit 1; }
 	@tools/postgres.sh
 	@tools/unstarted.sh /usr/bin/redis-server:redis-server:redis-server /usr/sbin/haproxy:haproxy:haproxy /usr/bin/prometheus:prometheus:prometheus /usr/sbin/named:bind9:named
-	@tools/apt-get.sh dig:bind9-dnsutils /usr/lib/nagios/plugins/check_tcp:monitoring-plugins-basic
+	@tools/apt-get.sh curl:curl jq:jq dig:bind9-dnsutils /usr/lib/nagios/plugins/check_tcp:monitoring-plugins-basic
 	go mod download
 
-bench-deps: ## Install what bench-failover compares with; starts no service
+bench-deps: ## Install Patroni and the other dependencies of bench-failover
 	@bench/db/deps.sh
 
 tools/node_modules/.stamp: tools/package-lock.json
@@ -51,7 +50,7 @@ tools/node_modules/.stamp: tools/package-lock.json
 	cd tools && npm ci --ignore-scripts --no-audit --no-fund
 	@touch $@
 
-build: ## Build the programs, and the workloads of the demos, into bin/
+build: ## Build the server, agent, CLI and demo workloads into bin/
 	go build -ldflags '$(LDFLAGS)' -o bin/forestall-server ./cmd/server
 	go build -ldflags '$(LDFLAGS)' -o bin/forestall-agent ./cmd/agent
 	go build -ldflags '$(LDFLAGS)' -o bin/forestall ./cmd/forestall
@@ -65,19 +64,18 @@ race: ## Run every test under the race detector
 	CGO_ENABLED=1 go test -race ./...
 
 .PHONY: bitrot
-bitrot: ## Flip FLIPS (2000) bits in each kind of data that servers and agents keep: none may go unnoticed
+bitrot: ## Flip FLIPS (2000) bits in each kind of stored file and check that corruption is detected
 	@FORESTALL_FLIPS=$(FLIPS) go test -count=1 -v -timeout 0 -run FlippedBit $$(git grep -l --untracked '/internal/bitrot"' -- '*_test.go' | xargs -n1 dirname | sort -u | sed 's,^,./,') | \
 		awk '{ print } /[0-9] found +[0-9]+ without effect/ { found += $$(NF-4); none += $$(NF-2) } END { print found + none " bits flipped: " found " found, " none " without effect" }'
 
-# The race detector compiles all that a package imports once more: here it watches
-# where goroutines of ours share most and little is imported, and `make race`, before
-# a release and after each change of who locks what, all the rest.
+# The race detector recompiles all dependencies, so CI uses it only on small, highly
+# concurrent packages. Run `make race` after changing locking and before a release.
 WATCHED := ./agent/act ./agent/guardian ./agent/lease ./internal/memnet ./routing/... ./server/evidence ./server/lease
 check-tests: ## Run every test, some of them under the race detector
 	CGO_ENABLED=1 go test -race -vet=off $(WATCHED)
 	go test -vet=off $$(go list ./... | grep -vxFf <(go list $(WATCHED)))
 
-# Asks only packages that have a fuzz target, so that the rest is not compiled.
+# Only packages that have a fuzz target are compiled.
 fuzz: ## Run each fuzz target for FUZZTIME (10s)
 	@dirs=$$({ git grep -l --untracked '^func Fuzz' -- '*_test.go' || true; } | xargs -r -n1 dirname | sort -u); \
 	for dir in $$dirs; do \
@@ -87,12 +85,12 @@ fuzz: ## Run each fuzz target for FUZZTIME (10s)
 		done; \
 	done
 
-# Fuzzing compiles all that a package imports once more, which takes longer than the
-# fuzzing: plain `go test` runs each target over what was ever found (testdata/fuzz).
-fuzz-short: ## The same for 2 s each
+# CI does not fuzz, because the instrumented build is slow. Plain `go test` runs each
+# target over its saved corpus (testdata/fuzz).
+fuzz-short: ## Run each fuzz target for 2 s
 	@$(MAKE) fuzz FUZZTIME=2s
 
-wire-corpus: ## Keep what this build writes for others to read, so that every later one reads it
+wire-corpus: ## Record this build's wire and storage formats for compatibility tests
 	go test -count=1 -run 'OfEvery(Version|Release)' ./server/fsm ./agent/guardian ./api/convert -write-corpus
 
 # FROM is the release that this tree must stay compatible with.
@@ -108,56 +106,58 @@ upgrade-test: build ## Test a rolling upgrade from release FROM, and a rollback,
 test-versions: deps ## Test PostgreSQL 16 to 18, Redis 8 and Valkey from conda-forge (needs micromamba)
 	tools/versions.sh $(VERSIONS)
 
-# Prints what was covered. A story that goes wrong is made short and printed as a file
-# for sim/testdata; SEED=N begins elsewhere, and `make sim-tell SEED=N` tells one.
+# Prints coverage. A failing scenario is minimized and printed as a file for
+# sim/testdata. SEED sets the first seed.
 SIM ?= 5m
 SEED ?= $(shell date +%s)
-sim: ## Explore what can befall a cluster for SIM (5m), in fake time
+sim: ## Simulate random failures for SIM (5m) and check the invariants
 	GOGC=800 go test ./sim -count=1 -v -timeout 0 -run NothingThatMustNeverBe -sim.for $(SIM) -sim.seed $(SEED)
 
-# Prints what was covered, and how to try a seed again that went wrong.
+# Prints coverage, and the command that repeats a failing seed.
 STORM ?= 2m
 .PHONY: storm
-storm: ## Let faults loose on clusters of real servers for STORM (2m), in fake time
+storm: ## Inject random faults into in-process clusters for STORM (2m)
 	go test ./sim/bubble -count=1 -v -timeout 0 -run '^TestStorm$$' -storm.for $(STORM) -storm.seed $(SEED)
 
-# The same each time. SEARCH=100 tries a hundred RUNTIMEs from there until one fails;
-# STORY=-tell prints every line.
+# SEARCH=100 tries 100 scheduler seeds, starting at RUNTIME, until one fails.
+# STORY=-tell prints the trace.
 RUNTIME ?= 1
 SEARCH  ?= 1
 .PHONY: replay
-replay: ## Run real servers through the faults of SEED, in the order of RUNTIME, and print the trace's hash
+replay: ## Replay real servers deterministically with fault seed SEED and scheduler seed RUNTIME
 	@GOOS=wasip1 GOARCH=wasm go test -c -tags nacl -o bin/replay.wasm ./sim/replay
 	@go build -modfile=tools/wazero/go.mod -tags wazero -o bin/replay ./sim/replay/wasi
 	@bin/replay -runtime $(RUNTIME) -search $(SEARCH) bin/replay.wasm -test.run TestStory -seed $(SEED) $(STORY)
 
-sim-tell: ## Tell the story of SEED, line by line
+sim-tell: ## Print the trace of the simulation scenario SEED
 	@go test ./sim -count=1 -v -run NothingThatMustNeverBe -sim.tell -sim.seed $(SEED)
 
-# DATA holds labelled sets, JUDGE the program that judges scores by their labels: neither is ours.
-DATA  ?= ../shared/data
-JUDGE ?= ../shared/eval
+# The repository includes neither of these arguments. DATA is a directory of labelled
+# data sets, and JUDGE is the source directory of a Go program that evaluates scores.
+.PHONY: need-DATA need-JUDGE
+need-DATA need-JUDGE: need-%:
+	@test -d "$($*)" || { echo "$* must name a directory: make $(MAKECMDGOALS) $*=DIR" >&2; exit 2; }
 .PHONY: train eval eval-floor eval-carried
-train: build ## Learn the model that ships from the labelled sets in DATA
+train: need-DATA build ## Train the shipped model on the labelled data sets in DATA
 	bin/forestall backtest --data $(DATA) --train --model scoring/consolidate/learned.json.gz
-eval: build ## Score the labelled sets in DATA by that model, and have JUDGE print what the scores are worth
-	@test -d $(DATA) && test -d $(JUDGE) || { echo "eval: DATA=$(DATA) and JUDGE=$(JUDGE) must be there"; exit 1; }
+eval: need-DATA need-JUDGE build ## Score the data sets in DATA and evaluate the scores with the program in JUDGE
 	bin/forestall backtest --data $(DATA) --out bin/scores
 	@cd $(JUDGE) && go build -o $(CURDIR)/bin/judge .
 	bin/judge -data $(DATA) -scores bin/scores -out bin/eval.json
-eval-floor: eval ## Fail where a figure fell below its floor (sim/backtest/testdata/floor.json)
+eval-floor: eval ## Run eval and fail if a result is below sim/backtest/testdata/floor.json
 	EVAL=$(CURDIR)/bin/eval.json go test -count=1 -v -run Floor ./sim/backtest
-eval-carried: ## After eval: judge each fifth of the series at the threshold that was best on the others
+eval-carried: need-DATA ## After eval, cross-validate the alarm thresholds on DATA
 	EVAL=$(CURDIR)/bin/eval.json DATA=$(abspath $(DATA)) go test -count=1 -v -run CarriedOver ./sim/backtest
 .PHONY: ablation
-ablation: build ## Say what each part of the model adds on the labelled sets in DATA
+ablation: need-DATA build ## Measure the contribution of each model feature on DATA
 	bin/forestall backtest ablation --data $(DATA)
 
-# Goes on where it stopped: make mutants MUTANTS='-for 3m'. Those that are made from
-# the source: MUTANTS='-generated -for 10m -seed 2'.
+# Resumes from cached results. MUTANTS='-for 3m' limits the time, and
+# MUTANTS='-generated -for 10m -seed 2' uses automatically generated mutants.
 .PHONY: mutants
-mutants: ## Plant bugs in what decides, and say which test sees each
-	go run ./test/mutants $(or $(MUTANTS),-doc docs/mutants.md)
+mutants: ## Run the mutation tests and write bin/mutants.md
+	@mkdir -p bin
+	go run ./test/mutants $(or $(MUTANTS),-doc bin/mutants.md)
 
 lint: tools/node_modules/.stamp ## Check Go and .proto files: vet, staticcheck, gofumpt, buf lint
 	go vet -tags smoke ./...
@@ -168,31 +168,39 @@ lint: tools/node_modules/.stamp ## Check Go and .proto files: vet, staticcheck, 
 	fi
 	$(BUF) lint
 
-generate: tools/node_modules/.stamp ## Write the code and the OpenAPI document of the .proto files
-	$(BUF) build # a .proto that does not compile must not cost us the code
+generate: tools/node_modules/.stamp ## Generate Go code and the OpenAPI document from the .proto files
+	$(BUF) build # fail before deleting the generated code
 	rm -f $(GENERATED)
 	$(BUF) generate
 	$(SUMS) > tools/generated.sum
 
-generate-check: ## Fail if the generated files are not those of the .proto files
+generate-check: ## Fail if the code generated from the .proto files is out of date
 	@$(SUMS) | diff tools/generated.sum - || { echo "generate-check: these changed since the last 'make generate': run it, and commit what it wrote"; exit 1; }
+
+.PHONY: docs docs-check
+docs: build ## Generate the configuration, CLI and metrics references and the schema descriptions
+	go run ./internal/docgen
+
+docs-check: build ## Fail if the generated references are out of date
+	go run ./internal/docgen -check
 
 smoke: ## Run the built programs end to end (needs build)
 	go test -tags smoke -count=1 ./test/smoke/...
 
-# Each run tells its seed, which does the same harm in the same order again; NEMESIS
-# names some kinds of harm, with commas: `bin/forestall-jepsen -h` lists them.
+# Each run prints its SEED, which repeats the same faults. NEMESIS is a comma-separated
+# list of faults; see `bin/forestall-jepsen -h`.
 jepsen: bin/ahead
 jepsen jepsen-short: build
 	go build -o bin/forestall-jepsen ./jepsen-style-tests
 	bin/forestall-jepsen -seed $(SEED) -duration $(DURATION) -nemesis '$(NEMESIS)'
 jepsen: DURATION ?= 2h
-jepsen: ## Do the built programs harm on hosts of their own for DURATION (2h), and judge what clients were told (root)
+jepsen: ## Inject host, disk and network faults for DURATION (2h) and check client histories (root)
 jepsen-short: DURATION ?= 2m
 jepsen-short: NEMESIS ?= leader-kill,leader-cut-off,disk-hung,power-lost,environment-cut-off,postgres-kill,agent-kill,node-lost,standby-stall,node-unreachable
-jepsen-short: ## The same for 2 minutes, with a few kinds of harm
+jepsen-short: ## Run jepsen for 2 minutes with a subset of the faults (root)
 
-# All hosts have the machine's clock: these programs have a time.Now that is an hour ahead.
+# The test hosts share one clock, so clock skew is simulated by binaries whose time.Now
+# is an hour ahead.
 .PHONY: bin/ahead
 bin/ahead:
 	@mkdir -p $@
@@ -210,74 +218,75 @@ test-field test-field-short: build
 	@tools/apt-get.sh ip:iproute2 mkfs.ext4:e2fsprogs
 	go test -tags grpcnotrace,smoke -count=1 -v -timeout 30m $(if $(filter %-short,$@),-short) ./jepsen-style-tests/field
 
-clients: build ## Move a PostgreSQL under pgbench, pgx, psql, PgBouncer and HAProxy, and count what they notice
+clients: build ## Count client errors during PostgreSQL switchovers (pgbench, pgx, psql, PgBouncer, HAProxy)
 	@tools/unstarted.sh /usr/sbin/pgbouncer:pgbouncer:pgbouncer
 	CLIENTS=1 go test -tags smoke -count=1 -v -run WhatClientsNotice ./test/smoke
 
-demo: build ## Start a throw-away cluster with a workload on this machine
+demo: build ## Start a temporary local cluster and inject faults into a service
 	bin/forestall dev
 
-demo-db: build ## The same for a PostgreSQL that moves before its disk is full, by hand, and when it is killed or stopped (root)
+demo-db: build ## Demonstrate PostgreSQL switchovers and failovers (root)
 	bin/forestall dev --kit examples/ledger --scenario all
 
 .PHONY: demo-traffic
-demo-traffic: build ## Put gray faults to five instances with adaptive weights, and to five with fixed ones, then a slower release; draws bin/traffic.svg and bin/release.svg
+demo-traffic: build ## Demonstrate adaptive load balancing and a rollback; writes bin/traffic.svg and bin/release.svg
 	go run ./bench traffic
 
-# In a network name space of its own, as root also with a virtual IP address. BENCH='-turns 3 -changes 20' is quicker.
+# As root, this runs in its own network namespace and also measures a virtual IP.
+# BENCH='-turns 3 -changes 20' is quicker.
 .PHONY: bench-routing
-bench-routing: build ## Put the same load on the agents' router and on an HAProxy, and time how soon each follows a route
+bench-routing: build ## Compare the router's throughput and route update latency with HAProxy's
 	go build -o bin/bench ./bench
 	@if [ "$$(id -u)" = 0 ]; then \
 		unshare --net sh -c 'ip link set lo up; ip tuntap add lan0 mode tap; ip link set lan0 up; exec "$$@"' sh bin/bench routing -interface lan0 $(BENCH); \
 	else bin/bench routing $(BENCH); fi
 
 .PHONY: bench-balance
-bench-balance: ## Compare who takes work from an endpoint that is ill: Forestall, round robin, least request, two choices, Envoy
+bench-balance: ## Compare adaptive load balancing with other algorithms under simulated faults
 	go test -count=1 -v -run GrayFaults ./routing/balance
 
-# Root, for the faults that need it; else the others. Takes a minute for each fault,
-# and as much longer as SPEEDS says. Series of other seeds and speeds are added, and
-# with KIT=examples/ledger FAULTS=db-disk-fill,db-sync-slow those of a PostgreSQL.
+# Faults that need root are skipped for other users. Each takes a minute plus its
+# duration. Repeated runs add to the recording. For PostgreSQL, use KIT=examples/ledger
+# FAULTS=db-disk-fill,db-sync-slow.
 SPEEDS ?= 30s,90s
 FAULTS ?= all
 KIT    ?= examples/shop
 .PHONY: faultlab
-faultlab: build ## Injure real processes in each way that is known, at SPEEDS (30s,90s), see who is moved in time, and keep what was measured in bin/faultlab
+faultlab: build ## Inject gradual faults that last SPEEDS (30s,90s) and record the metrics in bin/faultlab
 	bin/forestall dev --kit $(KIT) --scenario $(FAULTS) --over $(SPEEDS) --record bin/faultlab --seed $(SEED)
 
-# The table goes to the terminal; the histories, and a line of JSON for each
-# contender and fault, to bin/bench-failover. Takes 15 minutes a round, nearly all
-# of it Patroni's timers; BENCH='-contenders forestall-fast' takes three.
-bench-failover: build bench-deps ## Fail and move a PostgreSQL under Forestall and under Patroni, ROUNDS times (1; 20 to quote)
+# Prints a table, and writes histories and JSON results to bin/bench-failover. A round
+# takes 15 minutes, mostly for Patroni's timers; BENCH='-contenders forestall-fast'
+# takes three.
+bench-failover: build bench-deps ## Compare PostgreSQL failover with Patroni over ROUNDS rounds (1; use 20 for stable figures)
 	@mkdir -p bin/bench-failover
 	go run ./bench db -rounds $(ROUNDS) -out bin/bench-failover $(BENCH) > bin/bench-failover/results.jsonl
 
 .PHONY: demo-rollout
-demo-rollout: build ## Roll out a good release of a service under load, and a bad one, which is caught at 5 %; two minutes, no root
+demo-rollout: build ## Demonstrate a successful rollout and an automatic rollback (2 minutes)
 	go test -tags smoke -count=1 -v -run '^TestRollout$$' ./test/smoke
 
 .PHONY: bench-canary
-bench-canary: ## Judge ROLLOUTS (10000) simulated rollouts of each kind, as we do and as Kayenta and Flagger say they do
+bench-canary: ## Compare canary analysis with Kayenta's and Flagger's methods over ROLLOUTS (10000) simulations
 	@go test ./scoring/canary -count=1 -timeout 0 -v -run '^TestTable$$' -rollouts $(or $(ROLLOUTS),10000) | grep -v '^=== '
 
-# Its detectors run; Debian's Netdata has none, and node_exporter only collects.
+# The agent also runs detectors, whereas Debian's Netdata and node_exporter only
+# collect.
 .PHONY: bench-agent
-bench-agent: build ## Print what an agent costs its host, beside Netdata and node_exporter at the same time
+bench-agent: build ## Compare the agent's CPU and memory use with Netdata and node_exporter
 	@tools/unstarted.sh /usr/sbin/netdata:netdata-core:netdata /usr/bin/prometheus-node-exporter:prometheus-node-exporter:prometheus-node-exporter
 	@go run ./bench agent -seconds 60 > bin/bench-agent.json
 
-# What detectors may cost, on whatever else this machine does meanwhile.
+# The results depend on the machine's other load.
 .PHONY: bench-scoring
-bench-scoring: ## Print what the agent's detectors cost for each sample and metric, beside their targets
+bench-scoring: ## Measure the detectors' CPU time per sample and memory per metric
 	@go test -run '^$$' -bench 'Suite$$' -benchtime 3s ./agent/evidence | awk '\
 	  function row(what, of, most) { printf "%-28s %8.3g   target: at most %-5g %s\n", what, v[of], most, v[of] <= most ? "met" : "MISSED" } \
 	  /us\/sample/ { for (i = 3; i < NF; i += 2) v[$$(i + 1)] = $$i; shown = 1; \
 	    row("us a sample", "us/sample", 0.5); row("bytes a metric", "B/metric", 2048); row("allocations a second", "allocs/op", 0) } \
 	  END { exit !shown }'
 
-# Exactly what CI runs. Each header tells how long the step before it took; the
-# last step tells its own time, so that the output ends with a test result.
+# CI runs this target. Each step's header shows the duration of the previous step.
 check: export SIM := 20s
 check: export SEED := 1
 check: ## Run everything CI runs
@@ -286,7 +295,7 @@ check: ## Run everything CI runs
 check-long: export FUZZTIME := 1m
 check-long: export SEARCH := 100
 check-long: export FORESTALL_SMOKE_LONG := 1
-check-long: ## Run what is too long for CI: some 5 hours on 2 cores (jepsen 2 h, fuzz 1 h, mutants and smoke half an hour each)
+check-long: ## Run the suites that are too slow for CI (about 5 hours on 2 cores)
 	@$(call run,$(LONG))
 
 run = before=; began=$$SECONDS; \

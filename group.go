@@ -121,7 +121,7 @@ type ProcessSpec struct {
 	// groups. The agent must run as root to switch users. Default: the agent's user.
 	OSUser string `json:"os_user,omitempty"`
 	// LogMaxSize is the size at which the instance's stdout and stderr files are
-	// rotated. Two rotated files of each are kept. Default 16MiB.
+	// rotated. Two rotated files of each are kept. Default: 16MiB.
 	LogMaxSize Bytes `json:"log_max_size,omitempty"`
 }
 

@@ -72,10 +72,10 @@ type PostgresSpec struct {
 	// Adopt names a running primary to take over instead of creating a new database.
 	Adopt *AdoptSpec `json:"adopt,omitempty"`
 	// AdoptReplicas lists running streaming replicas of the adopted primary that
-	// become standbys without being copied again. It requires Adopt. Default: none.
+	// become standbys without being copied again. It requires adopt. Default: none.
 	AdoptReplicas []AdoptSpec `json:"adopt_replicas,omitempty"`
 	// AdoptAsync permits adopting a primary that commits synchronously into a group
-	// whose Sync is lower, so that commits wait for fewer standbys or for none.
+	// whose sync is lower, so that commits wait for fewer standbys or for none.
 	// Default: false, which refuses such an adoption.
 	AdoptAsync bool `json:"adopt_async,omitempty"`
 }

@@ -31,17 +31,16 @@ type ProbeOption struct {
 func ProbeTypes() map[string]ProbeType {
 	var (
 		port   = ProbeOption{Form: `[1-9][0-9]{0,4}`, Remedy: "use a port number, such as 8443; the default is the resource's port"}
-		file   = ProbeOption{Form: `/.+`, Remedy: "use the absolute path of a file on the probing nodes"}
-		text   = ProbeOption{Form: `.+`, Remedy: "use a non-empty string"}
-		secure = ProbeOption{Form: `verify|any`, Remedy: "use verify to check the certificate, or any to accept any certificate"}
+		secure = ProbeOption{Form: `verify|any`, Remedy: "use verify to check the certificate, or any to accept any certificate; by default only the tls probe uses TLS"}
 		name   = ProbeOption{Form: `[A-Za-z0-9_.:-]+`, Remedy: "use the name expected in the certificate; the default is the resource's host"}
 	)
-	needed := func(o ProbeOption, remedy string) ProbeOption {
-		o.Needed, o.Remedy = true, remedy
-		return o
+	file := func(content string) ProbeOption {
+		return ProbeOption{Form: `/.+`, Remedy: "use the absolute path, on the probing nodes, of a file with " + content}
 	}
+	text := func(remedy string) ProbeOption { return ProbeOption{Form: `.+`, Remedy: remedy} }
+	needed := func(remedy string) ProbeOption { return ProbeOption{Needed: true, Form: `.+`, Remedy: remedy} }
 	encrypted := func(more map[string]ProbeOption) map[string]ProbeOption {
-		all := map[string]ProbeOption{"port": port, "tls": secure, "server_name": name, "ca_file": file}
+		all := map[string]ProbeOption{"port": port, "tls": secure, "server_name": name, "ca_file": file("the trusted CA certificates; the default is the system's")}
 		maps.Copy(all, more)
 		return all
 	}
@@ -51,28 +50,31 @@ func ProbeTypes() map[string]ProbeType {
 		}), Subjects: []string{"status", "body", "header:", "json:"}},
 		"tcp":  {Options: map[string]ProbeOption{"port": port}},
 		"exec": {Subjects: []string{"perf:"}},
-		"grpc": {Options: encrypted(map[string]ProbeOption{"service": text})},
+		"grpc": {Options: encrypted(map[string]ProbeOption{"service": text("give the service to check; the default is the whole server")})},
 		"tls":  {Options: encrypted(nil)},
 		"dns": {Options: map[string]ProbeOption{
 			"port": port,
-			"name": needed(text, "give the name to resolve, such as shop.example.org"),
+			"name": needed("give the name to resolve, such as shop.example.org"),
 			"type": {Form: `A|AAAA|CNAME|MX|NS|PTR|SOA|SRV|TXT`, Remedy: "use A (default), AAAA, CNAME, MX, NS, PTR, SOA, SRV or TXT"},
 		}, Subjects: []string{"answer", "ttl"}},
 		"icmp": {},
 		"mysql": {Options: encrypted(map[string]ProbeOption{
-			"user": needed(text, "give the user to log in as"), "password_file": file, "database": text, "query": text,
+			"user":          needed("give the user to log in as"),
+			"password_file": file("the password"),
+			"database":      text("give the database to connect to"),
+			"query":         text("give the query to run; the default is SELECT 1"),
 		}), Subjects: []string{"result"}},
 		"smtp": {Options: encrypted(map[string]ProbeOption{
-			"from": {Form: `[^\s<>]+@[^\s<>]+`, Remedy: "use an address, such as probe@example.org"},
+			"from": {Form: `[^\s<>]+@[^\s<>]+`, Remedy: "use a sender address, such as probe@example.org"},
 			"to":   {Needed: true, Form: `[^\s<>]+@[^\s<>]+`, Remedy: "give a recipient that the server accepts, such as postmaster@example.org; no mail is sent"},
 		})},
 		"snmp": {Options: map[string]ProbeOption{
 			"port":             port,
 			"oid":              {Needed: true, Form: `\.?[0-9]+(\.[0-9]+){1,127}`, Remedy: "give a numeric OID, such as 1.3.6.1.2.1.1.3.0 (uptime)"},
-			"community_file":   file,
-			"user":             text,
-			"auth_file":        file,
-			"privacy_file":     file,
+			"community_file":   file("the SNMPv2c community"),
+			"user":             text("give the SNMPv3 user name; without it, SNMPv2c is used"),
+			"auth_file":        file("the SNMPv3 authentication passphrase"),
+			"privacy_file":     file("the SNMPv3 privacy passphrase"),
 			"auth_protocol":    {Form: `MD5|SHA|SHA224|SHA256|SHA384|SHA512`, Remedy: "use SHA256 (default), SHA, SHA224, SHA384, SHA512 or MD5"},
 			"privacy_protocol": {Form: `DES|AES|AES192|AES256|AES192C|AES256C`, Remedy: "use AES (default), AES192, AES256, AES192C, AES256C or DES"},
 		}, Subjects: []string{"value"}},

@@ -10,15 +10,15 @@ import (
 // RedisUser is a Redis ACL user for an application.
 type RedisUser struct {
 	// Name is the user name. The name forestall is reserved. The name default is
-	// allowed if redis.client_password_file is not set.
+	// allowed if redis.client_password_file is not set. Required.
 	Name string `json:"name"`
 	// PasswordFile is the absolute path, on each node, of a file that contains the
-	// password on one line.
+	// password on one line. Required.
 	PasswordFile string `json:"password_file"`
 	// Rules are key, channel and command rules in ACL SETUSER syntax, such as
 	// "~cache:* +@read +@write". Commands that change replication, settings or access
 	// rights are always denied. FUNCTION LOAD is denied unless the rules contain
-	// +function|load.
+	// +function|load. Required.
 	Rules string `json:"rules"`
 }
 

@@ -152,11 +152,17 @@ func (r Resource) ShouldRun() bool {
 
 // Environment is a place where resources run.
 type Environment struct {
-	ID            EnvironmentID `json:"id"`
-	FailureDomain []string      `json:"failure_domain"`        // from largest to smallest, such as region, site, rack
-	Capacity      int           `json:"capacity"`              // maximum number of resources; 0 means the sum of its nodes' slots
-	HourlyCost    Money         `json:"hourly_cost,omitempty"` // cost of one resource per hour
-	Index         uint64        `json:"index"`
+	// ID is the environment's name. Required.
+	ID EnvironmentID `json:"id"`
+	// FailureDomain is the environment's location, from largest to smallest unit, such as
+	// [eu, east, rack-1]. Required.
+	FailureDomain []string `json:"failure_domain"`
+	// Capacity is the maximum number of resources. Default: the sum of its nodes' slots.
+	Capacity int `json:"capacity"`
+	// HourlyCost is the cost of one resource per hour. Default: 0.
+	HourlyCost Money `json:"hourly_cost,omitempty"`
+	// Index is the revision of the last change. The server sets it; omit it from files.
+	Index uint64 `json:"index"`
 }
 
 // Node is a host whose agent has joined the cluster.

@@ -266,6 +266,11 @@ var table = []row{
 		why:  "compares group specs for the API and the server",
 	},
 	{
+		from: "internal/docgen",
+		may:  []string{".", "agent", "server"},
+		why:  "a command that documents the configuration types and their defaults",
+	},
+	{
 		from:  "internal/conf",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},

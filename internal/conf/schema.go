@@ -1,6 +1,7 @@
 package conf
 
 import (
+	_ "embed"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -23,7 +24,11 @@ func Schema(kind string) []byte {
 	default:
 		return nil
 	}
-	s := schemaFor(t)
+	var annotations map[string]map[string]any
+	if err := json.Unmarshal(keysJSON, &annotations); err != nil {
+		panic(err) // the file is generated
+	}
+	s := schemaFor(t, kind, annotations)
 	s["$schema"] = "https://json-schema.org/draft/2020-12/schema"
 	s["title"] = "Forestall " + kind
 	b, err := json.MarshalIndent(s, "", "  ")
@@ -33,7 +38,13 @@ func Schema(kind string) []byte {
 	return append(b, '\n')
 }
 
-func schemaFor(t reflect.Type) map[string]any {
+// keysJSON maps the path of each key to its description and default. `make docs`
+// generates it from the doc comments of the root package.
+//
+//go:embed keys.json
+var keysJSON []byte
+
+func schemaFor(t reflect.Type, path string, annotations map[string]map[string]any) map[string]any {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
@@ -49,13 +60,15 @@ func schemaFor(t reflect.Type) map[string]any {
 	case reflect.Struct:
 		props := map[string]any{}
 		for k, f := range Fields(t) {
-			props[k] = schemaFor(f)
+			s := schemaFor(f, path+"."+k, annotations)
+			maps.Copy(s, annotations[path+"."+k])
+			props[k] = s
 		}
 		return map[string]any{"type": "object", "additionalProperties": false, "properties": props}
 	case reflect.Map:
-		return map[string]any{"type": "object", "additionalProperties": schemaFor(t.Elem())}
+		return map[string]any{"type": "object", "additionalProperties": schemaFor(t.Elem(), path+"[]", annotations)}
 	case reflect.Slice:
-		return map[string]any{"type": "array", "items": schemaFor(t.Elem())}
+		return map[string]any{"type": "array", "items": schemaFor(t.Elem(), path+"[]", annotations)}
 	case reflect.Bool:
 		return map[string]any{"type": "boolean"}
 	case reflect.Int, reflect.Int64, reflect.Uint64:

@@ -1,0 +1,134 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent"
+	"github.com/forestall/forestall/server"
+)
+
+const configIntro = `# Configuration reference
+
+Forestall reads four kinds of YAML document: [group](#group), [environment](#environment), [server](#server) and [agent](#agent).
+Unknown keys are errors. A key that is required inside a section is required only if that section is present.
+
+Durations need a unit (500ms, 10s, 1h30m, 30d). Sizes are bytes or have a unit (64MiB, 10GB). Costs are decimals in a currency of your choice.
+` + "`forestall config validate FILE` checks a group or environment, and `forestall config schema group` prints a JSON Schema for editors.\n"
+
+// documents returns the keys of each kind of document.
+func documents() (map[string][]key, error) {
+	group := forestall.GroupSpec{ // optional sections get defaults only if they are present
+		Process:  &forestall.ProcessSpec{Ready: &forestall.HTTPCheck{}, Drain: &forestall.HTTPCheck{}, Serve: &forestall.HTTPCheck{}},
+		Postgres: &forestall.PostgresSpec{Adopt: &forestall.AdoptSpec{}},
+		Redis:    &forestall.RedisSpec{},
+		Listen:   &forestall.ListenSpec{},
+		Probes:   []forestall.ProbeSpec{{HTTP: &forestall.HTTPCheck{}}},
+		Standbys: []forestall.StandbyRule{{}},
+	}
+	all := map[string][]key{"environment": {
+		{path: "schema", kind: "string", fallback: "required", description: "The document type, " + forestall.SchemaEnvironment + "."},
+	}}
+	var errs []error
+	for kind, defaults := range map[string]any{
+		"group": group.WithDefaults(), "environment": forestall.Environment{},
+		"server": server.DefaultConfig(), "agent": agent.DefaultConfig(),
+	} {
+		keys, err := keysOf(reflect.ValueOf(defaults), "")
+		all[kind], errs = append(all[kind], keys...), append(errs, err)
+	}
+	return all, errors.Join(errs...)
+}
+
+func configPage() (string, error) {
+	all, err := documents()
+	if err != nil {
+		return "", err
+	}
+	var b strings.Builder
+	b.WriteString(generated + configIntro)
+	table := header("Key", "Type", "Default", "Description")
+	for _, title := range []string{"Group", "Environment", "Server", "Agent"} {
+		b.WriteString("\n## " + title + "\n" + table)
+		var sections strings.Builder
+		for _, k := range all[strings.ToLower(title)] {
+			switch {
+			case strings.Contains(k.path, "."):
+				sections.WriteString(k.row())
+			case strings.Contains(k.kind, "section"):
+				sections.WriteString("\n### " + k.path + "\n\n" + k.description + "\n" + table)
+			default:
+				b.WriteString(k.row())
+			}
+		}
+		b.WriteString(sections.String())
+	}
+	return b.String() + probeOptions(), nil
+}
+
+func (k key) row() string {
+	unset := "none"
+	switch k.kind {
+	case "section":
+		unset = ""
+	case "boolean":
+		unset = "false"
+	}
+	return row(code(k.path), k.kind, cmp.Or(k.fallback, unset), k.description)
+}
+
+// probeOptions lists the keys of probes[].options, with the probe types that share each.
+func probeOptions() string {
+	types := forestall.ProbeTypes()
+	users := map[[2]string][]string{}
+	for _, kind := range slices.Sorted(maps.Keys(types)) {
+		for name, o := range types[kind].Options {
+			text := strings.ToUpper(o.Remedy[:1]) + o.Remedy[1:] + "."
+			if o.Needed {
+				text += " Required."
+			}
+			option := [2]string{name, text}
+			users[option] = append(users[option], kind)
+		}
+	}
+	var rows []string
+	for option, kinds := range users {
+		rows = append(rows, row(code(option[0]), strings.Join(kinds, ", "), option[1]))
+	}
+	slices.Sort(rows)
+	return "\n## Probe options\n\nThe keys of `probes[].options` in a group. See the [examples](../services.md#probes).\n" +
+		header("Option", "Probe types", "Value") + strings.Join(rows, "")
+}
+
+// schemaAnnotations returns the JSON Schema keywords that package conf adds to each key.
+func schemaAnnotations() (string, error) {
+	all, err := documents()
+	if err != nil {
+		return "", err
+	}
+	type annotation struct {
+		Description string `json:"description"`
+		Default     any    `json:"default,omitempty"`
+	}
+	out := map[string]annotation{}
+	for _, kind := range []string{"group", "environment"} {
+		for _, k := range all[kind] {
+			switch k.fallback {
+			case "":
+			case "required":
+				k.description += " Required."
+			default:
+				k.description += " Default: " + k.fallback + "."
+			}
+			out[kind+"."+k.path] = annotation{k.description, k.value}
+		}
+	}
+	text, err := json.MarshalIndent(out, "", "  ")
+	return string(text) + "\n", err
+}
