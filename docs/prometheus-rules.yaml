@@ -5,6 +5,18 @@ groups:
         expr: max by (group) (forestall_alert{name="GroupDown"}) > 0
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.group }} has no working active resource: forestall group describe {{ $labels.group }}"}
+      - alert: ForestallGroupUnprotected
+        expr: max by (group) (forestall_alert{name="GroupUnprotected"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.group }} would not survive the loss of its active host: forestall explain {{ $labels.group }}"}
+      - alert: ForestallPredictionBlocked
+        expr: max by (group) (forestall_alert{name="PredictionBlocked"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.group }} needs a passed drill for predictive moves: forestall group drill {{ $labels.group }}"}
+      - alert: ForestallConfigRejected
+        expr: max by (group) (forestall_alert{name="ConfigRejected"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.group }} has a spec that an agent rejected: forestall group describe {{ $labels.group }}"}
       - alert: ForestallRecommendation
         expr: max by (group) (forestall_alert{name="Recommendation"}) > 0
         labels: {severity: warning}

@@ -22,6 +22,7 @@ const tickEvery = 250 * time.Millisecond
 // humans should know of it. It begins with leadership and ends with it; what it did
 // lives in Raft, what it saw dies with it.
 type leader struct {
+	surveyed surveyResult
 	rounds   *reconcile.Loop
 	state    func() fsm.State
 	lift     uint64 // of the state when it began: see fsm.Cluster
@@ -49,6 +50,7 @@ func (l *leader) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return l.notify.run(ctx) })
 	g.Go(func() error { return l.agree(ctx) })
+	g.Go(func() error { return l.survey(ctx) })
 	g.Go(func() error { return l.loop(ctx) })
 	return g.Wait()
 }
@@ -91,6 +93,7 @@ func (l *leader) tell(now time.Time) {
 		quorumAtRisk: servers.quorumAtRisk, now: now,
 	}.alerts()
 	current, l.alerting = lasting(current, l.alerting, now)
+	current = append(current, l.surveyed.alerts()...)
 	select {
 	case <-l.alerts: // an older picture that nobody has looked at is of no use
 	default:

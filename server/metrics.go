@@ -12,6 +12,7 @@ import (
 
 // metrics are the leader's; a follower's stand still.
 type metrics struct {
+	survey     surveyMetrics
 	resources  *prometheus.GaugeVec
 	running    prometheus.Gauge
 	connected  prometheus.Gauge
@@ -26,6 +27,7 @@ type metrics struct {
 
 func newMetrics(r prometheus.Registerer) *metrics {
 	m := &metrics{
+		survey:     newSurveyMetrics(r),
 		resources:  prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "forestall_resources", Help: "Number of resources, by group and state."}, []string{"group", "state"}),
 		running:    prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_operations_running", Help: "Number of unfinished operations."}),
 		connected:  prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_agents_connected", Help: "Number of agents connected to this leader."}),
@@ -61,6 +63,7 @@ func (m *metrics) gauges(s fsm.State, v scheduler.View) {
 func (m *metrics) clear() {
 	m.resources.Reset()
 	m.alerts.Reset()
+	m.survey.clear()
 	m.running.Set(0)
 	m.connected.Set(0)
 	m.untold.Set(0)

@@ -73,7 +73,7 @@ func TestASnapshotIsRestoredAndAGroupAcceptedWhenAPersonSaysSo(t *testing.T) {
 			{"snapshot restore --dry-run " + path, "", 0, "group shop is there again"},
 			{"group accept shop", "n\n", 1, "writes, by a lease of epoch 8"},
 			{"group accept shop", "y\n", 0, "writes, by a lease of epoch 8"},
-			{"group accept shop --dry-run", "", 0, "its epoch is 9"},
+			{"group accept shop --dry-run", "", 0, "its epoch after acceptance is 9"},
 			{"node waive n9", "y\n", 0, "waived"},
 			{"node waive n1", "y\n", 4, "nobody waits"},
 		} {

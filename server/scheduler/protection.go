@@ -1,0 +1,243 @@
+package scheduler
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// Survey evaluates how groups would respond to a failure, against one state and view.
+// It computes the fleet totals once, so each group costs about as much as one planner
+// decision. A Survey is not safe for concurrent use.
+type Survey struct{ c *census }
+
+// NewSurvey returns a Survey of s and v at now.
+func NewSurvey(s fsm.State, v View, now time.Time) Survey { return Survey{count(s, v, now)} }
+
+// Protection reports whether g would survive the loss of its active host now. It marks
+// that host as lost in the planner's input, then runs the real failure detector and the
+// real planner. The result is the zero value for a group that is being deleted.
+func (s Survey) Protection(g forestall.Group) forestall.Protection {
+	if g.Deleting {
+		return forestall.Protection{}
+	}
+	p := protection(s.c.snap(g))
+	if p.State == forestall.Unprotected || g.Spec.Listen == nil || len(g.Spec.Listen.Nodes) != 1 {
+		return p
+	}
+	router := g.Spec.Listen.Nodes[0]
+	if slices.ContainsFunc(s.c.state.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool { return r.Carries() && r.Node == router }) {
+		return unprotected("", fmt.Sprintf("the group's only router is on its active host, %s", router), "add another node to listen.nodes")
+	}
+	return p
+}
+
+// drillGrace is how long a new standby may wait for its first drill.
+const drillGrace = 15 * time.Minute
+
+// DrillProblem explains why a failed or overdue drill blocks predictive moves of g. It
+// returns "" if none does.
+func (s Survey) DrillProblem(g forestall.Group) string {
+	k := look(s.c.snap(g))
+	if g.Deleting || k.pol.Prediction == "off" || len(k.standby) == 0 || drilled(k, proposal{kind: forestall.Switchover, predictive: true}).OK {
+		return ""
+	}
+	var last forestall.Operation
+	for op := range s.c.state.History(g.Spec.ID) {
+		if op.Kind == forestall.Drill && (op.State == forestall.Succeeded || op.State == forestall.FailedOperation) {
+			last = op
+		}
+	}
+	switch {
+	case last.State == forestall.FailedOperation:
+		return "the last drill failed: " + last.Error
+	case slices.ContainsFunc(k.standby, func(m *Member) bool { return k.in.Now.Sub(m.PhaseSince) > drillGrace }):
+		return "no drill has passed within policy.drill_age (" + k.pol.DrillAge.Short() + ")"
+	}
+	return ""
+}
+
+func unprotected(guard, reason, remedy string) forestall.Protection {
+	return forestall.Protection{State: forestall.Unprotected, Guard: guard, Reason: reason, Remedy: remedy}
+}
+
+func protection(in Snapshot) forestall.Protection {
+	k := look(in)
+	var hosts []forestall.NodeID
+	for _, m := range k.carry {
+		if m.Health != forestall.Broken && k.site(m).Connected && !slices.Contains(hosts, m.Node) {
+			hosts = append(hosts, m.Node)
+		}
+	}
+	switch {
+	case len(hosts) > 1:
+		return forestall.Protection{State: forestall.Protected, Reason: fmt.Sprintf("instances are active on %d hosts", len(hosts))}
+	case k.source == nil && in.Status.Routed:
+		return unprotected("", "the group has no active instance", "see forestall explain "+string(in.Spec.ID))
+	case k.source == nil:
+		return k.incomplete("no instance is active yet")
+	case len(k.standby) == 0:
+		return k.incomplete("no standby is ready")
+	}
+	return afterLoss(in, append(hosts, k.source.Node)[0])
+}
+
+// afterLoss returns what would happen if node, which hosts an active instance, were lost.
+func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
+	in = withoutHost(in, node)
+	k := look(in)
+	for _, m := range k.carry {
+		if p, blocked := k.undetected(m); blocked && m.Node == node {
+			return p
+		}
+		m.Health = forestall.Broken
+	}
+	if k = look(in); len(k.standby) == 0 {
+		return unprotected("destination-ready", fmt.Sprintf("every standby is on the active host, %s", node), "add a standby on another host: forestall group standby add "+string(in.Spec.ID)+" --environment ENVIRONMENT")
+	}
+	d := k.choose()
+	veto := d.Vetoed()
+	const automate = "set policy.autonomy: auto for automatic failover"
+	switch sync := in.Spec.Capabilities().Sync; {
+	case veto != nil && veto.Name != guardAutonomy:
+		return unprotected(veto.Name, fmt.Sprintf("failover would be blocked by guard %s: %s", veto.Name, veto.Value), veto.Lifts)
+	case veto == nil && d.Operation != forestall.Failover:
+		return unprotected("", "the planner would not fail over: "+d.Reason, "see forestall explain "+string(in.Spec.ID))
+	case !waited(k, proposal{dest: k.standby[0]}).OK:
+		return unprotected("synchrony",
+			fmt.Sprintf("after a failover to %s, commits would block until a standby is back (sync: %d, sync_policy: strict)", d.Destination, sync.Standbys),
+			"add a standby, or set postgres.sync_policy: degrade_after 5s")
+	case d.Autonomy == forestall.Auto:
+		return forestall.Protection{State: forestall.Protected, Reason: fmt.Sprintf("if %s is lost, %s on %s takes over automatically", node, d.Destination, d.Node)}
+	}
+	p := forestall.Protection{
+		State: forestall.ProtectedManually, Guard: guardAutonomy, Remedy: automate,
+		Reason: fmt.Sprintf("a failover to %s needs an operator, because autonomy is %s", d.Destination, d.Autonomy),
+	}
+	if k.pol.AutonomyFor[forestall.Failover] != "" {
+		p.Remedy = "set policy.autonomy_for.failover: auto"
+	}
+	return p
+}
+
+// withoutHost returns a copy of in as it would be shortly after the loss of node: the
+// probes of other nodes fail, and the running operation has ended.
+func withoutHost(in Snapshot, node forestall.NodeID) Snapshot {
+	in.Status.Operation, in.Budgets.Reactive = nil, 0
+	in.Places = slices.Clone(in.Places)
+	for i := range in.Places {
+		p := &in.Places[i]
+		if at := slices.IndexFunc(p.Nodes, func(n Site) bool { return n.ID == node }); at >= 0 {
+			p.Nodes = slices.Clone(p.Nodes)
+			p.Nodes[at].Alive, p.Nodes[at].Connected = false, false
+		}
+	}
+	in.Members = slices.DeleteFunc(slices.Clone(in.Members), func(m Member) bool { return m.Node == node && !m.Carries() })
+	for i := range in.Members {
+		m := &in.Members[i]
+		if m.Claim = ""; m.Node != node {
+			continue
+		}
+		was := cmp.Or(m.Seen, &Seen{})
+		observers := slices.DeleteFunc(slices.Concat(was.PassingFrom, was.FailingFrom), func(n forestall.NodeID) bool { return n == node })
+		m.Health, m.HealthSince, m.Phase, m.PhaseSince, m.Score = forestall.Unknown, in.Now, forestall.Steady, time.Time{}, nil
+		m.Seen = &Seen{
+			Running: "unknown", Glass: was.Glass, At: in.Now,
+			FailingFrom: observers, FailingSince: in.Now.Add(-in.Spec.Policy.OnFailure.Grace.D()),
+		}
+	}
+	return in
+}
+
+// undetected reports whether the failure detector would miss the loss of m's host, and why.
+func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
+	p := patientOf(m.Resource, k.pol, View{}, k.in.Holds, k.in.Now)
+	p.seen = m.Seen
+	calm := storm(k, proposal{source: m})
+	switch t, _ := p.assess(!calm.OK); {
+	case t.Health == forestall.Broken || m.Seen == nil:
+		return forestall.Protection{}, false
+	case p.upheld:
+		return unprotected("hold", fmt.Sprintf("%s is in maintenance, so failures are ignored", m.ID), "end the maintenance; see forestall maintenance list"), true
+	case !calm.OK:
+		return unprotected(calm.Name, calm.Value+" suspends the detection of lost hosts", calm.Lifts), true
+	case len(m.Seen.FailingFrom) == 0:
+		return unprotected("observers", fmt.Sprintf("no other node reports probe results for %s, so the loss of %s would not be detected", m.ID, m.Node),
+			fmt.Sprintf("check that another agent is connected, can reach %s and has the files that the probes need", m.Address)), true
+	}
+	have := len(m.Seen.FailingFrom)
+	return unprotected("observers", fmt.Sprintf("only %d observers could confirm the loss of %s, and %d are required", have, m.Node, k.pol.OnFailure.Observers),
+		fmt.Sprintf("set policy.on_failure.observers: %d, or add an agent", have)), true
+}
+
+// incomplete describes a group that lacks its active instance or its standby. It also
+// reports what would leave the group exposed once they exist, so that the first apply of
+// a spec reveals it.
+func (k *situation) incomplete(reason string) forestall.Protection {
+	const guard = "destination-ready"
+	id := string(k.in.Spec.ID)
+	if k.source == nil && k.in.Spec.Instances > 1 {
+		return unprotected("", reason, "wait for the instances to start")
+	}
+	if unready := slices.Concat(k.lost, k.broken); len(unready) > 0 {
+		m := unready[0]
+		return unprotected(guard, fmt.Sprintf("%s; %s is %s%s", reason, m.ID, m.State(), because(m.Reason)), "repair the standby; see forestall resource describe "+string(m.ID))
+	}
+	if k.floor() == 0 && len(k.coming) == 0 {
+		return unprotected(guard, reason+", and the spec keeps no permanent standby", "add a rule with when: {always: true} to standbys")
+	}
+	remedy := "wait for provisioning; forestall explain " + id + " shows its progress"
+	if a := k.autonomy(proposal{kind: forestall.PreProvision}); a != forestall.Auto && (k.source == nil || len(k.coming) == 0) {
+		return unprotected(guard, fmt.Sprintf("%s, and autonomy %s does not add standbys automatically", reason, a),
+			"set policy.autonomy: auto, or run forestall group standby add "+id)
+	}
+	complete, node := k.provisioned()
+	switch {
+	case node == "" || k.floor() == 0:
+	case len(complete.Members) < 2:
+		return unprotected(guard, reason+", and no other host is connected in the group's environments", "start an agent in a standby environment")
+	default:
+		if then := afterLoss(complete, node); then.State != forestall.Protected {
+			return unprotected(then.Guard, reason+"; even with a standby, "+then.Reason, then.Remedy)
+		}
+	}
+	return unprotected(guard, reason, remedy)
+}
+
+// provisioned returns a snapshot in which the group has a healthy active instance on
+// node, and as many of its permanent standbys as there are other connected hosts.
+func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
+	in, can := k.in, k.in.Spec.Capabilities()
+	in.Members, in.Attempts, in.Status.Held = nil, nil, forestall.Synchrony{K: can.Sync.Standbys}
+	if k.source != nil {
+		node = k.source.Node
+	}
+	for _, p := range in.Places {
+		for _, n := range p.Nodes {
+			if node == "" && n.Connected && p.ID == in.Spec.Home {
+				node = n.ID
+			}
+			m := Member{
+				Resource: forestall.Resource{
+					ID: "the standby", Group: in.Spec.ID, Node: n.ID, Environment: p.ID,
+					Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady, Tier: forestall.Hot,
+				},
+				Seen: &Seen{Running: "yes", Ready: true, ReadyAt: in.Now, At: in.Now, Probed: 1, Passed: 1, PassingFrom: []forestall.NodeID{"peer 1", "peer 2"}},
+			}
+			switch {
+			case n.ID == node:
+				m.ID, m.Role, m.Fenceable = "the active instance", forestall.RoleWriter, "its guardian"
+			case !n.Connected || len(in.Status.Held.Members) >= k.floor():
+				continue
+			default:
+				in.Status.Held.Members = append(in.Status.Held.Members, m.ID)
+			}
+			in.Members = append(in.Members, m)
+		}
+	}
+	return in, node
+}
