@@ -252,7 +252,7 @@ func TestRESTSaysWhatGRPCSaysUnderTheCallersName(t *testing.T) {
 			code                       int
 			says                       string
 		}{
-			{"viewer", "PUT", "/v1/environments/west", `{"environment":{"failure_domain":["eu"]}}`, 403, "takes access operator"},
+			{"viewer", "PUT", "/v1/environments/west", `{"environment":{"failure_domain":["eu"]}}`, 403, "requires access operator"},
 			{"operator", "PUT", "/v1/environments/west", `{"environment":{"failure_domian":["eu"]}}`, 400, "failure_domian"},
 			{"operator", "PUT", "/v1/environments/west", `{"environment":`, 400, ""},
 			{"operator", "PUT", "/v1/environments/WEST", `{"environment":{}}`, 400, "a-z, 0-9"},

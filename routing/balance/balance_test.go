@@ -138,7 +138,7 @@ func TestTheSickOneOfFiveLosesItsWorkInASecondAndSaysWhy(t *testing.T) {
 		"slow":    {slow, 0.05, "its responses took longer than 33ms"},
 		"errs":    {errs, 0.2, "of its requests failed"},
 		"refuses": {Seen{Failures: 100}, 0.05, "of its requests failed"},
-		"score":   {Seen{Answers: 100, Took: time.Second, Score: 84}, 0.2, "its Failure Score is 84 %, the others' 0 %"},
+		"score":   {Seen{Answers: 100, Took: time.Second, Score: 84}, 0.2, "its Failure Score is 84 % (other endpoints: 0 %)"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := after(of(20, 20, 20, 20, 20), 10, well, well, well, well, well)

@@ -21,7 +21,7 @@ import (
 
 // ErrDeaf indicates that a target is unreachable. Until it responds again, Apply waits
 // neither for it nor for the other targets of the same Sink.
-var ErrDeaf = errors.New("is not responding")
+var ErrDeaf = errors.New("not responding")
 
 // Place is an external target for one group's route. Its methods are never called
 // concurrently.

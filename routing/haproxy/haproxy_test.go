@@ -347,7 +347,7 @@ func TestWhatHAProxyCannotDoIsSaidAndHoldsNobodyUp(t *testing.T) {
 		backend      Backend
 		want         string
 	}{
-		{"no such backend", "admin.sock", Backend{"shop-db", "pgsql", "slot", true}, "HAProxy backend pgsql: HAProxy says: Can't find backend."},
+		{"no such backend", "admin.sock", Backend{"shop-db", "pgsql", "slot", true}, "HAProxy backend pgsql: HAProxy responded: Can't find backend."},
 		{"no such slots", "admin.sock", Backend{"shop-db", "pg", "s", true}, "the backend has no server s1: add `server-template s 1-4 127.0.0.1:9 disabled`"},
 		{"too few slots", "admin.sock", Backend{"shop-db", "short", "slot", true}, "1 slots for 2 endpoints; add server slots to the backend"},
 		{"a socket that may only look", "user.sock", Backend{"shop-db", "pg", "slot", true}, "Permission denied"},

@@ -186,7 +186,7 @@ func TestWhatOthersChangeIsReportedOrOrderedAgain(t *testing.T) {
 			if reassert && (err != nil || other.has.Endpoints[0].Weight != 100) {
 				t.Errorf("not put right: %v, %+v", err, other.has)
 			}
-			if want := "it leads to db-1 at 10.0.0.1:5432 with weight 5, not to db-1 at 10.0.0.1:5432 with weight 100"; !reassert && (err == nil || err.Error() != want) {
+			if want := "the receiver routes to db-1 at 10.0.0.1:5432 with weight 5, not to db-1 at 10.0.0.1:5432 with weight 100"; !reassert && (err == nil || err.Error() != want) {
 				t.Errorf("got %v, want %s", err, want)
 			}
 			other.has = to(2, 1, 50) // by an agent that knows more
@@ -245,7 +245,7 @@ func TestNobodyWaitsLongForASlowReceiver(t *testing.T) {
 		other.takes = time.Minute
 		s.Apply(ctx, to(1, 2, 100)) //nolint:errcheck // Status tells
 		time.Sleep(within)
-		if st := s.Status()[0]; !strings.Contains(st.Error, "does not answer within 10s") {
+		if st := s.Status()[0]; !strings.Contains(st.Error, "not responding within 10s") {
 			t.Errorf("one that hangs: %+v", st)
 		}
 		began = time.Now()

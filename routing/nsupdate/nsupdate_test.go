@@ -164,7 +164,7 @@ func TestWhatBINDRefusesIsSaid(t *testing.T) {
 		{"another zone", "does not serve example.org.", func(c *Config) { c.Zone, c.Name = "example.org.", "shop.example.org." }},
 		{"an alias", "is a CNAME", func(c *Config) { c.Name = "alias.example.com." }},
 		{"no key", "not a key", func(c *Config) { c.KeyFile = os.Args[0] }},
-		{"nobody there", "is not responding", func(c *Config) { c.Server = must(local.Ports(1))[0] }},
+		{"nobody there", "not responding", func(c *Config) { c.Server = must(local.Ports(1))[0] }},
 	} {
 		p := &name{Config: Config{Group: "shop", Server: server, Zone: "example.com.", Name: "shop.example.com.", TTL: time.Second, KeyFile: keyFile}}
 		test.change(&p.Config)

@@ -262,7 +262,7 @@ func TestAnAddressOutlivesItsAgentForAWhileOnly(t *testing.T) {
 func TestWhatCannotBeFollowedSaysWhy(t *testing.T) {
 	h := &holding{Address: Address{Group: "db", IP: netip.MustParseAddr("10.0.0.1"), Interface: "none0"}}
 	for want, r := range map[string]forestall.Route{
-		"db-1 is reached at the virtual IP itself: give its node an address that stays": to("db", 1, end(1, 1)),
+		"db-1 uses the virtual IP itself as its address; give its node a fixed address": to("db", 1, end(1, 1)),
 		"route ip+net: no such network interface":                                       to("db", 1),
 	} {
 		if _, err := h.Fit(t.Context(), r); err == nil || err.Error() != want {

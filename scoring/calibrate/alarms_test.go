@@ -73,13 +73,13 @@ func TestWhatAModelLacks(t *testing.T) {
 			join(raised(0, 19, forestall.Verified, "new"), raised(19, 9, forestall.Censored, "new"), raised(28, 9, "", "new")), "19 of its predictions",
 		},
 		"being right": {
-			join(raised(0, 12, forestall.Verified, "new"), raised(12, 10, forestall.Refuted, "new")), "its precision is 55 % (12 of 22), and surely above 35 % only; it must be right more often than not",
+			join(raised(0, 12, forestall.Verified, "new"), raised(12, 10, forestall.Refuted, "new")), "its precision is 55 % (12 of 22), with a lower confidence bound of only 35 %; precision must exceed 50 %",
 		},
 		"being better than what acts": {
 			join(raised(0, 20, forestall.Verified, "new"), raised(20, 9, forestall.Verified, "old"), raised(29, 1, forestall.Refuted, "old")), "lower confidence bound of only 84 %; the base model has 90 % (9 of 10)",
 		},
 		"being right lately": {
-			join(raised(0, 200, forestall.Verified, "new"), raised(200, 11, forestall.Refuted, "new")), "of its newest 20 alarms 9 were true",
+			join(raised(0, 200, forestall.Verified, "new"), raised(200, 11, forestall.Refuted, "new")), "of its last 20 predictions, 9 were correct",
 		},
 		"nothing": {join(raised(0, 20, forestall.Verified, "new"), raised(20, 4, forestall.Verified, "old"), raised(24, 1, forestall.Refuted, "old")), ""},
 	} {

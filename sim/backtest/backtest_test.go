@@ -124,7 +124,7 @@ func TestWhatIsLearnedTellsTroubleFromTheRest(t *testing.T) {
 func TestWhatIsNoSeriesIsRefusedByName(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                              "header",
-		"time,cpu\n1,2\n":               "no column timestamp",
+		"time,cpu\n1,2\n":               "no timestamp column",
 		"timestamp,cpu\n5,1\n4,1\n":     "time 4 comes after 5",
 		"timestamp,cpu\nyesterday,1\n":  `"yesterday" is not Unix seconds`,
 		"timestamp,cpu\n1,1,1\n":        "wrong number of fields",

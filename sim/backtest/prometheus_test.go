@@ -135,7 +135,7 @@ func TestAPrometheusBecomesASet(t *testing.T) {
 		if diff := cmp.Diff(want, got); diff != "" || set.Horizon != 600 {
 			t.Errorf("%s: horizon %d, -want +got\n%s", from, set.Horizon, diff)
 		}
-		if _, err := recording(from).Write(t.Context(), dir); err == nil || !strings.Contains(err.Error(), "is a set already") {
+		if _, err := recording(from).Write(t.Context(), dir); err == nil || !strings.Contains(err.Error(), "already contains a data set") {
 			t.Errorf("a set was written over: %v", err)
 		}
 	}

@@ -56,7 +56,7 @@ func TestAModelOfLightGBMSaysWhatItSays(t *testing.T) {
 			t.Errorf("%v: %v, %v", value, p, err)
 		}
 	}
-	if _, err := s.probability(x[:10]); err == nil || !strings.Contains(err.Error(), "11 columns, and there are 10 signals") {
+	if _, err := s.probability(x[:10]); err == nil || !strings.Contains(err.Error(), "11 columns, but there are 10 signals") {
 		t.Errorf("%v", err)
 	}
 }
@@ -109,10 +109,10 @@ func TestAModelOfOthersIsComparedWithOurs(t *testing.T) {
 
 func TestWhatIsNoModelIsRefused(t *testing.T) {
 	for text, want := range map[string]string{
-		"":              "no model of LightGBM or XGBoost",
+		"":              "not a LightGBM or XGBoost model",
 		"{}":            "cannot be read: save it in the binary format",
-		"tree\nx=1\n\n": "no model of LightGBM or XGBoost",
-		strings.Replace(light, "binary sigmoid:1", "multiclass num_class:2", 1): "no model of LightGBM or XGBoost",
+		"tree\nx=1\n\n": "not a LightGBM or XGBoost model",
+		strings.Replace(light, "binary sigmoid:1", "multiclass num_class:2", 1): "not a LightGBM or XGBoost model",
 	} {
 		if _, err := readShadow([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.20q: %v, want %q", text, err, want)
