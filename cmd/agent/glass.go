@@ -75,7 +75,7 @@ func breakGlass(ctx context.Context, args []string, in io.Reader, out, tell io.W
 	}
 	_, err = fmt.Fprintf(out, `%s is now the primary at %s. Point clients at that address.
 When the servers return, automation for %s stays off until you run one of these:
-  forestall group failover %s --to %s     keep the writes made here
+  forestall group failover %s --to %s --accept-data-loss     keep the writes made here
   forestall group standby remove %s %s    discard them
 `, answer.GetResource(), answer.GetAddress(), r.Group, r.Group, answer.GetResource(), r.Group, answer.GetResource())
 	return err

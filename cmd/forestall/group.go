@@ -492,12 +492,12 @@ func (o order) dryRun(r *forestallpb.StartOperationRequest) string {
 	for _, id := range slices.Sorted(maps.Keys(r.GetWeights())) {
 		line += fmt.Sprintf(" %s=%d", id, r.GetWeights()[id])
 	}
-	for _, f := range [][2]string{{"from", o.from}, {"to", o.to}, {"environment", o.environment}} {
+	for _, f := range [][2]string{{"from", o.from}, {"to", o.to}, {"environment", o.environment}, {"powered-off", o.poweredOff}} {
 		if f[1] != "" {
 			line += " --" + f[0] + " " + f[1]
 		}
 	}
-	return line + when(r.GetRollout().GetBaseline(), " --baseline") + when(o.alone, " --alone") + " --dry-run"
+	return line + when(r.GetRollout().GetBaseline(), " --baseline") + when(o.alone, " --alone") + when(o.acceptDataLoss, " --accept-data-loss") + " --dry-run"
 }
 
 // once runs fn with the deadline of one call.

@@ -311,7 +311,7 @@ func byHand(t *testing.T, c *cluster.Cluster, writer, standby *forestallpb.Resou
 	if got := do("SELECT pg_is_in_recovery()::text"); got != "false" {
 		t.Errorf("in recovery: %s, and nobody has decided that", got)
 	}
-	must(t, c.Command("forestall", "group", "failover", "db", "--to", standby.GetId(), "--reason", "smoke", "--yes"))
+	must(t, c.Command("forestall", "group", "failover", "db", "--to", standby.GetId(), "--accept-data-loss", "--reason", "smoke", "--yes"))
 	if err := c.Agents[writer.GetNode()].Start(); err != nil {
 		t.Fatal(err)
 	}
