@@ -133,6 +133,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	undo = append(undo, func() { _ = s.lock.Close() })
+	s.certifyAddresses()
 	s.peers.tls = s.identity.ClientConfig("h2")
 	s.metrics = newMetrics(s.registry)
 	if s.seen, err = evidence.NewStore(s.registry); err != nil {
