@@ -44,7 +44,7 @@ func (r run) attend() Step {
 			return Step{}
 		}
 		seen := r.v.Seen[r.base.ID]
-		up := r.order(r.base.ID, fsm.T2, "there to compare %s with", r.dst.ID)
+		up := r.order(r.base.ID, fsm.T2, "baseline for comparison with %s", r.dst.ID)
 		up.Health, up.Phase, up.Address, up.ReadyAt = forestall.Healthy, forestall.Baseline, seen.Address, seen.At
 		return do(up)
 	case why == "" || routing.Weight(r.g.Route, r.base.ID) == 0:
@@ -63,13 +63,13 @@ func (r run) lacks() (why string, comes bool) {
 		return "", false
 	case b.Phase == forestall.Provisioning:
 		if t, res := r.raise(); t.Verb != "" {
-			return fmt.Sprintf("%s of %s on %s: %s", t.Verb, b.ID, b.Node, cmp.Or(res.Message, "no answer yet")), !res.Done
+			return fmt.Sprintf("%s of %s on %s: %s", t.Verb, b.ID, b.Node, cmp.Or(res.Message, "no response yet")), !res.Done
 		}
 		ready, why := r.ready(b)
 		if ready {
 			return "", false
 		}
-		return fmt.Sprintf("readiness of %s: %s", b.ID, why), true
+		return fmt.Sprintf("waiting for %s to become ready: %s", b.ID, why), true
 	case b.Health != forestall.Healthy:
 		return fmt.Sprintf("%s is %s: %s", b.ID, b.Health, b.Reason), false
 	}
@@ -78,7 +78,7 @@ func (r run) lacks() (why string, comes bool) {
 
 // instead says with whom the new release is compared while its baseline lacks something.
 func (r run) instead(why string) string {
-	return fmt.Sprintf("compared with %s for now: %s", r.src.ID, why)
+	return fmt.Sprintf("comparing with %s for now: %s", r.src.ID, why)
 }
 
 // withdrawn is the route without the baseline's share, which the source has again.
@@ -96,7 +96,8 @@ func (r run) shares(percent int, address string) forestall.Route {
 	return next
 }
 
-// Left reports that res has outlived its operation and is to be removed.
+// Left reports whether res was left behind by an operation that has ended and must be
+// removed.
 func Left(res forestall.Resource) bool {
 	return res.Phase == forestall.Retiring && res.Claim == ""
 }
@@ -112,14 +113,14 @@ func clearing(res forestall.Resource, now time.Time) [2]forestall.Operation {
 	return [2]forestall.Operation{drain, retire}
 }
 
-// ClearTasks are the orders of which Clear wants to know the results at now.
+// ClearTasks returns the IDs of the tasks whose results Clear needs at now.
 func ClearTasks(res forestall.Resource, now time.Time) []forestall.TaskID {
 	steps := clearing(res, now)
 	return []forestall.TaskID{TaskOf(steps[0]), TaskOf(steps[1])}
 }
 
-// Clear removes res, which is Left, once it has finished what it had begun. The group's
-// next operation need not wait for that, and no hold keeps it.
+// Clear drains and removes a resource for which Left is true. It does not block the
+// group's next operation, and a pause, maintenance or kill switch does not stop it.
 func Clear(s fsm.State, res forestall.Resource, v View, now time.Time) Step {
 	g, _ := s.Group(res.Group)
 	steps := clearing(res, now)

@@ -9,10 +9,11 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Before is the copy of a group from which its newest rollout took the work, or the one
-// that is named, where it is kept; of all resources of the group, and its operations in
-// the order in which they began. What was taken back already is not done again: that
-// would bring the bad release. Its errors are forestall.ErrRefused.
+// Before returns the instance that a rollout undo goes back to: the named one, or else
+// the quarantined instance that the latest rollout replaced. all holds the group's
+// resources, and operations holds its operations in start order. A rollout that was
+// already undone is not undone again, because that would restore the bad release. All
+// errors wrap forestall.ErrRefused.
 func Before(group forestall.GroupID, named forestall.ResourceID, all []forestall.Resource, operations []forestall.Operation) (forestall.Resource, error) {
 	kept := map[forestall.ResourceID]forestall.Resource{}
 	var names []string
@@ -26,14 +27,14 @@ func Before(group forestall.GroupID, named forestall.ResourceID, all []forestall
 		return forestall.Resource{}, fmt.Errorf("undo the rollout of %s: %w: %s", group, forestall.ErrRefused, fmt.Sprintf(format, args...))
 	}
 	if len(kept) == 0 {
-		return no("no copy of another release is kept: bring that release by forestall rollout start %s --artifact RELEASE", group)
+		return no("no instance of another release is in quarantine; deploy that release with forestall rollout start %s --artifact RELEASE", group)
 	}
-	choose := "name the copy to go to: --to, of " + strings.Join(names, ", ")
-	already := "the newest one was taken back already; " + choose
+	choose := "use --to with one of " + strings.Join(names, ", ")
+	already := "the latest rollout was already rolled back; " + choose
 	if r, there := kept[named]; there {
 		return r, nil
 	} else if named != "" {
-		return no("%s is not kept; %s", named, choose)
+		return no("%s is not in quarantine; %s", named, choose)
 	}
 	rollouts := slices.DeleteFunc(slices.Clone(operations), func(o forestall.Operation) bool { return o.Kind != forestall.Rollout })
 	slices.Reverse(rollouts)
@@ -49,7 +50,7 @@ func Before(group forestall.GroupID, named forestall.ResourceID, all []forestall
 		old, there := kept[o.Source]
 		switch {
 		case !o.State.Final():
-			return no("one is under way: forestall rollout abort %s", group)
+			return no("a rollout is in progress; stop it with forestall rollout abort %s", group)
 		case o.State == forestall.Succeeded && back >= 0:
 			of := rollouts[i+1+back]
 			undone[of.ID], bad = true, cmp.Or(bad, of.Rollout.Artifact)
@@ -58,11 +59,11 @@ func Before(group forestall.GroupID, named forestall.ResourceID, all []forestall
 		case o.State == forestall.Succeeded && there:
 			return old, nil
 		case bad == "":
-			return no("%s, which had the work before, is not kept any more; %s", o.Source, choose)
+			return no("the previous instance %s is no longer in quarantine; %s", o.Source, choose)
 		}
 	}
 	if bad != "" {
 		return no("%s", already)
 	}
-	return no("no rollout is remembered; %s", choose)
+	return no("the operation history contains no rollout; %s", choose)
 }

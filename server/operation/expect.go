@@ -9,8 +9,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Since is when the running step of op began: a further attempt at it does not
-// begin it anew.
+// Since returns when the first attempt at the current step of op began.
 func Since(op forestall.Operation) time.Time {
 	if n := len(op.Steps); n > 0 && op.Steps[n-1].Attempts > 0 {
 		return op.Steps[n-1].Began
@@ -18,10 +17,10 @@ func Since(op forestall.Operation) time.Time {
 	return op.StepSince
 }
 
-// Until is when the running step of op should have ended: the soak or deadline
-// that the group's policy asks for, or the step's own limit. After it something
-// is in its way. One that awaits approval, or that has ended, waits for nobody
-// here: zero.
+// Until returns when the current step of op is expected to end, based on the group's
+// policy or the step's own time limit. An operation that runs past this time is stuck.
+// Until returns the zero time if op has ended or is waiting for an approval or a time
+// window.
 func Until(s fsm.State, op forestall.Operation) time.Time {
 	if op.State != forestall.Running && op.State != forestall.Undoing {
 		return time.Time{}
@@ -49,7 +48,7 @@ func Until(s fsm.State, op forestall.Operation) time.Time {
 // closedLong is after which time a gate that lets nothing by is a matter for a person.
 const closedLong = time.Hour
 
-// Wanted reports that op waits for a person at now.
+// Wanted reports whether op is waiting for an operator at now.
 func Wanted(op forestall.Operation, now time.Time) bool {
 	verb, _, _ := strings.Cut(op.Step, "-")
 	return op.State == forestall.AwaitingApproval ||

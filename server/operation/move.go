@@ -33,7 +33,7 @@ func (r run) switchover() Step {
 	case r.op.Step == "activate":
 		return r.activate(func(address string) []fsm.Command {
 			if r.spec.Policy.Canary.WarmUp > 0 {
-				return []fsm.Command{r.route(routing.Mirror(r.g.Route, r.dst.ID, address), r.g.Epoch), r.advance("warm", "%s gets copies of reads", r.dst.ID)}
+				return []fsm.Command{r.route(routing.Mirror(r.g.Route, r.dst.ID, address), r.g.Epoch), r.advance("warm", "mirroring read requests to %s", r.dst.ID)}
 			}
 			return r.shift(r.spec.Policy.Canary.Weight, "canary", address)
 		})
@@ -51,8 +51,8 @@ func (r run) switchover() Step {
 	return r.abort("unknown step %q", r.op.Step)
 }
 
-// Planned reports whether such an operation moves work that is done where it is, so that
-// the destination has to do as well.
+// Planned reports whether k is a planned move away from a working source. The
+// destination of such a move must perform as well as the source.
 func Planned(k forestall.OperationKind) bool {
 	return k == forestall.Switchover || k == forestall.Failback
 }
@@ -64,13 +64,13 @@ func (r run) warmed(lasts time.Duration) Step {
 	blind := r.blind(confirmed)
 	switch bad := r.trouble(); {
 	case bad != "":
-		return r.abort("as it gets copies of reads: %s", bad)
+		return r.abort("during warm-up: %s", bad)
 	case r.since() < lasts:
-		return wait("%s answers copies of reads for %s", r.dst.ID, lasts)
+		return wait("warming up %s with mirrored requests for %s", r.dst.ID, lasts)
 	case blind != "" && min(r.waited(), r.since()-lasts) > appliedWithin:
-		return r.abort("as it gets copies of reads: inconclusive: %s", blind)
+		return r.abort("warm-up was inconclusive: %s", blind)
 	case blind != "":
-		return wait("%s answers copies of reads: %s", r.dst.ID, blind)
+		return wait("warming up %s with mirrored requests: %s", r.dst.ID, blind)
 	}
 	return do(r.shift(r.spec.Policy.Canary.Weight, "canary", r.dst.Address)...)
 }
@@ -78,14 +78,14 @@ func (r run) warmed(lasts time.Duration) Step {
 // escalate makes a failover of a move whose source failed on the way, in place:
 // same claim, same id (rule 5).
 func (r run) escalate() Step {
-	c := r.advance("escalated", "the source failed on the way: %s", r.src.Reason)
+	c := r.advance("escalated", "the source failed during the move: %s", r.src.Reason)
 	c.Escalate = true
 	return do(c)
 }
 
 // shift gives the destination w percent, as step name.
 func (r run) shift(w int, name, address string) []fsm.Command {
-	c := r.advance(name, "%d %% to %s", w, r.dst.ID)
+	c := r.advance(name, "%d %% of traffic to %s", w, r.dst.ID)
 	c.Weight = w
 	return []fsm.Command{r.route(routing.Shift(r.g.Route, r.op.Source, r.dst.ID, address, w), r.g.Epoch), c}
 }
@@ -129,7 +129,7 @@ func (r run) tooSmall(percent int) string {
 	if !(known && need > roomy*dst.CPUs) { // what is not known, or no number, is no reason
 		return ""
 	}
-	return fmt.Sprintf("%s uses %.1f processors, would need %.1f for %d %%, and may use %.1f", r.dst.ID, dst.CPU, need, percent, dst.CPUs)
+	return fmt.Sprintf("%s uses %.1f CPUs and would need %.1f for %d %% of traffic, but is limited to %.1f", r.dst.ID, dst.CPU, need, percent, dst.CPUs)
 }
 
 // soaks reports whether a soak is over, without trouble and without anything that is
@@ -157,7 +157,7 @@ func (r run) drainSource() Step {
 	return do(
 		r.order(r.src.ID, fsm.T8, "%s", r.op.Reason),
 		r.route(routing.Drain(r.g.Route, r.src.ID, deadline), r.g.Epoch),
-		r.advance("drain", "%s has everything; draining %s until %s at the latest", r.dst.ID, r.src.ID, deadline.UTC().Format(time.TimeOnly)),
+		r.advance("drain", "%s receives all traffic; draining %s until %s at the latest", r.dst.ID, r.src.ID, deadline.UTC().Format(time.TimeOnly)),
 	)
 }
 
@@ -183,7 +183,7 @@ func (r run) trouble() string {
 		return fmt.Sprintf("%s is not running: %s", r.dst.ID, s.Why)
 	}
 	if v := r.v.Verdict; Planned(r.op.Kind) && v.Judgement == forestall.Fail {
-		return fmt.Sprintf("%s does worse than %s: %s", r.dst.ID, r.src.ID, v.Why)
+		return fmt.Sprintf("%s performs worse than %s: %s", r.dst.ID, r.src.ID, v.Why)
 	}
 	return ""
 }
@@ -194,7 +194,7 @@ func (r run) blind(confirmed int) string {
 		return "no router has confirmed the weights"
 	}
 	if s, ok := r.v.Seen[r.dst.ID]; !ok || r.now.Sub(s.At) > freshFor {
-		return fmt.Sprintf("no fresh report of %s", r.dst.ID)
+		return fmt.Sprintf("no recent report about %s", r.dst.ID)
 	}
 	return ""
 }
@@ -213,7 +213,7 @@ func (r run) applied() (confirmed int, behind string) {
 		case ok && st.Version >= r.g.Route.Version:
 			confirmed++
 		case behind == "":
-			behind = fmt.Sprintf("router on %s has route %d of %d", n.ID, st.Version, r.g.Route.Version)
+			behind = fmt.Sprintf("the router on %s has route version %d, expected %d", n.ID, st.Version, r.g.Route.Version)
 		}
 	}
 	return confirmed, behind
@@ -250,9 +250,9 @@ func (r run) emptied(res forestall.Resource) (waiting Step, msg string) {
 	msg = fmt.Sprintf("drained in %s, %d connections left", r.since().Round(100*time.Millisecond), open)
 	switch {
 	case !done:
-		msg += "; it did not answer"
+		msg += "; the drain request got no response"
 	case bad != "":
-		msg += "; it said: " + bad
+		msg += "; the drain request failed: " + bad
 	}
 	return Step{}, msg
 }
@@ -284,14 +284,14 @@ func (r run) connections(id forestall.ResourceID) (open, held int) {
 func (r run) commit() Step {
 	ready, why := r.ready(r.dst)
 	if ready && !r.v.Seen[r.dst.ID].At.After(r.op.StepSince) {
-		ready, why = false, "not reported since "+string(r.src.ID)+" was drained"
+		ready, why = false, "no report since "+string(r.src.ID)+" was drained"
 	}
 	if !ready {
-		return r.awaitReady("it must have all of " + string(r.src.ID) + ": " + why)
+		return r.awaitReady("it must catch up with " + string(r.src.ID) + ": " + why)
 	}
-	kept := "kept as it was"
+	kept := "kept unchanged in quarantine"
 	if r.op.Predictive && r.op.ForGroup == "" {
-		kept = "kept to see whether it fails as foretold"
+		kept = "kept in quarantine to verify the predicted failure"
 	}
 	return do(append([]fsm.Command{r.order(r.src.ID, fsm.T9, "drained")}, r.takeOver(r.dst.Address, kept)...)...)
 }
@@ -319,25 +319,25 @@ func (r run) failover() Step {
 	case r.single():
 		return r.singleFailover()
 	case r.src.ID != "" && r.src.Health != forestall.Broken:
-		return r.abort("%s is back: %s", r.src.ID, r.src.Reason)
+		return r.abort("%s has recovered: %s", r.src.ID, r.src.Reason)
 	case r.dst.Health == forestall.Broken:
 		return r.abort("the destination failed: %s", r.dst.Reason)
 	}
 	if other := r.otherCarrier(); r.src.ID == "" && other != "" {
-		return r.abort("%s has the work: name it as the source", other)
+		return r.abort("%s is active; specify it as the source", other)
 	}
 	last := func(address string) []fsm.Command {
 		var c []fsm.Command
 		if r.src.ID != "" {
 			c = append(c, r.order(r.src.ID, fsm.T13, "%s", r.op.Reason))
 		}
-		return append(c, r.takeOver(address, "failed; kept for forensics")...)
+		return append(c, r.takeOver(address, "failed; kept in quarantine for investigation")...)
 	}
 	switch {
 	case r.dst.Carries(): // the switchover before it got that far
 		return do(last(r.dst.Address)...)
 	case r.op.Step == "fence", r.op.Step == "escalated":
-		return do(r.advance("activate", "many writers: nothing to fence"))
+		return do(r.advance("activate", "a multi-writer group needs no fencing"))
 	case r.op.Step == "activate":
 		return r.activate(last)
 	}

@@ -1,14 +1,17 @@
-// Package operation carries decisions out. Next is a pure function from the
-// newest state and what the leader sees to the commands to propose and the
-// tasks to have in flight; whoever leads calls it until the operation ends.
+// Package operation executes the planner's decisions step by step.
 //
-// It keeps nothing: a new leader calls the same function on the same state and
-// goes on where the last one stopped. Commands name the step that they end, so
-// that two leaders cannot both advance; tasks have the operation and the step
-// as their identity, so that an agent does each of them once. It proposes only
-// what the state machine accepts (it asks it first, on a copy), so that it never
-// fills the log with refusals. It never acts and never knows a driver. A missing
-// answer says nothing before this leader has asked for it and waited.
+// [Next] is a pure function. It takes the cluster state and the leader's observations,
+// and returns the commands to propose and the tasks to send to agents. The leader
+// calls it repeatedly until the operation ends.
+//
+// The package keeps no state, so a new leader resumes an operation where the previous
+// one stopped. Each command names the step that it ends, which prevents two leaders
+// from both advancing an operation. A task's ID consists of the operation and the
+// step, so an agent runs it only once. Commands are first applied to a copy of the
+// state, which keeps rejected proposals out of the Raft log. A task's timeout starts
+// no earlier than the current leadership.
+//
+// The package performs no I/O and contains no driver-specific logic.
 package operation
 
 import (
@@ -23,25 +26,26 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// View is what the leader sees now and does not replicate. Missing entries
-// mean "nothing known".
+// View holds the leader's current observations, which are not replicated. A missing
+// entry means that nothing is known.
 type View struct {
-	Since     time.Time // when this leader began to look; before that, silence says nothing
+	Since     time.Time // start of this leadership; earlier silence is not evidence
 	Tasks     map[forestall.TaskID]forestall.TaskResult
 	Seen      map[forestall.ResourceID]Sight
-	Routers   map[forestall.NodeID]forestall.RouterStatus // of this group
-	Connected map[forestall.NodeID]bool                   // evidence stream reaches the leader
-	// LeaseIdle is for how long the lease of the group's epoch cannot have been
-	// renewed, by this leader's clock; zero: it may be at any moment.
+	Routers   map[forestall.NodeID]forestall.RouterStatus // status of this group's route, by node
+	Connected map[forestall.NodeID]bool                   // whether the node's agent is connected to the leader
+	// LeaseIdle is the minimum time since the lease of the group's epoch was last renewed,
+	// by this leader's clock. It is zero while the lease can still be renewed.
 	LeaseIdle time.Duration
 	// LeaseEpoch is the highest epoch for which this leader has granted a lease, or zero.
 	// It is set together with LeaseIdle.
 	LeaseEpoch uint64
-	// Verdict is what a rollout's new release comes to beside the old one, so far.
+	// Verdict is the current result of comparing the destination with the source or
+	// baseline.
 	Verdict forestall.Verdict
 }
 
-// Sight is what a resource's own agent said last.
+// Sight is the latest observation of a resource, mostly as reported by its own agent.
 type Sight struct {
 	// Failing is true if probes fail on the resource's own node and pass on none.
 	Failing bool
@@ -54,21 +58,23 @@ type Sight struct {
 	Ready   bool
 	At      time.Time
 	Why     string
-	Address string         // where it is reached
-	CPU     float64        // processors that it uses
-	CPUs    float64        // that it may use; 0: not known
-	Role    forestall.Role // that its data has now: writer or standby; empty: not known
-	// How far its data has been replayed, zero: none, or not known; and what is
-	// missing for the end of its lease to stop it.
+	Address string         // host:port that the resource listens on
+	CPU     float64        // CPUs in use
+	CPUs    float64        // CPU limit; 0 if unknown
+	Role    forestall.Role // actual replication role, writer or standby; empty if unknown
+	// Replayed is the replay position, or zero if it is unknown or the resource holds no
+	// data. Unfenceable, if not empty, explains why lease expiry would not reliably stop
+	// the resource.
 	Replayed    forestall.Position
 	Unfenceable string
-	Received    forestall.Position   // on its disk
-	Waits       *forestall.Synchrony // for whom a writer waits; nil: not known
-	Glass       time.Time            // when a person made it the writer without any server; zero: nobody did
+	Received    forestall.Position   // position stored on disk
+	Waits       *forestall.Synchrony // a primary's synchronous standby set; nil if unknown
+	Glass       time.Time            // time of a break-glass promotion; zero if there was none
 }
 
-// Step is what an operation needs now: commands, to be proposed as one request;
-// or tasks, to be in flight; and, without commands, why it waits.
+// Step is what an operation needs next: commands to propose as one request, or tasks
+// to keep running. If there are no commands, Waiting explains what the operation is
+// waiting for.
 type Step struct {
 	Commands []fsm.Command
 	Tasks    []forestall.Task
@@ -120,7 +126,7 @@ type run struct {
 	now      time.Time
 }
 
-// Next says what operation id needs now.
+// Next returns the next step of operation id.
 func Next(s fsm.State, id forestall.OperationID, v View, now time.Time) Step {
 	op, ok := s.Operation(id)
 	if !ok || op.State.Final() {
@@ -133,7 +139,7 @@ func Next(s fsm.State, id forestall.OperationID, v View, now time.Time) Step {
 	r.base, _ = s.Resource(op.Baseline)
 	switch op.State {
 	case forestall.AwaitingApproval:
-		return wait("a person must approve it: forestall operation approve %s", id)
+		return wait("waiting for approval: run forestall operation approve %s", id)
 	case forestall.Undoing:
 		return r.accepted(r.undo())
 	default:
@@ -147,7 +153,7 @@ func Next(s fsm.State, id forestall.OperationID, v View, now time.Time) Step {
 func (r run) running() Step {
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		if at := r.v.Seen[m.ID].Glass; !at.IsZero() && !Decides(r.op, at) {
-			return wait("a person made %s the writer since it began, and decides what becomes of that; to end this: forestall operation cancel %s, or, past the point of no return, forestall group release %s --as-is", m.ID, r.op.ID, r.op.Group)
+			return wait("%s was promoted with break-glass after this operation began, so an operator must decide which writes to keep; run forestall group failover %[3]s --to %[1]s --accept-data-loss, forestall operation cancel %[2]s, or, past the point of no return, forestall group release %[3]s --as-is", m.ID, r.op.ID, r.op.Group)
 		}
 	}
 	h, effect, held := r.hold()
@@ -161,8 +167,8 @@ func (r run) running() Step {
 	return Step{Tasks: step.Tasks, Waiting: words(h)}
 }
 
-// Decides reports that a person asked for op who could know of the glass that was
-// broken at that time (docs/adr/0115).
+// Decides reports whether an operator requested op after the break-glass promotion at
+// the given time. Only such an operation may act on the promoted resource.
 func Decides(op forestall.Operation, broken time.Time) bool {
 	return op.RequestedBy != fsm.ActorPlanner && op.CreatedAt.After(broken)
 }
@@ -207,7 +213,7 @@ func (r run) byKind() Step {
 	case forestall.Rollout:
 		return r.rollout()
 	}
-	return r.fail("this release cannot carry out a %s", r.op.Kind)
+	return r.fail("this release does not support operations of kind %s", r.op.Kind)
 }
 
 // accepted asks the state machine what it would say. What it refuses may be
@@ -223,7 +229,7 @@ func (r run) accepted(step Step) Step {
 			return undo
 		}
 	}
-	return wait("refused for now: %v", err)
+	return wait("refused, will retry: %v", err)
 }
 
 func (r run) try(commands []fsm.Command) error { return try(r.s, r.now, commands) }
@@ -237,7 +243,7 @@ func try(s fsm.State, now time.Time, commands []fsm.Command) error {
 	return results[0].Err
 }
 
-// FirstStep is the step in which an operation of kind k begins.
+// FirstStep returns the name of the first step of an operation of kind k.
 func FirstStep(k forestall.OperationKind) string {
 	switch k {
 	case forestall.PreProvision, forestall.Rollout:
@@ -290,8 +296,8 @@ func (r run) order(res forestall.ResourceID, trigger fsm.Trigger, format string,
 	return fsm.Transition{Resource: res, Trigger: trigger, Operation: r.op.ID, Epoch: r.g.Epoch, Reason: fmt.Sprintf(format, args...)}
 }
 
-// TaskOf is the identity of the order that op's running step gives, if any:
-// each step orders one thing, once.
+// TaskOf returns the ID of the task of the current step of op. Each step has at most
+// one such task, which runs once.
 func TaskOf(op forestall.Operation) forestall.TaskID {
 	return forestall.TaskID(string(op.ID) + "." + op.Step)
 }
@@ -338,9 +344,9 @@ func (r run) outcome(t forestall.Task) (res forestall.TaskResult, done bool, bad
 	case ok && res.Done && res.OK:
 		return res, true, ""
 	case ok && res.Done:
-		return res, true, cmp.Or(res.Message, "it says no more than that it failed")
+		return res, true, cmp.Or(res.Message, "the task failed without an error message")
 	case r.waited() > t.Timeout.D()+taskSlack:
-		return res, true, fmt.Sprintf("no result from %s within %s (last: %s)", t.Node, t.Timeout, cmp.Or(res.Message, "nothing"))
+		return res, true, fmt.Sprintf("no result from %s within %s (last progress: %s)", t.Node, t.Timeout, cmp.Or(res.Message, "nothing"))
 	}
 	return res, false, ""
 }
@@ -368,7 +374,7 @@ func (r run) ready(res forestall.Resource) (bool, string) {
 	case s.Ready && s.Failing && res.Phase == forestall.Steady && res.Role == forestall.RoleStandby && r.op.Manual == nil:
 		return false, "its probes fail"
 	case !s.Ready && res.Tier != forestall.Cold:
-		return false, cmp.Or(s.Why, "it does not say why")
+		return false, cmp.Or(s.Why, "no reason reported")
 	}
 	return true, ""
 }
@@ -378,7 +384,7 @@ func (r run) awaitReady(why string) Step {
 	if r.waited() > proveWithin && !r.op.NoReturn {
 		return r.abort("%s is not ready: %s", r.dst.ID, why)
 	}
-	return wait("readiness of %s: %s", r.dst.ID, why)
+	return wait("waiting for %s to become ready: %s", r.dst.ID, why)
 }
 
 // activate brings the destination from standby to carrying by one task; after
@@ -407,13 +413,13 @@ func (r run) activate(after func(address string) []fsm.Command) Step {
 	case bad != "" && r.op.NoReturn && r.adopts() && r.v.Seen[r.dst.ID].Running != "no" && r.attempts() < triesBeforeAFence:
 		return r.patiently("activate", bad) // it works on as it did for its owner
 	case bad != "" && r.op.NoReturn: // T18: it may have begun to write
-		return do(r.order(r.dst.ID, fsm.T18, "activation: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s: %s", r.dst.ID, bad))
+		return do(r.order(r.dst.ID, fsm.T18, "activation failed: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, bad))
 	case bad != "":
-		return r.abort("activation of %s: %s", r.dst.ID, bad)
+		return r.abort("activation of %s failed: %s", r.dst.ID, bad)
 	case !done:
 		return r.inFlight(t, res)
 	}
-	serving := r.order(r.dst.ID, fsm.T11, "serves: %s", res.Message)
+	serving := r.order(r.dst.ID, fsm.T11, "activated: %s", res.Message)
 	serving.Role, serving.Phase, serving.Address = r.carrying(), forestall.Steady, res.Address
 	return do(append([]fsm.Command{serving}, after(cmp.Or(res.Address, r.dst.Address))...)...)
 }

@@ -37,15 +37,15 @@ func (r run) preProvision() Step {
 		case bad != "" && r.op.NoReturn: // what is there was fenced, and has all its data
 			return r.patiently(verb, bad)
 		case bad != "":
-			return r.abort("provisioning: %s", bad)
+			return r.abort("provisioning failed: %s", bad)
 		case !done && r.vanished():
 			return r.abort("provisioning failed: the agent on %s stopped reporting", r.dst.Node)
 		case !done && r.orphaned():
-			return r.abort("provisioning: its source %s failed (%s) before it had all data", r.src.ID, r.src.Reason)
+			return r.abort("provisioning failed: the source %s failed (%s) before the copy was complete", r.src.ID, r.src.Reason)
 		case !done:
 			return r.inFlight(t, res)
 		}
-		return do(r.advance("prove", "reached at %s after %s", res.Address, res.Took.D().Round(time.Millisecond)))
+		return do(r.advance("prove", "listening on %s after %s", res.Address, res.Took.D().Round(time.Millisecond)))
 	case r.op.Step == "prove":
 		return r.prove()
 	case r.op.Step == "commit": // single writer: nobody has it, so there is nobody to fence
@@ -62,13 +62,13 @@ func (r run) preProvision() Step {
 			return waiting
 		}
 		if r.adopts() {
-			again := r.order(r.dst.ID, fsm.T14, "its own data is all there is")
+			again := r.order(r.dst.ID, fsm.T14, "restarting on its own data, which is the only copy")
 			again.Health, again.Phase, again.Tier = forestall.Unknown, forestall.Provisioning, forestall.Hot
 			return do(proven, again, r.another("provision", "%s", said))
 		}
 		return do(proven, r.advance("retire", "%s", said))
 	case r.op.Step == "retire":
-		return r.retire("it could not be activated", fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: r.said("activate")})
+		return r.retire("activation failed", fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: r.said("activate")})
 	}
 	return r.abort("unknown step %q", r.op.Step)
 }
@@ -98,7 +98,7 @@ func (r run) adopts() bool {
 // patiently has the running step's order given again after a while.
 func (r run) patiently(verb, bad string) Step {
 	if pause := r.pause(verb); r.since() < pause {
-		return wait("%s of %s: %s; the next attempt comes %s after the last; %s", verb, r.dst.ID, bad, pause, r.wayOut())
+		return wait("%s of %s: %s; retrying after %s; %s", verb, r.dst.ID, bad, pause, r.wayOut())
 	}
 	return do(r.again("%s of %s: %s", verb, r.dst.ID, bad))
 }
@@ -133,7 +133,7 @@ func (r run) orphaned() bool {
 func (r run) prove() Step {
 	if ready, why := r.ready(r.dst); !ready {
 		if r.rejoins() && (r.waited() > proveWithin || r.src.Health == forestall.Broken) {
-			return r.leave("%s follows %s and is not ready: %s", r.dst.ID, r.src.ID, why)
+			return r.leave("%s was set up to replicate from %s but is not ready: %s", r.dst.ID, r.src.ID, why)
 		}
 		return r.awaitReady(why)
 	}
@@ -142,11 +142,11 @@ func (r run) prove() Step {
 	first := len(others) == 0 && len(r.g.Route.Endpoints) == 0 && r.op.Source == ""
 	switch {
 	case first && r.single():
-		return do(proven, r.advance("commit", "ready; nothing carries the work yet"))
+		return do(proven, r.advance("commit", "ready; the group has no active instance yet"))
 	case first:
-		return do(proven, r.advance("activate", "ready; nothing carries the work yet"))
+		return do(proven, r.advance("activate", "ready; the group has no active instance yet"))
 	case r.instance(others):
-		return do(proven, r.advance("activate", "ready; %d of %d instances carry the work", len(others), r.spec.Instances))
+		return do(proven, r.advance("activate", "ready; %d of %d instances are active", len(others), r.spec.Instances))
 	default:
 		return do(proven, r.end())
 	}
@@ -155,7 +155,7 @@ func (r run) prove() Step {
 // provenReady makes a standby of the destination, which was seen ready.
 func (r run) provenReady() fsm.Transition {
 	seen := r.v.Seen[r.dst.ID]
-	proven := r.order(r.dst.ID, fsm.T2, "readiness proven")
+	proven := r.order(r.dst.ID, fsm.T2, "readiness check passed")
 	proven.Role, proven.Health, proven.Phase = forestall.RoleStandby, forestall.Healthy, forestall.Steady
 	proven.Tier, proven.Address, proven.ReadyAt = r.dst.Tier, seen.Address, seen.At
 	return proven
@@ -213,7 +213,7 @@ func (r run) retire(why string, end fsm.EndOperation) Step {
 		return r.inFlight(t, res)
 	}
 	if bad != "" {
-		left := fmt.Sprintf("what was on %s could not be removed: %s", r.dst.Node, bad)
+		left := fmt.Sprintf("the resource's files and processes on %s could not be removed: %s", r.dst.Node, bad)
 		switch {
 		case end.State == forestall.Succeeded:
 			end.State, end.Error = forestall.FailedOperation, left

@@ -20,18 +20,18 @@ import (
 func (r run) rejoin() Step {
 	switch {
 	case !r.single():
-		return r.fail("%s is there already (%s), and many writers have nobody to follow: name a new resource", r.dst.ID, r.dst.State())
+		return r.fail("%s already exists (%s) and cannot rejoin a multi-writer group; specify a new resource", r.dst.ID, r.dst.State())
 	case !r.src.Carries() || r.src.Address == "":
-		return r.fail("%s has nobody to follow", r.dst.ID)
+		return r.fail("%s has no primary to replicate from", r.dst.ID)
 	}
-	next := r.advance("rejoin", "%s is to follow %s", r.dst.ID, r.src.ID)
+	next := r.advance("rejoin", "%s rejoins as a standby of %s", r.dst.ID, r.src.ID)
 	switch r.dst.Phase {
 	case forestall.Quarantine:
-		back := r.order(r.dst.ID, fsm.T14, "is to follow %s", r.src.ID)
+		back := r.order(r.dst.ID, fsm.T14, "rejoining as a standby of %s", r.src.ID)
 		back.Health, back.Phase, back.Tier = forestall.Unknown, forestall.Provisioning, cmp.Or(r.op.Tier, forestall.Hot)
 		return do(back, next)
 	case forestall.Steady:
-		lost := r.order(r.dst.ID, fsm.T3, "is to follow %s", r.src.ID)
+		lost := r.order(r.dst.ID, fsm.T3, "rejoining as a standby of %s", r.src.ID)
 		lost.Phase = forestall.Provisioning
 		return do(lost, next)
 	}
@@ -50,15 +50,15 @@ func (r run) rejoining() Step {
 	res, done, bad := r.outcome(t)
 	switch {
 	case bad != "":
-		return r.leave("it does not follow %s: %s", r.src.ID, bad)
+		return r.leave("could not start replication from %s: %s", r.src.ID, bad)
 	case !done && (r.src.Health == forestall.Broken || !r.src.Carries()):
-		return r.leave("%s failed, which it was to follow: %s", r.src.ID, r.src.Reason)
+		return r.leave("the primary %s failed during the rejoin: %s", r.src.ID, r.src.Reason)
 	case !done && r.vanished():
 		return r.leave("the agent on %s stopped reporting", r.dst.Node)
 	case !done:
 		return r.inFlight(t, res)
 	}
-	return do(r.advance("prove", "follows %s after %s", r.src.ID, res.Took.D().Round(time.Millisecond)))
+	return do(r.advance("prove", "replicating from %s after %s", r.src.ID, res.Took.D().Round(time.Millisecond)))
 }
 
 // leave ends what cannot be made a standby now: it stays what it is.

@@ -63,17 +63,17 @@ func (r run) anew() Step {
 	case res.Done && res.OK:
 		return r.restarted(res)
 	case res.Done && res.Refused && r.s.Has(fsm.EpochAgain):
-		return do(r.nextEpoch("", forestall.Position{}), r.another(string(forestall.VerbActivate), "%s; epoch %d is for %s again", res.Message, r.g.NextEpoch(), r.src.ID))
+		return do(r.nextEpoch("", forestall.Position{}), r.another(string(forestall.VerbActivate), "%s; epoch %d granted to %s for another attempt", res.Message, r.g.NextEpoch(), r.src.ID))
 	case res.Done:
-		return r.fail("%s takes no writes: %s", r.src.ID, res.Message)
+		return r.fail("%s is read-only: %s", r.src.ID, res.Message)
 	case fresh && s.Running == "yes" && s.Role == forestall.RoleStandby && r.waited() <= restartWithin+taskSlack:
 		return r.inFlight(t, res)
 	case fresh && s.Running == "no":
-		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.another(string(forestall.VerbRestart), "its process set is gone; epoch %d is for %s again", r.g.NextEpoch(), r.src.ID))
+		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.another(string(forestall.VerbRestart), "all its processes have exited; epoch %d granted to %s for the restart", r.g.NextEpoch(), r.src.ID))
 	case r.waited() > proveWithin, r.lost(r.src):
-		return r.fail("%s is not seen gone, so it is not started again", r.src.ID)
+		return r.fail("%s was not restarted, because its agent did not confirm that its processes have exited", r.src.ID)
 	}
-	return wait("%s is to be seen gone first", r.src.ID)
+	return wait("waiting for the agent to confirm that the processes of %s have exited", r.src.ID)
 }
 
 // redirect sets weights that a person asked for, or says at once why not.

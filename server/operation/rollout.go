@@ -34,13 +34,13 @@ func soakAtMost(soak time.Duration, probes []forestall.ProbeSpec) time.Duration 
 func (r run) rollout() Step {
 	switch {
 	case r.op.Rollout == nil:
-		return r.fail("it names no release")
+		return r.fail("the rollout specifies no release")
 	case r.dst.Health == forestall.Broken:
 		return r.abort("the new release failed: %s", r.dst.Reason)
 	case r.src.Health == forestall.Broken && r.dst.Carries():
 		return r.escalate()
 	case r.src.Health == forestall.Broken:
-		return r.abort("%s failed, which it was to replace: %s", r.src.ID, r.src.Reason)
+		return r.abort("%s failed before it could be replaced: %s", r.src.ID, r.src.Reason)
 	}
 	beside := r.attend()
 	if len(beside.Commands) > 0 && r.try(beside.Commands) == nil { // what is refused of it is no reason to wait, or to turn back
@@ -56,26 +56,26 @@ func (r run) bring() Step {
 	switch verb, at := r.verb(), r.percent(); verb {
 	case "place":
 		if r.dst.ID != "" {
-			return do(r.advance("prove", "%s is kept, of %s", r.dst.ID, r.dst.Artifact))
+			return do(r.advance("prove", "reusing the quarantined instance %s of release %s", r.dst.ID, r.dst.Artifact))
 		}
 		added := func(id forestall.ResourceID, on forestall.NodeID) fsm.Command {
 			return fsm.AddResource{Claim: r.op.ID, Resource: forestall.Resource{ID: id, Group: r.op.Group, Node: on, Environment: r.op.Environment, Tier: forestall.Hot}}
 		}
 		c, placed := []fsm.Command{added(r.op.Destination, r.op.Node)}, ""
 		if r.op.Baseline != "" {
-			c, placed = append(c, added(r.op.Baseline, r.op.BaselineNode)), fmt.Sprintf(", and %s beside it on %s", r.op.Baseline, r.op.BaselineNode)
+			c, placed = append(c, added(r.op.Baseline, r.op.BaselineNode)), fmt.Sprintf(", with baseline %s on %s", r.op.Baseline, r.op.BaselineNode)
 		}
-		return do(append(c, r.advance("provision", "%s of %s placed on %s in %s%s", r.op.Destination, r.op.Rollout.Artifact, r.op.Node, r.op.Environment, placed))...)
+		return do(append(c, r.advance("provision", "%s (release %s) placed on %s in %s%s", r.op.Destination, r.op.Rollout.Artifact, r.op.Node, r.op.Environment, placed))...)
 	case string(forestall.VerbProvision):
 		t := r.task(forestall.VerbProvision, r.dst, provisionWithin)
 		t.Source = r.src.Address
 		switch res, done, bad := r.outcome(t); {
 		case bad != "":
-			return r.abort("provisioning: %s", bad)
+			return r.abort("provisioning failed: %s", bad)
 		case !done:
 			return r.inFlight(t, res)
 		default:
-			return do(r.advance("prove", "reached at %s after %s", res.Address, res.Took.D().Round(time.Millisecond)))
+			return do(r.advance("prove", "listening on %s after %s", res.Address, res.Took.D().Round(time.Millisecond)))
 		}
 	case "prove":
 		if ready, why := r.ready(r.dst); !ready {
@@ -96,7 +96,7 @@ func (r run) bring() Step {
 		return do(proven, r.advance("activate", "%s", said))
 	case "activate":
 		return r.activate(func(address string) []fsm.Command {
-			seen := fmt.Sprintf("%s serves beside %s", r.dst.ID, r.src.ID)
+			seen := fmt.Sprintf("%s is serving alongside %s", r.dst.ID, r.src.ID)
 			if r.op.Rollout.Mirror > 0 {
 				return []fsm.Command{r.route(routing.Mirror(r.g.Route, r.dst.ID, address), r.g.Epoch), r.advance("mirror", "%s", seen)}
 			}
@@ -106,7 +106,7 @@ func (r run) bring() Step {
 		if bad := r.worse(); bad != "" {
 			return r.abort("%s", bad)
 		}
-		return wait("a person lets it go on at %d %%: forestall rollout promote %s", at, r.op.Group)
+		return wait("paused; to continue at %d %%, run forestall rollout promote %s", at, r.op.Group)
 	case "window":
 		switch bad := r.worse(); {
 		case bad != "":
@@ -114,11 +114,11 @@ func (r run) bring() Step {
 		case r.inWindow():
 			return r.letOn(at, "the window is open")
 		}
-		return wait("%d %% comes in a window (%s UTC), or by forestall rollout promote %s", at, r.windows(), r.op.Group)
+		return wait("the step to %d %% waits for a time window (%s UTC); to continue now, run forestall rollout promote %s", at, r.windows(), r.op.Group)
 	case "gate":
 		return r.gated()
 	case "resume":
-		return do(r.give(at, r.dst.Address, "goes on")...)
+		return do(r.give(at, r.dst.Address, "resumed")...)
 	case "ramp", "mirror":
 		return r.judged()
 	case "drain":
@@ -207,9 +207,9 @@ func (r run) gated() Step {
 	case !r.inWindow():
 		return do(r.begin(at, "the window has closed")...)
 	}
-	said := "it has not answered yet"
+	said := "no response yet"
 	if !r.v.Connected[r.dst.Node] {
-		said = fmt.Sprintf("%s is to ask it, and its agent is not connected", r.dst.Node)
+		said = fmt.Sprintf("the agent on %s, which sends the request, is not connected", r.dst.Node)
 	}
 	for _, id := range slices.Backward(ids) {
 		switch res := r.v.Tasks[id]; {
@@ -219,7 +219,7 @@ func (r run) gated() Step {
 			said = res.Message
 		}
 	}
-	s := wait("%d %% comes when %s says so (%s), or by forestall rollout promote %s", at, r.op.Rollout.Gate, said, r.op.Group)
+	s := wait("the step to %d %% waits for approval from %s (%s); to continue now, run forestall rollout promote %s", at, r.op.Rollout.Gate, said, r.op.Group)
 	if !r.v.Tasks[ids[0]].Done {
 		t := r.task(forestall.VerbAsk, r.dst, askWithin)
 		t.ID, t.Ask = ids[0], r.question(at)
@@ -264,7 +264,7 @@ func (r run) unproven() (why, behind string) {
 		blind = fmt.Sprintf("%s is %s: %s", r.dst.ID, r.dst.Health, r.dst.Reason)
 	case r.v.Verdict.Judgement != forestall.Pass && len(routing.Peers(r.g.Route, r.dst.ID)) > 0: // with more than half it has no peer, and passed before
 		if blind = r.v.Verdict.Why; r.verb() == "mirror" {
-			blind += "; copies are made of GET and HEAD requests that come through the group's routers: without --mirror none are needed"
+			blind += "; only GET and HEAD requests through the group's routers are mirrored; omit --mirror if there are none"
 		}
 	}
 	return blind, behind
@@ -273,7 +273,7 @@ func (r run) unproven() (why, behind string) {
 // letOn has a step begin for which the release had to wait, if it is still no worse.
 func (r run) letOn(percent int, seen string) Step {
 	if why, _ := r.unproven(); why != "" {
-		return wait("%d %% comes once the release is known to be no worse (%s), or by forestall rollout promote %s", percent, why, r.op.Group)
+		return wait("the step to %d %% waits for canary analysis to pass (%s); to continue now, run forestall rollout promote %s", percent, why, r.op.Group)
 	}
 	return do(r.begin(percent, seen)...)
 }
@@ -316,7 +316,7 @@ func (r run) takeBack(undone fsm.EndOperation) Step {
 	case r.dst.ID == "", r.dst.Phase == forestall.Quarantine: // nothing was placed, or what was kept still is
 		return do(undone)
 	case r.op.Step == "empty":
-		msg := "it failed"
+		msg := "the new instance failed"
 		switch n := r.open(r.base.ID); {
 		case r.dst.Health != forestall.Broken:
 			var waiting Step
@@ -330,12 +330,12 @@ func (r run) takeBack(undone fsm.EndOperation) Step {
 	case r.op.Step == "settle": // what the new release acknowledged must not go with it
 		ready, why := r.ready(r.src)
 		if ready && !r.v.Seen[r.src.ID].At.After(r.op.StepSince) {
-			ready, why = false, "not reported since "+string(r.dst.ID)+" was drained"
+			ready, why = false, "no report since "+string(r.dst.ID)+" was drained"
 		}
 		if !ready && r.dst.Health != forestall.Broken && r.waited() < proveWithin {
-			return wait("%s must have all of %s: %s", r.src.ID, r.dst.ID, why)
+			return wait("waiting for %s to catch up with %s: %s", r.src.ID, r.dst.ID, why)
 		}
-		return do(r.advance("retire", "%s", cmp.Or(why, string(r.src.ID)+" has all of it")))
+		return do(r.advance("retire", "%s", cmp.Or(why, string(r.src.ID)+" has caught up")))
 	case r.op.Step == "retire":
 		return r.retire(undone.Error, undone)
 	case r.dst.Carries() || r.dst.Phase == forestall.Activating || r.src.Phase == forestall.Draining:
@@ -344,14 +344,15 @@ func (r run) takeBack(undone fsm.EndOperation) Step {
 	return r.cutShort(r.retire(undone.Error, undone))
 }
 
-// Pause is the command by which a person keeps the rollout op where it is, for why;
-// nil: it is paused.
+// Pause returns the command that pauses the rollout op at its current step, recording
+// why as the reason. It returns nil if op is already paused.
 func Pause(op forestall.Operation, why string) (fsm.Command, error) {
 	return turn(op, "pause", why, "ramp", "window", "gate")
 }
 
-// Resume is the reverse of Pause, and lets a step begin that waits for a person, its
-// window or its gate; nil: it goes on already.
+// Resume returns the command that continues a rollout that is paused or waiting for an
+// approval, a time window or an approval check. It returns nil if op is already
+// progressing.
 func Resume(op forestall.Operation, why string) (fsm.Command, error) {
 	if verb, _, _ := strings.Cut(op.Step, "-"); verb == "ramp" {
 		return nil, nil
@@ -362,11 +363,11 @@ func Resume(op forestall.Operation, why string) (fsm.Command, error) {
 func turn(op forestall.Operation, to, why string, from ...string) (fsm.Command, error) {
 	switch verb, percent, _ := strings.Cut(op.Step, "-"); {
 	case op.Kind != forestall.Rollout || op.State != forestall.Running:
-		return nil, fmt.Errorf("%s %s: %w: only a rollout that runs can, and it is a %s that is %s", to, op.ID, forestall.ErrRefused, op.Kind, op.State)
+		return nil, fmt.Errorf("%s %s: %w: the operation must be a running rollout, but it is a %s in state %s", to, op.ID, forestall.ErrRefused, op.Kind, op.State)
 	case verb == to:
 		return nil, nil
 	case !slices.Contains(from, verb):
-		return nil, fmt.Errorf("%s %s: %w: nothing waits for that in step %s", to, op.ID, forestall.ErrRefused, op.Step)
+		return nil, fmt.Errorf("%s %s: %w: not possible in step %s", to, op.ID, forestall.ErrRefused, op.Step)
 	default:
 		return fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: to + "-" + percent, Message: why, Weight: op.Weight}, nil
 	}

@@ -45,7 +45,7 @@ func (r run) singleSwitchover() Step {
 		case !done:
 			return r.inFlight(t, res)
 		case res.Refused, !r.reachable(r.src) && bad != "":
-			return r.abort("%s is not to be moved now: %s", r.src.ID, bad)
+			return r.abort("%s cannot be switched over now: %s", r.src.ID, bad)
 		}
 		said := fmt.Sprintf("%s is ready; %s: %s", r.dst.ID, r.src.ID, cmp.Or(bad, res.Message, "not prepared"))
 		if l := r.spec.Listen; l != nil && l.PassFile != "" && r.open(r.src.ID) > 0 {
@@ -68,16 +68,16 @@ func (r run) singleSwitchover() Step {
 		if _, behind := r.applied(); behind != "" && r.waited() < appliedWithin {
 			return wait("%s", behind)
 		}
-		return do(r.advance("drain", "new work is held back"))
+		return do(r.advance("drain", "routers are queueing new requests"))
 	case "drain":
 		t := r.task(forestall.VerbDrain, r.src, r.spec.Policy.DrainTimeout.D())
 		switch res, done, bad := r.outcome(t); {
 		case bad != "":
-			return r.abort("%s is not drained: %s", r.src.ID, bad)
+			return r.abort("could not drain %s: %s", r.src.ID, bad)
 		case !done:
 			return r.inFlight(t, res)
 		case r.open(r.src.ID) > 0 && r.since() < settleWithin && r.spec.Listen.HoldsSessions():
-			return wait("%d sessions may still have a request on its way to %s", r.open(r.src.ID), r.src.ID)
+			return wait("%d sessions may still have a request in flight to %s", r.open(r.src.ID), r.src.ID)
 		case r.blocker() != "" && r.waited() < freshFor:
 			return wait("%s cannot be promoted: %s", r.dst.ID, r.blocker())
 		case r.blocker() != "":
@@ -113,18 +113,18 @@ func (r run) stopped() Step {
 	case bad != "":
 		return r.abort("%s did not stop: %s", r.src.ID, bad)
 	case !res.Empty:
-		return r.abort("the process set of %s was not seen empty: %s", r.src.ID, res.Message)
+		return r.abort("could not confirm that all processes of %s have exited: %s", r.src.ID, res.Message)
 	case !res.Position.Known():
 		if data, sure := r.data(); data || !sure && r.waited() > proveWithin {
-			return r.abort("%s stopped without saying where its data ends", r.src.ID)
+			return r.abort("%s stopped without reporting its final replication position", r.src.ID)
 		} else if !sure {
-			return wait("%s stopped without saying where its data ends, and not all have reported whether there is any", r.src.ID)
+			return wait("%s stopped without reporting its final replication position; waiting for all members to report whether they hold data", r.src.ID)
 		}
 	}
 	away := r.order(r.src.ID, fsm.T10, "stopped: %s", res.Message)
 	away.Proof = fsm.ProofSelfFence
 	return do(away, r.nextEpoch(fsm.ProofSelfFence, res.Position),
-		r.advance("activate", "%s is stopped at %s, epoch %d", r.src.ID, res.Position, r.g.NextEpoch()))
+		r.advance("activate", "%s stopped at position %s; the new epoch is %d", r.src.ID, res.Position, r.g.NextEpoch()))
 }
 
 // data reports whether anything of the group says that it holds data; sure, that
@@ -164,11 +164,11 @@ func (r run) singleFailover() Step {
 	switch {
 	case r.src.ID == "":
 		if other := r.otherCarrier(); other != "" {
-			return r.abort("%s has the work: name it as the source", other)
+			return r.abort("%s is active; specify it as the source", other)
 		}
-		return r.succeed(nil, fsm.ProofGone, "nothing writes") // each of its resources left with a proof
+		return r.succeed(nil, fsm.ProofGone, "the group has no primary") // each of its resources left with a proof
 	case r.src.Phase != forestall.Fencing && r.src.Health != forestall.Broken:
-		return r.abort("%s is back: %s", r.src.ID, r.src.Reason)
+		return r.abort("%s has recovered: %s", r.src.ID, r.src.Reason)
 	case r.src.Phase != forestall.Fencing:
 		if next, _, why := r.successor(); next.ID == "" { // it may still serve some clients
 			return r.awaitCandidate(why)
@@ -177,9 +177,9 @@ func (r run) singleFailover() Step {
 		if slices.ContainsFunc(r.g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Weight > 0 }) {
 			c = append(c, r.nobody())
 		}
-		return do(append(c, r.another("fence", "%s is to be stopped", r.src.ID))...)
+		return do(append(c, r.another("fence", "fencing %s", r.src.ID))...)
 	case verb != string(forestall.VerbFence): // it was being stopped when the move became a failover
-		return do(r.another("fence", "%s is to be stopped at once", r.src.ID))
+		return do(r.another("fence", "fencing %s without a clean shutdown", r.src.ID))
 	}
 	return r.proof(r.src, func(away fsm.Transition) Step { return r.succeed(&away, away.Proof, away.Reason) })
 }
@@ -192,7 +192,7 @@ func (r run) proof(res forestall.Resource, with func(fsm.Transition) Step) Step 
 	t := r.task(forestall.VerbFence, res, retireWithin)
 	t.How = forestall.AtOnce
 	got, done, bad := r.outcome(t)
-	away := r.order(res.ID, fsm.T10, "its process set was seen empty")
+	away := r.order(res.ID, fsm.T10, "its agent confirmed that all its processes have exited")
 	over, missing := r.leaseOver(res)
 	switch {
 	case done && bad == "" && got.Empty:
@@ -203,10 +203,10 @@ func (r run) proof(res forestall.Resource, with func(fsm.Transition) Step) Step 
 		return with(away)
 	case missing == "":
 		away.Proof, away.Lease = fsm.ProofLease, over
-		away.Reason = fmt.Sprintf("its lease of epoch %d is over for %s, and %s", over.Epoch, over.Idle.Round(time.Millisecond), cmp.Or(res.Fenceable, "it never began its promotion"))
+		away.Reason = fmt.Sprintf("its lease for epoch %d was not renewed for %s, and %s", over.Epoch, over.Idle.Round(time.Millisecond), cmp.Or(res.Fenceable, "it never began its promotion"))
 		return with(away)
 	case done && r.v.Connected[res.Node] && r.since() >= r.pause(string(forestall.VerbFence)): // it is there: ask again
-		return do(r.again("not proven: %s", cmp.Or(bad, "its process set was not seen empty")))
+		return do(r.again("fencing not confirmed: %s", cmp.Or(bad, "some of its processes may still be running")))
 	}
 	s := r.inFlight(t, got)
 	s.Tasks = append(s.Tasks, r.withhold(res)...)
@@ -228,15 +228,15 @@ func (r run) leaseOver(res forestall.Resource) (over fsm.LeaseOver, missing stri
 		return over, fmt.Sprintf("lease expiry does not prove that it has stopped (%s); %s",
 			cmp.Or(r.v.Seen[res.ID].Unfenceable, "its agent has not confirmed that it can be fenced"), r.fenceHint(res))
 	case r.v.LeaseIdle <= lasts:
-		return over, fmt.Sprintf("its lease ends in %s at the latest", (lasts - r.v.LeaseIdle).Round(100*time.Millisecond))
+		return over, fmt.Sprintf("its lease expires within %s", (lasts - r.v.LeaseIdle).Round(100*time.Millisecond))
 	case goesOn != nil:
 		return over, goesOn.Error() + "; if this persists, " + r.fenceHint(res)
 	}
 	return fsm.LeaseOver{Epoch: r.g.Epoch, Idle: r.v.LeaseIdle, Withheld: by}, ""
 }
 
-// Fenceable is what is to be noted about the writers of group g, now that their
-// agents have been heard: whether the end of its lease stops each of them.
+// Fenceable returns the commands that record whether lease expiry stops the primary of
+// group g, based on its agent's latest report.
 func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]Sight, now time.Time) []fsm.Command {
 	var c []fsm.Command
 	for _, res := range s.ResourcesOf(g) {
@@ -244,7 +244,7 @@ func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]S
 		if res.Role != forestall.RoleWriter || now.Sub(at.At) > freshFor || at.Running != "yes" {
 			continue
 		}
-		by := "the guardian on " + string(res.Node) + " stops it then"
+		by := "the guardian on " + string(res.Node) + " stops it when the lease expires"
 		if at.Unfenceable != "" {
 			by = ""
 		}
@@ -259,7 +259,7 @@ func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]S
 // is proven stopped by away (nil: there was none).
 func (r run) succeed(away *fsm.Transition, p fsm.Proof, said string) Step {
 	if held := r.g.Sync.Held; away != nil && fsm.Keeps(r.g, r.op) && held.Quorum() > 1 {
-		return do(*away, r.nextEpoch(p, forestall.Position{}), r.another("choose", "%s; each acknowledged commit is on %s: who has most is seen next", said, held))
+		return do(*away, r.nextEpoch(p, forestall.Position{}), r.another("choose", "%s; every acknowledged write is on %s, so their positions are compared next", said, held))
 	}
 	best, unchecked, why := r.successor()
 	if best.ID == "" {
@@ -272,7 +272,7 @@ func (r run) succeed(away *fsm.Transition, p fsm.Proof, said string) Step {
 	if unchecked {
 		return do(append(c, r.lastResort(p, said+"; data loss accepted")...)...)
 	}
-	return do(append(c, r.nextEpoch(p, forestall.Position{}), r.numbered(forestall.VerbActivate, best, "%s; epoch %d is for %s", said, r.g.NextEpoch(), best.ID))...)
+	return do(append(c, r.nextEpoch(p, forestall.Position{}), r.numbered(forestall.VerbActivate, best, "%s; epoch %d granted to %s", said, r.g.NextEpoch(), best.ID))...)
 }
 
 // uncopied reports that the writer waited for no standby's copy of its commits: none may
@@ -287,7 +287,7 @@ func (r run) awaitCandidate(why string) Step {
 		patience = freshFor // a new leader may hear of one yet
 	}
 	if r.waited() > patience && !r.op.NoReturn {
-		return r.abort("nobody can take over: %s", why)
+		return r.abort("no standby can be promoted: %s", why)
 	}
 	return wait("no standby can be promoted: %s; %s", why, r.forceHint())
 }
@@ -333,13 +333,13 @@ func (r run) fit(m forestall.Resource) (bool, string) {
 	case m.Health == forestall.Broken:
 		return false, "it failed: " + m.Reason
 	case !ok || r.now.Sub(s.At) > freshFor:
-		return false, "no fresh report of it"
+		return false, "no recent report from its agent"
 	case final.Known() && (s.Replayed.Timeline != final.Timeline || s.Replayed.Offset < final.Offset):
-		return false, fmt.Sprintf("it has replayed %s of %s", s.Replayed, final)
+		return false, fmt.Sprintf("it has replayed up to %s and must reach %s", s.Replayed, final)
 	case r.s.MayActivate(r.op, m, r.now) != nil && r.op.NoReturn:
 		return false, r.s.MayActivate(r.op, m, r.now).Error()
 	case fsm.Follows(r.g, r.op, m) != nil:
-		return false, fmt.Sprintf("it has not followed %s since that began to write", r.op.Source)
+		return false, fmt.Sprintf("it has not replicated from %s since that primary was promoted", r.op.Source)
 	case s.Ready, m.Tier == forestall.Cold, s.Running == "yes" && s.Replayed.Known():
 		return true, "" // without its source a standby that runs may call itself not ready
 	}
@@ -409,16 +409,16 @@ func (r run) promoted() Step {
 	case bad != "" && (!r.v.Seen[r.dst.ID].Glass.IsZero() || r.last() && r.attempts() < triesBeforeAFence):
 		return r.patiently("activate", bad)
 	case bad != "":
-		return do(r.order(r.dst.ID, fsm.T18, "activation: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s: %s", r.dst.ID, bad))
+		return do(r.order(r.dst.ID, fsm.T18, "activation failed: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, bad))
 	case !done:
 		return r.inFlight(t, res)
 	}
-	serving := r.order(r.dst.ID, fsm.T11, "writes: %s", res.Message)
+	serving := r.order(r.dst.ID, fsm.T11, "promoted: %s", res.Message)
 	serving.Role, serving.Phase, serving.Address = forestall.RoleWriter, forestall.Steady, res.Address
 	end := r.end()
 	end.Moved = r.op.Destination != r.op.Source
 	if !end.Moved && (r.op.Manual == nil || r.steps("activate") > 1) {
-		end.State, end.Error = forestall.FailedOperation, "no standby could take over: "+string(r.op.Source)+" writes again"
+		end.State, end.Error = forestall.FailedOperation, "no standby could be promoted: "+string(r.op.Source)+" is the primary again"
 	}
 	return do(serving, r.route(routing.Only(r.g.Route, r.dst.ID, cmp.Or(res.Address, r.dst.Address)), r.g.Epoch), end)
 }
@@ -430,7 +430,7 @@ func (r run) onceMore(res forestall.TaskResult, bad string) Step {
 	if !res.Refused {
 		return do(r.again("%s", bad))
 	}
-	return do(r.nextEpoch("", forestall.Position{}), r.again("%s; epoch %d is for %s again", bad, r.g.NextEpoch(), r.dst.ID))
+	return do(r.nextEpoch("", forestall.Position{}), r.again("%s; epoch %d granted to %s for another attempt", bad, r.g.NextEpoch(), r.dst.ID))
 }
 
 // attempts is how many further ones there were at the running step.
@@ -448,7 +448,7 @@ func (r run) choose() Step {
 	// Each member gets one attempt without a delay.
 	n := r.steps("choose") - len(r.s.ResourcesOf(r.op.Group))
 	if pause := min(retryAfter<<min(max(n, 0), 10), retryAtMost); n > 0 && r.since() < pause {
-		return wait("the next attempt comes %s after the last", pause)
+		return wait("retrying after %s", pause)
 	}
 	best, unchecked, why := r.successor()
 	back := r.src.Phase == forestall.Quarantine && r.reachable(r.src)
@@ -464,9 +464,9 @@ func (r run) choose() Step {
 		return wait("%s", short) // they are being looked at
 	}
 	if back {
-		again := r.order(r.src.ID, fsm.T14, "its own data is all there was")
+		again := r.order(r.src.ID, fsm.T14, "restarting as the primary on its own data")
 		again.Role, again.Health, again.Phase, again.Position, again.Epoch = forestall.RoleStandby, forestall.Unknown, forestall.Activating, r.op.Final, r.g.NextEpoch()
-		next := r.numbered(forestall.VerbActivate, r.src, "no other has all data: epoch %d is for %s again", r.g.NextEpoch(), r.src.ID)
+		next := r.numbered(forestall.VerbActivate, r.src, "falling back to the former primary: epoch %d granted to %s", r.g.NextEpoch(), r.src.ID)
 		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), again, next)
 	}
 	if r.s.Has(fsm.Availability) && fsm.Promoted(r.src, r.dst) && r.reachable(r.dst) {
@@ -489,7 +489,7 @@ func (r run) regrant(undone fsm.EndOperation) Step {
 	case !r.v.Connected[r.src.Node]:
 		return wait("cannot restart %s as the primary: the agent on %s is not connected; %s", r.src.ID, r.src.Node, r.forceHint())
 	case r.op.Step == "undo":
-		return again("epoch %d is for %s again", r.g.NextEpoch(), r.src.ID)
+		return again("epoch %d granted to %s to restart it as the primary", r.g.NextEpoch(), r.src.ID)
 	}
 	t := r.task(forestall.VerbActivate, r.src, activateWithin)
 	res, done, bad := r.outcome(t)
@@ -499,13 +499,13 @@ func (r run) regrant(undone fsm.EndOperation) Step {
 			return r.escalate()
 		}
 		if pause := r.pause("undo"); r.since() < pause {
-			return wait("%s does not write again: %s; the next attempt comes %s after the last", r.src.ID, bad, pause)
+			return wait("could not restart %s as the primary: %s; retrying after %s", r.src.ID, bad, pause)
 		}
-		return again("%s does not write again: %s", r.src.ID, bad)
+		return again("could not restart %s as the primary: %s", r.src.ID, bad)
 	case !done:
 		return r.inFlight(t, res)
 	}
-	back := r.order(r.src.ID, fsm.T19, "undone: writes as epoch %d", r.g.Epoch)
+	back := r.order(r.src.ID, fsm.T19, "rolled back: primary again in epoch %d", r.g.Epoch)
 	back.Phase, back.Address = forestall.Steady, res.Address
 	c := []fsm.Command{back}
 	if r.op.Restore != nil && (!routing.SameWeights(r.g.Route, *r.op.Restore) || r.g.Route.Epoch != r.g.Epoch) {

@@ -36,7 +36,7 @@ func (r run) stopAll() Step {
 		}
 		return do(r.releaseNext(res.Message)...)
 	case verb == string(forestall.VerbDrain) && r.dst.Health == forestall.Broken:
-		return do(r.stop(r.dst, "it failed while it was drained")...)
+		return do(r.stop(r.dst, "the resource failed while draining")...)
 	case verb == string(forestall.VerbDrain):
 		waiting, msg := r.emptied(r.dst)
 		if msg == "" {
@@ -61,7 +61,7 @@ func (r run) stopAll() Step {
 
 // wayOut is what a person can do when something cannot be stopped.
 func (r run) wayOut() string {
-	return fmt.Sprintf("to leave everything as it is and forget the group: forestall group release %s --as-is", r.op.Group)
+	return fmt.Sprintf("to stop managing the group and leave its resources unchanged, run forestall group release %s --as-is", r.op.Group)
 }
 
 // fenced has the resource in hand fenced until its process set was seen empty
@@ -69,16 +69,16 @@ func (r run) wayOut() string {
 func (r run) fenced() (proven fsm.Transition, said string, waiting Step) {
 	res, waiting := r.insist(forestall.VerbFence, func(res forestall.TaskResult) string {
 		if !res.Empty {
-			return "its process set was not seen empty"
+			return "some of its processes may still be running"
 		}
 		return ""
 	})
 	if !res.Done {
 		return proven, "", waiting
 	}
-	proven = r.order(r.dst.ID, fsm.T10, "its process set was seen empty")
+	proven = r.order(r.dst.ID, fsm.T10, "its agent confirmed that all its processes have exited")
 	proven.Proof = fsm.ProofGone
-	return proven, fmt.Sprintf("%s is stopped: %s", r.dst.ID, cmp.Or(res.Message, "its process set was seen empty")), Step{}
+	return proven, fmt.Sprintf("%s is stopped: %s", r.dst.ID, cmp.Or(res.Message, "its agent confirmed that all its processes have exited")), Step{}
 }
 
 // stopNext turns to the next resource, other than one that is removed by now;
@@ -90,12 +90,12 @@ func (r run) stopNext(removed forestall.ResourceID) []fsm.Command {
 	}
 	how := fsm.HandsBack(r.op)
 	if idle := slices.ContainsFunc(left, func(res forestall.Resource) bool { return !res.Carries() }); how == forestall.HandBack || how != "" && !idle {
-		return []fsm.Command{r.numbered(forestall.VerbRelease, inOrder(left)[0], "%d to hand back", len(left))}
+		return []fsm.Command{r.numbered(forestall.VerbRelease, inOrder(left)[0], "resources to release: %d", len(left))}
 	}
 	next := slices.IndexFunc(left, func(res forestall.Resource) bool { return !res.Carries() })
-	why := fmt.Sprintf("%d left", len(left))
+	why := fmt.Sprintf("resources remaining: %d", len(left))
 	if removed != "" {
-		why = fmt.Sprintf("%s is removed, %s", removed, why)
+		why = fmt.Sprintf("%s was removed, %s", removed, why)
 	}
 	return r.stop(left[max(next, 0)], why)
 }
@@ -186,7 +186,7 @@ func (r run) insist(verb forestall.TaskVerb, bad func(forestall.TaskResult) stri
 	}
 	pause := r.pause(string(verb))
 	if r.since() < pause {
-		return forestall.TaskResult{}, wait("%s of %s on %s: %s; the next attempt comes %s after the last; %s", verb, r.dst.ID, r.dst.Node, why, pause, r.wayOut())
+		return forestall.TaskResult{}, wait("%s of %s on %s: %s; retrying after %s; %s", verb, r.dst.ID, r.dst.Node, why, pause, r.wayOut())
 	}
 	return forestall.TaskResult{}, do(r.again("%s of %s: %s", verb, r.dst.ID, why))
 }

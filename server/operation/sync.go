@@ -10,23 +10,28 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// ClockSlack is how far an agent's clock may be off the leader's without being put
-// right: less may as well be the network.
+// ClockSlack is the largest offset between an agent's clock and the leader's that is
+// left uncorrected. A smaller offset cannot be told apart from network delay.
 const ClockSlack = 500 * time.Millisecond
 
 // syncWithin is how long a writer may take to wait for others than before: each of
 // its senders must know.
 const syncWithin = 30 * time.Second
 
-// SyncTask is the id of the order by which g's writer was told last for whom to wait.
+// SyncTask returns the ID of the task that applies the latest synchronous standby set
+// of g.
 func SyncTask(g forestall.Group) forestall.TaskID {
 	return forestall.TaskID(fmt.Sprintf("%s.sync.%d", g.Spec.ID, g.Sync.Index))
 }
 
-// Synchronize says what is to be done so that the writer of group id waits for the
-// standbys that its spec asks for (rule 3, docs/adr/0110). What is agreed changes
-// before the writer is told, and only what then held under both is relied on until
-// it was seen to wait so and they have caught up.
+// Synchronize returns the next step that makes the primary of group id wait for the
+// standbys that its spec requires (safety rule 3). A new synchronous standby set is
+// committed through Raft before the primary applies it. Until the primary has applied
+// it and the standbys have caught up, a failover relies only on what both the old and
+// the new set guarantee.
+//
+// While the primary is down, Synchronize starts stopped synchronous standbys so that
+// one can be promoted.
 func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step {
 	g, _ := s.Group(id)
 	can := g.Spec.Capabilities()
@@ -94,9 +99,9 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	case res.Done && since > retryAfter, since > syncWithin+taskSlack:
 		return ordered(s, now, order) // once more, as another order
 	case res.Done:
-		return wait("%s does not wait for %s yet: %s", writer.ID, agreed.Ordered, res.Message)
+		return wait("%s has not applied the synchronous standby set (%s) yet: %s", writer.ID, agreed.Ordered, res.Message)
 	}
-	return Step{Tasks: []forestall.Task{t}, Waiting: fmt.Sprintf("%s is to wait for %s", writer.ID, agreed.Ordered)}
+	return Step{Tasks: []forestall.Task{t}, Waiting: fmt.Sprintf("%s is applying the synchronous standby set (%s)", writer.ID, agreed.Ordered)}
 }
 
 // ordered proposes an order that the state machine accepts: one that names a standby
@@ -122,8 +127,8 @@ func follows(m forestall.Resource) bool {
 	return m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Tier == forestall.Hot && (m.Health == forestall.Healthy || m.Health == forestall.Unwell)
 }
 
-// Lacking is how many standbys the writer of g waits for in vain: until so many are
-// back it acknowledges nothing.
+// Lacking returns the number of synchronous standbys that the primary of g is missing.
+// It acknowledges no commits until they are back.
 func Lacking(s fsm.State, g forestall.Group) int {
 	p := g.Spec.Capabilities().Sync
 	if p.Standbys == 0 || g.Sync.Writer == "" {
@@ -181,7 +186,7 @@ func (r run) alone() string {
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		told, waits := r.g.Sync, r.v.Seen[m.ID].Waits
 		if m.Role == forestall.RoleWriter && (waits != nil && waits.K > 0 || told.Writer == m.ID && told.Index > 0 && !told.Settled) {
-			return fmt.Sprintf("%s is to wait for no standby first", m.ID)
+			return fmt.Sprintf("waiting for %s to turn off synchronous replication", m.ID)
 		}
 	}
 	return ""
@@ -213,7 +218,7 @@ func (r run) compared() (list []fsm.Reached, short string) {
 	case !fsm.Keeps(r.g, r.op):
 		return nil, ""
 	case held.K == 0:
-		return nil, "no standby is known to have each acknowledged commit"
+		return nil, "no standby is confirmed to have all acknowledged writes"
 	}
 	for _, m := range held.Members {
 		s := r.v.Seen[m]
@@ -224,7 +229,7 @@ func (r run) compared() (list []fsm.Reached, short string) {
 		}
 	}
 	if len(list) < held.Quorum() {
-		return nil, fmt.Sprintf("each acknowledged commit is on %s, and %d of these can be compared, not %d", held, len(list), held.Quorum())
+		return nil, fmt.Sprintf("every acknowledged write is on %s; %d of them reported a position, and %d must", held, len(list), held.Quorum())
 	}
 	return list, ""
 }
@@ -238,7 +243,7 @@ func (r run) upTo(id forestall.ResourceID, compared []fsm.Reached) (list []fsm.R
 		list = slices.DeleteFunc(slices.Clone(compared), func(c fsm.Reached) bool { return own.Less(c.Position) })
 	}
 	if held := r.g.Sync.Held; len(list) < held.Quorum() {
-		return nil, fmt.Sprintf("%s may lack what was acknowledged, which is on %s", id, held)
+		return nil, fmt.Sprintf("%s may lack acknowledged writes, which are on %s", id, held)
 	}
 	return list, ""
 }

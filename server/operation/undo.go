@@ -82,17 +82,17 @@ func (r run) goBack(undone fsm.EndOperation) Step {
 			case !done && r.waited() < undoWithin:
 				return r.inFlight(t, res)
 			case !done:
-				undone.Error += "; the source has not said that it takes work again"
+				undone.Error += "; the source did not confirm that it accepts traffic again"
 			case bad != "":
-				undone.Error += "; the source does not take work again: " + bad
+				undone.Error += "; the source could not be reactivated: " + bad
 			}
 		}
-		back := r.order(r.src.ID, fsm.T19, "undone")
+		back := r.order(r.src.ID, fsm.T19, "rolled back")
 		back.Phase = forestall.Steady
 		c = append(c, back)
 	}
 	if r.dst.Phase == forestall.Activating || r.dst.Carries() {
-		back := r.order(r.dst.ID, fsm.T19, "undone")
+		back := r.order(r.dst.ID, fsm.T19, "rolled back")
 		back.Role, back.Phase = forestall.RoleStandby, forestall.Steady
 		c = append(c, back)
 	}
@@ -125,9 +125,9 @@ func (r run) unseen() string {
 	}
 	switch s, ok := r.v.Seen[r.src.ID]; {
 	case !ok || r.now.Sub(s.At) > freshFor:
-		return "no fresh report of " + string(r.src.ID) + ", which is to get its weights back"
+		return "waiting for a report about " + string(r.src.ID) + " before restoring its traffic"
 	case s.Running == "no":
-		return string(r.src.ID) + " is not running, and was to get its weights back: " + s.Why
+		return string(r.src.ID) + " is not running, so its traffic cannot be restored yet: " + s.Why
 	}
 	return ""
 }
@@ -136,7 +136,7 @@ func (r run) unseen() string {
 // serves: the move becomes a failover, or is one again.
 func (r run) goOn() Step {
 	if h, _, held := r.hold(); held {
-		return wait("%s: not undone, since %s failed and %s serves", words(h), r.src.ID, r.dst.ID)
+		return wait("%s: not rolled back, because %s has failed and %s is serving", words(h), r.src.ID, r.dst.ID)
 	}
 	return r.escalate()
 }

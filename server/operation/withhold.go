@@ -23,7 +23,7 @@ func withholdOf(op forestall.Operation, epoch uint64, m forestall.ResourceID, no
 	return forestall.TaskID(fmt.Sprintf("%s.withhold-%s-%d.%d", op.ID, m, epoch, now.Sub(op.StepSince)/withholdWithin))
 }
 
-// TasksOf are the orders of which Next wants to know the results at now.
+// TasksOf returns the IDs of the tasks whose results Next needs for op at now.
 func TasksOf(s fsm.State, op forestall.Operation, now time.Time) []forestall.TaskID {
 	ids := []forestall.TaskID{TaskOf(op)}
 	if op.Kind == forestall.RollingRestart {

@@ -8,16 +8,17 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Saying is what models say of a resource that does its work.
+// Saying holds the predictions of all models for one active resource.
 type Saying struct {
 	Resource forestall.Resource
 	Policy   forestall.Policy
-	By       map[string]int // how likely it fails, permille, by version of the model
-	Acting   string         // of those the one that makes the score
-	Why      string         // the largest parts of that, in words
+	By       map[string]int // failure probability in permille, by model version
+	Acting   string         // version of the model that produces the Failure Score
+	Why      string         // description of the largest contributions to the score
 }
 
-// Sayings are about each resource of which there is anything to foretell.
+// Sayings returns the predictions for every active resource that has not failed and is
+// not in maintenance or being moved.
 func Sayings(s fsm.State, v View, now time.Time) []Saying {
 	var all []Saying
 	holds := s.HoldsAt(now)

@@ -10,26 +10,26 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Asked is an operation that a person asks for. What they leave empty the
-// planner chooses. With it a Snapshot asks only this: may it be done, and what
-// does it override (docs/adr/0011).
+// Asked is an operator's request for an operation. The planner fills in the fields
+// that are left empty. For a Snapshot with a request, Decide determines only whether
+// the operation is allowed and which guards it overrides.
 type Asked struct {
 	By          string                  `json:"by"`
 	Reason      string                  `json:"reason"`
 	Kind        forestall.OperationKind `json:"kind"`
 	Source      forestall.ResourceID    `json:"source,omitempty"`
 	Destination forestall.ResourceID    `json:"destination,omitempty"`
-	Environment forestall.EnvironmentID `json:"environment,omitempty"` // of a new standby
-	Alone       bool                    `json:"alone,omitempty"`       // the rest of its unit stays
-	Artifact    string                  `json:"artifact,omitempty"`    // release that a rollout brings
-	Baseline    bool                    `json:"baseline,omitempty"`    // and a new copy of the old one beside it
+	Environment forestall.EnvironmentID `json:"environment,omitempty"` // where to place a new standby
+	Alone       bool                    `json:"alone,omitempty"`       // do not move dependent groups
+	Artifact    string                  `json:"artifact,omitempty"`    // release to roll out
+	Baseline    bool                    `json:"baseline,omitempty"`    // compare with a new instance of the old release
 	// AcceptDataLoss and PoweredOff apply to a failover; see forestall.ManualFailover.
 	AcceptDataLoss bool             `json:"accept_data_loss,omitempty"`
 	PoweredOff     forestall.NodeID `json:"powered_off,omitempty"`
 }
 
-// StartAsked is Start for what a: the operation is that person's, and its reason
-// says what it overrides.
+// StartAsked is like Start for the request a. The operation names the operator as its
+// requester, and its reason lists the overridden guards.
 func StartAsked(d forestall.Decision, a Asked, id forestall.OperationID, s fsm.State) forestall.Operation {
 	op := Start(d, id, s)
 	op.RequestedBy, op.Reason, op.Alone = a.By, a.Reason, a.Alone && s.Units()[d.Group] != nil
@@ -48,8 +48,8 @@ func StartAsked(d forestall.Decision, a Asked, id forestall.OperationID, s fsm.S
 	return op
 }
 
-// Binding is the first guard that keeps what a person asked for from being done,
-// or nil: one that does not hold, and that nobody can override.
+// Binding returns the first failing guard of d that an operator cannot override, or
+// nil.
 func Binding(d forestall.Decision) *forestall.Guard {
 	for i, g := range d.Guards {
 		if !g.OK && !overridable(g.Name) {
@@ -137,7 +137,7 @@ func (k *situation) askedGuards(p proposal) []check {
 // asked is what the person wants, with the gaps filled as the planner would.
 func (k *situation) asked() proposal {
 	a := k.in.Asked
-	p := proposal{act: true, kind: a.Kind, why: "asked for by " + a.By + ": " + a.Reason}
+	p := proposal{act: true, kind: a.Kind, why: "requested by " + a.By + ": " + a.Reason}
 	find := func(id forestall.ResourceID, otherwise *Member) *Member {
 		if id == "" {
 			return otherwise
@@ -223,7 +223,7 @@ func (k *situation) beside(p *placement) *placement {
 	b := after.try(p.env, forestall.Hot)
 	for i := range b.checks {
 		b.checks[i].Name = "baseline-capacity"
-		b.checks[i].Lifts += "; or leave out --baseline"
+		b.checks[i].Lifts += "; or omit --baseline"
 	}
 	b.checks = append(b.checks, k.spend(b.hourly))
 	return b
@@ -265,19 +265,19 @@ func (k *situation) astray() *Member {
 
 func carrierThere(k *situation, p proposal) forestall.Guard {
 	m, wantFailed := p.source, p.kind == forestall.Failover || p.kind == forestall.Restart
-	limit, lifts := "a carrier that works", "a failover takes the work from one that failed"
+	limit, lifts := "an active instance that has not failed", "use forestall group failover to replace a failed instance"
 	if wantFailed {
-		limit, lifts = "a carrier that failed", "a switchover moves what still works"
+		limit, lifts = "an active instance that has failed", "use forestall group switchover to move a working instance"
 	}
 	switch {
 	case m != nil && k.manual(p):
 		return guard("source", m.Carries() || k.interrupted() != nil, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), "an active instance", "omit --from")
 	case m == nil && len(k.carry) == 0:
-		return guard("source", p.kind == forestall.Failover, "nothing carries the work", limit, "a failover to a standby")
+		return guard("source", p.kind == forestall.Failover, "the group has no active instance", limit, "promote a standby with forestall group failover")
 	case m == nil && k.in.Asked.Source != "":
-		return guard("source", false, string(k.in.Asked.Source)+" is no resource of the group", limit, "name one of the group's resources")
+		return guard("source", false, string(k.in.Asked.Source)+" is not a resource of this group", limit, "specify one of the group's resources")
 	case m == nil:
-		return guard("source", false, "there is none", limit, lifts)
+		return guard("source", false, "no active instance is in the required state", limit, lifts)
 	}
 	return guard("source", m.Carries() && (m.Health == forestall.Broken) == wantFailed, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, lifts)
 }
@@ -285,48 +285,48 @@ func carrierThere(k *situation, p proposal) forestall.Guard {
 // replaceable: two releases at a time can only serve where many may write.
 func replaceable(k *situation, _ proposal) forestall.Guard {
 	s := k.in.Spec
-	return guard("writer-policy", s.WriterPolicy == forestall.Multi && s.Capabilities().Rollouts, fmt.Sprintf("%s, driver %s", s.WriterPolicy, s.Driver), "multi, driver process",
-		"nothing here: a database takes another release as its own manual says")
+	return guard("writer-policy", s.WriterPolicy == forestall.Multi && s.Capabilities().Rollouts, fmt.Sprintf("%s, driver %s", s.WriterPolicy, s.Driver), "writer_policy multi and driver process",
+		"rollouts do not support this group; follow the software's own upgrade procedure")
 }
 
 // another: the release that is to come is not that of the copy that it replaces.
 func another(k *situation, p proposal) forestall.Guard {
 	m, asked := p.source, k.in.Asked.Artifact
-	limit := "another than " + cmp.Or(asked, "now")
+	limit := "a release other than " + cmp.Or(asked, "the current one")
 	switch {
 	case k.in.Status.Artifact == "":
-		return guard("release", false, "the group names none", limit, "write ${artifact} into process.command, give process.artifact, and apply that")
+		return guard("release", false, "the group spec has no process.artifact", limit, "use ${artifact} in process.command, set process.artifact, and apply the spec")
 	case m == nil || asked == "" || m.Artifact != asked: // a kept copy is named, not its release
 		return guard("release", true, k.in.Status.Artifact, limit, "")
 	}
-	return guard("release", false, fmt.Sprintf("%s runs it already", m.Resource.ID), limit, "name the one that is to come; another host gets the same by forestall group switchover "+string(k.in.Spec.ID))
+	return guard("release", false, fmt.Sprintf("%s already runs this release", m.Resource.ID), limit, "specify a different release; to move this one to another host, run forestall group switchover "+string(k.in.Spec.ID))
 }
 
 // keptThere: the way back to the release before is open while its copy is kept and works.
 func keptThere(k *situation, p proposal) forestall.Guard {
-	m, limit, lifts := p.dest, "a copy in quarantine that works", "a rollout of that release"
+	m, limit, lifts := p.dest, "a healthy instance in quarantine", "start a new rollout of that release"
 	switch {
 	case m == nil:
-		return guard("destination", false, string(k.in.Asked.Destination)+" is no resource of the group", limit, lifts)
+		return guard("destination", false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, lifts)
 	case m.Claim != "":
-		return guard("destination", false, fmt.Sprintf("%s is claimed by %s", m.Resource.ID, m.Claim), limit, "the end of "+string(m.Claim))
+		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
 	}
 	return guard("destination", m.Phase == forestall.Quarantine && m.Health == forestall.Healthy, fmt.Sprintf("%s is %s/%s", m.Resource.ID, m.Phase, m.Health), limit, lifts)
 }
 
 func standbyThere(k *situation, p proposal) forestall.Guard {
-	m, limit := p.dest, "a standby that no other operation has"
+	m, limit := p.dest, "a working standby that no other operation is using"
 	lifts := "forestall group standby add " + string(k.in.Spec.ID)
 	if p.kind == forestall.Failback {
 		lifts += " --environment " + string(k.in.Spec.Home)
 	}
 	switch {
 	case m == nil && k.in.Asked.Destination != "":
-		return guard("destination", false, string(k.in.Asked.Destination)+" is no resource of the group", limit, "name one of the group's resources")
+		return guard("destination", false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, "specify one of the group's resources")
 	case m == nil:
 		return guard("destination", false, "there is no standby", limit, lifts)
 	case m.Claim != "" && !k.released(m, p):
-		return guard("destination", false, fmt.Sprintf("%s is claimed by %s", m.Resource.ID, m.Claim), limit, "the end of "+string(m.Claim))
+		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
 	}
 	ok := m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Health != forestall.Broken
 	if planned := p.kind == forestall.Switchover || p.kind == forestall.Failback; ok && planned && (m.Health == forestall.Unknown || k.in.Status.Legacy && m.Health != forestall.Healthy) {
@@ -336,21 +336,21 @@ func standbyThere(k *situation, p proposal) forestall.Guard {
 }
 
 func spareThere(k *situation, p proposal) forestall.Guard {
-	m, limit := p.dest, "what carries no work"
+	m, limit := p.dest, "a resource that is not active"
 	switch {
 	case k.in.Asked.Destination == "":
-		return guard("destination", false, "none is named", limit, "name the standby")
+		return guard("destination", false, "no resource was specified", limit, "specify the standby to remove")
 	case m == nil:
-		return guard("destination", false, string(k.in.Asked.Destination)+" is no resource of the group", limit, "name one of the group's resources")
+		return guard("destination", false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, "specify one of the group's resources")
 	case m.Claim != "":
-		return guard("destination", false, fmt.Sprintf("%s is claimed by %s", m.Resource.ID, m.Claim), limit, "the end of "+string(m.Claim))
+		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
 	}
-	return guard("destination", !m.Carries() && m.Phase != forestall.Activating, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, "move the work first: forestall group switchover "+string(k.in.Spec.ID))
+	return guard("destination", !m.Carries() && m.Phase != forestall.Activating, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, "first run forestall group switchover "+string(k.in.Spec.ID))
 }
 
 func placeThere(_ *situation, p proposal) forestall.Guard {
 	if p.place == nil {
-		return guard("environment", false, "no rule of the group says where", "an environment", "name it: --environment")
+		return guard("environment", false, "the group spec has no standby rule", "an environment", "pass --environment")
 	}
 	return guard("environment", true, string(p.place.env), "an environment", "")
 }

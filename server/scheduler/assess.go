@@ -18,10 +18,11 @@ const (
 	stormAtLeast = 3
 )
 
-// Assess turns what is seen into the commands that follow from it: health (T4,
-// T5, T6, T7, T17), readiness of standbys (T2 after T3, T3), storm latches, and
-// proposals taken back. When nothing changes it returns none. Each command
-// stands alone: one that the state machine refuses must not take others along.
+// Assess returns the commands that follow from the leader's observations: changes of
+// health (T4 to T7, T17) and of standby readiness (T2, T3), the start of storm mode,
+// and the withdrawal of outdated proposals. It returns none if nothing changed. The
+// caller must propose each command separately, so that a rejected one does not affect
+// the others.
 func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
 	now = now.UTC().Round(0)
 	storms := map[forestall.EnvironmentID]bool{}
@@ -163,7 +164,7 @@ func (p *patient) down() bool {
 // still says what speaks against a failure.
 func (p *patient) still() string {
 	if p.seen.Commits {
-		return "; it still commits for those who are in"
+		return "; existing sessions can still commit"
 	}
 	return ""
 }
@@ -204,40 +205,40 @@ func (p *patient) assess(storm bool) (fsm.Transition, bool) {
 	switch {
 	case p.gone() && !p.upheld && p.Health != forestall.Broken:
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
-		return to(fsm.T7, forestall.Broken, "its process set is gone, seen by its own agent%s", because(p.seen.Why))
+		return to(fsm.T7, forestall.Broken, "its agent reports that all its processes have exited%s", because(p.seen.Why))
 	case p.readOnly() && !p.upheld && p.Claim == "" && p.Health != forestall.Broken &&
 		p.seen.At.Sub(later(p.PhaseSince, p.HealthSince)) >= p.policy.OnFailure.Grace.D(): // what was seen before it became the writer is no news
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
-		return to(fsm.T7, forestall.Broken, "it was started by other means than ours, and takes no writes")
+		return to(fsm.T7, forestall.Broken, "it was started outside Forestall and is read-only")
 	case p.down() && !storm && !p.upheld && (p.Health == forestall.Unwell || p.Health == forestall.Unknown):
 		t.Observers = append(slices.Compact(slices.Sorted(slices.Values(p.seen.FailingFrom))), p.seen.Confirmed...)
-		return to(fsm.T7, forestall.Broken, "no progress for %s, seen from %s", p.now.Sub(p.seen.FailingSince).Round(100*time.Millisecond), names(t.Observers))
+		return to(fsm.T7, forestall.Broken, "failing for %s, observed by %s", p.now.Sub(p.seen.FailingSince).Round(100*time.Millisecond), names(t.Observers))
 	case p.Carries() && p.Phase == forestall.Fencing && p.Health == forestall.Unknown && p.silent() && !p.upheld && !p.legacy:
 		// No node probes a primary that is being stopped.
 		return to(fsm.T7, forestall.Broken, "its node stopped reporting while it was being stopped")
 	case p.Health == forestall.Broken && p.canSucceed() && p.seen.At.After(p.HealthSince):
 		return to(fsm.T17, forestall.Unwell, "running again, and needed because the primary is down")
 	case p.silent() && p.Health != forestall.Unknown && p.Health != forestall.Broken:
-		return to(fsm.T6, forestall.Unknown, "no evidence for %s", evidenceTTL)
+		return to(fsm.T6, forestall.Unknown, "no reports for %s", evidenceTTL)
 	case p.Health == forestall.Healthy && !p.upheld && p.stuck():
-		return to(fsm.T4, forestall.Unwell, "progress probe fails from %s%s", names(p.seen.FailingFrom), p.still())
+		return to(fsm.T4, forestall.Unwell, "probes fail from %s%s", names(p.seen.FailingFrom), p.still())
 	case p.Health == forestall.Healthy && !p.upheld && p.suspect():
 		return to(fsm.T4, forestall.Unwell, "score %s%s", pct(p.score.Permille), because(p.score.Why))
 	case p.Health == forestall.Unwell && p.clear() && long:
 		t.HoldDown = p.holdDown()
-		return to(fsm.T5, forestall.Healthy, "score %s, below clear %d for %s", pct(p.score.Permille), p.policy.Clear, p.policy.HoldDown)
+		return to(fsm.T5, forestall.Healthy, "score %s, below the clear threshold %d for %s", pct(p.score.Permille), p.policy.Clear, p.policy.HoldDown)
 	case p.Health == forestall.Broken && p.Claim == "" && p.clear() && p.running() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
 		t.HoldDown = p.holdDown()
-		return to(fsm.T17, forestall.Healthy, "it runs again, score %s", pct(p.score.Permille))
+		return to(fsm.T17, forestall.Healthy, "running again, score %s", pct(p.score.Permille))
 	case p.Health == forestall.Broken && p.Claim == "" && p.works() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
 		// As one that failed it would get no standby, which it needs now more than ever.
-		return to(fsm.T17, forestall.Unwell, "it runs again, not well: score %s", pct(p.score.Permille))
+		return to(fsm.T17, forestall.Unwell, "running again but not yet healthy, score %s", pct(p.score.Permille))
 	case p.Health == forestall.Unknown && p.scored() && p.visible() && !p.gone():
 		t.HoldDown = p.now.Add(p.policy.HoldDown.D())
 		if p.stuck() || p.suspect() {
-			return to(fsm.T17, forestall.Unwell, "seen again, not well: score %s", pct(p.score.Permille))
+			return to(fsm.T17, forestall.Unwell, "reporting again but unhealthy, score %s", pct(p.score.Permille))
 		}
-		return to(fsm.T17, forestall.Healthy, "seen again, score %s", pct(p.score.Permille))
+		return to(fsm.T17, forestall.Healthy, "reporting again, score %s", pct(p.score.Permille))
 	}
 	return p.lostReadiness()
 }
@@ -337,7 +338,7 @@ func latch(all []patient, storms map[forestall.EnvironmentID]bool, now time.Time
 		storms[env] = true
 		out = append(out, fsm.LatchStorm{Storm: forestall.Storm{
 			Environment: env, Since: now,
-			Reason: fmt.Sprintf("%d of %d resources are unwell at once, on %d hosts: %d unknown, %d degraded, %d failed", bad, d.total, len(d.hosts), d.unknown, d.degraded, d.failed),
+			Reason: fmt.Sprintf("%d of %d resources are unhealthy at the same time, on %d hosts: %d unknown, %d degraded, %d failed", bad, d.total, len(d.hosts), d.unknown, d.degraded, d.failed),
 		}})
 	}
 	return out
@@ -362,9 +363,9 @@ func stale(op forestall.Operation, all []patient) string {
 		p := &all[i]
 		switch {
 		case op.Kind == forestall.Drill && p.Group == op.Group && (p.Carries() || p.ID == op.Destination) && (p.Health != forestall.Healthy || p.suspect()):
-			return fmt.Sprintf("%s is not well enough for a rehearsal: %s", p.ID, p.State())
+			return fmt.Sprintf("%s is not healthy enough for a drill: %s", p.ID, p.State())
 		case op.Predictive && op.Kind != forestall.Failback && p.endangers(op) && p.clear():
-			return fmt.Sprintf("the score of %s is %s, below clear %d", p.ID, pct(p.score.Permille), p.policy.Clear)
+			return fmt.Sprintf("the score of %s is %s, below the clear threshold %d", p.ID, pct(p.score.Permille), p.policy.Clear)
 		}
 	}
 	return ""

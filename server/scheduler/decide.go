@@ -14,17 +14,17 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Decide says what to do about one group and why; to wait is a decision too. It
-// is a function of in alone. The first case of the policy that holds wins.
+// Decide returns the decision for one group, which may be to do nothing. The result
+// depends only on in. The first matching rule of the policy applies.
 //
-// Its Class is the case's name, or "recommend-KIND" where autonomy is all that
-// withholds the operation. Guards are all of those asked for the operation that
-// was considered, also when one of them vetoed it; Source, Destination and
-// placement then name what was considered, and Operation is empty.
+// The decision's Class is the name of that rule, or "recommend-KIND" if only the
+// autonomy setting prevents the operation. Guards lists every guard that was
+// evaluated. If one of them blocks the operation, Operation is empty, and Source,
+// Destination and the placement describe what was considered.
 func Decide(in Snapshot) forestall.Decision { return draft(in).Sealed() }
 
-// Draft is a decision without its id and snapshot, which cost as much as the rest:
-// most decisions are to go on as before, and nobody keeps those.
+// Draft is a decision without its ID and snapshot. Those are expensive to compute, and
+// most decisions repeat the previous one and are not stored.
 type Draft struct {
 	forestall.Decision
 	in Snapshot
@@ -36,11 +36,11 @@ func draft(in Snapshot) Draft {
 	return Draft{d, in}
 }
 
-// Sealed is the whole decision.
+// Sealed returns the complete decision, including its ID and snapshot.
 func (d Draft) Sealed() forestall.Decision {
 	snapshot, err := json.Marshal(d.in)
 	if err != nil { // a spec that no file can hold; never the reason to stop a leader
-		return forestall.Decision{Group: d.Group, At: d.At, Planner: Version, Class: "unreadable", Reason: "what is known has no canonical form: " + err.Error()}
+		return forestall.Decision{Group: d.Group, At: d.At, Planner: Version, Class: "unreadable", Reason: "cannot encode the planner's input: " + err.Error()}
 	}
 	sum := sha256.Sum256(snapshot)
 	d.ID, d.Snapshot = forestall.DecisionID(fmt.Sprintf("d%011x-%x", max(0, d.At.UnixMilli()), sum[:6])), snapshot
@@ -69,7 +69,7 @@ func (k *situation) choose() forestall.Decision {
 			vetoed = &d
 		}
 	}
-	panic("scheduler: the last case of the policy always holds")
+	panic("scheduler: no policy rule matched")
 }
 
 // proposal is what a case would do, and why. Without act it is what the case
@@ -124,7 +124,7 @@ func (k *situation) settle(class string, p proposal) forestall.Decision {
 	default: // what another guard bars: these would not
 		for i, g := range d.Guards {
 			if !g.OK && overridable(g.Name) {
-				d.Guards[i].Lifts = "nothing is needed: an order by hand overrides it"
+				d.Guards[i].Lifts = "no action needed: a manual operation overrides this guard"
 			}
 		}
 	}
@@ -133,18 +133,18 @@ func (k *situation) settle(class string, p proposal) forestall.Decision {
 	case !p.act:
 		d.Operation = ""
 	case len(vetoes) == 0 && d.Autonomy == forestall.Approve:
-		d.Reason = "asks to " + what + ": " + p.why
+		d.Reason = "approval needed to " + what + ": " + p.why
 	case len(vetoes) == 0:
 		d.Reason = what + ": " + p.why
 	case len(vetoes) == 1 && vetoes[0].Name == guardAutonomy && d.Autonomy == forestall.Recommend:
 		d.Operation, d.Class = "", "recommend-"+string(p.kind)
-		d.Reason = "recommends to " + what + ": " + p.why
+		d.Reason = "recommendation: " + what + ": " + p.why
 	default:
 		d.Operation = ""
 		g := vetoes[0]
-		d.Reason = fmt.Sprintf("%s; would %s, but %s vetoes: %s (limit %s): %s", p.why, what, g.Name, g.Value, g.Limit, g.Lifts)
+		d.Reason = fmt.Sprintf("%s; cannot %s: blocked by guard %s: %s (required: %s); to unblock: %s", p.why, what, g.Name, g.Value, g.Limit, g.Lifts)
 		if n := len(vetoes) - 1; n > 0 {
-			d.Reason += fmt.Sprintf("; and %d more", n)
+			d.Reason += fmt.Sprintf("; other blocking guards: %d", n)
 		}
 	}
 	return d
@@ -160,7 +160,7 @@ func (k *situation) describe(p proposal, d forestall.Decision) string {
 			return "provision a standby"
 		}
 		if p.dest != nil {
-			return fmt.Sprintf("have %s follow %s again", d.Destination, d.Source)
+			return fmt.Sprintf("rejoin %s as a standby of %s", d.Destination, d.Source)
 		}
 		where := fmt.Sprintf("in %s", d.Environment)
 		if d.Node != "" {
@@ -168,27 +168,28 @@ func (k *situation) describe(p proposal, d forestall.Decision) string {
 		}
 		return fmt.Sprintf("provision %s (%s) %s", d.Destination, d.Tier, where)
 	case forestall.Restart:
-		return fmt.Sprintf("restart %s in place", cmp.Or(string(d.Source), "a carrier"))
+		return fmt.Sprintf("restart %s in place", cmp.Or(string(d.Source), "the active instance"))
 	case forestall.RollingRestart:
 		return "restart " + cmp.Or(string(d.Source), "every resource, one at a time")
 	case forestall.Deprovision:
-		return "retire " + dest
+		return "remove " + dest
 	case forestall.Drill:
-		return "rehearse " + dest
+		return "run a drill on " + dest
 	}
+	verb := strings.NewReplacer("over", " over", "back", " back", "out", " out").Replace(string(p.kind)) // such as "fail over"
 	if d.Source == "" {
-		return fmt.Sprintf("%s to %s", p.kind, dest)
+		return fmt.Sprintf("%s to %s", verb, dest)
 	}
-	return fmt.Sprintf("%s from %s to %s", p.kind, d.Source, dest)
+	return fmt.Sprintf("%s from %s to %s", verb, d.Source, dest)
 }
 
-// Rerun decides again on the snapshot stored in d. It reports whether the
-// outcome is the same, byte for byte; only what came later, Waited and Outcome,
-// is taken from d. A decision of another planner version is an error that names
-// it, and so is a snapshot with anything this planner does not know.
+// Rerun repeats a decision from the snapshot stored in d and reports whether the
+// result is identical byte for byte. Waited and Outcome, which are set later, are
+// copied from d. It returns an error if another planner version made the decision or
+// the snapshot has unknown fields.
 func Rerun(d forestall.Decision) (again forestall.Decision, identical bool, err error) {
 	if d.Planner != Version {
-		return again, false, fmt.Errorf("re-run decision %s: made by planner %q, this is %q", d.ID, d.Planner, Version)
+		return again, false, fmt.Errorf("re-run decision %s: it was made by planner %q, but this server runs %q", d.ID, d.Planner, Version)
 	}
 	in, err := DecodeSnapshot(d.Snapshot)
 	if err != nil {
@@ -204,8 +205,8 @@ func Rerun(d forestall.Decision) (again forestall.Decision, identical bool, err 
 	return again, err == nil && bytes.Equal(was, is), err
 }
 
-// DecodeSnapshot reads canonical JSON back, strictly: an unknown field, another
-// planner's version or anything after it is an error.
+// DecodeSnapshot parses a stored snapshot. It rejects unknown fields, trailing data
+// and snapshots of another planner version.
 func DecodeSnapshot(b []byte) (Snapshot, error) {
 	var in Snapshot
 	dec := json.NewDecoder(bytes.NewReader(b))
@@ -214,17 +215,17 @@ func DecodeSnapshot(b []byte) (Snapshot, error) {
 		return in, fmt.Errorf("decode snapshot: %w", err)
 	}
 	if dec.More() {
-		return in, fmt.Errorf("decode snapshot: something follows it: %w", forestall.ErrInvalid)
+		return in, fmt.Errorf("decode snapshot: unexpected trailing data: %w", forestall.ErrInvalid)
 	}
 	if in.Planner != Version {
-		return in, fmt.Errorf("decode snapshot: made by planner %q, this is %q: %w", in.Planner, Version, forestall.ErrInvalid)
+		return in, fmt.Errorf("decode snapshot: it was made by planner %q, but this server runs %q: %w", in.Planner, Version, forestall.ErrInvalid)
 	}
 	return in, nil
 }
 
-// Changed reports whether next is worth recording after prev (rule 11): its
-// operation, first failing guard or class differs, or another planner made it: a
-// server re-runs its own only. Else it only counts.
+// Changed reports whether next must be recorded after prev (safety rule 11). That is
+// the case if the operation, the first failing guard, the class or the planner version
+// differs. Other decisions are only counted.
 func Changed(prev, next forestall.Decision) bool {
 	return prev.Planner != next.Planner || prev.Operation != next.Operation || prev.Class != next.Class || firstVeto(prev) != firstVeto(next)
 }
@@ -236,9 +237,9 @@ func firstVeto(d forestall.Decision) string {
 	return ""
 }
 
-// Start is the operation that carries d out, to be proposed with
-// fsm.StartOperation under the given id; its Step is the caller's
-// (operation.FirstStep). d.Operation must not be empty.
+// Start returns the operation that executes d, with the given ID. The caller sets its
+// Step with operation.FirstStep and proposes it with fsm.StartOperation. d.Operation
+// must not be empty.
 func Start(d forestall.Decision, id forestall.OperationID, s fsm.State) forestall.Operation {
 	op := forestall.Operation{
 		ID: id, Kind: d.Operation, Group: d.Group, Decision: d.ID, State: forestall.Running,
@@ -260,9 +261,9 @@ func Start(d forestall.Decision, id forestall.OperationID, s fsm.State) forestal
 	return op
 }
 
-// Plan decides for every group, in order of their ids. What it decides first
-// counts in the budgets and free slots that the next group sees, so that all of
-// the operations together respect them.
+// Plan returns a decision for every group, in order of group ID. Each decision counts
+// against the budgets and free slots of the following ones, so that all operations
+// together stay within the limits.
 func Plan(s fsm.State, v View, now time.Time) []forestall.Decision {
 	var all []forestall.Decision
 	for d := range Drafts(s, v, now) {
@@ -271,7 +272,8 @@ func Plan(s fsm.State, v View, now time.Time) []forestall.Decision {
 	return all
 }
 
-// Drafts is Plan for whoever keeps few of the decisions.
+// Drafts is like Plan but yields drafts, for callers that store only some of the
+// decisions.
 func Drafts(s fsm.State, v View, now time.Time) iter.Seq[Draft] {
 	return func(yield func(Draft) bool) {
 		c := count(s, v, now)

@@ -111,9 +111,9 @@ func autonomous(k *situation, p proposal) forestall.Guard {
 		if k.pol.AutonomyFor[p.kind] != "" {
 			setting += "_for." + string(p.kind)
 		}
-		return guard(guardAutonomy, false, string(a), "recommend", "set "+setting+" to recommend or more")
+		return guard(guardAutonomy, false, string(a), "recommend", "set "+setting+" to recommend, approve or auto")
 	}
-	return guard(guardAutonomy, a == forestall.Auto || a == forestall.Approve, string(a), "approve", fmt.Sprintf("set policy.autonomy_for.%s to approve or auto", p.kind))
+	return guard(guardAutonomy, a == forestall.Auto || a == forestall.Approve, string(a), "approve or auto", fmt.Sprintf("set policy.autonomy_for.%s to approve or auto", p.kind))
 }
 
 // glass is what a person made the writer while no server answered.
@@ -130,13 +130,13 @@ func (k *situation) glass() *Member {
 func decided(k *situation, p proposal) forestall.Guard {
 	m, group := k.glass(), k.in.Spec.ID
 	ok := k.in.Asked != nil && p.dest != nil && p.dest.Resource.ID == m.Resource.ID && (p.kind == forestall.Failover || p.kind == forestall.Deprovision)
-	return guard("break-glass", ok, m.Seen.Glass, "decided by a person", fmt.Sprintf(
-		"forestall group failover %s --to %s keeps what was written there; forestall group standby remove %s %s gives it up", group, m.Resource.ID, group, m.Resource.ID))
+	return guard("break-glass", ok, m.Seen.Glass, "an operator's decision on which writes to keep", fmt.Sprintf(
+		"run forestall group failover %s --to %s --accept-data-loss to keep its writes, or forestall group standby remove %s %s to discard them", group, m.Resource.ID, group, m.Resource.ID))
 }
 
 // accepted: what is known of the group is older than what runs (docs/adr/0150).
 func accepted(k *situation, _ proposal) forestall.Guard {
-	return guard("recovery", false, k.in.Status.Recovery, "what runs is accepted", "forestall group accept "+string(k.in.Spec.ID))
+	return guard("recovery", false, k.in.Status.Recovery, "an operator's acceptance of the running state", "forestall group accept "+string(k.in.Spec.ID))
 }
 
 func prediction(k *situation, _ proposal) forestall.Guard {
@@ -159,27 +159,27 @@ func suspicion(k *situation, p proposal) forestall.Guard {
 	if s := k.source.Score; s != nil {
 		value += ", now " + pct(s.Permille)
 	}
-	return guard("suspicion", over(k.source.Score, percent, k.pol.Suspicion), value, fmt.Sprint(k.pol.Suspicion.K), fmt.Sprintf("a score of at least %d for %d s", percent, k.pol.Suspicion.K))
+	return guard("suspicion", over(k.source.Score, percent, k.pol.Suspicion), value, fmt.Sprintf("at least %d s", k.pol.Suspicion.K), fmt.Sprintf("the score must be at least %d for %d s", percent, k.pol.Suspicion.K))
 }
 
 func freshness(k *situation, _ proposal) forestall.Guard {
-	value := "nothing known"
+	value := "unknown"
 	if s := k.source.Score; s != nil {
-		value = "newest evidence " + k.in.Now.Sub(s.At).Round(100*time.Millisecond).String() + " old"
+		value = "the latest report is " + k.in.Now.Sub(s.At).Round(100*time.Millisecond).String() + " old"
 		if !sane(*s) {
-			value = "absurd score"
+			value = "the score is out of range"
 		}
 	}
-	return guard("freshness", k.scored(k.source), value, evidenceTTL.String(), "evidence from the agent of "+string(k.source.Resource.ID))
+	return guard("freshness", k.scored(k.source), value, "a report within the last "+evidenceTTL.String(), "check the agent of "+string(k.source.Resource.ID))
 }
 
 func cause(k *situation, _ proposal) forestall.Guard {
-	lifts := "moving does not help: find what troubles the telemetry"
+	lifts := "check the telemetry; a move would not help"
 	switch k.cause() {
 	case forestall.CauseWorkload:
-		lifts = "moving would spread it: shed load or add instances"
+		lifts = "reduce the load or add instances; a move would take the problem along"
 	case forestall.CausePath:
-		lifts = "moving does not help: repair the path"
+		lifts = "repair the network path; a move would not help"
 	}
 	return guard("cause", k.cause() == forestall.CauseHost, cmp.Or(string(k.cause()), "unknown"), "host", lifts)
 }
@@ -188,24 +188,24 @@ func operation(k *situation, p proposal) forestall.Guard {
 	op := k.in.Status.Operation
 	switch {
 	case op == nil:
-		return guard("operation", true, "none", "one at a time", "")
+		return guard("operation", true, "none", "one operation at a time", "")
 	case p.act && k.givesWay(op, p) && k.autonomy(p) == forestall.Auto:
-		return guard("operation", true, string(op.Kind)+" "+string(op.ID)+" gives way", "one at a time", "")
+		return guard("operation", true, string(op.Kind)+" "+string(op.ID)+" will be cancelled", "one operation at a time", "")
 	}
-	lifts := "the end of " + string(op.ID)
+	lifts := "wait for the end of " + string(op.ID)
 	if k.in.Asked != nil && !op.NoReturn {
 		lifts += ", or run forestall operation cancel " + string(op.ID)
 	}
 	if op.State == forestall.AwaitingApproval {
-		lifts = "forestall operation approve " + string(op.ID) + ", or cancel"
+		lifts = "forestall operation approve " + string(op.ID) + ", or cancel it"
 	}
-	return guard("operation", false, string(op.Kind)+" "+string(op.ID), "one at a time", lifts)
+	return guard("operation", false, string(op.Kind)+" "+string(op.ID), "one operation at a time", lifts)
 }
 
 func coolDown(k *situation, _ proposal) forestall.Guard {
 	until := k.in.Status.CoolDownUntil
 	left := max(0, until.Sub(k.in.Now))
-	return guard("cool-down", left == 0, left.Round(time.Second).String()+" left", k.pol.CoolDown.Short(), "the end of the cool-down at "+until.UTC().Format(time.RFC3339)+", or an order by hand")
+	return guard("cool-down", left == 0, left.Round(time.Second).String()+" left", k.pol.CoolDown.Short()+" since the last move", "wait until the cool-down ends at "+until.UTC().Format(time.RFC3339)+", or start the operation manually")
 }
 
 // retryAfter is the pause after the first attempt that did not succeed; it
@@ -231,7 +231,7 @@ func retry(k *situation, p proposal) forestall.Guard {
 	a, full := k.attempt(p.kind), patience(p.kind, k.pol)
 	ago := k.in.Now.Sub(a.EndedAt)
 	if a.Refused {
-		return guard("retry", ago >= full, "cancelled by a person "+ago.Round(time.Second).String()+" ago", full.String(), "ask for it by hand, or wait")
+		return guard("retry", ago >= full, "cancelled by an operator "+ago.Round(time.Second).String()+" ago", full.String(), "wait, or start the operation manually")
 	}
 	if a.Failures == 0 {
 		return guard("retry", true, "no failed attempt", "", "")
@@ -248,7 +248,7 @@ func retry(k *situation, p proposal) forestall.Guard {
 	default:
 	}
 	wait = min(wait<<min(a.Failures-1, 10), max(full, wait))
-	return guard("retry", ago >= wait, fmt.Sprintf("%d in a row ended badly, the last %s ago", a.Failures, ago.Round(time.Second)), wait.String(), "time, or what mends the last"+because(a.Why))
+	return guard("retry", ago >= wait, fmt.Sprintf("consecutive failed attempts: %d, the last %s ago", a.Failures, ago.Round(time.Second)), wait.String()+" since the last attempt", "wait for the next retry, or fix the last error"+because(a.Why))
 }
 
 func hold(k *situation, p proposal) forestall.Guard {
@@ -259,7 +259,7 @@ func hold(k *situation, p proposal) forestall.Guard {
 	if h == nil {
 		return guard("hold", true, "none", "none", "")
 	}
-	return guard("hold", false, fmt.Sprintf("%s of %s by %s: %s", h.Mode, strings.TrimSpace(string(h.Scope)+" "+h.Name), h.Actor, h.Reason), "none", "lift the "+string(h.Mode))
+	return guard("hold", false, fmt.Sprintf("%s of %s by %s: %s", h.Mode, strings.TrimSpace(string(h.Scope)+" "+h.Name), h.Actor, h.Reason), "none", "turn off the "+string(h.Mode))
 }
 
 func window(k *situation, _ proposal) forestall.Guard {
@@ -273,14 +273,14 @@ func window(k *situation, _ proposal) forestall.Guard {
 		open = open || now
 		all = append(all, w.String())
 	}
-	limit := cmp.Or(strings.Join(all, "; "), "none declared")
-	return guard("window", open, strings.ToLower(k.in.Now.UTC().Format("Mon 15:04")), limit, "the next window (UTC), or policy.windows")
+	limit := cmp.Or(strings.Join(all, "; "), "a time window, but none is configured")
+	return guard("window", open, strings.ToLower(k.in.Now.UTC().Format("Mon 15:04")), limit, "wait for the next window (UTC), or change policy.windows")
 }
 
 func storm(k *situation, p proposal) forestall.Guard {
 	for _, env := range []forestall.EnvironmentID{envOf(p.source), target(p)} {
 		if e := k.place(env); e != nil && e.Storm {
-			return guard("storm", false, "storm mode in "+string(env), "none", "forestall storm clear "+string(env)+", once you know what happened there")
+			return guard("storm", false, "storm mode in "+string(env), "none", "forestall storm clear "+string(env)+", after you have found the cause")
 		}
 	}
 	return guard("storm", true, "none", "none", "")
@@ -324,28 +324,28 @@ func budgetDrill(k *situation, p proposal) forestall.Guard {
 
 // allWell: a rehearsal is for quiet times, when nothing of the group is in trouble.
 func allWell(k *situation, _ proposal) forestall.Guard {
-	limit := fmt.Sprintf("all healthy, carriers below clear %d for %s", k.pol.Clear, k.pol.HoldDown)
+	limit := fmt.Sprintf("all resources healthy, and active ones below the clear threshold %d for %s", k.pol.Clear, k.pol.HoldDown)
 	for _, m := range slices.Concat(k.carry, k.standby, k.broken, k.lost) {
 		if m.Health != forestall.Healthy || m.Phase != forestall.Steady {
-			return guard("all-well", false, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, "its recovery")
+			return guard("all-well", false, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, "wait until it recovers")
 		}
 	}
 	value := "the score is not known"
 	if k.scored(k.source) {
 		value = "score " + pct(k.source.Score.Permille)
 	}
-	return guard("all-well", k.calm(), value, limit, "time")
+	return guard("all-well", k.calm(), value, limit, "wait until the score stays low")
 }
 
 func budget(name string, after, limit int, what string) forestall.Guard {
-	return guard(name, after <= limit, fmt.Sprintf("%s, with this one: %d", what, after), fmt.Sprint(limit), "the end of another one")
+	return guard(name, after <= limit, fmt.Sprintf("%s, including this one: %d", what, after), fmt.Sprint("at most ", limit), "wait for another operation to end")
 }
 
 func writers(k *situation, p proposal) forestall.Guard {
 	w := k.in.Spec.WriterPolicy
 	if m := k.source; w == forestall.Single && p.kind == forestall.Failover && k.pol.OnControlLoss == forestall.KeepWriting && m != nil &&
 		(m.Seen == nil || m.Seen.Running != "yes" && m.Seen.Running != "no") {
-		return guard("writer-policy", false, "keep_writing, and the agent of "+string(m.Resource.ID)+" says nothing: it may write on", "a writer whose agent can stop it", "its agent's return")
+		return guard("writer-policy", false, "on_control_loss is keep_writing and the agent of "+string(m.Resource.ID)+" is not reporting, so it may still accept writes", "a primary that its agent can stop", "restart the agent, or power off its host and run forestall group failover with --powered-off")
 	}
 	by := ""
 	if k.source != nil {
@@ -353,25 +353,25 @@ func writers(k *situation, p proposal) forestall.Guard {
 	}
 	value := string(w)
 	if w == forestall.Single {
-		value += ", fenced by: " + cmp.Or(by, "nothing known")
+		value += "; fencing: " + cmp.Or(by, "unknown")
 	}
-	return guard("writer-policy", w == forestall.Multi || by != "", value, "multi, or a writer that the end of its lease stops", "its agent sees what is missing and stops seeing it")
+	return guard("writer-policy", w == forestall.Multi || by != "", value, "writer_policy multi, or a primary that stops when its lease expires", "set writer_policy: multi for a stateless service; otherwise fix the fencing problem that the agent reports, or fail over manually")
 }
 
 // kept: a failover that nobody asked for loses no acknowledged write, unless the
 // group's file says of failovers themselves that they are automatic: what a
 // standby has not received is lost, and no lag seen before says how much (rule 3).
 func kept(k *situation, p proposal) forestall.Guard {
-	const name, limit = "acknowledged-writes", "none is lost"
+	const name, limit = "acknowledged-writes", "no data loss"
 	can, held := k.in.Spec.Capabilities(), k.in.Status.Held
 	switch {
 	case !can.HoldsData:
-		return guard(name, true, "not known to hold any", limit, "")
+		return guard(name, true, "the driver does not manage replicated data", limit, "")
 	case can.Sync.Standbys == 0:
 		said := k.pol.AutonomyFor[forestall.Failover] != "" || k.autonomy(p) != forestall.Auto
-		return guard(name, said, "what no standby has received yet is lost", limit, "postgres.sync, or policy.autonomy_for.failover: auto, which accepts that")
+		return guard(name, said, "replication is asynchronous, so writes that no standby has received would be lost", limit, "run forestall group failover with --accept-data-loss; for automatic failover, set postgres.sync, or accept the loss with policy.autonomy_for.failover: auto")
 	case held.K == 0:
-		return guard(name, false, "no standby is known to have each", limit, "a standby that catches up; or a failover by hand, which may lose some")
+		return guard(name, false, "no standby is confirmed to have all acknowledged writes", limit, "wait for a standby to catch up, or run forestall group failover with --accept-data-loss")
 	}
 	n := 0
 	for _, m := range k.standby {
@@ -379,8 +379,8 @@ func kept(k *situation, p proposal) forestall.Guard {
 			n++
 		}
 	}
-	return guard(name, n >= held.Quorum(), fmt.Sprintf("each is on %s, and %d of these stand by", held, n), fmt.Sprintf("%d, of whom one has each", held.Quorum()),
-		"the return of one of them; or a failover by hand, which may lose some")
+	return guard(name, n >= held.Quorum(), fmt.Sprintf("every acknowledged write is on %s; available: %d", held, n), fmt.Sprintf("%d available, so that one has every write", held.Quorum()),
+		"bring one of these standbys back, or run forestall group failover with --accept-data-loss")
 }
 
 // waited: the next writer of a group that acknowledges nothing without its standbys
@@ -390,10 +390,10 @@ func waited(k *situation, p proposal) forestall.Guard {
 	const name = "synchrony"
 	sync := k.in.Spec.Capabilities().Sync
 	if sync.Standbys == 0 {
-		return guard(name, true, "not asked", "", "")
+		return guard(name, true, "not required", "", "")
 	}
 	if sync.Degrades {
-		return guard(name, true, "waits for fewer after "+sync.DegradeAfter.String(), "", "")
+		return guard(name, true, "the primary stops waiting for missing standbys after "+sync.DegradeAfter.String(), "", "")
 	}
 	n := 0
 	for _, m := range append(slices.Clone(k.standby), p.source) {
@@ -401,8 +401,8 @@ func waited(k *situation, p proposal) forestall.Guard {
 			n++
 		}
 	}
-	return guard(name, n >= sync.Standbys, fmt.Sprintf("%d standbys are left for the next writer", n), fmt.Sprint(sync.Standbys),
-		"another standby, or sync_policy: degrade_after: without, it would acknowledge nothing")
+	return guard(name, n >= sync.Standbys, fmt.Sprintf("standbys left for the new primary: %d", n), fmt.Sprint(sync.Standbys),
+		"add a standby or set sync_policy: degrade_after; otherwise commits on the new primary would block")
 }
 
 // stillFailing: a failure is acted on only while fresh evidence says so.
@@ -411,23 +411,23 @@ func stillFailing(k *situation, p proposal) forestall.Guard {
 	if p.kind == forestall.PreProvision { // its source is who has the data
 		m = k.source
 	}
-	value, ok := "nothing fresh is known", false
+	value, ok := "no recent reports", false
 	switch {
 	case m == nil:
-		return guard("still-failing", true, "nothing carries the work", "", "")
+		return guard("still-failing", true, "the group has no active instance", "", "")
 	case !k.seen(m):
 	case m.Seen.Isolated:
 		value, ok = "unreachable from "+names(slices.Concat(m.Seen.FailingFrom, m.Seen.Confirmed)), true
 	case len(m.Seen.PassingFrom) > 0 && m.Seen.Running != "no":
 		value = "probes pass from " + names(m.Seen.PassingFrom)
 	case m.Seen.Running == "no":
-		value, ok = "its process set is gone", true
+		value, ok = "all its processes have exited", true
 	case k.readOnly(m):
-		value, ok = "it runs and takes no writes", true
+		value, ok = "it is running but read-only", true
 	case len(m.Seen.FailingFrom) > 0:
 		value, ok = "probes fail from "+names(m.Seen.FailingFrom), true
 	}
-	return guard("still-failing", ok, value, "seen within "+evidenceTTL.String(), "evidence that it still fails, or its recovery")
+	return guard("still-failing", ok, value, "a failure observed within "+evidenceTTL.String(), "wait until probes confirm the failure or the resource recovers, or fail over manually")
 }
 
 func ready(k *situation, p proposal) forestall.Guard {
@@ -435,11 +435,11 @@ func ready(k *situation, p proposal) forestall.Guard {
 	switch {
 	case m == nil:
 	case m.Role != forestall.RoleStandby || m.Phase != forestall.Steady || m.Health == forestall.Broken || m.Health == forestall.Unknown:
-		value = fmt.Sprintf("%s is %s, its health %s", m.Resource.ID, m.State(), m.Health)
+		value = fmt.Sprintf("%s is %s (health: %s)", m.Resource.ID, m.State(), m.Health)
 	case m.Claim != "" && !k.released(m, p):
-		value = fmt.Sprintf("%s is claimed by %s", m.Resource.ID, m.Claim)
+		value = fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim)
 	case !k.seen(m):
-		value = fmt.Sprintf("nothing fresh is known of %s", m.Resource.ID)
+		value = fmt.Sprintf("no recent report about %s", m.Resource.ID)
 	case m.Seen.Running == "no":
 		value = fmt.Sprintf("%s is not running", m.Resource.ID)
 	case k.unprobed(p):
@@ -447,15 +447,15 @@ func ready(k *situation, p proposal) forestall.Guard {
 	case len(failingProbes(p)) > 0:
 		value = fmt.Sprintf("probes of %s fail from %s", m.Resource.ID, names(m.Seen.FailingFrom))
 	case k.behind(m, p):
-		value = fmt.Sprintf("%s has not followed %s since that began to write", m.Resource.ID, p.source.Resource.ID)
+		value = fmt.Sprintf("%s has not replicated from %s since that primary was promoted", m.Resource.ID, p.source.Resource.ID)
 	case k.needed(m, p):
-		value, ok = fmt.Sprintf("%s runs, and was ready until its writer failed", m.Resource.ID), true
+		value, ok = fmt.Sprintf("%s is running and was replicating until the primary failed", m.Resource.ID), true
 	case !m.Seen.Ready || !recent(m.Seen.ReadyAt, k.in.Now):
-		value = fmt.Sprintf("%s is not ready: %s", m.Resource.ID, cmp.Or(m.Seen.Why, "no proof"))
+		value = fmt.Sprintf("%s is not ready: %s", m.Resource.ID, cmp.Or(m.Seen.Why, "no recent readiness check"))
 	default:
 		value, ok = fmt.Sprintf("%s was ready %s ago", m.Resource.ID, max(0, k.in.Now.Sub(m.Seen.ReadyAt)).Round(100*time.Millisecond)), true
 	}
-	return guard("destination-ready", ok, value, evidenceTTL.String(), "a readiness proof of the standby")
+	return guard("destination-ready", ok, value, "ready within the last "+evidenceTTL.String(), "add or repair a standby, and wait until it is ready")
 }
 
 // needed: a standby that could follow as long as there was somebody to follow
@@ -487,16 +487,16 @@ func not(so bool, word string) string {
 // room: the destination's host answers and is not overcommitted.
 func room(k *situation, p proposal) forestall.Guard {
 	if p.dest == nil {
-		return guard("destination-capacity", false, "no standby", "", "a standby")
+		return guard("destination-capacity", false, "no standby", "a standby", "add a standby")
 	}
 	n := k.site(p.dest)
-	value := fmt.Sprintf("%s has %d of %d slots used, is %s and %s", p.dest.Node, n.Used, n.Slots, not(n.Alive, "alive"), not(n.Connected, "connected"))
-	return guard("destination-capacity", n.Alive && n.Connected && (n.Used <= n.Slots || k.manual(p)), value, "alive, connected, not overcommitted", "the node's return, or a slot on it")
+	value := fmt.Sprintf("%s uses %d of %d slots and is %s and %s", p.dest.Node, n.Used, n.Slots, not(n.Alive, "alive"), not(n.Connected, "connected"))
+	return guard("destination-capacity", n.Alive && n.Connected && (n.Used <= n.Slots || k.manual(p)), value, "alive, connected, not overcommitted", "bring the node back, or free a slot on it")
 }
 
 // healthier by the margin, by a fresh score of its own: unknown is not healthy.
 func healthier(k *situation, p proposal) forestall.Guard {
-	lifts := "a healthier standby"
+	lifts := "add a healthier standby"
 	if p.dest == nil || p.source == nil || !k.scored(p.dest) || p.source.Score == nil || p.dest.Health != forestall.Healthy {
 		value := "no standby"
 		if p.dest != nil {
@@ -505,17 +505,17 @@ func healthier(k *situation, p proposal) forestall.Guard {
 				value = fmt.Sprintf("%s is %s, score %s", p.dest.Resource.ID, p.dest.Health, pct(p.dest.Score.Permille))
 			}
 		}
-		return guard("destination-healthier", false, value, "healthy, with a fresh score", lifts)
+		return guard("destination-healthier", false, value, "a healthy standby with a recent score", lifts)
 	}
 	by := p.source.Score.Permille - p.dest.Score.Permille
-	return guard("destination-healthier", by >= k.pol.Margin*10, fmt.Sprintf("%s below %s", pct(max(0, by)), p.source.Resource.ID), fmt.Sprint(k.pol.Margin), lifts)
+	return guard("destination-healthier", by >= k.pol.Margin*10, fmt.Sprintf("its score is %s points below that of %s", pct(max(0, by)), p.source.Resource.ID), fmt.Sprintf("at least %d points", k.pol.Margin), lifts)
 }
 
 // minimum: the standby's probes pass as often as its rule wants. It is no reason
 // to let a failure stand: a failover only prefers one that meets it.
 func minimum(k *situation, p proposal) forestall.Guard {
 	if p.dest == nil {
-		return guard("destination-minimum", false, "no standby", "", "a standby")
+		return guard("destination-minimum", false, "no standby", "a standby", "add a standby")
 	}
 	want := 0.0
 	for _, r := range k.in.Spec.Standbys {
@@ -530,38 +530,38 @@ func minimum(k *situation, p proposal) forestall.Guard {
 	limit := fmt.Sprintf("%g %%", want)
 	switch {
 	case want == 0:
-		return guard("destination-minimum", true, "not asked", "", "")
+		return guard("destination-minimum", true, "not required", "", "")
 	case probed <= 0:
-		return guard("destination-minimum", false, "no probe of it has passed yet", limit, "probes of it that pass")
+		return guard("destination-minimum", false, "the standby has no probe results yet", limit, "wait until its probes pass")
 	}
 	// Compared in millionths of a percent, so that every machine rounds alike.
 	ok := int64(passed)*100_000_000 >= int64(math.Round(want*1e6))*int64(probed)
-	return guard("destination-minimum", ok, fmt.Sprintf("%d of %d probes of %s passed", passed, probed, p.dest.Resource.ID), limit, "time, or a standby that passes more")
+	return guard("destination-minimum", ok, fmt.Sprintf("%d of %d probes of %s passed", passed, probed, p.dest.Resource.ID), limit, "wait for more probes to pass, or add a more reliable standby")
 }
 
 // quiet: where the work returns to is well by itself, not only by comparison.
 func quiet(k *situation, p proposal) forestall.Guard {
 	ok := p.dest != nil && p.dest.Health == forestall.Healthy && k.scored(p.dest) && below(p.dest.Score, k.pol)
-	value := "no fresh score"
+	value := "no recent score"
 	if k.scored(p.dest) {
 		value = "score " + pct(p.dest.Score.Permille)
 	}
-	return guard("destination-quiet", ok, value, fmt.Sprintf("healthy, below clear %d for %s", k.pol.Clear, k.pol.HoldDown), "time")
+	return guard("destination-quiet", ok, value, fmt.Sprintf("healthy, and below the clear threshold %d for %s", k.pol.Clear, k.pol.HoldDown), "wait until the score stays low")
 }
 
 func rested(k *situation, p proposal) forestall.Guard {
 	if p.dest == nil {
-		return guard("destination-hold-down", false, "no standby", "", "a standby")
+		return guard("destination-hold-down", false, "no standby", "a standby", "add a standby")
 	}
 	left := max(0, p.dest.HoldDownUntil.Sub(k.in.Now))
-	return guard("destination-hold-down", left == 0, left.Round(time.Second).String()+" left", "0s", "time: it was unwell a short while ago")
+	return guard("destination-hold-down", left == 0, left.Round(time.Second).String()+" left", "0s", "wait; the standby was unhealthy a short time ago")
 }
 
 // drilled is asked of auto only: a person who approves has looked.
 func drilled(k *situation, p proposal) forestall.Guard {
 	age := k.pol.DrillAge
 	if k.autonomy(p) != forestall.Auto || age == nil || *age == 0 {
-		return guard("drill-age", true, "not asked", "", "")
+		return guard("drill-age", true, "not required", "", "")
 	}
 	value := "never"
 	at := k.in.Status.DrilledAt
@@ -569,10 +569,10 @@ func drilled(k *situation, p proposal) forestall.Guard {
 	if !at.IsZero() {
 		value = k.age(at).String() + " ago"
 	}
-	return guard("drill-age", ok, value, age.Short(), "a passed drill; the planner plans one when all is well, or: forestall group drill "+string(k.in.Spec.ID))
+	return guard("drill-age", ok, value, "a passed drill within "+age.Short(), "run forestall group drill "+string(k.in.Spec.ID))
 }
 
 func benefit(k *situation, p proposal) forestall.Guard {
 	b, c := k.weigh(p)
-	return guard("benefit", cost.Worth(b, c), fmt.Sprintf("expected to save %s", b), fmt.Sprintf("more than its cost %s", c), "a higher score, or policy.benefit")
+	return guard("benefit", cost.Worth(b, c), fmt.Sprintf("expected to save %s", b), fmt.Sprintf("more than the cost of %s", c), "wait for a higher score, or adjust policy.benefit")
 }

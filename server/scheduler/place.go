@@ -56,7 +56,7 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 			p.checks = append(p.checks, k.inTime(p))
 		}
 		if o.env != o.rule.Environment {
-			p.why = fmt.Sprintf("the rule for %s provides in %s while the work is in %s", o.rule.Environment, o.env, k.source.Environment)
+			p.why = fmt.Sprintf("the standby rule for %s uses %s instead while the group is active in %s", o.rule.Environment, o.env, k.source.Environment)
 		}
 		e := k.place(o.env)
 		if !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK }) && (e == nil || !e.Storm) {
@@ -80,7 +80,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 	p := &placement{env: env, tier: tier}
 	e := k.place(env)
 	if e == nil {
-		p.checks = append(p.checks, guard("destination-capacity", false, "no such environment", string(env), "apply the environment "+string(env)))
+		p.checks = append(p.checks, guard("destination-capacity", false, "no such environment", string(env), "create the environment "+string(env)))
 		return p
 	}
 	p.hourly = k.hourly(env)
@@ -117,11 +117,11 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 		}).ID
 	}
 	if only != "" {
-		p.checks = append(p.checks, guard("adoption", there, fmt.Sprintf("the server to adopt runs on %s", only), "a node of "+string(env), "the node's agent, joined in "+string(env)+"; or as home its own environment"))
+		p.checks = append(p.checks, guard("adoption", there, fmt.Sprintf("the server to adopt runs on %s", only), "a node in "+string(env), "join that node's agent to "+string(env)+", or set home to the node's environment"))
 	}
 	p.checks = append(p.checks,
-		guard("environment-capacity", e.Used < limit, fmt.Sprintf("%d used in %s", e.Used, env), fmt.Sprint(limit), "raise the capacity of "+string(env)+", or free some of it"),
-		guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%d of %d nodes of %s are alive, connected, not held, not the writer's and have a free slot", len(fit), len(e.Nodes), env), "1", "add a node or a slot in "+string(env)),
+		guard("environment-capacity", e.Used < limit, fmt.Sprintf("%d slots used in %s", e.Used, env), fmt.Sprint("fewer than ", limit), "raise the capacity of "+string(env)+", or remove resources from it"),
+		guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%d of %d nodes in %s are eligible (connected, not paused, with a free slot, and hosting neither the primary nor a copy that awaits repair)", len(fit), len(e.Nodes), env), "at least 1", "add a node or a slot in "+string(env)),
 	)
 	return p
 }
@@ -163,13 +163,13 @@ func (k *situation) shared(env forestall.EnvironmentID) bool {
 // otherDomain: a standby that fails with its source is none.
 func (k *situation) otherDomain(env forestall.EnvironmentID) forestall.Guard {
 	if k.source == nil {
-		return guard("failure-domain", true, "nothing carries the work", "", "")
+		return guard("failure-domain", true, "the group has no active instance", "", "")
 	}
 	dst, src := k.place(env), k.place(k.source.Environment)
 	if dst == nil || src == nil {
-		return guard("failure-domain", false, "not known", "another than the source's", "apply the environment "+string(env))
+		return guard("failure-domain", false, "not known", "a different failure domain from the source", "create the environment "+string(env))
 	}
-	return guard("failure-domain", !k.shared(env), strings.Join(path(*dst), "/"), "not within "+strings.Join(path(*src), "/"), "name an environment of another failure domain in the standby rule")
+	return guard("failure-domain", !k.shared(env), strings.Join(path(*dst), "/"), "outside "+strings.Join(path(*src), "/"), "use an environment in another failure domain in the standby rule")
 }
 
 // path is a place's failure domain from large to small; itself when not given.
@@ -206,7 +206,7 @@ func (k *situation) hourly(env forestall.EnvironmentID) forestall.Money {
 // it is late but worth trying up to the median, with a hot standby if that is
 // what it takes; past that, only the reactive path is left.
 func (k *situation) inTime(p *placement) forestall.Guard {
-	const keep = "keep one standby at all times (standbys: when: {always: true}): a new one cannot be ready before the failure"
+	const keep = "keep a permanent standby (standbys: when: {always: true}); a new one would not be ready before the predicted failure"
 	s := k.source.Score
 	left := func(ms int64) time.Duration {
 		return max(0, time.Duration(ms)*time.Millisecond-k.in.Now.Sub(s.At))
@@ -222,11 +222,11 @@ func (k *situation) inTime(p *placement) forestall.Guard {
 		p.tier, took = forestall.Hot, hot
 	}
 	p.late = took > left(s.MedianMS)
-	value := fmt.Sprintf("%s takes %s", p.tier, took)
+	value := fmt.Sprintf("a %s standby takes %s to provision", p.tier, took)
 	if s.LowerMS > 0 && took > left(s.LowerMS) {
-		value += fmt.Sprintf(", later than the forecast's lower bound %s", left(s.LowerMS))
+		value += fmt.Sprintf(", but the failure may occur in %s", left(s.LowerMS))
 	}
-	return guard("in-time", !p.late, value, "median "+left(s.MedianMS).String(), keep)
+	return guard("in-time", !p.late, value, "less than the median time to failure, "+left(s.MedianMS).String(), keep)
 }
 
 // best is the standby to move to by an operation of the given kind: the one with

@@ -86,9 +86,9 @@ func (k *situation) givesWay(op *RunningOperation, p proposal) bool {
 func (k *situation) awaitOperation() proposal {
 	op := k.in.Status.Operation
 	if op.State == forestall.AwaitingApproval {
-		return proposal{why: fmt.Sprintf("%s %s awaits approval", op.Kind, op.ID)}
+		return proposal{why: fmt.Sprintf("%s %s is waiting for approval", op.Kind, op.ID)}
 	}
-	return proposal{why: fmt.Sprintf("%s %s runs", op.Kind, op.ID)}
+	return proposal{why: fmt.Sprintf("%s %s is running", op.Kind, op.ID)}
 }
 
 // unplaced: nothing has ever carried the work, or fewer carry it at home than
@@ -114,15 +114,15 @@ func (k *situation) missing() int {
 // Applying the spec was the consent. What is there beside the carriers was
 // bought for that and has not come to serve: it goes first, or is put to use.
 func (k *situation) placeFirst() proposal {
-	why := "the group was applied and nothing carries it yet"
+	why := "the group is new and has no active instance yet"
 	if k.runsOn() != "" {
-		why += fmt.Sprintf("; the server on %s that has its data in %s is taken over as it runs", k.runsOn(), k.in.Spec.Capabilities().Adopt.DataDir)
+		why += fmt.Sprintf("; adopting the running server on %s with data directory %s", k.runsOn(), k.in.Spec.Capabilities().Adopt.DataDir)
 	}
 	if k.source != nil {
-		why = fmt.Sprintf("%d of %d instances carry the work", len(k.carry), k.in.Spec.Instances)
+		why = fmt.Sprintf("%d of %d instances are active", len(k.carry), k.in.Spec.Instances)
 		idle := slices.DeleteFunc(slices.Concat(k.standby, k.coming, k.lost, k.broken), func(m *Member) bool { return m.Environment != k.in.Spec.Home })
 		if len(idle) >= k.missing() {
-			return proposal{why: fmt.Sprintf("%s, and %s has what is to serve or to go before more is bought: %s", why, k.in.Spec.Home, names(ids(idle)))}
+			return proposal{why: fmt.Sprintf("%s; idle resources in %s must be activated or removed before more are provisioned: %s", why, k.in.Spec.Home, names(ids(idle)))}
 		}
 	}
 	return proposal{act: true, kind: forestall.PreProvision, source: k.source, place: k.placeHome(), consented: true, why: why}
@@ -133,9 +133,9 @@ func (k *situation) placeFirst() proposal {
 // in the place of a lost one.
 func (k *situation) reviveGroup() proposal {
 	if len(k.standby) > 0 {
-		return proposal{act: true, kind: forestall.Failover, dest: k.best(forestall.Failover, nil), why: "nothing carries the work"}
+		return proposal{act: true, kind: forestall.Failover, dest: k.best(forestall.Failover, nil), why: "the group has no active instance"}
 	}
-	return proposal{why: "nothing carries the work and no standby is left: see what is kept in quarantine, then restore or apply the group anew"}
+	return proposal{why: "the group has no active instance and no standby; check the resources in quarantine, then restore from a backup or create the group again"}
 }
 
 // restartable: the source's process is gone, its agent is there to start it
@@ -170,18 +170,18 @@ func (k *situation) abreast() bool {
 }
 
 func (k *situation) revive() proposal {
-	return proposal{act: true, kind: forestall.Restart, source: k.source, why: k.failure() + "; what it acknowledged may be nowhere else, so it is started again on its own data"}
+	return proposal{act: true, kind: forestall.Restart, source: k.source, why: k.failure() + "; no standby is confirmed to have its acknowledged writes, so it restarts on its own data"}
 }
 
 func (k *situation) failure() string {
 	m := k.source
 	switch {
 	case k.gone(m):
-		return fmt.Sprintf("%s failed: its process set is gone", m.Resource.ID)
+		return fmt.Sprintf("%s failed: all its processes have exited", m.Resource.ID)
 	case k.readOnly(m):
-		return fmt.Sprintf("%s failed: it was started by other means than ours, and takes no writes", m.Resource.ID)
+		return fmt.Sprintf("%s failed: it was started outside Forestall and is read-only", m.Resource.ID)
 	case m.Seen != nil && len(m.Seen.FailingFrom) > 0:
-		return fmt.Sprintf("%s failed: no progress seen from %s", m.Resource.ID, names(m.Seen.FailingFrom))
+		return fmt.Sprintf("%s failed: probes fail from %s", m.Resource.ID, names(m.Seen.FailingFrom))
 	}
 	return fmt.Sprintf("%s failed: %s", m.Resource.ID, m.Reason)
 }
@@ -215,7 +215,7 @@ func (k *situation) replace() proposal {
 		p.act, p.place = true, k.placeHome()
 		p.why += ", and another instance has the data"
 	default:
-		return proposal{why: p.why + " and no rule of the group says where to get one: start one by hand, or declare standbys"}
+		return proposal{why: p.why + ", and the group spec has no standby rule; add one, or run forestall group standby add"}
 	}
 	return p
 }
@@ -261,7 +261,7 @@ func (k *situation) rejoin() proposal {
 	m := k.stray()
 	return proposal{
 		act: true, kind: forestall.PreProvision, source: k.source, dest: m, consented: true,
-		why: fmt.Sprintf("%s writes, and %s (%s) does not follow it", k.source.Resource.ID, m.Resource.ID, m.State()),
+		why: fmt.Sprintf("%s is the primary, and %s (%s) is not replicating from it", k.source.Resource.ID, m.Resource.ID, m.State()),
 	}
 }
 
@@ -279,7 +279,7 @@ func (k *situation) keepFloor() proposal {
 	rules := k.floorGap()
 	return proposal{
 		act: true, kind: forestall.PreProvision, source: k.donor(), place: k.placeBy(rules, false),
-		why: fmt.Sprintf("%d of the %d standbys that are always kept", k.have(), rules[0].Count),
+		why: fmt.Sprintf("the group has %d of %d permanent standbys", k.have(), rules[0].Count),
 	}
 }
 
@@ -297,7 +297,7 @@ func (k *situation) consider() proposal {
 	p.kind, p.dest = forestall.Switchover, k.best(forestall.Switchover, k.source)
 	p.why = k.score("activate", k.pol.Activate)
 	if s := k.source.Score; s != nil && !k.scored(k.source) {
-		p.why = fmt.Sprintf("the newest evidence about %s is of %s", k.source.Resource.ID, s.At.Format(time.TimeOnly))
+		p.why = fmt.Sprintf("the latest report about %s is from %s", k.source.Resource.ID, s.At.Format(time.TimeOnly))
 	}
 	return p
 }
@@ -315,11 +315,11 @@ func (k *situation) standReady() proposal {
 	p.why = k.score("preprovision", k.pol.PreProvision) + "; "
 	switch n := len(k.standby); {
 	case n > 0:
-		p.why += fmt.Sprintf("standing by: %s; the move comes at %d", names(ids(k.standby)), k.pol.Activate)
+		p.why += fmt.Sprintf("ready standbys: %s; a switchover starts at score %d", names(ids(k.standby)), k.pol.Activate)
 	case k.have() > 0:
 		p.why += "not ready yet: " + names(ids(slices.Concat(k.coming, k.lost, k.broken)))
 	default:
-		p.why += "no rule of the group wants a standby at this score"
+		p.why += "no standby rule applies at this score"
 	}
 	return p
 }
@@ -343,7 +343,7 @@ func (k *situation) retireFailed() proposal {
 	m := k.remains()
 	return proposal{
 		act: true, kind: forestall.Deprovision, dest: m,
-		why: fmt.Sprintf("standby %s has been of no use for %s: %s", m.Resource.ID, k.age(later(m.HealthSince, m.PhaseSince)), cmp.Or(m.Reason, string(m.State()))),
+		why: fmt.Sprintf("standby %s has been unusable for %s: %s", m.Resource.ID, k.age(later(m.HealthSince, m.PhaseSince)), cmp.Or(m.Reason, string(m.State()))),
 	}
 }
 
@@ -392,7 +392,7 @@ func (k *situation) renew() proposal {
 			outdated++
 		}
 	}
-	why := fmt.Sprintf("%s is of release %s, and %s does the work", m.Resource.ID, cmp.Or(m.Artifact, "unknown"), k.in.Status.Artifact)
+	why := fmt.Sprintf("%s runs release %s, but the active release is %s", m.Resource.ID, cmp.Or(m.Artifact, "unknown"), k.in.Status.Artifact)
 	if len(k.standby) >= 2*outdated && len(k.standby) > k.floor() {
 		return proposal{act: true, kind: forestall.Deprovision, dest: m, consented: true, why: why}
 	}
@@ -403,7 +403,7 @@ func (k *situation) scaleDown() proposal {
 	m := k.surplus()
 	return proposal{
 		act: true, kind: forestall.Deprovision, dest: m,
-		why: fmt.Sprintf("%d standbys, %d are always kept; %s was kept %s, and the score is below clear %d", len(k.standby), k.floor(), m.Resource.ID, k.age(later(m.PhaseSince, m.ReadyAt)), k.pol.Clear),
+		why: fmt.Sprintf("the group has %d standbys and needs %d; %s has been kept for %s, and the score is below the clear threshold %d", len(k.standby), k.floor(), m.Resource.ID, k.age(later(m.PhaseSince, m.ReadyAt)), k.pol.Clear),
 	}
 }
 
@@ -420,7 +420,7 @@ func (k *situation) forensicsOver() *Member {
 
 func (k *situation) retireSource() proposal {
 	m := k.forensicsOver()
-	return proposal{act: true, kind: forestall.Deprovision, dest: m, why: fmt.Sprintf("%s was in quarantine for %s", m.Resource.ID, k.age(m.PhaseSince))}
+	return proposal{act: true, kind: forestall.Deprovision, dest: m, why: fmt.Sprintf("%s has been in quarantine for %s", m.Resource.ID, k.age(m.PhaseSince))}
 }
 
 // homeward: the policy brings the work home by itself, and its time has come.
@@ -433,7 +433,7 @@ func (k *situation) homeward() bool {
 func (k *situation) prepareHome() proposal {
 	return proposal{
 		act: true, kind: forestall.PreProvision, source: k.donor(), place: k.placeHome(),
-		why: fmt.Sprintf("the work left %s %s ago; a standby there comes before the way back", k.in.Spec.Home, k.age(k.in.Status.MovedAt)),
+		why: fmt.Sprintf("the group moved away from %s %s ago, and a failback needs a standby there", k.in.Spec.Home, k.age(k.in.Status.MovedAt)),
 	}
 }
 
@@ -441,7 +441,7 @@ func (k *situation) goHome() proposal {
 	src := k.astray()
 	return proposal{
 		act: true, kind: forestall.Failback, source: src, dest: k.best(forestall.Failback, src, k.in.Spec.Home), predictive: true,
-		why: fmt.Sprintf("%s is well again; the work has been away for %s", k.in.Spec.Home, k.age(k.in.Status.MovedAt)),
+		why: fmt.Sprintf("%s is healthy again, and the group moved away %s ago", k.in.Spec.Home, k.age(k.in.Status.MovedAt)),
 	}
 }
 
@@ -455,7 +455,7 @@ func (k *situation) rusty() bool {
 }
 
 func (k *situation) rehearse() proposal {
-	last := "the group was never drilled"
+	last := "the group has never passed a drill"
 	if at := k.in.Status.DrilledAt; !at.IsZero() {
 		last = "the last passed drill was " + k.age(at).String() + " ago"
 	}
@@ -471,7 +471,7 @@ func (k *situation) rest() proposal {
 	p.why = k.score("activate", k.pol.Activate)
 	for _, m := range k.carry {
 		if part := k.avoided(m); part >= 500 { // less is everyday life
-			p.why += fmt.Sprintf("; routers keep %s %% of its weight from %s, which does worse than the others", pct(part), m.Resource.ID)
+			p.why += fmt.Sprintf("; routers reduced the weight of %[2]s by %[1]s %% because it performs worse than the other instances", pct(part), m.Resource.ID)
 		}
 	}
 	return p

@@ -15,7 +15,7 @@ func allRunning(k *situation, p proposal) forestall.Guard {
 		return guard(name, false, "the group has no active instance", limit, fmt.Sprintf("see forestall explain %s", group))
 	}
 	if k.in.Asked.Source != "" && p.source == nil {
-		return guard(name, false, fmt.Sprintf("%s is not a resource of the group", k.in.Asked.Source), limit, "name one of the group's resources")
+		return guard(name, false, fmt.Sprintf("%s is not a resource of the group", k.in.Asked.Source), limit, "specify one of the group's resources")
 	}
 	for i := range k.in.Members {
 		m := &k.in.Members[i]

@@ -321,13 +321,13 @@ func (k *situation) autonomy(p proposal) forestall.Autonomy {
 func (k *situation) score(name string, percent int) string {
 	s := k.source.Score
 	if s == nil {
-		return fmt.Sprintf("nothing is known of %s yet", k.source.Resource.ID)
+		return fmt.Sprintf("no reports about %s yet", k.source.Resource.ID)
 	}
 	m := k.pol.Suspicion.M
 	n := hits(s, percent, m)
-	w := fmt.Sprintf("score %s >= %s %d in %d of the last %d s", pct(s.Permille), name, percent, n, m)
+	w := fmt.Sprintf("score %s, at or above the %s threshold %d in %d of the last %d s", pct(s.Permille), name, percent, n, m)
 	if !over(s, percent, k.pol.Suspicion) {
-		w = fmt.Sprintf("score %s, at %s %d or above in %d of the last %d s", pct(s.Permille), name, percent, n, m)
+		w = fmt.Sprintf("score %s; the %s threshold %d was reached in %d of the last %d s", pct(s.Permille), name, percent, n, m)
 	}
 	if s.Why != "" {
 		w += ": " + s.Why

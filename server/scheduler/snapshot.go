@@ -10,47 +10,47 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Version names this planner. A stored decision is re-run only by the planner
-// that made it: raise it with every change that may decide otherwise.
+// Version identifies this planner. A stored decision can be re-run only by the version
+// that made it, so raise it with every change that can alter a decision or its text.
 const Version = "plan/12"
 
-// Snapshot is the planner's whole input for one group: Decide looks at nothing
-// else. It is made of integers, text and UTC times (the spec's own decimals are
-// passed on as written), so that its JSON is canonical.
+// Snapshot is the planner's complete input for one group. It contains only integers,
+// strings, UTC times and the decimals of the spec as written, so its JSON encoding is
+// canonical.
 type Snapshot struct {
 	Planner    string                                `json:"planner"`
 	Now        time.Time                             `json:"now"`
-	Spec       forestall.GroupSpec                   `json:"spec"` // defaults applied, without what the planner does not read
+	Spec       forestall.GroupSpec                   `json:"spec"` // with defaults applied and unused sections removed
 	Status     Status                                `json:"status"`
-	Members    []Member                              `json:"members,omitempty"` // by resource id
-	Places     []Place                               `json:"places,omitempty"`  // by environment id
-	Holds      []forestall.Hold                      `json:"holds,omitempty"`   // in force, about anything here
+	Members    []Member                              `json:"members,omitempty"` // sorted by resource ID
+	Places     []Place                               `json:"places,omitempty"`  // sorted by environment ID
+	Holds      []forestall.Hold                      `json:"holds,omitempty"`   // active pauses, maintenance and kill switches that affect the group
 	Budgets    Budgets                               `json:"budgets"`
-	Activation map[forestall.Tier]forestall.Duration `json:"activation,omitempty"` // measured, by tier
-	Attempts   []Attempt                             `json:"attempts,omitempty"`   // by kind
+	Activation map[forestall.Tier]forestall.Duration `json:"activation,omitempty"` // measured provisioning time, by tier
+	Attempts   []Attempt                             `json:"attempts,omitempty"`   // sorted by operation kind
 	Streaks    []Streak                              `json:"streaks,omitempty"`    // recent runs of automatic failovers
-	Asked      *Asked                                `json:"asked,omitempty"`      // nil: the planner's own decision
-	Unit       *Unit                                 `json:"unit,omitempty"`       // nil: the group moves by itself
+	Asked      *Asked                                `json:"asked,omitempty"`      // an operator's request; nil for an automatic decision
+	Unit       *Unit                                 `json:"unit,omitempty"`       // dependent groups; nil if there are none
 }
 
-// Status is what the cluster knows of the group.
+// Status is the part of a group's replicated state that the planner uses.
 type Status struct {
 	// Legacy is true while the cluster feature version is below fsm.Availability.
 	Legacy bool `json:"legacy,omitempty"`
 
 	Epoch         uint64               `json:"epoch"`
 	Operation     *RunningOperation    `json:"operation,omitempty"`
-	Routed        bool                 `json:"routed"` // it has carried work before
+	Routed        bool                 `json:"routed"` // the group has had an active instance
 	MovedAt       time.Time            `json:"moved_at,omitzero"`
 	CoolDownUntil time.Time            `json:"cool_down_until,omitzero"`
 	DrilledAt     time.Time            `json:"drilled_at,omitzero"`
-	Held          forestall.Synchrony  `json:"held,omitzero"`      // who has each acknowledged commit
-	Artifact      string               `json:"artifact,omitempty"` // release of what is placed from now on
-	Recovery      string               `json:"recovery,omitempty"` // which older state was taken up, and nobody accepted what runs
-	NextID        forestall.ResourceID `json:"next_id"`            // for a new resource; never one used before
+	Held          forestall.Synchrony  `json:"held,omitzero"`      // standbys that hold every acknowledged write
+	Artifact      string               `json:"artifact,omitempty"` // release for new instances
+	Recovery      string               `json:"recovery,omitempty"` // cause of a state recovery that no operator has accepted yet
+	NextID        forestall.ResourceID `json:"next_id"`            // unused ID for a new resource
 }
 
-// RunningOperation is the one of the group that has not ended.
+// RunningOperation describes the group's operation that has not ended yet.
 type RunningOperation struct {
 	ID          forestall.OperationID    `json:"id"`
 	Kind        forestall.OperationKind  `json:"kind"`
@@ -63,7 +63,8 @@ type RunningOperation struct {
 	Deleting    bool                     `json:"deleting,omitempty"`   // the operation deletes or releases the group
 }
 
-// Member is a resource of the group with what is known of it now; nil: nothing.
+// Member is a resource of the group with its current score and observations. Either is
+// nil if unknown.
 type Member struct {
 	forestall.Resource `json:"resource"`
 	Score              *Score `json:"score,omitempty"`
@@ -74,11 +75,11 @@ type Member struct {
 type Place struct {
 	forestall.Environment `json:"environment"`
 	Storm                 bool   `json:"storm"`
-	Used                  int    `json:"used"` // resources in it, of all groups
+	Used                  int    `json:"used"` // number of resources of all groups in the environment
 	Nodes                 []Site `json:"nodes,omitempty"`
 }
 
-// Site is one node of a place.
+// Site is a node in a Place.
 type Site struct {
 	ID        forestall.NodeID `json:"id"`
 	Slots     int              `json:"slots"`
@@ -87,30 +88,31 @@ type Site struct {
 	Connected bool             `json:"connected"`
 }
 
-// Budgets is what runs now, before the decision, in the whole fleet.
+// Budgets counts the operations that are running in the fleet before the decision.
 type Budgets struct {
-	Fleet        int                             `json:"fleet"`      // resources
-	Predictive   int                             `json:"predictive"` // operations that run
+	Fleet        int                             `json:"fleet"`      // number of resources
+	Predictive   int                             `json:"predictive"` // running predictive operations
 	Reactive     int                             `json:"reactive"`
 	PredictiveIn map[forestall.EnvironmentID]int `json:"predictive_in,omitempty"` // by failure domain of the source
-	DrillsIn     map[forestall.EnvironmentID]int `json:"drills_in,omitempty"`     // by environment of what is rehearsed
+	DrillsIn     map[forestall.EnvironmentID]int `json:"drills_in,omitempty"`     // by environment of the drilled standby
 }
 
-// Attempt is what came of the planner's last operations of one kind.
+// Attempt summarizes the results of the planner's recent operations of one kind.
 type Attempt struct {
 	// Destinations lists the resources that the failed operations acted on.
 	Destinations []forestall.ResourceID `json:"destinations,omitempty"`
 
 	Kind     forestall.OperationKind `json:"kind"`
-	Failures int                     `json:"failures"` // in a row; failed or undone
-	Refused  bool                    `json:"refused"`  // the last one was cancelled by a person
+	Failures int                     `json:"failures"` // consecutive operations that failed or were rolled back
+	Refused  bool                    `json:"refused"`  // an operator cancelled the last one
 	EndedAt  time.Time               `json:"ended_at"`
-	Why      string                  `json:"why,omitempty"`   // the last one ended badly
-	Nodes    []forestall.NodeID      `json:"nodes,omitempty"` // where those failures were to place something
+	Why      string                  `json:"why,omitempty"`   // error of the last one
+	Nodes    []forestall.NodeID      `json:"nodes,omitempty"` // nodes on which the failed operations placed resources
 }
 
-// Withdrawn begins the error of a proposal that Assess took back: a person who
-// cancels says no for one cool-down, the planner does not.
+// Withdrawn is the prefix of the error of a proposal that Assess withdrew. Unlike an
+// operator's cancellation, a withdrawal does not suppress the same proposal for a
+// cool-down.
 const Withdrawn = "withdrawn: "
 
 // predictiveLimit and reactiveLimit are max(1, share) of the fleet (DESIGN 12).
@@ -188,7 +190,7 @@ func (c *census) take(d forestall.Decision) {
 	}
 	c.spend(Start(d, "", c.state))
 	if c.units[d.Group] != nil && moves(d.Operation) {
-		c.kin(d.Group).Moves = "the " + string(d.Operation) + " that begins now"
+		c.kin(d.Group).Moves = "the " + string(d.Operation) + " that is starting"
 	}
 	if _, there := c.state.Resource(d.Destination); d.Operation == forestall.PreProvision && !there {
 		c.budgets.Fleet++
@@ -198,12 +200,12 @@ func (c *census) take(d forestall.Decision) {
 	}
 }
 
-// Snap collects all that Decide may know about g.
+// Snap returns the input of Decide for group g.
 func Snap(s fsm.State, v View, g forestall.Group, now time.Time) Snapshot {
 	return count(s, v, now).snap(g)
 }
 
-// Ask is Snap for what a person asks for.
+// Ask is like Snap for an operator's request.
 func Ask(s fsm.State, v View, g forestall.Group, now time.Time, a Asked) Snapshot {
 	c := count(s, v, now)
 	c.asked = true

@@ -12,25 +12,26 @@ import (
 // snapshot; that one goes at a time, and in which order, follows from where each
 // of them is, so that no leader has to remember anything.
 
-// Unit is what a group's planner knows of the others of its unit.
+// Unit describes the other groups that move together with a group because of
+// depends_on.
 type Unit struct {
-	Move   *forestall.UnitMove `json:"move,omitempty"`   // where it is to meet; nil: it is together
-	Before []Kin               `json:"before,omitempty"` // that move before it, in that order
-	After  []Kin               `json:"after,omitempty"`  // and after it
+	Move   *forestall.UnitMove `json:"move,omitempty"`   // the joint move in progress, or nil
+	Before []Kin               `json:"before,omitempty"` // groups that move before this one, in order
+	After  []Kin               `json:"after,omitempty"`  // groups that move after this one, in order
 }
 
-// Kin is another group of the unit, as it would be decided about by itself.
+// Kin describes another group of a Unit, evaluated without regard to its dependencies.
 type Kin struct {
 	Group  forestall.GroupID       `json:"group"`
-	At     forestall.EnvironmentID `json:"at,omitempty"`     // where its work is carried
-	Moves  string                  `json:"moves,omitempty"`  // the operation that moves it now, in words
-	Risk   string                  `json:"risk,omitempty"`   // why it may have to leave, in words
-	Failed bool                    `json:"failed,omitempty"` // and so is mended by itself
-	Leaves forestall.EnvironmentID `json:"leaves,omitempty"` // where it would move to now
-	// Ways are the environments in which it has a standby, with what keeps it from
-	// moving there now; empty: nothing.
+	At     forestall.EnvironmentID `json:"at,omitempty"`     // environment in which it is active
+	Moves  string                  `json:"moves,omitempty"`  // description of the operation that is moving it
+	Risk   string                  `json:"risk,omitempty"`   // why it may have to move
+	Failed bool                    `json:"failed,omitempty"` // it has failed and is repaired independently
+	Leaves forestall.EnvironmentID `json:"leaves,omitempty"` // environment that it would move to now
+	// Ways maps each environment in which the group has a standby to the reason why it
+	// cannot move there now. The reason is empty if it can.
 	Ways     map[forestall.EnvironmentID]string `json:"ways,omitempty"`
-	Autonomy forestall.Autonomy                 `json:"autonomy"` // to switch over
+	Autonomy forestall.Autonomy                 `json:"autonomy"` // its autonomy for switchovers
 }
 
 // apart reports that its work is carried elsewhere than in env: fsm.State.Apart.
@@ -123,7 +124,7 @@ func (k *situation) called() bool {
 
 func (k *situation) follow() proposal {
 	m := k.in.Unit.Move
-	return k.toward(m.To, m.Group, fmt.Sprintf("its unit meets in %s: %s", m.To, m.Reason))
+	return k.toward(m.To, m.Group, fmt.Sprintf("its dependent groups are moving to %s: %s", m.To, m.Reason))
 }
 
 // leaver is a group of the unit that would move elsewhere by itself, for whose
@@ -141,7 +142,7 @@ func (k *situation) leaver() *Kin {
 
 func (k *situation) goAlong() proposal {
 	o := k.leaver()
-	return k.toward(o.Leaves, o.Group, "moves with "+o.Risk)
+	return k.toward(o.Leaves, o.Group, "moving together with "+o.Risk)
 }
 
 // toward moves the group to env for the sake of another of its unit, or first has
@@ -163,7 +164,7 @@ func (k *situation) toward(env forestall.EnvironmentID, sake forestall.GroupID, 
 	case k.stray() != nil || slices.ContainsFunc(slices.Concat(k.coming, k.lost, k.broken), there):
 		return proposal{why: fmt.Sprintf("%s; its standby in %s is not ready yet", why, env)}
 	case !named:
-		return proposal{why: fmt.Sprintf("%s; it has no standby there, and no rule of the group names %s", why, env)}
+		return proposal{why: fmt.Sprintf("%s; it has no standby in %s and no standby rule for that environment", why, env)}
 	}
 	p.kind, p.predictive, p.source, p.place = forestall.PreProvision, false, k.donor(), k.try(env, tier)
 	p.place.checks = append(p.place.checks, k.otherDomain(env), k.spend(p.place.hourly))
@@ -189,7 +190,7 @@ func (k *situation) scoreRules() []forestall.StandbyRule {
 func (k *situation) prepareAlong() proposal {
 	return proposal{
 		act: true, kind: forestall.PreProvision, source: k.donor(), place: k.placeBy(k.scoreRules(), false), sake: k.endangered().Group,
-		why: "may have to move with " + k.endangered().Risk,
+		why: "the group may have to move together with " + k.endangered().Risk,
 	}
 }
 
@@ -217,7 +218,7 @@ func (k *situation) joint(p proposal) bool {
 // begins before all of them can go. On the way back the last returns first, and
 // not to where another is in danger.
 func together(k *situation, p proposal) forestall.Guard {
-	const limit = "one at a time, what others depend on first, when all can go"
+	const limit = "all dependent groups can move, one at a time and dependencies first"
 	u, to := k.in.Unit, target(p)
 	veto := func(lifts, format string, args ...any) forestall.Guard {
 		return guard("unit", false, fmt.Sprintf(format, args...), limit, lifts)
@@ -229,36 +230,36 @@ func together(k *situation, p proposal) forestall.Guard {
 		slices.Reverse(before)
 	}
 	if o := k.kin(func(o Kin) bool { return o.Moves != "" }); o != nil {
-		return veto("the end of "+o.Moves, "%s moves now", o.Group)
+		return veto("wait for the end of "+o.Moves, "%s is moving", o.Group)
 	}
 	for _, o := range before {
-		lifts := "its move"
+		lifts := "wait until that group has moved"
 		if k.begins(p) {
-			lifts = fmt.Sprintf("forestall group switchover %s moves them all; --alone moves this one without them", o.Group)
+			lifts = fmt.Sprintf("run forestall group switchover %s to move all of them, or pass --alone to move only this group", o.Group)
 		}
 		if o.apart(to) {
-			return veto(lifts, "%s goes to %s before it", o.Group, to)
+			return veto(lifts, "%s must move to %s first", o.Group, to)
 		}
 	}
 	if o := k.kin(func(o Kin) bool { return o.At == to && o.Risk != "" }); back && o != nil {
-		return veto("its recovery", "%s is in danger there: %s", o.Group, o.Risk)
+		return veto("wait until it recovers", "%s is at risk in that environment: %s", o.Group, o.Risk)
 	}
 	if !k.begins(p) {
-		return guard("unit", true, "meets in "+string(to), limit, "")
+		return guard("unit", true, "the dependent groups are moving to "+string(to), limit, "")
 	}
 	for _, o := range after {
 		way, ok := o.Ways[to]
 		switch {
 		case !o.apart(to):
 		case o.Autonomy == forestall.Observe:
-			return veto("another autonomy of "+string(o.Group)+"; --alone moves this one without it", "%s is only observed and would not follow", o.Group)
+			return veto("raise the autonomy of "+string(o.Group)+", or pass --alone to move only this group", "%s has autonomy observe and would not move", o.Group)
 		case !ok:
-			return veto(fmt.Sprintf("forestall group standby add %s --environment %s; --alone moves this one without it", o.Group, to), "%s has no standby in %s", o.Group, to)
+			return veto(fmt.Sprintf("run forestall group standby add %s --environment %s, or pass --alone to move only this group", o.Group, to), "%s has no standby in %s", o.Group, to)
 		case way != "":
-			return veto("what lifts that; --alone moves this one without it", "%s cannot follow to %s: %s", o.Group, to, way)
+			return veto("unblock that group, or pass --alone to move only this group", "%s cannot move to %s: %s", o.Group, to, way)
 		}
 	}
-	return guard("unit", true, "all can go to "+string(to), limit, "")
+	return guard("unit", true, "all dependent groups can move to "+string(to), limit, "")
 }
 
 // agreed is how far the planner may go with a move of the unit: as far as it may
@@ -294,5 +295,5 @@ func (k *situation) retinue(p proposal) string {
 	if all == nil {
 		return ""
 	}
-	return "; then follows " + names(all)
+	return "; moving next: " + names(all)
 }

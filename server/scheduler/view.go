@@ -1,7 +1,12 @@
-// Package scheduler decides: Assess turns fresh evidence into health, Plan turns
-// (state, view, now) into one decision per group. Both are pure; waiting is a
-// decision with a reason. It computes in integers, so that every server and
-// every re-run on a stored snapshot says the same, byte for byte.
+// Package scheduler decides what to do for each group.
+//
+// [Assess] derives the health of resources from recent evidence. [Plan] takes the
+// cluster state, the leader's observations and the time, and returns one decision per
+// group. A decision to do nothing also has a reason.
+//
+// Both are pure functions that compute with integers. Every server therefore reaches
+// the same decision from the same input, and [Rerun] can reproduce a stored decision
+// byte for byte.
 package scheduler
 
 import (
@@ -10,70 +15,70 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// View is what the leader sees and does not replicate. The zero value of a
-// missing entry means "nothing known", never "well".
+// View holds the leader's current observations, which are not replicated. A missing
+// entry means that nothing is known; it never means healthy.
 type View struct {
-	// Scores by resource: permille of the newest score, and those of the last
-	// seconds, newest first, for k of m.
+	// Scores holds each resource's current and recent Failure Scores.
 	Scores map[forestall.ResourceID]Score
-	// Seen by resource: what its owner and the probes of all vantage points say.
+	// Seen holds what each resource's agent and all probing nodes report.
 	Seen map[forestall.ResourceID]Seen
-	// Nodes by id: liveness hints and free capacity.
+	// Nodes holds the liveness of each node.
 	Nodes map[forestall.NodeID]NodeSeen
-	// Activation is the typical time, by tier, from claim to serving, measured
-	// here so far; zero when unknown.
+	// Activation is the average measured time to provision a standby, by tier. It is zero
+	// if unknown.
 	Activation map[forestall.Tier]time.Duration
-	// Since is when this leader began to collect. A resource that it never heard
-	// of is silent only from Since on; zero: not known, then such silence says
-	// nothing (a new leader must not take its own ignorance for a storm).
+	// Since is when this leader began to collect evidence. A resource without reports
+	// counts as silent only from then on, so that a leader change does not trigger storm
+	// mode. If Since is zero, such a resource is never considered silent.
 	Since time.Time
 }
 
-// Score is a FailureScore in integers.
+// Score is a forestall.FailureScore expressed in integers.
 type Score struct {
 	Permille  int                  `json:"permille"` // 0 to 1000
-	Recent    []int                `json:"recent"`   // permille, one a second, newest first, at most 32
+	Recent    []int                `json:"recent"`   // permille, one per second, newest first, at most 32
 	Cause     forestall.CauseClass `json:"cause"`
 	Model     string               `json:"model"`
-	Signals   int                  `json:"signals"`   // that contribute
-	Hard      bool                 `json:"hard"`      // a hard fault is among them
-	At        time.Time            `json:"at"`        // of the newest evidence
-	LowerMS   int64                `json:"lower_ms"`  // forecast's lower bound until failure; 0 = none
-	MedianMS  int64                `json:"median_ms"` // 0 = none
-	Why       string               `json:"why"`       // largest contributions in words
-	Confident int                  `json:"confident"` // permille
+	Signals   int                  `json:"signals"`   // number of contributing signals
+	Hard      bool                 `json:"hard"`      // one of the signals is a hard fault
+	At        time.Time            `json:"at"`        // time of the newest evidence
+	LowerMS   int64                `json:"lower_ms"`  // lower bound of the predicted time to failure; 0 if none
+	MedianMS  int64                `json:"median_ms"` // median predicted time to failure; 0 if none
+	Why       string               `json:"why"`       // description of the largest contributions
+	Confident int                  `json:"confident"` // confidence in permille
 	Inputs    Inputs               `json:"inputs,omitzero"`
 }
 
-// Inputs are what a score was made of. No decision depends on them: they are kept with
-// each, so that models can be judged by what came of it, and learn (docs/adr/0221).
+// Inputs holds the values from which a score was computed. They do not affect
+// decisions. They are stored with each decision to evaluate and train models.
 type Inputs struct {
-	Signals map[string]int `json:"signals,omitempty"` // fresh evidence that speaks for a failure, permille; at most MaxInputs
-	// Shadow is the learned model's score, permille, of Unusual: thousandths in the
-	// order of detect.Signals. Model is empty where it has none.
+	Signals map[string]int `json:"signals,omitempty"` // recent signals that indicate a failure, in permille; at most MaxInputs
+	// Model is the version of the learned model, or empty if it produced no score. Shadow
+	// is its score in permille. Unusual holds its inputs in thousandths, in the order of
+	// detect.Signals.
 	Model   string `json:"model,omitempty"`
 	Shadow  int    `json:"shadow,omitempty"`
 	Unusual []int  `json:"unusual,omitempty"`
-	// Others is what further learned models made of the same, permille, by version.
+	// Others holds the scores of further learned models in permille, by version.
 	Others map[string]int `json:"others,omitempty"`
-	// Without is what the score would be without a learned model that has a say,
-	// permille; 0: the same.
+	// Without is the score in permille without the promoted learned model. It is 0 if that
+	// model makes no difference.
 	Without int `json:"without,omitempty"`
 }
 
-// MaxInputs bounds Inputs.Signals: the strongest are kept.
+// MaxInputs is the maximum size of Inputs.Signals. The strongest signals are kept.
 const MaxInputs = 32
 
-// Seen is what is known of a resource apart from its score.
+// Seen holds the observations of a resource other than its score.
 type Seen struct {
-	// Running and Ready are its own agent's word, not older than its TTL; from
-	// then on unknown and false, although probes still keep At fresh.
+	// Running and Ready are reported by the resource's own agent. When that report expires
+	// they become "unknown" and false, even if probes keep At current.
 	Running string    `json:"running"` // yes, no, unknown
 	Ready   bool      `json:"ready"`
 	ReadyAt time.Time `json:"ready_at"` // when Ready was last seen true
 	Why     string    `json:"why,omitempty"`
-	// FailingFrom and PassingFrom are the vantage points whose probes fail or
-	// pass now, sorted.
+	// FailingFrom and PassingFrom are the sorted nodes from which probes currently fail or
+	// pass.
 	FailingFrom  []forestall.NodeID `json:"failing_from,omitempty"`
 	PassingFrom  []forestall.NodeID `json:"passing_from,omitempty"`
 	FailingSince time.Time          `json:"failing_since,omitzero"`
@@ -87,25 +92,28 @@ type Seen struct {
 	// Isolated is true if the resource works on its own host, but no other node has reached
 	// it or replicated from it for the failure grace period.
 	Isolated bool `json:"isolated,omitempty"`
-	// Commits: it commits for its own agent in time, whoever else does not get in.
+	// Commits is true if the resource completes its agent's test commits, even if new
+	// connections fail.
 	Commits bool `json:"commits,omitempty"`
-	// ReadOnly: it runs, and takes no writes by its own agent's word.
+	// ReadOnly is true if the resource's agent reports that it is running as a standby.
 	ReadOnly bool `json:"read_only,omitempty"`
-	// Probed counts the verdicts of probes since it was first ready, as far as
-	// this leader saw them; Passed, those that passed.
+	// Probed is the number of probe results that this leader has received since the
+	// resource first became ready. Passed is the number of those that passed.
 	Probed int `json:"probed,omitempty"`
 	Passed int `json:"passed,omitempty"`
-	// Avoided is how much of its weight a router keeps from it, because it is new or does
-	// worse than others (docs/adr/0200), permille; of several routers the one that keeps most.
+	// Avoided is the largest reduction of the resource's weight by any router, in
+	// permille. Routers reduce it during slow start and when the resource performs worse
+	// than its peers.
 	Avoided int `json:"avoided,omitempty"`
-	// Glass says who made it the writer without any server, and why; empty: nobody.
+	// Glass describes who promoted the resource with break-glass and why. It is empty
+	// otherwise.
 	Glass string    `json:"glass,omitempty"`
-	At    time.Time `json:"at"` // newest of all this; zero: nothing known
+	At    time.Time `json:"at"` // time of the newest observation; zero if there is none
 }
 
-// NodeSeen is what is known of a node.
+// NodeSeen holds the leader's observations of a node.
 type NodeSeen struct {
-	Alive     bool      `json:"alive"`     // gossip's hint
-	Connected bool      `json:"connected"` // its evidence stream reaches the leader
+	Alive     bool      `json:"alive"`     // alive according to gossip, or connected
+	Connected bool      `json:"connected"` // its agent is reporting to the leader
 	Since     time.Time `json:"since,omitzero"`
 }
