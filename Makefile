@@ -25,7 +25,7 @@ GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/open
 # Checksums of the generators' inputs and outputs.
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
-STEPS := deps generate-check build docs-check lint check-tests compat smoke sim $(if $(filter 0,$(shell id -u)),test-field-short jepsen-short)
+STEPS := deps generate-check build docs-check lint check-tests compat smoke test-ui sim $(if $(filter 0,$(shell id -u)),test-field-short jepsen-short)
 LONG  := deps build race fuzz bitrot mutants sim storm replay upgrade-test clients smoke test-field jepsen
 
 .PHONY: check-long fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help deps bench-deps build test race check-tests fuzz lint generate generate-check smoke clients demo demo-db bench-failover check
@@ -50,7 +50,30 @@ tools/node_modules/.stamp: tools/package-lock.json
 	cd tools && npm ci --ignore-scripts --no-audit --no-fund
 	@touch $@
 
-build: ## Build the server, agent, CLI and demo workloads into bin/
+# The web UI is embedded in the server if Node.js is recent enough to build it.
+UI ?= $(shell node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 20 || a == 20 && b >= 19 ? 0 : 1)' 2>/dev/null && echo ui/dist/app/index.html)
+
+ui/node_modules/.stamp: ui/package-lock.json
+	cd ui && npm ci --ignore-scripts --no-audit --no-fund
+	@touch $@
+
+ui/dist/app/index.html: ui/node_modules/.stamp ui/index.html ui/vite.config.js $(shell find ui/src -type f ! -name schema.d.ts)
+	cd ui && npm run --silent build
+
+.PHONY: lint-ui test-ui bench-ui
+lint-ui: ui/node_modules/.stamp ## Type-check and lint the web UI
+	cd ui && npm run --silent lint
+
+test-ui: ui/dist/app/index.html build ## Test the web UI in Chromium against a real cluster
+	@tools/apt-get.sh chromium:chromium
+	cd ui && npm test
+
+bench-ui: ui/dist/app/index.html build ## Measure the web UI's first load with 2,000 groups
+	@tools/apt-get.sh chromium:chromium
+	node ui/test/bench.js
+
+build: $(UI) ## Build the server, agent, CLI and demo workloads into bin/
+	@test -f ui/dist/app/index.html || echo 'building without the web UI, which needs Node.js 20.19 or newer'
 	go build -ldflags '$(LDFLAGS)' -o bin/forestall-server ./cmd/server
 	go build -ldflags '$(LDFLAGS)' -o bin/forestall-agent ./cmd/agent
 	go build -ldflags '$(LDFLAGS)' -o bin/forestall ./cmd/forestall
@@ -162,7 +185,7 @@ mutants: ## Run the mutation tests and write bin/mutants.md
 lint: tools/node_modules/.stamp ## Check Go and .proto files: vet, staticcheck, gofumpt, buf lint
 	go vet -tags smoke ./...
 	GOGC=400 $(LINT) staticcheck -tags smoke $$(go list -tags smoke ./... | grep -v /api/forestallpb)
-	@unformatted=$$($(LINT) gofumpt -l *.go $$(ls -d */ | grep -v "^bin/")); \
+	@unformatted=$$($(LINT) gofumpt -l *.go ui/*.go $$(ls -d */ | grep -Ev "^(bin|ui)/")); \
 	if [ -n "$$unformatted" ]; then \
 		echo "lint: run '$(LINT) gofumpt -w' on:"; echo "$$unformatted"; exit 1; \
 	fi

@@ -1,0 +1,90 @@
+import { Anchor, Code, Container, Text } from "@mantine/core";
+import { Component, lazy, Suspense, type ReactNode } from "react";
+import { Route, Switch } from "wouter";
+import { hasStatus } from "./api/client";
+import { useIdentity } from "./api/queries";
+import { Loaded, Loading, Notice, Page, Panel, To, useLastError } from "./components/basics";
+import { Masthead } from "./components/Masthead";
+import { Events } from "./pages/Events";
+import { Models } from "./pages/Models";
+import { Nodes } from "./pages/Nodes";
+import { Operations, Rollouts } from "./pages/Operations";
+import { Overview } from "./pages/Overview";
+
+const GroupPage = lazy(() => import("./group/GroupPage"));
+const OperationPage = lazy(() => import("./pages/OperationPage"));
+const EditorPage = lazy(() => import("./editor/EditorPage"));
+
+export function App({ signInError }: { signInError?: string }) {
+  const identity = useIdentity();
+  if (hasStatus(useLastError(identity), 403)) return <SignIn error={signInError} />;
+  return (
+    <Loaded query={identity}>
+      {() => (
+        <>
+          <Anchor className="skip" href="#main">
+            Skip to content
+          </Anchor>
+          <Masthead />
+          <Container component="main" id="main" size={1400} py="md">
+            <ErrorBoundary>
+              <Suspense fallback={<Loading />}>
+                <Switch>
+                  <Route path="/" component={Overview} />
+                  <Route path="/new-group">
+                    <EditorPage />
+                  </Route>
+                  <Route path="/groups/:id/edit">{({ id }) => <EditorPage key={id} id={id} />}</Route>
+                  <Route path="/groups/:id">{({ id }) => <GroupPage key={id} id={id} />}</Route>
+                  <Route path="/operations/:id">{({ id }) => <OperationPage key={id} id={id} />}</Route>
+                  <Route path="/operations" component={Operations} />
+                  <Route path="/rollouts" component={Rollouts} />
+                  <Route path="/nodes" component={Nodes} />
+                  <Route path="/models" component={Models} />
+                  <Route path="/events" component={Events} />
+                  <Route>
+                    <Page title="Page not found">
+                      <To href="/">Go to the overview</To>
+                    </Page>
+                  </Route>
+                </Switch>
+              </Suspense>
+            </ErrorBoundary>
+          </Container>
+        </>
+      )}
+    </Loaded>
+  );
+}
+
+function SignIn({ error }: { error?: string }) {
+  return (
+    <Container component="main" size="xs" pt="15vh">
+      <Page title="Sign in to Forestall">
+        {error && <Notice tone="bad">{error}</Notice>}
+        <Panel title="Get a one-time link">
+          <Text>Run this command where the Forestall CLI is set up, then open the link that it prints.</Text>
+          <Code block>forestall ui</Code>
+          <Text c="dimmed">
+            The session has the role of your CLI certificate. If you open the link in another tab, this page continues
+            where you left off.
+          </Text>
+        </Panel>
+      </Page>
+    </Container>
+  );
+}
+
+// A page's script can fail to load when the server is down or was upgraded.
+class ErrorBoundary extends Component<{ children: ReactNode }, { error?: Error }> {
+  state: { error?: Error } = {};
+  static getDerivedStateFromError = (error: Error) => ({ error });
+  render() {
+    if (!this.state.error) return this.props.children;
+    return (
+      <Notice tone="bad" title="This page could not be shown. Reload it to try again.">
+        {this.state.error.message}
+      </Notice>
+    );
+  }
+}

@@ -1,0 +1,100 @@
+import { Button, Group, Modal, Stack, TextInput } from "@mantine/core";
+import { useMutation } from "@tanstack/react-query";
+import { createContext, use, useState, type ReactNode } from "react";
+import { ApiError } from "../api/client";
+import { queryClient, useHasRole, type Role } from "../api/queries";
+import { Notice } from "../components/basics";
+
+const Dialog = createContext({ name: "", close: () => {} });
+
+interface ActionProps {
+  name: string;
+  subject?: string;
+  role?: Role;
+  primary?: boolean;
+  children: ReactNode;
+}
+
+/** A button that opens a dialog. It is disabled for users whose role the server would refuse. */
+export function Action({ name, subject, role = "operator", primary, children }: ActionProps) {
+  const [opened, setOpened] = useState(false);
+  const allowed = useHasRole(role);
+  const close = () => setOpened(false);
+  return (
+    <>
+      <Button
+        size="xs"
+        variant={primary ? "filled" : "default"}
+        disabled={!allowed}
+        title={allowed ? undefined : `Requires the ${role} role`}
+        onClick={() => setOpened(true)}
+      >
+        {name}
+      </Button>
+      <Modal
+        opened={opened}
+        onClose={close}
+        title={
+          <b>
+            {name}: {subject}
+          </b>
+        }
+      >
+        <Dialog value={{ name, close }}>{children}</Dialog>
+      </Modal>
+    </>
+  );
+}
+
+interface ConfirmProps {
+  run: (audit: { reason: string; request_id: string }) => Promise<unknown>;
+  disabled?: boolean;
+  children: ReactNode;
+}
+
+/** The form inside an Action's dialog. It asks for a reason and makes the call. */
+export function Confirm({ run, disabled, children }: ConfirmProps) {
+  const { name, close } = use(Dialog);
+  const [reason, setReason] = useState("");
+  // A retry after a lost response reuses the request ID, so the action runs only once.
+  const [requestId, setRequestId] = useState(() => crypto.randomUUID());
+  const mutation = useMutation({
+    mutationFn: () => run({ reason, request_id: requestId }),
+    onSuccess: () => {
+      close();
+      void queryClient.invalidateQueries();
+    },
+    onError: (error) => {
+      if (error instanceof ApiError && error.status >= 400 && error.status < 500) setRequestId(crypto.randomUUID());
+    },
+  });
+  return (
+    <form
+      onSubmit={(event) => {
+        event.preventDefault();
+        mutation.mutate();
+      }}
+    >
+      <Stack>
+        {children}
+        <TextInput
+          label="Reason"
+          description="Recorded in the event log with your name."
+          required
+          data-autofocus
+          value={reason}
+          onChange={(event) => setReason(event.target.value)}
+        />
+        {mutation.error && <Notice tone="bad">{mutation.error.message}</Notice>}
+        <Group justify="end">
+          <Button variant="default" onClick={close}>
+            Back
+          </Button>
+          <Button type="submit" disabled={disabled} loading={mutation.isPending}>
+            {name}
+          </Button>
+        </Group>
+      </Stack>
+    </form>
+  );
+}

@@ -1,0 +1,221 @@
+import { Checkbox, NativeSelect, Text, TextInput, Title } from "@mantine/core";
+import { useQuery } from "@tanstack/react-query";
+import { useState, type ReactNode } from "react";
+import { api, call, type Message } from "../api/client";
+import { once, useDrivers, useEnvironments } from "../api/queries";
+import { Hint, Loaded, Notice } from "../components/basics";
+import { Plan } from "../components/Plan";
+import { Action, Confirm } from "./Action";
+import { SetHold } from "./holds";
+
+interface Props {
+  group: Message<"Group">;
+}
+
+interface Request {
+  kind: string;
+  destination?: string;
+  environment?: string;
+  accept_data_loss?: boolean;
+  rollout?: Message<"RolloutSpec">;
+}
+
+export function GroupActions({ group }: Props) {
+  const id = group.spec?.id;
+  const driver = useDrivers().data?.drivers?.find((d) => d.driver === group.spec?.driver);
+  const away = group.resources?.some((r) => r.state === "Active" && r.environment !== group.spec?.home);
+  return (
+    <>
+      <Action name="Switchover" subject={id}>
+        <Move group={group} kind="switchover">
+          Moves the traffic to a standby without losing writes.
+        </Move>
+      </Action>
+      <Action name="Failover" subject={id}>
+        <Move group={group} kind="failover" mayLoseData={driver?.holds_data}>
+          Fences the active instance and promotes a standby. Prefer a switchover while the active instance works.
+        </Move>
+      </Action>
+      {away && (
+        <Action name="Failback" subject={id}>
+          <Move group={group} kind="failback">
+            Switches over to a standby in the home environment.
+          </Move>
+        </Action>
+      )}
+      <Action name="Drill" subject={id}>
+        <Move group={group} kind="drill">
+          Tests a copy of a standby. Traffic is not affected.
+        </Move>
+      </Action>
+      <Action name="Add standby" subject={id}>
+        <AddStandby group={group} />
+      </Action>
+      <Action name="Restart" subject={id}>
+        <Start group={group} request={{ kind: "rolling-restart" }}>
+          <Text>Restarts the resources one at a time, which applies pending changes.</Text>
+        </Start>
+      </Action>
+      {driver?.rollouts && (
+        <Action name="Rollout" subject={id}>
+          <Rollout group={group} />
+        </Action>
+      )}
+      <SetHold mode="pause" scope="group" name={id} />
+      <SetHold mode="maintenance" scope="group" name={id} />
+    </>
+  );
+}
+
+/** Shows the dry run of a request. The operation can start only if the dry run passed. */
+function Start({
+  group,
+  request,
+  missing,
+  children,
+}: Props & { request: Request; missing?: string; children: ReactNode }) {
+  const params = { path: { group: group.spec?.id ?? "" } };
+  const plan = useQuery({
+    ...once,
+    enabled: !missing,
+    queryKey: ["dry-run", params, request],
+    queryFn: () =>
+      call(
+        api.POST("/v1/groups/{group}/operations", {
+          params,
+          body: { ...request, reason: "dry run", validate_only: true },
+        }),
+      ),
+  });
+  // A move names the resources of its plan, so the server refuses it if their roles have changed since.
+  const { source, destination } = plan.data?.decision ?? {};
+  const planned = ["switchover", "failover", "failback"].includes(request.kind) ? { source, destination } : {};
+  return (
+    <Confirm
+      disabled={!plan.isSuccess || !!plan.data.refusal}
+      run={(audit) =>
+        call(api.POST("/v1/groups/{group}/operations", { params, body: { ...request, ...planned, ...audit } }))
+      }
+    >
+      {children}
+      <Title order={3}>Plan</Title>
+      {missing ? (
+        <Hint>{missing}</Hint>
+      ) : (
+        <Loaded query={plan}>
+          {({ decision, refusal }) => (
+            <>
+              {refusal && (
+                <Notice tone="bad" title="This operation would be refused">
+                  {refusal}
+                </Notice>
+              )}
+              <Plan decision={refusal ? { guards: decision?.guards } : decision} />
+            </>
+          )}
+        </Loaded>
+      )}
+    </Confirm>
+  );
+}
+
+function Move({
+  group,
+  kind,
+  mayLoseData,
+  children,
+}: Props & { kind: string; mayLoseData?: boolean; children: ReactNode }) {
+  const [destination, setDestination] = useState("");
+  const [acceptLoss, setAcceptLoss] = useState(false);
+  const standbys = (group.resources ?? [])
+    .filter((r) => r.role === "standby")
+    .map((r) => ({ value: r.id ?? "", label: `${r.id} on ${r.node} (${r.state})` }));
+  return (
+    <Start group={group} request={{ kind, destination, accept_data_loss: acceptLoss }}>
+      <Text>{children}</Text>
+      <NativeSelect
+        label="Standby"
+        data={[{ value: "", label: "Best available" }, ...standbys]}
+        value={destination}
+        onChange={(event) => setDestination(event.target.value)}
+      />
+      {mayLoseData && (
+        <Checkbox
+          label="Accept data loss"
+          description="Promote the standby even if it lacks acknowledged writes."
+          checked={acceptLoss}
+          onChange={(event) => setAcceptLoss(event.target.checked)}
+        />
+      )}
+    </Start>
+  );
+}
+
+function AddStandby({ group }: Props) {
+  const [environment, setEnvironment] = useState(group.spec?.standbys?.[0]?.environment ?? "");
+  const all = useEnvironments().data?.environments ?? [];
+  return (
+    <Start
+      group={group}
+      request={{ kind: "pre-provision", environment }}
+      missing={environment ? undefined : "Choose an environment to see the plan."}
+    >
+      <NativeSelect
+        label="Environment"
+        data={["", ...all.map((e) => e.id ?? "")]}
+        value={environment}
+        onChange={(event) => setEnvironment(event.target.value)}
+      />
+    </Start>
+  );
+}
+
+function Rollout({ group }: Props) {
+  const [artifact, setArtifact] = useState("");
+  const [steps, setSteps] = useState("1, 5, 25, 50, 100");
+  const [soak, setSoak] = useState("60");
+  const [baseline, setBaseline] = useState(false);
+  const rollout = {
+    artifact,
+    baseline,
+    steps: steps
+      .split(/[\s,%]+/)
+      .filter(Boolean)
+      .map(Number),
+    soak: `${Number(soak)}s`,
+  };
+  const stepsError = !rollout.steps.every(Number.isInteger) && "Use whole numbers separated by commas.";
+  return (
+    <Start
+      group={group}
+      request={{ kind: "rollout", rollout }}
+      missing={artifact && !stepsError ? undefined : "Enter the new release and its steps to see the plan."}
+    >
+      <TextInput
+        label="New release"
+        description={`Replaces process.artifact, which is ${group.spec?.process?.artifact ?? "not set"}.`}
+        required
+        value={artifact}
+        onChange={(event) => setArtifact(event.target.value)}
+      />
+      <TextInput
+        label="Traffic steps (%)"
+        error={stepsError}
+        value={steps}
+        onChange={(event) => setSteps(event.target.value)}
+      />
+      <TextInput
+        label="Seconds at each step"
+        type="number"
+        min={1}
+        value={soak}
+        onChange={(event) => setSoak(event.target.value)}
+      />
+      <Checkbox
+        label="Compare with a freshly started instance of the current release"
+        checked={baseline}
+        onChange={(event) => setBaseline(event.target.checked)}
+      />
+    </Start>
+  );
+}

@@ -1,0 +1,154 @@
+import "uplot/dist/uPlot.min.css";
+import { useComputedColorScheme } from "@mantine/core";
+import { useElementSize } from "@mantine/hooks";
+import { useEffect, useRef } from "react";
+import uPlot from "uplot";
+import type { Message } from "../api/client";
+import { clock, quantity, seconds } from "../format";
+
+interface Line {
+  name: string;
+  times: number[];
+  values: (number | null)[];
+  dashed?: boolean;
+}
+
+interface Props {
+  name: string;
+  lines: Line[];
+  unit?: string;
+  /** The visible time range, in Unix seconds. */
+  range: [number, number];
+  height: number;
+  /** Horizontal rules: thresholds and limits. */
+  levels?: { name: string; value: number }[];
+  /** Vertical rules: operations. */
+  marks?: { name: string; time: number }[];
+}
+
+/** Converts a series to a line that is interrupted where data is missing. */
+export function toLine({ resource = "", times = [], values = [], step }: Message<"HistorySeries">): Line {
+  const line: Line = { name: resource, times: [], values: [] };
+  times.forEach((time, i) => {
+    if (time - (times[i - 1] ?? time) > 2 * seconds(step)) {
+      line.times.push(time - 1);
+      line.values.push(null);
+    }
+    line.times.push(time);
+    line.values.push(values[i] ?? null);
+  });
+  return line;
+}
+
+const powersOfTwo = Array.from({ length: 52 }, (_, i) => 2 ** i);
+const palette = ["#4c6ef5", "#0ca678", "#be4bdb", "#e8590c", "#1098ad", "#d6336c"];
+
+function drawRules(plot: uPlot, { levels = [], marks = [] }: Props, dark: boolean) {
+  const { ctx, bbox } = plot;
+  const px = devicePixelRatio;
+  const rule = (x1: number, y1: number, x2: number, y2: number) => ctx.stroke(new Path2D(`M${x1} ${y1}L${x2} ${y2}`));
+  ctx.save();
+  ctx.font = `${11 * px}px system-ui`;
+  ctx.lineWidth = px;
+  ctx.textAlign = "left";
+  ctx.textBaseline = "bottom";
+  ctx.setLineDash([4 * px, 4 * px]);
+  ctx.strokeStyle = ctx.fillStyle = dark ? "#ffa8a8" : "#b42318";
+  for (const { name, value } of levels) {
+    const y = plot.valToPos(value, "y", true);
+    rule(bbox.left, y, bbox.left + bbox.width, y);
+    ctx.fillText(name, bbox.left + 4 * px, y - 2 * px);
+  }
+  ctx.strokeStyle = ctx.fillStyle = dark ? "#ced4da" : "#434a52";
+  marks.forEach(({ name, time }, i) => {
+    const x = plot.valToPos(time, "x", true);
+    if (x < bbox.left) return;
+    const top = bbox.top - (i % 2) * 13 * px; // two rows, so that neighboring labels do not overlap
+    rule(x, top, x, bbox.top + bbox.height);
+    ctx.textAlign = x > bbox.left + bbox.width - 50 * px ? "right" : x < bbox.left + 50 * px ? "left" : "center";
+    ctx.fillText(name, x, top);
+  });
+  ctx.restore();
+}
+
+const joined = (lines: Line[]): uPlot.AlignedData =>
+  lines.length > 0 ? uPlot.join(lines.map((line) => [line.times, line.values])) : [[]];
+
+export function Chart(props: Props) {
+  const { ref, width } = useElementSize<HTMLDivElement>();
+  const host = useRef<HTMLDivElement>(null);
+  const plot = useRef<uPlot>(null);
+  const latest = useRef(props);
+  const dark = useComputedColorScheme() === "dark";
+  const names = props.lines.map((line) => line.name).join();
+
+  // New data only redraws the plot, so the cursor and the legend keep their state.
+  useEffect(() => {
+    latest.current = props;
+    if (plot.current?.series.length === props.lines.length + 1) plot.current.setData(joined(props.lines));
+  });
+
+  useEffect(() => {
+    if (!host.current || width === 0) return;
+    const { lines, unit, height, marks } = latest.current;
+    const axis = {
+      stroke: dark ? "#a9afb8" : "#565e68",
+      grid: { stroke: dark ? "#35383d" : "#e9ecef", width: 1 },
+      ticks: { show: false },
+    };
+    const top = (max: number) =>
+      unit === "percent" ? 100 : 1.1 * Math.max(max, ...(latest.current.levels ?? []).map((level) => level.value)) || 1;
+    const created = new uPlot(
+      {
+        width,
+        height,
+        padding: [marks ? 28 : 12, 24, 0, 0],
+        cursor: { y: false, drag: { x: false } },
+        scales: { x: { range: () => latest.current.range }, y: { range: (_plot, _min, max) => [0, top(max)] } },
+        axes: [
+          {
+            ...axis,
+            size: 28,
+            space: 80,
+            values: (_plot, ticks, _axis, _space, step) =>
+              ticks.map((t) => new Date(t * 1000).toISOString().slice(11, step < 60 ? 19 : 16)),
+          },
+          {
+            ...axis,
+            size: unit === "percent" ? 36 : 68,
+            ...(unit === "bytes" && { incrs: powersOfTwo }),
+            values: (_plot, ticks) => ticks.map((v) => quantity(v, unit)),
+          },
+        ],
+        series: [
+          { label: "Time", value: (_plot, t: number | null) => (t === null ? "latest" : clock(t * 1000)) },
+          ...lines.map((line, i): uPlot.Series => ({
+            label: line.name,
+            stroke: palette[i % palette.length],
+            width: 2,
+            dash: line.dashed ? [6, 4] : undefined,
+            points: { show: line.times.length === 1 },
+            value: (_plot, value: number | null, _series, index) => {
+              const shown = index === null ? latest.current.lines[i]?.values.at(-1) : value;
+              return shown == null ? "–" : quantity(shown, unit);
+            },
+          })),
+        ],
+        hooks: { draw: [(self) => drawRules(self, latest.current, dark)] },
+      },
+      joined(lines),
+      host.current,
+    );
+    plot.current = created;
+    return () => {
+      created.destroy();
+      plot.current = null;
+    };
+  }, [width, dark, names]);
+
+  return (
+    <div ref={ref} role="img" aria-label={props.name} style={{ minHeight: props.height, contain: "inline-size" }}>
+      <div ref={host} />
+    </div>
+  );
+}

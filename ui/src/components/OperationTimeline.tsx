@@ -1,0 +1,48 @@
+import { Group, Text, Timeline } from "@mantine/core";
+import { OperationActions } from "../actions/operations";
+import type { Message } from "../api/client";
+import { duration, label, unix } from "../format";
+import { Hint, Notice, Status, Time } from "./basics";
+
+export function OperationTimeline({ operation = {}, waiting }: Message<"GetOperationResponse">) {
+  const steps =
+    operation.state === "awaiting_approval" || operation.state === "cancelled" ? [] : (operation.steps ?? []);
+  return (
+    <>
+      <Group gap="xs">
+        <Status of={operation.state} />
+        <Status of={operation.outcome?.label} />
+        <Text fw={600}>{[operation.source, operation.destination].filter(Boolean).join(" → ")}</Text>
+      </Group>
+      <Hint>
+        Requested by {operation.requested_by} at <Time at={operation.created_at} />
+        {operation.approved_by && `, approved by ${operation.approved_by}`}
+      </Hint>
+      <Text>{operation.reason}</Text>
+      <OperationActions operation={operation} />
+      {operation.error && <Notice tone="warn">{operation.error}</Notice>}
+      <Timeline active={steps.findLastIndex((step) => step.ended)} bulletSize={12} lineWidth={2}>
+        {steps.map((step, i) => (
+          <Timeline.Item key={i} mt={i && "sm"} style={{ "--mantine-spacing-xl": "var(--mantine-spacing-sm)" }}>
+            <Group justify="space-between" gap="xs">
+              <Text fw={600} lh={1}>
+                {label(step.name)}
+                {(step.attempts ?? 1) > 1 && ` (attempt ${step.attempts})`}
+              </Text>
+              <Text c="dimmed" size="xs">
+                {step.ended ? (
+                  duration(unix(step.ended) - unix(step.began))
+                ) : (
+                  <>
+                    since <Time at={step.began} />
+                  </>
+                )}
+              </Text>
+            </Group>
+            <Hint>{step.ended ? step.message : (waiting ?? step.message)}</Hint>
+          </Timeline.Item>
+        ))}
+      </Timeline>
+    </>
+  );
+}

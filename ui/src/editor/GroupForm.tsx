@@ -1,0 +1,236 @@
+import { Stack } from "@mantine/core";
+import { use, type ReactNode } from "react";
+import { useDrivers, useEnvironments } from "../api/queries";
+import { Hint, Panel } from "../components/basics";
+import { CheckField, DraftContext, LinesField, ListField, read, SelectField, TextField, write } from "./fields";
+
+const Row = ({ children }: { children: ReactNode }) => <div className="tiles fields">{children}</div>;
+
+const driverFields: Record<string, ReactNode> = {
+  process: (
+    <>
+      <LinesField
+        field="process.command"
+        label="Command"
+        help="The program and each argument on its own line. ${address}, ${host}, ${port}, ${data} and ${artifact} are replaced."
+        placeholder={"/usr/local/bin/app\n--listen\n${address}"}
+      />
+      <Row>
+        <SelectField
+          field="writer_policy"
+          label="Writers"
+          options={["multi", "single"]}
+          placeholder="single"
+          help="multi: instances may serve at the same time."
+        />
+        <TextField field="instances" label="Instances" numeric placeholder={1} />
+        <TextField field="process.limits.memory" label="Memory limit" help="For example 512MiB." />
+        <TextField field="process.os_user" label="OS user" help="Default: the agent's user." />
+        <TextField field="process.artifact" label="Release" help="The value of ${artifact}. Rollouts need it." />
+      </Row>
+    </>
+  ),
+  postgres: (
+    <Row>
+      <TextField
+        field="postgres.password_file"
+        label="Password file"
+        help="Path on each node to the password of Forestall's database role."
+      />
+      <TextField field="postgres.bin_dir" label="PostgreSQL programs" help="The directory that contains initdb." />
+      <TextField field="postgres.port" label="Port" numeric help="Default: a free port." />
+      <TextField
+        field="postgres.sync"
+        label="Synchronous standbys"
+        numeric
+        placeholder={0}
+        help="With 0, a failover can lose writes."
+      />
+    </Row>
+  ),
+  redis: (
+    <Row>
+      <TextField
+        field="redis.password_file"
+        label="Password file"
+        help="Path on each node to the password of Forestall's user."
+      />
+      <TextField field="redis.client_password_file" label="Client password file" />
+      <TextField field="redis.port" label="Port" numeric help="Default: a free port." />
+    </Row>
+  ),
+};
+
+export function GroupForm({ exists }: { exists: boolean }) {
+  const { document, edit } = use(DraftContext);
+  const { drivers = [], default_policy: defaults = {} } = useDrivers().data ?? {};
+  const environments = useEnvironments().data?.environments?.map((e) => e.id ?? "") ?? [];
+  const away = environments.filter((id) => id !== read(document, "home"));
+  const driver = read(document, "driver");
+  const changeDriver = (name: string) =>
+    edit((next) => {
+      const chosen = drivers.find((d) => d.driver === name);
+      next.delete(driver);
+      write(next, "driver", chosen?.driver);
+      write(next, "kind", chosen?.kinds?.[0]);
+      write(next, "writer_policy", chosen?.holds_data ? undefined : "multi");
+      write(next, "instances", undefined);
+    });
+  const changeProbe = (probe: string, type: string) =>
+    edit((next) => {
+      write(next, `${probe}.type`, type);
+      write(next, `${probe}.http`, type === "http" ? { path: "/" } : undefined);
+      write(next, `${probe}.command`, undefined);
+    });
+  return (
+    <>
+      <Panel title="Workload">
+        <Row>
+          <TextField field="id" label="Name" disabled={exists} />
+          <SelectField
+            field="driver"
+            label="Driver"
+            options={drivers.map((d) => d.driver ?? "")}
+            disabled={exists}
+            onChange={changeDriver}
+          />
+          <SelectField
+            field="home"
+            label="Home environment"
+            options={environments}
+            help={environments.length === 0 ? "Create one first: forestall environment apply -f FILE" : undefined}
+          />
+          <TextField
+            field="listen.address"
+            label="Client address"
+            help="The host:port on which the agents route to the group."
+          />
+          <LinesField
+            field="listen.nodes"
+            label="Routing nodes"
+            rows={1}
+            placeholder="all"
+            help="One per line. Name one if agents share a host."
+          />
+          <SelectField
+            field="listen.protocol"
+            label="Protocol"
+            options={["tcp", "http", "postgres"]}
+            placeholder="tcp"
+          />
+        </Row>
+        {driverFields[driver]}
+      </Panel>
+      <Panel title="Probes">
+        <Hint>Without probes, the driver's default probe is used.</Hint>
+        <ListField field="probes" label="Probe" initial={{ name: "health", type: "http", http: { path: "/" } }}>
+          {(probe) => (
+            <Row>
+              <TextField field={`${probe}.name`} label="Probe name" />
+              <SelectField
+                field={`${probe}.type`}
+                label="Type"
+                options={["http", "tcp", "postgres", "redis", "grpc", "exec"]}
+                onChange={(type) => changeProbe(probe, type)}
+              />
+              {read(document, `${probe}.type`) === "http" && <TextField field={`${probe}.http.path`} label="Path" />}
+              {read(document, `${probe}.type`) === "exec" && (
+                <LinesField field={`${probe}.command`} label="Probe command" help="One argument per line." />
+              )}
+              <TextField field={`${probe}.interval`} label="Interval" placeholder="1s" />
+              <TextField field={`${probe}.timeout`} label="Timeout" placeholder="1s" />
+            </Row>
+          )}
+        </ListField>
+      </Panel>
+      <Panel title="Pre-provisioning rules">
+        <Hint>When and where standbys are created. Without a standby, the group cannot move.</Hint>
+        <ListField field="standbys" label="Rule" initial={{ environment: away[0], when: { always: true } }}>
+          {(rule) => (
+            <Stack gap="sm">
+              <CheckField field={`${rule}.when.always`} label="Keep these standbys at all times" />
+              <Row>
+                <SelectField field={`${rule}.environment`} label="Environment" options={away} />
+                {read(document, `${rule}.when.always`) !== "true" && (
+                  <TextField
+                    field={`${rule}.when.score`}
+                    label="From a score of"
+                    numeric
+                    placeholder={read(document, "policy.preprovision") || defaults.preprovision}
+                  />
+                )}
+                <SelectField field={`${rule}.tier`} label="Tier" options={["hot", "warm", "cold"]} placeholder="hot" />
+                <TextField field={`${rule}.count`} label="Count" numeric placeholder={1} />
+                <TextField field={`${rule}.minimum.availability`} label="Minimum availability (%)" numeric />
+                <TextField
+                  field={`${rule}.hourly_cost`}
+                  label="Hourly cost"
+                  numeric
+                  help="Default: the environment's."
+                />
+              </Row>
+            </Stack>
+          )}
+        </ListField>
+      </Panel>
+      <Panel title="Thresholds and policy">
+        <Row>
+          <TextField
+            field="policy.preprovision"
+            label="Pre-provision at"
+            numeric
+            placeholder={defaults.preprovision}
+            help="The score at which a standby is created."
+          />
+          <TextField
+            field="policy.activate"
+            label="Move at"
+            numeric
+            placeholder={defaults.activate}
+            help="The score at which traffic moves."
+          />
+          <TextField
+            field="policy.clear"
+            label="Clear below"
+            numeric
+            placeholder={defaults.clear}
+            help="The score at which the risk has passed."
+          />
+          <TextField
+            field="policy.horizon"
+            label="Horizon"
+            placeholder={defaults.horizon}
+            help="How far ahead the score looks."
+          />
+        </Row>
+        <Row>
+          <SelectField
+            field="policy.autonomy"
+            label="Autonomy"
+            options={["observe", "recommend", "approve", "auto"]}
+            placeholder={defaults.autonomy}
+            help="Only auto acts without an operator."
+          />
+          <TextField
+            field="policy.cool_down"
+            label="Cool-down"
+            placeholder={defaults.cool_down}
+            help="Minimum time between predictive moves."
+          />
+          <SelectField
+            field="policy.failback.mode"
+            label="Failback"
+            options={["never", "manual", "scheduled", "auto"]}
+            placeholder={defaults.failback?.mode}
+          />
+          <TextField
+            field="policy.spend_limit"
+            label="Hourly spend limit"
+            numeric
+            help="For all standbys. Default: none."
+          />
+        </Row>
+      </Panel>
+    </>
+  );
+}

@@ -1,0 +1,102 @@
+import { Button, Stack } from "@mantine/core";
+import { Link } from "wouter";
+import { GroupActions } from "../actions/GroupActions";
+import { Holds } from "../actions/holds";
+import { MarkPrediction } from "../actions/operations";
+import type { Message } from "../api/client";
+import { useDrivers, useGroup, useHasRole, useOperation, useOperations, useStatus } from "../api/queries";
+import { Hint, Loaded, Notice, Page, Panel, Status, Time, To } from "../components/basics";
+import { OperationTimeline } from "../components/OperationTimeline";
+import { Plan, ProtectionNotice } from "../components/Plan";
+import { OperationLink, OperationTable } from "../pages/Operations";
+import { Risk } from "./Risk";
+import { Topology, Traffic } from "./Topology";
+
+export default function GroupPage({ id }: { id: string }) {
+  const query = useGroup(id);
+  const status = useStatus().data;
+  const operations = useOperations({ group: id }).data ?? [];
+  const policy = { ...useDrivers().data?.default_policy, ...query.data?.group?.spec?.policy };
+  const mayEdit = useHasRole("operator");
+  const latest = query.data?.group?.operation ?? operations[0]?.id;
+  return (
+    <Loaded query={query}>
+      {({ group = {}, decision }) => (
+        <Page
+          title={id}
+          badges={
+            <>
+              <Status of={group.deleting ? "deleting" : group.state} />
+              <Status of={group.protection?.state} />
+              <Hint>
+                {group.spec?.driver} · autonomy {policy.autonomy}
+              </Hint>
+            </>
+          }
+          actions={
+            <>
+              <GroupActions group={group} />
+              <Button size="xs" component={Link} href={`/groups/${id}/edit`}>
+                {mayEdit ? "Edit" : "View spec"}
+              </Button>
+            </>
+          }
+        >
+          {status?.alert_list
+            ?.filter((a) => a.group === id && a.severity === "critical")
+            .map((a) => (
+              <Notice key={`${a.name} ${a.node} ${a.subject}`} tone="bad" title={a.name}>
+                {a.summary}
+              </Notice>
+            ))}
+          <Holds holds={status?.holds?.filter((hold) => affects(hold, group))} />
+          <ProtectionNotice protection={group.protection} />
+          <div className="columns">
+            <Stack>
+              <Topology group={group} thresholds={policy} />
+              <Risk group={group} policy={policy} operations={operations} />
+              <Panel title="Operations" actions={<To href={`/events?group=${id}`}>Events</To>}>
+                <OperationTable operations={operations} empty="No operations yet." />
+              </Panel>
+            </Stack>
+            <Stack>
+              <Traffic group={group} />
+              {latest && <LatestOperation id={latest} />}
+              <Panel
+                title="Explanation"
+                actions={
+                  <Hint>
+                    <Time at={decision?.at} />
+                  </Hint>
+                }
+              >
+                {decision ? <Plan decision={decision} /> : <Hint>The planner has not evaluated this group yet.</Hint>}
+                {decision?.predictive && decision.class?.startsWith("recommend-") && (
+                  <MarkPrediction subject={decision.id ?? ""} />
+                )}
+              </Panel>
+            </Stack>
+          </div>
+        </Page>
+      )}
+    </Loaded>
+  );
+}
+
+function affects({ scope, name }: Message<"Hold">, { spec, resources = [] }: Message<"Group">): boolean {
+  if (scope === "group") return name === spec?.id;
+  if (scope === "node" || scope === "environment") return resources.some((r) => r[scope] === name);
+  return scope === "fleet" || resources.some((r) => r.id === name);
+}
+
+function LatestOperation({ id }: { id: string }) {
+  const query = useOperation(id);
+  return (
+    <Panel
+      title="Latest operation"
+      actions={query.data?.operation && <OperationLink operation={query.data.operation} />}
+    >
+      <Loaded query={query}>{(response) => <OperationTimeline {...response} />}</Loaded>
+    </Panel>
+  );
+}

@@ -1,0 +1,182 @@
+import { Group, NativeSelect, SegmentedControl, Text, Title } from "@mantine/core";
+import { useQuery } from "@tanstack/react-query";
+import { api, call, type Message } from "../api/client";
+import { useHistory } from "../api/queries";
+import { Hint, Loaded, Panel, useParam } from "../components/basics";
+import { Chart, toLine } from "../components/Chart";
+import { duration, quantity, seconds, unix } from "../format";
+
+const windows = new Map([
+  ["5m", 300],
+  ["15m", 900],
+  ["1h", 3600],
+  ["6h", 21_600],
+  ["24h", 86_400],
+]);
+
+interface Props {
+  group: Message<"Group">;
+  policy: Message<"Policy">;
+  operations: Message<"Operation">[];
+}
+
+/** The Failure Score over time, and the metrics behind one resource's score. */
+export function Risk({ group, policy, operations }: Props) {
+  const [window, setWindow] = useParam("window");
+  const [chosen, setChosen] = useParam("resource");
+  const span = windows.get(window) ?? 900;
+  const history = useHistory(group.spec?.id ?? "", span);
+  const series = history.data?.series ?? [];
+  const now = unix(history.data?.at);
+  const range: [number, number] = [Math.max(now - span, Math.min(unix(group.created_at), now - 60)), now];
+  const resources = group.resources ?? [];
+  const risk = (r: Message<"Resource">) =>
+    Math.floor((group.scores?.find((s) => s.resource === r.id)?.percent ?? 0) / 10) + (r.state === "Active" ? 0.5 : 0);
+  const resource = (resources.find((r) => r.id === chosen) ?? resources.toSorted((a, b) => risk(b) - risk(a))[0])?.id;
+  return (
+    <>
+      <Panel
+        title="Failure Score"
+        actions={
+          <SegmentedControl
+            size="xs"
+            aria-label="Time range"
+            data={[...windows.keys()]}
+            value={window || "15m"}
+            onChange={setWindow}
+          />
+        }
+      >
+        <Hint>
+          The probability, in percent, of a failure within {duration(seconds(policy.horizon))}. Times are UTC.
+        </Hint>
+        <Loaded query={history}>
+          {() =>
+            series.length === 0 ? (
+              <Hint>No scores in this period. They appear a few seconds after a resource starts.</Hint>
+            ) : (
+              <Chart
+                name="Failure Score over time"
+                unit="percent"
+                height={240}
+                range={range}
+                lines={series.filter((s) => s.signal === "score").map(toLine)}
+                levels={[
+                  { name: `Pre-provision at ${policy.preprovision}`, value: policy.preprovision ?? 0 },
+                  { name: `Move at ${policy.activate}`, value: policy.activate ?? 0 },
+                ]}
+                marks={operations.map((op) => ({ name: op.kind ?? "", time: unix(op.created_at) })).reverse()}
+              />
+            )
+          }
+        </Loaded>
+      </Panel>
+      {resource && (
+        <Panel
+          title="Contributing metrics"
+          actions={
+            <NativeSelect
+              size="xs"
+              aria-label="Resource"
+              data={resources.map((r) => r.id ?? "")}
+              value={resource}
+              onChange={(event) => setChosen(event.target.value)}
+            />
+          }
+        >
+          <Metrics id={resource} series={series.filter((s) => s.resource === resource)} range={range} />
+        </Panel>
+      )}
+    </>
+  );
+}
+
+function Metrics({ id, series, range }: { id: string; series: Message<"HistorySeries">[]; range: [number, number] }) {
+  const query = useQuery({
+    queryKey: ["resource", id],
+    queryFn: () => call(api.GET("/v1/resources/{id}", { params: { path: { id } } })),
+  });
+  return (
+    <Loaded query={query}>
+      {({ score, evidence = [], resource }) => {
+        const contributions = score?.why?.filter((c) => (c.percent ?? 0) >= 1) ?? [];
+        // Free places show the metrics that came closest to their limit.
+        const usage = (s: Message<"HistorySeries">) => Math.max(...(s.values ?? [])) / (s.limit ?? Infinity);
+        const others = series
+          .filter((s) => s.limit && !contributions.some((c) => c.signal === s.signal))
+          .sort((a, b) => usage(b) - usage(a));
+        const shown: Message<"Contribution">[] = [
+          ...contributions,
+          ...others.slice(0, Math.max(2 - contributions.length, 0)),
+        ];
+        return (
+          <>
+            {contributions.length === 0 && (
+              <Hint>
+                No metric is raising the score of {id}.{shown.length > 0 && " These came closest to their limits."}
+              </Hint>
+            )}
+            <div className="tiles charts">
+              {shown.map(({ signal, percent, reason }, i) => {
+                const current = evidence.find((e) => e.signal === signal && e.vantage === resource?.node);
+                const past = series.find((s) => s.signal === signal);
+                return (
+                  <div key={`${signal} ${i}`}>
+                    <Group justify="space-between">
+                      <Title order={3}>{signal}</Title>
+                      {percent && <Text fw={600}>+{Math.round(percent)} points</Text>}
+                    </Group>
+                    {past && <MetricChart series={past} forecast={current?.to_limit} range={range} />}
+                    <Hint>{reason ?? current?.reason}</Hint>
+                  </div>
+                );
+              })}
+            </div>
+          </>
+        );
+      }}
+    </Loaded>
+  );
+}
+
+function MetricChart({
+  series,
+  forecast,
+  range: [from, now],
+}: {
+  series: Message<"HistorySeries">;
+  forecast?: Message<"Forecast">;
+  range: [number, number];
+}) {
+  const { limit, unit } = series;
+  const lines = [{ ...toLine(series), name: "Measured" }];
+  const eta = limit ? seconds(forecast?.median) : 0;
+  const ahead = Math.min(eta, 2 * (now - from));
+  if (limit && eta > 0) {
+    const value = series.values?.at(-1) ?? 0;
+    lines.push({
+      name: "Forecast",
+      dashed: true,
+      times: [now, now + ahead],
+      values: [value, value + ((limit - value) * ahead) / eta],
+    });
+  }
+  return (
+    <>
+      <Chart
+        name={`${series.signal} over time`}
+        height={150}
+        unit={unit}
+        range={[from, now + ahead]}
+        lines={lines}
+        levels={limit ? [{ name: `Limit ${quantity(limit, unit)}`, value: limit }] : []}
+      />
+      {eta > 0 && (
+        <Text>
+          Reaches the limit in {duration(eta)} (80% interval: {duration(seconds(forecast?.lower))} to{" "}
+          {duration(seconds(forecast?.upper))}).
+        </Text>
+      )}
+    </>
+  );
+}

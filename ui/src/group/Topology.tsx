@@ -1,0 +1,118 @@
+import { Group, Paper, Progress, Stack, Text, Title } from "@mantine/core";
+import type { Message } from "../api/client";
+import { Hint, Notice, Panel, Status } from "../components/basics";
+import { Score, type Thresholds } from "../components/Score";
+import { duration, quantity, seconds } from "../format";
+
+export function Topology({ group, thresholds }: { group: Message<"Group">; thresholds: Thresholds }) {
+  const { spec = {}, resources = [], scores } = group;
+  const environments = new Set([spec.home, ...[...(spec.standbys ?? []), ...resources].map((r) => r.environment)]);
+  return (
+    <Panel title="Topology" actions={<Hint>Epoch {group.epoch ?? 0}</Hint>}>
+      <div className="tiles">
+        {[...environments].map((environment) => {
+          const members = resources.filter((r) => r.environment === environment);
+          const rule = spec.standbys?.find((r) => r.environment === environment);
+          return (
+            <Stack key={environment} gap="xs">
+              <Title order={3} c="dimmed">
+                {environment}
+                {environment === spec.home && " (home)"}
+              </Title>
+              {members.map((r) => (
+                <Paper key={r.id} withBorder p="sm">
+                  <Stack gap={6}>
+                    <Group justify="space-between">
+                      <Text fw={600}>{r.id}</Text>
+                      <Status of={r.state} />
+                    </Group>
+                    <Hint>
+                      Role {r.role}
+                      {r.role === "standby" && ` (${r.tier})`} · {r.node} · {r.address}
+                    </Hint>
+                    {r.replication && <Replication {...r.replication} />}
+                    <Score score={scores?.find((s) => s.resource === r.id)} thresholds={thresholds} />
+                    <PendingChanges resource={r} />
+                  </Stack>
+                </Paper>
+              ))}
+              {members.length === 0 && (
+                <Paper withBorder p="sm" style={{ borderStyle: "dashed" }}>
+                  <Hint>
+                    No resource here.
+                    {rule &&
+                      !rule.when?.always &&
+                      ` The rule asks for a standby at a score of ${rule.when?.score ?? thresholds.preprovision}.`}
+                  </Hint>
+                </Paper>
+              )}
+            </Stack>
+          );
+        })}
+      </div>
+    </Panel>
+  );
+}
+
+function Replication({ role, timeline, lsn, lag, lag_bytes, sync_state }: Message<"Replication">) {
+  const streaming = role === "replica" && sync_state !== "disconnected";
+  const parts = [
+    role,
+    sync_state,
+    streaming && `lag ${quantity(Number(lag_bytes ?? 0), "bytes")}, ${duration(seconds(lag))}`,
+    timeline && `timeline ${timeline}`,
+    lsn && `LSN ${lsn}`,
+  ];
+  return <Text>{parts.filter(Boolean).join(" · ")}</Text>;
+}
+
+function PendingChanges({ resource: { config, config_status } }: { resource: Message<"Resource"> }) {
+  if (config?.error)
+    return (
+      <Notice tone="bad" title="The spec could not be loaded">
+        {config.error}
+      </Notice>
+    );
+  if (!config_status || config_status === "applied") return null;
+  return (
+    <div>
+      <Status of={config_status} />
+      {config?.pending?.map((change) => (
+        <Hint key={change.field}>
+          {change.field} {change.detail}
+        </Hint>
+      ))}
+    </div>
+  );
+}
+
+export function Traffic({ group }: { group: Message<"Group"> }) {
+  return (
+    <Panel title="Traffic" actions={<Hint>{group.spec?.listen?.address}</Hint>}>
+      {group.route?.endpoints?.map(({ resource, weight = 0, draining, mirror }) => (
+        <div key={resource}>
+          <Group justify="space-between">
+            <Text>
+              {resource}
+              {draining && " (draining)"}
+              {mirror && " (mirrored requests)"}
+            </Text>
+            <Text fw={600}>{weight}%</Text>
+          </Group>
+          <Progress aria-label={`Traffic to ${resource}`} value={weight} />
+        </div>
+      )) ?? <Hint>No resource is receiving traffic.</Hint>}
+      {group.lost_weights?.map((lost) => (
+        <Hint key={`${lost.node} ${lost.resource}`}>
+          The router on {lost.node} reduced the weight of {lost.resource} by {Math.round(lost.percent ?? 0)}%:{" "}
+          {lost.why}
+        </Hint>
+      ))}
+      {group.route_faults?.map((fault) => (
+        <Notice key={fault.node} tone="warn" title={`Not routed on ${fault.node}`}>
+          {fault.error}
+        </Notice>
+      ))}
+    </Panel>
+  );
+}

@@ -1,0 +1,97 @@
+import { Group, TextInput } from "@mantine/core";
+import { useQuery } from "@tanstack/react-query";
+import { Holds, SetHold } from "../actions/holds";
+import { api, call } from "../api/client";
+import { useEnvironments, useStatus } from "../api/queries";
+import { Loaded, Page, Panel, Status, Time, To, useParam } from "../components/basics";
+import { DataTable } from "../components/DataTable";
+
+export function Nodes() {
+  const [search, setSearch] = useParam("search");
+  const query = useQuery({ queryKey: ["nodes"], queryFn: () => call(api.GET("/v1/nodes")) });
+  const environments = useEnvironments();
+  const holds = useStatus().data?.holds?.filter((hold) => hold.scope === "node" || hold.scope === "environment");
+  return (
+    <Page title="Nodes">
+      <Holds holds={holds} />
+      <Panel
+        title="Agents"
+        actions={
+          <TextInput
+            size="xs"
+            type="search"
+            aria-label="Search nodes"
+            placeholder="Search nodes"
+            value={search}
+            onChange={(event) => setSearch(event.target.value)}
+          />
+        }
+      >
+        <Loaded query={query}>
+          {({ nodes }) => (
+            <DataTable
+              name="Node list"
+              rowKey={(n) => n.id}
+              rows={nodes
+                ?.filter((n) => `${n.id} ${n.environment} ${n.address}`.includes(search.toLowerCase()))
+                .toSorted((a, b) => Number(!!a.connected) - Number(!!b.connected))}
+              empty={
+                search
+                  ? "No node matches the search."
+                  : "No agent has joined. Create a join token with forestall token create --environment NAME, then start forestall-agent with it."
+              }
+              columns={{
+                Node: (n) => <b>{n.id}</b>,
+                Status: (n) => <Status of={n.connected ? "connected" : "disconnected"} />,
+                Environment: (n) => n.environment,
+                Address: (n) => n.address,
+                Resources: (n) => <NodeResources id={n.id ?? ""} />,
+                Version: (n) => n.version?.split(" ")[0],
+                "Last report": (n) => <Time at={n.last_report} />,
+                Actions: (n) => <SetHold mode="maintenance" scope="node" name={n.id} />,
+              }}
+            />
+          )}
+        </Loaded>
+      </Panel>
+      <Panel title="Environments">
+        <Loaded query={environments}>
+          {(page) => (
+            <DataTable
+              name="Environment list"
+              rows={page.environments}
+              rowKey={(e) => e.id}
+              empty="No environments yet. Create them with forestall environment apply -f FILE."
+              columns={{
+                Environment: (e) => <b>{e.id}</b>,
+                "Failure domain": (e) => e.failure_domain?.join(" / "),
+                Capacity: (e) => e.capacity ?? "Unlimited",
+                "Hourly cost per standby": (e) => e.hourly_cost ?? 0,
+                Actions: (e) => <SetHold mode="maintenance" scope="environment" name={e.id} />,
+              }}
+            />
+          )}
+        </Loaded>
+      </Panel>
+    </Page>
+  );
+}
+
+function NodeResources({ id }: { id: string }) {
+  const { data } = useQuery({
+    queryKey: ["node", id],
+    queryFn: () => call(api.GET("/v1/nodes/{id}", { params: { path: { id } } })),
+    refetchInterval: 30_000,
+  });
+  return (
+    <Group gap="xs">
+      {data &&
+        (data.resources?.map((r) => (
+          <To key={r.id} href={`/groups/${r.group}?resource=${r.id}`}>
+            {r.id}
+          </To>
+        )) ??
+          "None")}
+    </Group>
+  );
+}

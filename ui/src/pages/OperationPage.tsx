@@ -1,0 +1,106 @@
+import { Progress, Stack, Text, Title } from "@mantine/core";
+import type { Message } from "../api/client";
+import { useHistory, useOperation } from "../api/queries";
+import { Hint, Loaded, Notice, Page, Panel, To } from "../components/basics";
+import { Chart, toLine } from "../components/Chart";
+import { OperationTimeline } from "../components/OperationTimeline";
+import { Plan } from "../components/Plan";
+import { label, seconds, unix } from "../format";
+
+export default function OperationPage({ id }: { id: string }) {
+  const query = useOperation(id);
+  return (
+    <Loaded query={query}>
+      {({ operation = {}, decision, waiting }) => (
+        <Page
+          title={`${label(operation.kind)} of ${operation.group}`}
+          badges={<Hint>{id}</Hint>}
+          actions={<To href={`/groups/${operation.group}`}>Open the group</To>}
+        >
+          <div className="columns">
+            <Stack>
+              {operation.source && operation.destination && <Comparison operation={operation} waiting={waiting} />}
+              <Panel title="Decision">
+                {decision ? <Plan decision={decision} /> : <Hint>No decision is stored for this operation.</Hint>}
+              </Panel>
+            </Stack>
+            <Panel title="Timeline">
+              <OperationTimeline operation={operation} waiting={waiting} />
+            </Panel>
+          </div>
+        </Page>
+      )}
+    </Loaded>
+  );
+}
+
+const titles: Record<string, string> = {
+  score: "Failure Score",
+  "latency.level": "Latency (p99)",
+  "errors.rate": "Error rate",
+};
+
+/** The source and the destination side by side, on the signals that canary analysis uses. */
+function Comparison({ operation, waiting }: { operation: Message<"Operation">; waiting?: string }) {
+  const { rollout, source, destination, baseline, weight = 0 } = operation;
+  const from = unix(operation.created_at) - 30;
+  const query = useHistory(
+    operation.group ?? "",
+    [900, 10_800].find((span) => span > Date.now() / 1000 - from) ?? 86_400,
+  );
+  const roles = new Map([
+    [source, rollout ? "current" : "source"],
+    [destination, rollout ? "canary" : "destination"],
+    [baseline, "baseline"],
+  ]);
+  const verdict =
+    operation.error ?? waiting ?? operation.steps?.findLast((step) => step.message?.startsWith("pass: "))?.message;
+  return (
+    <Panel title={rollout ? "Canary comparison" : "Source and destination"}>
+      {rollout && (
+        <>
+          <Text>
+            Release <b>{rollout.artifact}</b> reached {weight}% of the traffic. Steps: {rollout.steps?.join("%, ")}%.
+          </Text>
+          <Progress aria-label="Traffic share of the canary" value={weight} />
+          {verdict && (
+            <Notice tone={operation.error ? "warn" : "info"} title="Analysis">
+              {verdict}
+            </Notice>
+          )}
+        </>
+      )}
+      <Loaded query={query}>
+        {({ series = [], at }) => {
+          const until = Math.min(unix(at), unix(operation.ended_at ?? at) + 30);
+          const own = series.filter((s) => roles.has(s.resource) && (s.times?.[0] ?? Infinity) <= until);
+          const signals = [...new Set(own.map((s) => s.signal ?? ""))].filter(
+            (name) => name in titles || /^probe\.[^.]+$/.test(name),
+          );
+          if (signals.length === 0)
+            return <Hint>No metrics are stored for this period. History is kept for 24 hours.</Hint>;
+          return (
+            <div className="tiles charts">
+              {signals.map((signal) => {
+                const sides = own.filter((s) => s.signal === signal);
+                const name = titles[signal] ?? `Response time of ${signal.replace(".", " ")}`;
+                return (
+                  <div key={signal}>
+                    <Title order={3}>{name}</Title>
+                    <Chart
+                      name={name}
+                      height={160}
+                      unit={sides[0]?.unit}
+                      range={[from - seconds(sides[0]?.step), until]}
+                      lines={sides.map((s) => ({ ...toLine(s), name: `${s.resource} (${roles.get(s.resource)})` }))}
+                    />
+                  </div>
+                );
+              })}
+            </div>
+          );
+        }}
+      </Loaded>
+    </Panel>
+  );
+}

@@ -1,0 +1,72 @@
+import type { Message } from "../api/client";
+import { useOperations } from "../api/queries";
+import { GroupLink, Loaded, Page, Panel, Status, Time, To } from "../components/basics";
+import { DataTable } from "../components/DataTable";
+import { label } from "../format";
+
+export const OperationLink = ({ operation }: { operation: Message<"Operation"> }) => (
+  <To href={`/operations/${operation.id}`}>{label(operation.kind)}</To>
+);
+
+export function OperationTable({ operations, empty }: { operations?: Message<"Operation">[]; empty: string }) {
+  return (
+    <DataTable
+      name="Operation list"
+      rows={operations}
+      rowKey={(op) => op.id}
+      empty={empty}
+      columns={{
+        Operation: (op) => (
+          <>
+            <OperationLink operation={op} /> {op.rollout?.artifact}
+          </>
+        ),
+        Group: (op) => <GroupLink id={op.group} />,
+        State: (op) => (
+          <>
+            <Status of={op.state} /> {op.state === "running" && op.step}
+          </>
+        ),
+        Resources: (op) => [op.source, op.destination].filter(Boolean).join(" → "),
+        "Requested by": (op) => op.requested_by,
+        Started: (op) => <Time at={op.created_at} />,
+      }}
+    />
+  );
+}
+
+export function Operations() {
+  const query = useOperations({});
+  return (
+    <Page title="Operations">
+      <Panel title="Recent operations">
+        <Loaded query={query}>
+          {(all) => (
+            <OperationTable
+              operations={all}
+              empty="No operations yet. Provisioning, moves, drills and restarts appear here."
+            />
+          )}
+        </Loaded>
+      </Panel>
+    </Page>
+  );
+}
+
+export function Rollouts() {
+  const query = useOperations({});
+  return (
+    <Page title="Rollouts">
+      <Panel title="Recent rollouts">
+        <Loaded query={query}>
+          {(all) => (
+            <OperationTable
+              operations={all.filter((op) => op.rollout)}
+              empty="No recent rollouts. To release a new version behind a canary, open a service group and choose Rollout."
+            />
+          )}
+        </Loaded>
+      </Panel>
+    </Page>
+  );
+}
