@@ -156,7 +156,7 @@ func TestWhatIsExpectedOfTheAnswerIsLookedAt(t *testing.T) {
 		{"/json", "json:$.queue.depth < 8", probes.Pass, "status 200"},
 		{"/json", "json:$.queue.depth < 7", probes.Fail, `is "7", expected < 7`},
 		{"/json", "json:$.queue.length < 8", probes.Fail, "matches nothing"},
-		{"/", "json:$.queue.depth < 8", probes.Fail, "no JSON: seven"},
+		{"/", "json:$.queue.depth < 8", probes.Fail, "not valid JSON: seven"},
 		{"/long", "json:$.queue.depth < 8", probes.Fail, "more than 64 KiB"},
 		{"/json", "took < 1h", probes.Pass, "status 200"},
 		{"/json", "took < 1ns", probes.Fail, "expected < 1ns"},

@@ -162,7 +162,7 @@ func TestWhatIsOurOwnFaultSaysNothingAboutTheServer(t *testing.T) {
 	none.Group.Redis = nil
 	until(t, none, probes.Inconclusive, "no redis section")
 	missing.Group.Redis = &forestall.RedisSpec{PasswordFile: "/no/such/file"}
-	until(t, missing, probes.Inconclusive, "the password")
+	until(t, missing, probes.Inconclusive, "redis.password_file")
 	other := filepath.Join(t.TempDir(), "wrong")
 	if err := os.WriteFile(other, []byte("wrong\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -57,7 +57,7 @@ func TestAMailServerPassesByTakingMail(t *testing.T) {
 		"knows nobody":     {"220 mail.test", map[string]string{"RCPT": "550 no such user\x1b"}, nil, probes.Fail, `RCPT TO: 550 no such user\x1b`},
 		"has no STARTTLS":  {"220 mail.test", map[string]string{"STARTTLS": "502 what?"}, map[string]string{"tls": "any"}, probes.Fail, "STARTTLS: 502 what?"},
 		"is no mailserver": {"HTTP/1.1 400 Bad Request", nil, nil, probes.Fail, "greeting"},
-		"never ends":       {"220-" + strings.Repeat("x", probes.MaxAnswer), nil, nil, probes.Fail, "more than 256 KiB"},
+		"never ends":       {"220-" + strings.Repeat("x", probes.MaxAnswer), nil, nil, probes.Fail, "exceeds 256 KiB"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			address, end := serve(t, c.greeting, c.replies)

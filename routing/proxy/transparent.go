@@ -28,6 +28,10 @@ var forwardingHeaders = []string{"X-Forwarded-For", "X-Forwarded-Host", "X-Forwa
 // backend's decision before the router asks the client for the body.
 const continueWithin = time.Second
 
+// drainMax is the largest request body after which the client's connection is
+// reused even if the backend responds without reading it.
+const drainMax = 256 << 10
+
 // transparent returns a handler that forwards requests with a copy of base.
 func (w *web) transparent(base httputil.ReverseProxy) http.HandlerFunc {
 	return func(rw http.ResponseWriter, r *http.Request) {
@@ -42,6 +46,10 @@ func (w *web) transparent(base httputil.ReverseProxy) http.HandlerFunc {
 			}
 		}
 		proxy.ServeHTTP(out, r)
+		if out.drain { // after an error, net/http closes the connection
+			_ = http.NewResponseController(rw).Flush()
+			_, _ = io.Copy(io.Discard, r.Body)
+		}
 	}
 }
 
@@ -119,6 +127,7 @@ func (u *upload) Read(b []byte) (int, error) {
 type responseRelay struct {
 	http.ResponseWriter
 	upload *upload // nil if the request has no body
+	drain  bool    // read the rest of the body after the response, to reuse the connection
 }
 
 func (r *responseRelay) Unwrap() http.ResponseWriter { return r.ResponseWriter }
@@ -135,7 +144,10 @@ func (r *responseRelay) WriteHeader(status int) {
 		}
 	}
 	if final && r.upload != nil && !r.upload.complete.Load() {
-		h.Set("Connection", "close") // the rest of the body may never be read
+		in := r.upload.in
+		if r.drain = in.ContentLength > 0 && in.ContentLength <= drainMax && in.Header.Get("Expect") == ""; !r.drain {
+			h.Set("Connection", "close") // the rest of the body may never be read
+		}
 	}
 	r.ResponseWriter.WriteHeader(status)
 	if r.upload != nil && (final || status == http.StatusContinue) {

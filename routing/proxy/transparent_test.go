@@ -326,3 +326,18 @@ func TestRouterSurvivesMalformedInput(t *testing.T) {
 		p.Close()
 	}
 }
+
+func TestConnectionSurvivesEarlyResponseToSmallUpload(t *testing.T) {
+	b := serve(t, "a", func(c *net.TCPConn) {
+		http.ReadRequest(bufio.NewReader(c))
+		io.WriteString(c, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n")
+	})
+	p := dialPeer(t, httpRouter(t, b.address(), nil))
+	for range 20 {
+		p.send("POST / HTTP/1.1\r\nHost: shop\r\nContent-Length: 4\r\n\r\n")
+		if res, err := http.ReadResponse(p.in, nil); err != nil || res.StatusCode != http.StatusUnauthorized {
+			t.Fatal(res, err)
+		}
+		p.send("body")
+	}
+}
