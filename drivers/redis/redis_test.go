@@ -341,6 +341,9 @@ func TestNoSecretIsOnDiskOrOnACommandLine(t *testing.T) {
 				return err
 			}
 			text, err := os.ReadFile(path)
+			if errors.Is(err, os.ErrNotExist) {
+				return nil // the server has renamed a temporary file
+			}
 			if strings.Contains(string(text), word) || strings.Contains(string(text), client) {
 				t.Errorf("%s has it", path)
 			}

@@ -134,7 +134,7 @@ func TestAnEndpointThatDoesWorseLosesItsWorkAndGetsItBack(t *testing.T) {
 		"errs":  {func(_ *mall, s *stall) { s.says.Store(new("HTTP/1.1 503 Service Unavailable\r\n\r\n")) }, "of its requests failed"},
 		"cuts":  {func(_ *mall, s *stall) { s.says.Store(new("")) }, "of its requests failed"},
 		"hangs": {func(_ *mall, s *stall) { s.takes.Store(int64(time.Minute)) }, "took longer than 33ms"},
-		"score": {func(m *mall, _ *stall) { m.scores.Store(&map[forestall.ResourceID]float64{"c": 95}) }, "its Failure Score is 95 %, the others' 0 %"},
+		"score": {func(m *mall, _ *stall) { m.scores.Store(&map[forestall.ResourceID]float64{"c": 95}) }, "its Failure Score is 95 % (other endpoints: 0 %)"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
