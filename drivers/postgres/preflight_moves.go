@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 )
 
@@ -13,7 +14,7 @@ func wantedBy(ref drivers.Ref) Wanted {
 	spec, listen := ref.Spec.Postgres, ref.Spec.Listen
 	return Wanted{
 		Role: spec.User, Sync: spec.Sync, MaxSlotWAL: spec.MaxSlotWAL, Async: spec.AdoptAsync,
-		Replica: ref.Source != "", PassesTLS: !listen.HoldsSessions() || listen.TLS == "pass",
+		Replica: ref.Source != "", PassesTLS: !listen.HoldsSessions() || listen.TLS == forestall.TLSPass,
 	}
 }
 
@@ -62,6 +63,14 @@ func tlsFindings(f Facts, w Wanted) []Finding {
 		return nil
 	}
 	return []Finding{{Check: "hba.hostssl", Found: "pg_hba.conf admits remote clients only over TLS", Remedy: "set listen.tls: pass in the group spec; by default the router declines TLS, so no client could connect through it"}}
+}
+
+// SpecFindings returns the findings that follow from a group spec alone.
+func SpecFindings(spec forestall.GroupSpec) []Finding {
+	if spec.Postgres == nil || spec.Postgres.Adopt != nil { // an adopted server has more rules
+		return nil
+	}
+	return tlsFindings(Facts{HBA: parseHBA(strings.Join(spec.Postgres.HBA, "\n"))}, wantedBy(drivers.Ref{Spec: spec}))
 }
 
 // hostFileFindings names what every host must provide because Forestall does not copy it.
