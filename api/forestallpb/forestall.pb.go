@@ -1233,26 +1233,26 @@ func (x *DeleteGroupResponse) GetOperation() *Operation {
 }
 
 type StartOperationRequest struct {
-	state        protoimpl.MessageState `protogen:"open.v1"`
-	Group        string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Kind         string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	Source       string                 `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`           // resource ID; defaults to the active resource
-	Destination  string                 `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"` // resource ID; defaults to the best standby
-	Environment  string                 `protobuf:"bytes,5,opt,name=environment,proto3" json:"environment,omitempty"` // for pre-provision, when there is no destination yet
-	Reason       string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`           // for the audit log; required
-	ValidateOnly bool                   `protobuf:"varint,7,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
-	RequestId    string                 `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	Weights      map[string]int32       `protobuf:"bytes,9,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // redirect: percent by resource
-	Alone        bool                   `protobuf:"varint,10,opt,name=alone,proto3" json:"alone,omitempty"`                                                                              // move this group without its dependent groups
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	// A restart repairs a failed active resource. If there is none, it starts a rolling-restart
+	// of the group, or of source if that is set.
+	Kind         string           `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Source       string           `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`           // resource ID; defaults to the active resource
+	Destination  string           `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"` // resource ID; defaults to the best standby
+	Environment  string           `protobuf:"bytes,5,opt,name=environment,proto3" json:"environment,omitempty"` // for pre-provision, when there is no destination yet
+	Reason       string           `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`           // for the audit log; required
+	ValidateOnly bool             `protobuf:"varint,7,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	RequestId    string           `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Weights      map[string]int32 `protobuf:"bytes,9,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // redirect: percent by resource
+	Alone        bool             `protobuf:"varint,10,opt,name=alone,proto3" json:"alone,omitempty"`                                                                              // move this group without its dependent groups
 	// Failover only: promote a resource even if it may lack acknowledged writes.
 	AcceptDataLoss bool `protobuf:"varint,20,opt,name=accept_data_loss,json=acceptDataLoss,proto3" json:"accept_data_loss,omitempty"`
 	// Failover only: a node that the caller confirms to be powered off. It is needed when
 	// the node is unreachable and lease expiry does not prove that its primary has stopped.
-	PoweredOff string       `protobuf:"bytes,21,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
-	Rollout    *RolloutSpec `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"` // parameters of a rollout
-	Undo       bool         `protobuf:"varint,71,opt,name=undo,proto3" json:"undo,omitempty"`      // for a rollout: return to the retained previous instance, or to destination
-	// For a rolling restart: restart the active instance in place instead of switching over.
-	InPlace       bool `protobuf:"varint,90,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
+	PoweredOff    string       `protobuf:"bytes,21,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
+	Rollout       *RolloutSpec `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"` // parameters of a rollout
+	Undo          bool         `protobuf:"varint,71,opt,name=undo,proto3" json:"undo,omitempty"`      // for a rollout: return to the retained previous instance, or to destination
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1381,13 +1381,6 @@ func (x *StartOperationRequest) GetRollout() *RolloutSpec {
 func (x *StartOperationRequest) GetUndo() bool {
 	if x != nil {
 		return x.Undo
-	}
-	return false
-}
-
-func (x *StartOperationRequest) GetInPlace() bool {
-	if x != nil {
-		return x.InPlace
 	}
 	return false
 }
@@ -7957,7 +7950,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\vdisposition\x18\x05 \x01(\x0e2\x19.forestall.v1.DispositionR\vdisposition\"\x82\x01\n" +
 	"\x13DeleteGroupResponse\x124\n" +
 	"\tresources\x18\x01 \x03(\v2\x16.forestall.v1.ResourceR\tresources\x125\n" +
-	"\toperation\x18\x02 \x01(\v2\x17.forestall.v1.OperationR\toperation\"\xc6\x04\n" +
+	"\toperation\x18\x02 \x01(\v2\x17.forestall.v1.OperationR\toperation\"\xab\x04\n" +
 	"\x15StartOperationRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -7975,8 +7968,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\vpowered_off\x18\x15 \x01(\tR\n" +
 	"poweredOff\x123\n" +
 	"\arollout\x18F \x01(\v2\x19.forestall.v1.RolloutSpecR\arollout\x12\x12\n" +
-	"\x04undo\x18G \x01(\bR\x04undo\x12\x19\n" +
-	"\bin_place\x18Z \x01(\bR\ainPlace\x1a:\n" +
+	"\x04undo\x18G \x01(\bR\x04undo\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"\x9d\x01\n" +

@@ -3057,7 +3057,7 @@ type Resource struct {
 	Artifact      string                 `protobuf:"bytes,70,opt,name=artifact,proto3" json:"artifact,omitempty"`                       // release with which the resource was created
 	// Replication status of a database. Absent if the resource's agent is not reporting.
 	Replication *Replication `protobuf:"bytes,90,opt,name=replication,proto3" json:"replication,omitempty"`
-	// Whether the group spec is in effect, from best to worst: applied, pending_restart,
+	// Whether the group spec is in effect, from best to worst: applied, pending_replace, pending_restart,
 	// applying (the agent has not confirmed the current spec) or failed. Empty for a resource
 	// that is not running. Only the leader reports it.
 	ConfigStatus string `protobuf:"bytes,91,opt,name=config_status,json=configStatus,proto3" json:"config_status,omitempty"`
@@ -7335,7 +7335,7 @@ type SpecChange struct {
 	From  string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`   // Previous value. Empty if the field was not set.
 	To    string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`       // New value. Empty if the field was removed.
 	// How the change takes effect: live (immediately), reload (agents reload the running
-	// resources and report what needs a restart), restart, rollout or immutable (refused).
+	// resources and report what needs a restart), restart, or replace (applies to new resources).
 	Effect        string `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -151,6 +151,9 @@ func (a *app) applyGroup(ctx context.Context, c *client.Client, spec forestall.G
 	}
 	return len(r.GetChanges()) > 0, a.show(r, func(w io.Writer) {
 		a.drawApplied(w, r, dry)
+		if routerLocksOutClients(spec) {
+			fmt.Fprintln(w, "warning: postgres.hba allows only TLS connections, but the router refuses TLS; set listen.tls: pass")
+		}
 		if !waits {
 			drawProtection(w, r.GetGroup().GetProtection())
 			drawPending(w, r.GetGroup().GetResources()...)
@@ -170,6 +173,21 @@ func (a *app) applyEnvironment(ctx context.Context, c *client.Client, e *foresta
 		return err
 	}
 	return a.show(r, func(w io.Writer) { fmt.Fprintf(w, "environment %s %s\n", e.GetId(), outcome(dry)) })
+}
+
+// routerLocksOutClients reports whether the access rules require TLS from every network
+// client, although the group's router connects without it.
+func routerLocksOutClients(spec forestall.GroupSpec) bool {
+	if spec.Postgres == nil || !spec.Listen.HoldsSessions() || spec.Listen.TLS == forestall.TLSPass {
+		return false
+	}
+	allows := map[string]bool{}
+	for _, rule := range spec.Postgres.HBA {
+		if words := strings.Fields(rule); len(words) > 0 && !slices.Contains(words, "reject") {
+			allows[words[0]] = true
+		}
+	}
+	return allows["hostssl"] && !allows["host"] && !allows["hostnossl"] && !allows["hostnogssenc"]
 }
 
 func outcome(dry bool) string {

@@ -194,7 +194,7 @@ func checkProof(p Proof) error {
 func checkOperation(o forestall.Operation) error {
 	return errors.Join(
 		word("kind of operation", o.Kind, forestall.PreProvision, forestall.Switchover, forestall.Failover, forestall.Failback,
-			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Rollout, forestall.Restart),
+			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Rollout, forestall.Restart, forestall.RollingRestart),
 		checkState(o.State), checkOutcome(o.Outcome))
 }
 

@@ -23,7 +23,7 @@ func Preempts(policy forestall.WriterPolicy, old, next forestall.Operation) bool
 	case upkeep && old.NoReturn:
 		return false
 	case next.Manual != nil:
-		return single || !slices.Contains(hops, old.Kind) || old.State == forestall.AwaitingApproval
+		return single || !slices.Contains(hops, old.Kind) && old.Kind != forestall.RollingRestart || old.State == forestall.AwaitingApproval
 	}
 	return single && upkeep && (next.Kind == forestall.Failover || next.Kind == forestall.Restart)
 }

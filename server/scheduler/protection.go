@@ -146,8 +146,9 @@ func withoutHost(in Snapshot, node forestall.NodeID) Snapshot {
 		observers := slices.DeleteFunc(slices.Concat(was.PassingFrom, was.FailingFrom), func(n forestall.NodeID) bool { return n == node })
 		m.Health, m.HealthSince, m.Phase, m.PhaseSince, m.Score = forestall.Unknown, in.Now, forestall.Steady, time.Time{}, nil
 		m.Seen = &Seen{
-			Running: "unknown", Glass: was.Glass, At: in.Now,
+			Running: "unknown", Silent: true, Glass: was.Glass, At: in.Now,
 			FailingFrom: observers, FailingSince: in.Now.Add(-in.Spec.Policy.OnFailure.Grace.D()),
+			Confirmed: []forestall.NodeID{"the leader"}, // it confirms a failure when the agent stops reporting
 		}
 	}
 	return in
@@ -156,7 +157,7 @@ func withoutHost(in Snapshot, node forestall.NodeID) Snapshot {
 // undetected reports whether the failure detector would miss the loss of m's host, and why.
 func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
 	p := patientOf(m.Resource, k.pol, View{}, k.in.Holds, k.in.Now)
-	p.seen = m.Seen
+	p.seen, p.legacy = m.Seen, k.in.Status.Legacy
 	calm := storm(k, proposal{source: m})
 	switch t, _ := p.assess(!calm.OK); {
 	case t.Health == forestall.Broken || m.Seen == nil:
@@ -169,7 +170,7 @@ func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
 		return unprotected("observers", fmt.Sprintf("no other node reports probe results for %s, so the loss of %s would not be detected", m.ID, m.Node),
 			fmt.Sprintf("check that another agent is connected, can reach %s and has the files that the probes need", m.Address)), true
 	}
-	have := len(m.Seen.FailingFrom)
+	have := len(m.Seen.FailingFrom) + len(m.Seen.Confirmed)
 	return unprotected("observers", fmt.Sprintf("only %d observers could confirm the loss of %s, and %d are required", have, m.Node, k.pol.OnFailure.Observers),
 		fmt.Sprintf("set policy.on_failure.observers: %d, or add an agent", have)), true
 }
