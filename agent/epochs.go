@@ -195,5 +195,6 @@ func startGuardian(dir string, argv []string) (pid int, err error) {
 	if err := cmd.Start(); err != nil {
 		return 0, fmt.Errorf("start the guardian: %w", err)
 	}
-	return cmd.Process.Pid, cmd.Process.Release()
+	pid = cmd.Process.Pid // Release sets the field to -1
+	return pid, cmd.Process.Release()
 }
