@@ -19,7 +19,6 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/drivers/postgres"
 	"github.com/forestall/forestall/internal/conf"
 )
 
@@ -157,9 +156,6 @@ func (a *app) applyGroup(ctx context.Context, c *client.Client, spec forestall.G
 		if !waits {
 			drawProtection(w, r.GetGroup().GetProtection())
 			drawPending(w, r.GetGroup().GetResources()...)
-		}
-		for _, f := range postgres.SpecFindings(spec) {
-			fmt.Fprintf(w, "warning: %s; %s\n", f.Found, f.Remedy)
 		}
 		if p := spec.Postgres; p != nil && p.Adopt != nil && len(r.GetGroup().GetRoute().GetEndpoints()) == 0 {
 			fmt.Fprintf(w, "to see what adoption changes and what blocks it, run this on %s: sudo forestall preflight postgres -f %s\n", p.Adopt.Node, file)

@@ -109,15 +109,3 @@ func TestStandbyKeepsItsOwnCertificate(t *testing.T) {
 		t.Error("a shared certificate path does not follow the primary")
 	}
 }
-
-func TestSpecFindingsWarnWhenTheRouterDeclinesRequiredTLS(t *testing.T) {
-	for tls, want := range map[string]int{"": 1, forestall.TLSPass: 0} {
-		got := SpecFindings(forestall.GroupSpec{
-			Postgres: &forestall.PostgresSpec{HBA: []string{"hostssl all all all scram-sha-256"}},
-			Listen:   &forestall.ListenSpec{Protocol: forestall.ProtocolPostgres, TLS: tls},
-		})
-		if len(got) != want {
-			t.Errorf("listen.tls %q: %+v", tls, got)
-		}
-	}
-}

@@ -65,14 +65,6 @@ func tlsFindings(f Facts, w Wanted) []Finding {
 	return []Finding{{Check: "hba.hostssl", Found: "pg_hba.conf admits remote clients only over TLS", Remedy: "set listen.tls: pass in the group spec; by default the router declines TLS, so no client could connect through it"}}
 }
 
-// SpecFindings returns the findings that follow from a group spec alone.
-func SpecFindings(spec forestall.GroupSpec) []Finding {
-	if spec.Postgres == nil || spec.Postgres.Adopt != nil { // an adopted server has more rules
-		return nil
-	}
-	return tlsFindings(Facts{HBA: parseHBA(strings.Join(spec.Postgres.HBA, "\n"))}, wantedBy(drivers.Ref{Spec: spec}))
-}
-
 // hostFileFindings names what every host must provide because Forestall does not copy it.
 func hostFileFindings(f Facts, _ Wanted) (out []Finding) {
 	add := func(check, found, remedy string) {
