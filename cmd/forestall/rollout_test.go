@@ -41,7 +41,7 @@ func TestTheWayBackIsOpenWhileACopyIsKept(t *testing.T) {
 		do := func(args ...string) result {
 			return cli(t.Context(), s, admin, "", false, append([]string{"rollout"}, args...)...)
 		}
-		do("undo", "shop", "--yes").says(t, 4, "no copy of another release is kept")
+		do("undo", "shop", "--yes").says(t, 4, "no instance of another release is in quarantine")
 		s.Put(forestall.Resource{ID: "shop-0", Group: "shop", Node: "node-1", Environment: "east", Health: forestall.Healthy, Phase: forestall.Quarantine, Artifact: "v0", PhaseSince: time.Now()})
 		do("undo", "shop", "--yes", "--to", "shop-7").says(t, 3, "shop-7")
 		do("undo", "shop", "--yes", "--detach", "--to", "shop-0").says(t, 0)

@@ -156,7 +156,9 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 		}
 	}
 	clients := witnesses > 0 && now.Sub(r.clientFailedAt) <= clientMemory && !r.clientServedAt.After(r.failingSince.Add(time.Second))
-	if len(seen.FailingFrom) > 0 && (silent || refused) {
+	// A probe that never passed does not become evidence because the agent restarts.
+	chronic := witnesses == 0 && s.node(r.owner).reported.Sub(r.failingSince) > grace
+	if len(seen.FailingFrom) > 0 && (silent && !chronic || refused) {
 		seen.Confirmed = append(seen.Confirmed, leaderObserver)
 	}
 	if clients {

@@ -70,6 +70,7 @@ type Store struct {
 	looks     map[forestall.GroupID]looks
 	calls     map[forestall.GroupID]*calls
 	since     time.Time                       // of the first Tick
+	ticked    time.Time                       // time of the last Tick
 	parsed    map[string]*consolidate.Shadow  // learned models that are agreed on, by version; nil: not readable
 	former    map[string]forestall.ResourceID // by address
 }
@@ -82,8 +83,9 @@ type node struct {
 }
 
 type task struct {
-	node   forestall.NodeID
-	result forestall.TaskResult
+	progressed time.Time // by the clock of Tick
+	node       forestall.NodeID
+	result     forestall.TaskResult
 }
 
 type key struct {

@@ -2,6 +2,7 @@ package evidence
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/forestall/forestall"
 )
@@ -52,7 +53,16 @@ func (s *Store) TaskResult(n forestall.NodeID, res forestall.TaskResult) {
 		return
 	}
 	s.remember(res.ID)
-	s.tasks[res.ID] = task{n, res}
+	if res != old.result {
+		s.tasks[res.ID] = task{node: n, result: res, progressed: s.ticked}
+	}
+}
+
+// Progressed returns when a task last reported something new, or the zero time.
+func (s *Store) Progressed(id forestall.TaskID) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.tasks[id].progressed
 }
 
 func (s *Store) remember(id forestall.TaskID) {

@@ -37,7 +37,7 @@ func (s *Store) Tick(state State, now time.Time) {
 	groups := map[forestall.GroupID]bool{}
 	s.mu.Lock()
 	learned, promoted := s.run(state.Models())
-	if s.since.IsZero() {
+	if s.ticked = now; s.since.IsZero() {
 		s.since = now
 	}
 	for g := range state.Groups() {

@@ -16,15 +16,15 @@ func TestUndoGoesBackOnceAndNeverToWhatWasUndone(t *testing.T) {
 	}{
 		{"a>b=v1", "a", "a"},
 		{"a>b=v1 b>c=v2", "a b", "b"},
-		{"a>b=v1 b>c=v2", "a", "b, which had the work before, is not kept any more; name the copy to go to: --to, of a (v0)"},
-		{"a>b=v1 b>c=v2!", "a", "taken back already"},
-		{"a>b=v1 b>a=v0", "b", "taken back already"},
-		{"a>b=v1 b>c=v2 c>b=v1", "a c", "taken back already"}, // a has v0: one too far back
-		{"a>b=v1 d>e=v1 e>d=v0", "a e", "a"},                  // another instance still has v1
-		{"a>b=v1 b>c=v2 c>b=v1 b>a=v0", "b c", "taken back already"},
-		{"a>b=v1 b>c=v2?", "a", "under way: forestall rollout abort shop"},
-		{"a>b=v1", "", "no copy of another release is kept: bring that release by forestall rollout start shop"},
-		{"", "a", "no rollout is remembered; name the copy to go to: --to, of a (v0)"},
+		{"a>b=v1 b>c=v2", "a", "the previous instance b is no longer in quarantine; use --to with one of a (v0)"},
+		{"a>b=v1 b>c=v2!", "a", "already rolled back"},
+		{"a>b=v1 b>a=v0", "b", "already rolled back"},
+		{"a>b=v1 b>c=v2 c>b=v1", "a c", "already rolled back"}, // a has v0: one too far back
+		{"a>b=v1 d>e=v1 e>d=v0", "a e", "a"},                   // another instance still has v1
+		{"a>b=v1 b>c=v2 c>b=v1 b>a=v0", "b c", "already rolled back"},
+		{"a>b=v1 b>c=v2?", "a", "in progress; stop it with forestall rollout abort shop"},
+		{"a>b=v1", "", "no instance of another release is in quarantine; deploy that release with forestall rollout start shop"},
+		{"", "a", "the operation history contains no rollout; use --to with one of a (v0)"},
 	} {
 		all := []forestall.Operation{{ID: "moved", Kind: forestall.Switchover, State: forestall.Succeeded}}
 		for i, word := range strings.Fields(c.rollouts) {
@@ -50,7 +50,7 @@ func TestUndoGoesBackOnceAndNeverToWhatWasUndone(t *testing.T) {
 			t.Errorf("%s, and %q is kept: %s %v, want %s", c.rollouts, c.kept, got.ID, err, c.want)
 		}
 	}
-	if _, err := Before("shop", "z", []forestall.Resource{{ID: "a", Phase: forestall.Quarantine, Artifact: "v0"}}, nil); err == nil || !strings.Contains(err.Error(), "z is not kept; name the copy") {
+	if _, err := Before("shop", "z", []forestall.Resource{{ID: "a", Phase: forestall.Quarantine, Artifact: "v0"}}, nil); err == nil || !strings.Contains(err.Error(), "z is not in quarantine; use --to") {
 		t.Error(err)
 	}
 }

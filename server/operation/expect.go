@@ -31,6 +31,9 @@ func Until(s fsm.State, op forestall.Operation) time.Time {
 	g, _ := s.Group(op.Group)
 	dst, _ := s.Resource(op.Destination)
 	p := g.Spec.WithDefaults().Policy
+	if op.Step == string(forestall.VerbProvision) {
+		return Since(op).Add(provisionLimit(g.Spec, op) + taskSlack)
+	}
 	if op.Rollout != nil {
 		soak := op.Rollout.Soak
 		verb, _, _ := strings.Cut(op.Step, "-")

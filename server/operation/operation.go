@@ -40,6 +40,8 @@ type View struct {
 	// LeaseEpoch is the highest epoch for which this leader has granted a lease, or zero.
 	// It is set together with LeaseIdle.
 	LeaseEpoch uint64
+	// Progressed is when the current step's task last reported new progress, or zero.
+	Progressed time.Time
 	// Verdict is the current result of comparing the destination with the source or
 	// baseline.
 	Verdict forestall.Verdict
@@ -95,6 +97,7 @@ func (s Step) undoes() bool {
 // or goes forward past the point of no return.
 const (
 	provisionWithin = 5 * time.Minute
+	copyWithin      = 24 * time.Hour   // a database's initial copy, as long as it makes progress
 	prepareWithin   = 20 * time.Second // a driver's answer whether anything forbids a move, and what it does ahead
 	activateWithin  = 30 * time.Second
 	restartWithin   = 30 * time.Second

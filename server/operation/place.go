@@ -30,7 +30,7 @@ func (r run) preProvision() Step {
 	case r.op.Step == "rejoin":
 		return r.rejoining()
 	case verb == "provision":
-		t := r.task(forestall.VerbProvision, r.dst, provisionWithin)
+		t := r.task(forestall.VerbProvision, r.dst, provisionLimit(r.spec, r.op))
 		t.Source, t.From, t.Sync = r.src.Address, r.from(), r.preset()
 		res, done, bad := r.outcome(t)
 		switch {
@@ -38,6 +38,8 @@ func (r run) preProvision() Step {
 			return r.patiently(verb, bad)
 		case bad != "":
 			return r.abort("provisioning failed: %s", bad)
+		case !done && t.Timeout.D() > provisionWithin && min(r.waited(), r.now.Sub(r.v.Progressed)) > provisionWithin:
+			return r.abort("provisioning failed: no progress for %s (last: %q)", provisionWithin, res.Message)
 		case !done && r.vanished():
 			return r.abort("provisioning failed: the agent on %s stopped reporting", r.dst.Node)
 		case !done && r.orphaned():
@@ -111,6 +113,14 @@ func (r run) said(step string) string {
 		}
 	}
 	return ""
+}
+
+// provisionLimit returns the timeout of the task that creates the destination of op.
+func provisionLimit(spec forestall.GroupSpec, op forestall.Operation) time.Duration {
+	if spec.Capabilities().HoldsData && op.Source != "" {
+		return copyWithin
+	}
+	return provisionWithin
 }
 
 // vanished reports whether the agent that provisions the destination has been gone for

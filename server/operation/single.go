@@ -457,6 +457,10 @@ func (r run) choose() Step {
 	}
 	// A standby that was chosen twice and is still a standby was refused both times.
 	refused := best.ID == r.dst.ID && r.steps("activate") > 1
+	retry := r.s.Has(fsm.Availability) && fsm.Promoted(r.src, r.dst) && r.reachable(r.dst)
+	if retry && (named(r.dst.ID) || best.ID == "" && !back) {
+		return do(r.lastResort(fsm.ProofGone, "retrying the promotion")...)
+	}
 	if best.ID != "" && !(back && (named(r.src.ID) || refused || unchecked && !named(best.ID))) {
 		return r.succeed(nil, fsm.ProofGone, "the next candidate is "+string(best.ID))
 	}
@@ -468,9 +472,6 @@ func (r run) choose() Step {
 		again.Role, again.Health, again.Phase, again.Position, again.Epoch = forestall.RoleStandby, forestall.Unknown, forestall.Activating, r.op.Final, r.g.NextEpoch()
 		next := r.numbered(forestall.VerbActivate, r.src, "falling back to the former primary: epoch %d granted to %s", r.g.NextEpoch(), r.src.ID)
 		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), again, next)
-	}
-	if r.s.Has(fsm.Availability) && fsm.Promoted(r.src, r.dst) && r.reachable(r.dst) {
-		return do(r.lastResort(fsm.ProofGone, "no other resource is available")...)
 	}
 	return r.awaitCandidate(why)
 }

@@ -24,6 +24,7 @@ func (l *Loop) advance(ctx context.Context, id forestall.OperationID, now time.T
 		if op.Rollout != nil || operation.Planned(op.Kind) {
 			seen.Verdict = l.judge(s, op, now)
 		}
+		seen.Progressed = l.cfg.Seen.Progressed(operation.TaskOf(op))
 		step := operation.Next(s, id, seen, now)
 		for i, t := range step.Tasks {
 			if b := l.decided(op, t.Resource); b != nil {

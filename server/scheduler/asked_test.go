@@ -63,9 +63,9 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 		{move, move, func(in *Snapshot) { dest(in).Claim = "op-1" }, "destination", ""},
 		{move, move, func(in *Snapshot) { in.Places[1].Nodes[0].Connected = false }, "destination-capacity", ""},
 		{move, move, func(in *Snapshot) { in.Places[1].Nodes[0].Slots = 0 }, "destination-capacity", ""},
-		{move, move, func(in *Snapshot) { dest(in).Seen.Ready = false }, "", "destination-ready (shop-2 is not ready: no proof)"},
+		{move, move, func(in *Snapshot) { dest(in).Seen.Ready = false }, "", "destination-ready (shop-2 is not ready: no recent readiness check)"},
 		{move, move, func(in *Snapshot) { dest(in).HoldDownUntil = noon.Add(time.Minute) }, "", "destination-hold-down (1m0s left)"},
-		{move, move, func(in *Snapshot) { in.Spec.Standbys[0].Minimum.Availability = 99 }, "", "destination-minimum (no probe of it has passed yet)"},
+		{move, move, func(in *Snapshot) { in.Spec.Standbys[0].Minimum.Availability = 99 }, "", "destination-minimum (the standby has no probe results yet)"},
 		{move, move, func(in *Snapshot) { in.Status.CoolDownUntil = noon.Add(time.Minute) }, "", "cool-down (1m0s left)"},
 		{move, move, func(in *Snapshot) { in.Places[0].Storm = true }, "", "storm (storm mode in east)"},
 		{move, move, pause("west-1"), "", "hold (pause of node west-1 by bob: r)"},
@@ -93,7 +93,7 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 		{flee, move, func(*Snapshot) {}, "source", ""}, // it does not
 		{flee, flee, func(in *Snapshot) { in.Members = in.Members[1:] }, "", ""},
 		{flee, flee, func(in *Snapshot) { source(in).Seen = nil }, "", ""},
-		{again, again, func(in *Snapshot) { source(in).Seen = nil }, "", "still-failing (nothing fresh is known)"},
+		{again, again, func(in *Snapshot) { source(in).Seen = nil }, "", "still-failing (no recent reports)"},
 		{again, again, func(*Snapshot) {}, "", ""},
 		{move, again, func(*Snapshot) {}, "source", ""},
 		{again, again, func(in *Snapshot) { in.Members = in.Members[1:] }, "source", ""},
@@ -193,7 +193,7 @@ func TestWhatAPersonOverridesIsSaidWithNameAndReason(t *testing.T) {
 	if d.Operation != forestall.Switchover || d.Guards[i].OK || d.Guards[i].Lifts != "overridden by ann: new kernel" {
 		t.Errorf("%s: %+v", d.Operation, d.Guards[i])
 	}
-	if want := "switchover from shop-1 to shop-2: asked for by ann: new kernel; overrides hold (pause of fleet by bob: release)"; d.Reason != want {
+	if want := "switch over from shop-1 to shop-2: requested by ann: new kernel; overrides hold (pause of fleet by bob: release)"; d.Reason != want {
 		t.Errorf("%q", d.Reason)
 	}
 	op := StartAsked(d, *in.Asked, "op-1", fsm.New())
@@ -270,7 +270,7 @@ func TestWhomRoutersAvoidGoesFirstAndIsNamed(t *testing.T) {
 		t.Errorf("a person who names nobody moves %s", d.Source)
 	}
 	in.Asked, in.Spec.Policy.MinKeep = nil, forestall.Duration(24*time.Hour)
-	const said = "routers keep 99 % of its weight from shop-3"
+	const said = "routers reduced the weight of shop-3 by 99 %"
 	if d := Decide(in); d.Operation != "" || !strings.Contains(d.Reason, said) {
 		t.Errorf("%s: %s", d.Operation, d.Reason)
 	}

@@ -594,7 +594,7 @@ func TestRecommendSaysItAndApproveAsks(t *testing.T) {
 	in := base()
 	in.Spec.Policy.Autonomy = forestall.Recommend
 	d := Decide(in)
-	if d.Operation != "" || d.Class != "recommend-switchover" || d.Destination != "shop-2" || d.Vetoed().Value != "recommend" || !strings.HasPrefix(d.Reason, "recommends to switchover from shop-1 to shop-2: score 86 >= activate 80 in 5 of the last 5 s: memory.data 62 of 86") {
+	if d.Operation != "" || d.Class != "recommend-switchover" || d.Destination != "shop-2" || d.Vetoed().Value != "recommend" || !strings.HasPrefix(d.Reason, "recommendation: switch over from shop-1 to shop-2: score 86, at or above the activate threshold 80 in 5 of the last 5 s: memory.data 62 of 86") {
 		t.Errorf("%+v", d)
 	}
 	in.Places[1].Storm = true
@@ -733,7 +733,7 @@ func TestAServerThatIsToBeAdoptedIsPlacedWhereItRunsOrNowhere(t *testing.T) {
 	}
 	// The node has more on it than the other.
 	in.Places[0].Nodes = append(in.Places[0].Nodes, Site{ID: "east-2", Slots: 4, Used: 3, Alive: true, Connected: true})
-	if d := Decide(in); d.Operation != forestall.PreProvision || d.Node != "east-2" || d.Source != "" || !strings.Contains(d.Reason, "/data is taken over") {
+	if d := Decide(in); d.Operation != forestall.PreProvision || d.Node != "east-2" || d.Source != "" || !strings.Contains(d.Reason, "with data directory /data") {
 		t.Errorf("%s on %s: %s", d.Operation, d.Node, d.Reason)
 	}
 	in.Places[0].Nodes[1].Connected = false
@@ -856,8 +856,8 @@ func TestRerunRefusesWhatItDoesNotKnow(t *testing.T) {
 		"unknown field": func(d *forestall.Decision) {
 			d.Snapshot = bytes.Replace(d.Snapshot, []byte(`{`), []byte(`{"moon":1,`), 1)
 		},
-		"follows": func(d *forestall.Decision) { d.Snapshot = append(slices.Clone(d.Snapshot), "{}"...) },
-		"EOF":     func(d *forestall.Decision) { d.Snapshot = nil },
+		"trailing data": func(d *forestall.Decision) { d.Snapshot = append(slices.Clone(d.Snapshot), "{}"...) },
+		"EOF":           func(d *forestall.Decision) { d.Snapshot = nil },
 	} {
 		c := d
 		change(&c)

@@ -65,7 +65,7 @@ func (k *situation) busy() bool {
 	case op == nil:
 		return false
 	case op.Kind == forestall.Drill:
-		return k.source != nil && !k.failed() && !k.risky()
+		return k.source != nil && !k.failed() && !k.risky() && k.stray() == nil
 	}
 	repair := proposal{}
 	if len(k.standby) > 0 || k.restartable() || k.irreplaceable() {
@@ -445,12 +445,14 @@ func (k *situation) goHome() proposal {
 	}
 }
 
-// rusty: no standby was rehearsed for half of the age at which auto wants it, so
-// that one that fails leaves time to mend it. A group that no operation can move
-// needs no rehearsal.
+// rusty reports whether a drill is due. That is at half of drill_age, which leaves time to
+// fix one that fails. A single writer's drill copies its data, so it is planned only if
+// automatic predictive moves depend on it.
 func (k *situation) rusty() bool {
 	age := k.pol.DrillAge
-	return age != nil && *age > 0 && len(k.standby) > 0 && k.in.Spec.WriterPolicy == forestall.Multi &&
+	needed := k.in.Spec.WriterPolicy == forestall.Multi ||
+		k.source.Fenceable != "" && k.calm() && k.pol.Prediction != "off" && k.autonomy(proposal{kind: forestall.Switchover}) == forestall.Auto
+	return age != nil && *age > 0 && len(k.standby) > 0 && needed &&
 		k.in.Now.Sub(k.in.Status.DrilledAt) > age.D()/2
 }
 

@@ -34,7 +34,7 @@ func TestAfterAMoveHomeIsWhereTheStandbyGoes(t *testing.T) {
 		}
 		c.Until(time.Minute, "a standby at home", func() bool { return standbys(c, "shop", "east") == 1 })
 		for _, d := range c.State().DecisionsOf("shop") {
-			if d.Operation == forestall.PreProvision && d.Environment == "east" && strings.HasSuffix(d.Reason, "the rule for west provides in east while the work is in west") {
+			if d.Operation == forestall.PreProvision && d.Environment == "east" && strings.HasSuffix(d.Reason, "the standby rule for west uses east instead while the group is active in west") {
 				return
 			}
 		}

@@ -85,7 +85,7 @@ func TestRollout(t *testing.T) {
 	}
 	for _, to := range []string{"", old.GetId(), ""} { // the newest rollout ended by itself, so where to go must be said
 		out, err := c.Command("forestall", "rollout", "undo", "shop", "--yes", "--to", to).CombinedOutput()
-		if refused := strings.Contains(string(out), "taken back already"); refused != (to == "") || refused != (err != nil) {
+		if refused := strings.Contains(string(out), "already rolled back"); refused != (to == "") || refused != (err != nil) {
 			t.Errorf("undo to %q: %v\n%s", to, err, out)
 		}
 	}

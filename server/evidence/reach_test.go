@@ -1,0 +1,94 @@
+package evidence
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/forestall/forestall"
+)
+
+// pair is a PostgreSQL group with a primary on east-1 and a standby on west-1.
+type pair struct{ state }
+
+func (pair) Groups() iter.Seq[forestall.Group] {
+	return slices.Values([]forestall.Group{{Spec: forestall.GroupSpec{ID: "shop", Kind: forestall.Database, Driver: "postgres"}}})
+}
+
+func TestObservers(t *testing.T) {
+	db := pair{state{resources: []forestall.Resource{
+		{ID: "shop-1", Group: "shop", Node: "east-1", Role: forestall.RoleWriter, Address: "primary:5432"},
+		{ID: "shop-2", Group: "shop", Node: "west-1", Role: forestall.RoleStandby},
+	}}}
+	// Each case has two periods. +x reaches the primary, -x fails to, and others are silent.
+	const two, three = "+east-1 +west-1 +leader +wal", "+east-1 +west-1 +east-2 +leader +wal"
+	for name, c := range map[string]struct{ before, after, want string }{
+		"host lost":                    {two, "-west-1", "[west-1] [the leader] unreachable"},
+		"host lost, leader firewalled": {"+east-1 +west-1", "-west-1", "[west-1] [the leader] unreachable"},
+		"only host lost":               {"+east-1 +leader", "", "[] [] unreachable"},
+		"agent restarts":               {two, "+west-1 +leader +wal", "[] []"},
+		"leader firewalled":            {"+east-1 +west-1", "+east-1 -west-1", "[west-1] []"},
+		"unrelated node firewalled":    {two + " -east-2", "+east-1 -west-1 -east-2 +leader", "[west-1] []"},
+		"two hosts partitioned":        {two, "+east-1 -west-1 +leader", "[west-1] []"},
+		"partitioned, clients fail":    {two, "+east-1 -west-1 +leader -clients", "[west-1] [clients] unreachable isolated"},
+		"partitioned, some are served": {two, "+east-1 -west-1 +leader -clients +clients", "[west-1] []"},
+		"port blocked":                 {two, "+east-1 -west-1", "[west-1] [the leader] unreachable isolated"},
+		"port blocked, also locally":   {two, "-east-1 -west-1", "[east-1 west-1] [the leader] unreachable isolated"},
+		"only servers reach it":        {three, "+east-1 -west-1 -east-2 +leader", "[east-2 west-1] [] unreachable isolated"},
+		"standby cut off":              {three, "+east-1 -west-1 +east-2", "[west-1] [the leader]"},
+		"overloaded but replicating":   {three, "+east-1 -west-1 -east-2 +leader +wal", "[east-2 west-1] [] unreachable"},
+		"out of connections":           {three, "-east-1 -west-1 -east-2 +leader", "[east-1 east-2 west-1] [] unreachable"},
+	} {
+		s := newStore(t)
+		counts, got := map[string]uint64{}, ""
+		for i := range 16 {
+			now, facts := at(i), strings.Fields([]string{c.before, c.after}[i/8])
+			for _, f := range facts {
+				counts[f]++
+			}
+			s.Tick(db, now)
+			observed := map[string][]forestall.Observed{
+				"east-1": {{Resource: "shop-1", Running: "yes", Commits: true, At: now}},
+				"west-1": {{Resource: "shop-2", Running: "yes", At: now, Data: &forestall.DataState{Received: forestall.Position{Timeline: 1, Offset: counts["+wal"]}}}},
+			}
+			endpoints := map[string][]forestall.EndpointStatus{
+				"east-1": {{Resource: "shop-1", Total: counts["+clients"]}}, "west-1": {{Resource: "shop-1", Failed: counts["-clients"]}},
+			}
+			for _, f := range facts {
+				if node := f[1:]; strings.Contains(node, "-") {
+					e := probe(now, float64(strings.IndexByte("+-", f[0])))
+					e.Signal = "probe." + forestall.DefaultProbeName
+					s.Report(forestall.NodeID(node), now, []forestall.Evidence{e}, observed[node], []forestall.RouterStatus{{Group: "shop", Endpoints: endpoints[node]}})
+				}
+			}
+			for id := range s.Dials(now) {
+				s.Dialed(id, slices.Contains(facts, "+leader"), now)
+			}
+			seen := s.View(db, now).Seen["shop-1"]
+			if got = fmt.Sprint(seen.FailingFrom, seen.Confirmed); seen.Unreachable {
+				got += " unreachable"
+			}
+			if seen.Isolated {
+				got += " isolated"
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestAgentRestartDoesNotConfirmProbeThatNeverPassed(t *testing.T) {
+	s := newStore(t)
+	for i := range 16 {
+		if i < 8 {
+			report(s, "east-1", at(i), probe(at(i), 0))
+		}
+		report(s, "west-1", at(i), probe(at(i), 1))
+		if seen := s.View(shop, at(i)).Seen["shop-1"]; seen.Confirmed != nil {
+			t.Fatalf("after %d s: %+v", i, seen)
+		}
+	}
+}
