@@ -338,8 +338,9 @@ func TestPagesCoverAllOnceInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		for i := range 25 {
-			s.Put(forestall.Operation{ID: forestall.OperationID(fmt.Sprintf("op-%02d", i)), Group: "shop", State: forestall.Running, CreatedAt: time.Now().Add(time.Duration(i%7) * time.Hour)})
-			s.Put(forestall.Group{Spec: forestall.GroupSpec{ID: forestall.GroupID(fmt.Sprintf("g-%02d", i))}})
+			group := forestall.GroupID(fmt.Sprintf("g-%02d", i))
+			s.Put(forestall.Group{Spec: forestall.GroupSpec{ID: group}})
+			s.Put(forestall.Operation{ID: forestall.OperationID(fmt.Sprintf("op-%02d", i)), Group: group, State: forestall.Running, CreatedAt: time.Now().Add(time.Duration(i%7) * time.Hour)})
 		}
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))
 		var groups, operations []string
@@ -508,7 +509,8 @@ func TestADryRunThatWouldBeRefusedAnswersWithTheGuardsAndWhy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		s.Put(
-			forestall.Group{Spec: forestall.GroupSpec{ID: "shop"}}, forestall.Group{Spec: forestall.GroupSpec{ID: "busy"}, Operation: "op-1"},
+			forestall.Group{Spec: forestall.GroupSpec{ID: "shop"}}, forestall.Group{Spec: forestall.GroupSpec{ID: "busy"}},
+			forestall.Operation{ID: "op-1", Group: "busy", State: forestall.Running}, forestall.Resource{ID: "busy-2", Group: "busy", Role: forestall.RoleStandby},
 			forestall.Resource{ID: "shop-1", Group: "shop", Role: forestall.RoleServing}, forestall.Resource{ID: "busy-1", Group: "busy", Role: forestall.RoleServing},
 		)
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))
@@ -545,6 +547,7 @@ func TestANodeIsShownWithWhatIsOnItAndWhatHoldsForIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		s.Put(
+			forestall.Environment{ID: "east"}, forestall.Environment{ID: "west"}, forestall.Node{ID: "node-2", Environment: "west"},
 			forestall.Node{ID: "node-1", Environment: "east"}, forestall.Group{Spec: forestall.GroupSpec{ID: "shop"}},
 			forestall.Resource{ID: "shop-1", Group: "shop", Node: "node-1"}, forestall.Resource{ID: "shop-2", Group: "shop", Node: "node-2"},
 		)
@@ -578,9 +581,9 @@ func TestTheDecisionOfAGroupIsThatOfWhatRunsAndNoOrderThatWasRefused(t *testing.
 		s := fakeapi.Serve(t)
 		s.Put(
 			forestall.Group{Spec: forestall.GroupSpec{ID: "shop"}},
-			forestall.Decision{ID: "d-1", Group: "shop", Class: forestall.ClassByHand, Reason: "there is no standby"},
-			forestall.Decision{ID: "d-2", Group: "shop", Class: "steady"},
 			forestall.Decision{ID: "d-3", Group: "shop", Class: forestall.ClassByHand, Operation: forestall.Switchover},
+			forestall.Decision{ID: "d-2", Group: "shop", Class: "steady"},
+			forestall.Decision{ID: "d-1", Group: "shop", Class: forestall.ClassByHand, Reason: "there is no standby"}, // newest
 		)
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))
 		for _, c := range []struct {

@@ -211,14 +211,14 @@ func TestExitCodesAndWhatToTry(t *testing.T) {
 		{args: []string{"resource", "list", "--group", "shoop"}, code: 3},
 		{args: []string{"operation", "cancel", "op-1"}, setup: func(s *fakeapi.Server) {
 			s.Put(forestall.Operation{ID: "op-1", Group: "shop", State: forestall.Succeeded})
-		}, code: 4, says: []string{"op-1", "it has ended", "succeeded"}},
+		}, code: 4, says: []string{"op-1", "already ended", "succeeded"}},
 		{args: []string{"group", "delete", "shop", "--yes"}, code: 4, says: []string{"guard resources", "--stop", "forestall group release shop"}},
-		{args: []string{"environment", "delete", "east", "--yes"}, code: 4, says: []string{"home of group shop", "safety"}},
+		{args: []string{"environment", "delete", "east", "--yes"}, code: 4, says: []string{"still contains node node-1", "safety"}},
 		{args: []string{"group", "drill", "shop"}, setup: func(s *fakeapi.Server) {
 			s.Put(forestall.Resource{ID: "shop-west-1", Group: "shop", Role: forestall.RoleNone, Phase: forestall.Steady})
 		}, code: 4, says: []string{"guard destination", "try: forestall group drill shop --dry-run shows every guard"}},
 		{args: []string{"group", "drill", "shop"}, setup: func(s *fakeapi.Server) {
-			s.Put(forestall.Group{Spec: forestall.GroupSpec{ID: "shop"}, Operation: "op-1"})
+			s.Put(forestall.Operation{ID: "op-1", Kind: forestall.Switchover, Group: "shop", State: forestall.Running})
 		}, code: 4, says: []string{"op-1", "operation list", "retry: safe"}},
 		{args: []string{"pause", "on", "fleet", "--reason", "x"}, setup: func(s *fakeapi.Server) {
 			e := forestall.ErrOutcomeUnknown
@@ -328,6 +328,15 @@ func TestCtrlCLeavesTheOperationRunningAndSaysHowToGoOn(t *testing.T) {
 	})
 }
 
+// shopFor is shop, with a failed active instance if args is a failover.
+func shopFor(t *testing.T, args []string) *fakeapi.Server {
+	s := shop(t)
+	if args[1] == "failover" {
+		s.Put(forestall.Resource{ID: "shop-east-1", Group: "shop", Role: forestall.RoleServing, Health: forestall.Broken, Phase: forestall.Steady})
+	}
+	return s
+}
+
 func TestNothingIsDisturbedUnlessConfirmed(t *testing.T) {
 	for _, args := range [][]string{
 		{"group", "delete", "shop"},
@@ -345,7 +354,7 @@ func TestNothingIsDisturbedUnlessConfirmed(t *testing.T) {
 	} {
 		for answer, want := range map[string]int{"y\n": 1, "yes\n": 1, "n\n": 0, "\n": 0, "": 0, "Nope\n": 0} {
 			synctest.Test(t, func(t *testing.T) {
-				s := shop(t)
+				s := shopFor(t, args)
 				r := cli(t.Context(), s, admin, answer, true, args...)
 				n := 0
 				for _, w := range s.Writes() {
@@ -378,8 +387,10 @@ func TestADryRunChangesNothing(t *testing.T) {
 		{"operation", "cancel", "op-1", "--dry-run"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := shop(t)
-			s.Put(forestall.Operation{ID: "op-1", Kind: forestall.Switchover, Group: "shop", Decision: "d-9", State: forestall.AwaitingApproval})
+			s := shopFor(t, args)
+			if args[0] == "operation" {
+				s.Put(forestall.Operation{ID: "op-1", Kind: forestall.Switchover, Group: "shop", Decision: "d-9", State: forestall.AwaitingApproval})
+			}
 			if r := cli(t.Context(), s, admin, "", false, args...); r.code != 0 {
 				t.Errorf("%v: exit %d: %s", args, r.code, r.err)
 			}

@@ -261,6 +261,7 @@ func TestMaintenanceMovesTheWorkAwayWhenItIsAskedTo(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) { // nothing is begun that cannot be ended
 		s := shop(t)
+		s.Put(forestall.Node{ID: "node-2", Environment: "west"})
 		cli(t.Context(), s, admin, "", false, "maintenance", "start", "node", "node-2", "--reason", "x", "--drain").says(t, 0)
 		s.Put(forestall.Resource{ID: "shop-west-1", Group: "shop", Role: forestall.RoleNone, Phase: forestall.Steady})
 		n := len(written(s))
@@ -280,10 +281,10 @@ func TestAPersonSaysWhetherAnAlarmWasTrue(t *testing.T) {
 		}
 		mark("perhaps").says(t, 2, `mark op-7 as "perhaps": use true, false or unknown`)
 		r := mark("false", "--reason", "a backup ran")
-		if r.says(t, 0); r.out != "op-7 is refuted: ada says so: a backup ran\n" {
+		if r.says(t, 0); r.out != "op-7 is refuted: marked by ada: a backup ran\n" {
 			t.Errorf("%q", r.out)
 		}
-		if r := cli(t.Context(), s, admin, "", false, "operation", "show", "op-7"); !strings.Contains(r.out, "refuted: ada says so: a backup ran") {
+		if r := cli(t.Context(), s, admin, "", false, "operation", "show", "op-7"); !strings.Contains(r.out, "refuted: marked by ada: a backup ran") {
 			t.Errorf("%s", r.out)
 		}
 	})

@@ -155,10 +155,11 @@ func TestAGroupIsStoppedOrReleasedAsAsked(t *testing.T) {
 // troubled is the shop with all that a list must not hide.
 func troubled(t *testing.T) *fakeapi.Server {
 	s := shop(t)
+	s.Put(forestall.Environment{ID: "north"})
 	for _, args := range [][]string{
 		{"pause", "on", "group", "shop", "--reason", "release"},
 		{"maintenance", "start", "node", "node-1", "--reason", "new disk", "--for", "2h"},
-		{"pause", "on", "group", "pay", "--reason", "none of the shop's business"},
+		{"pause", "on", "environment", "north", "--reason", "none of the shop's business"},
 		{"kill-switch", "on", "fleet", "--reason", "it moved what it should not", "--yes"},
 	} {
 		if r := cli(t.Context(), s, admin, "", false, args...); r.code != 0 {
@@ -199,7 +200,7 @@ func TestTroubleIsSeenAtAGlance(t *testing.T) {
 func TestADryRunOfAnApprovalShowsTheGuardsOfItsDecision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
-		s.Put(forestall.Operation{ID: "op-1", Kind: forestall.Switchover, Group: "shop", Decision: "d-9", State: forestall.AwaitingApproval})
+		s.Put(forestall.Operation{ID: "op-1", Kind: forestall.Switchover, Group: "shop", Decision: "d-9", State: forestall.AwaitingApproval, Step: "check"})
 		r := cli(t.Context(), s, admin, "", false, "operation", "approve", "op-1", "--dry-run")
 		if r.code != 0 {
 			t.Errorf("exit %d: %s", r.code, r.err)
@@ -356,7 +357,7 @@ func TestAFileThatFailsHalfwaySaysWhatWasDone(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		r := cli(t.Context(), fakeapi.Serve(t), admin, "", false, "group", "apply", "-f", file)
-		want := "forestall group apply: home: moon: name an environment that exists\n  applied: environment east, group a\n  failed: group b\n  skipped: group c\n"
+		want := "forestall group apply: group b: invalid: home: moon: use an existing environment, such as east\n  applied: environment east, group a\n  failed: group b\n  skipped: group c\n"
 		if r.code != 2 || r.err != want {
 			t.Errorf("exit %d: %s", r.code, cmp.Diff(want, r.err))
 		}

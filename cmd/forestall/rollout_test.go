@@ -8,11 +8,22 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/test/fakeapi"
 )
+
+// versionedShop is shop with the artifact and probe that a rollout requires.
+func versionedShop(t *testing.T) *fakeapi.Server {
+	s := shop(t)
+	g, _ := served(false)
+	g.Spec.Process = &forestall.ProcessSpec{Command: []string{"/opt/shop/${artifact}"}, Artifact: "v1"}
+	g.Spec.Probes = []forestall.ProbeSpec{{Name: "port", Type: "tcp"}}
+	s.Put(g)
+	return s
+}
 
 func TestARolloutIsStartedLookedAtPausedPromotedAndAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := shop(t)
+		s := versionedShop(t)
 		do := func(verb string, more ...string) result {
 			return cli(t.Context(), s, admin, "", false, append([]string{"rollout", verb, "shop"}, more...)...)
 		}
@@ -22,11 +33,12 @@ func TestARolloutIsStartedLookedAtPausedPromotedAndAborted(t *testing.T) {
 		do("start", "--artifact", "v2", "--window", "monday 9-16", "--yes").says(t, 2, "rollout.windows[0].days: monday: ", "rollout.windows[0].start: 9: ")
 		do("start", "--artifact", "v2", "--gate", "gate.example", "--yes").says(t, 2, "rollout.gate: gate.example: ")
 		do("start", "--artifact", "v2", "--yes", "--detach").says(t, 0)
+		s.Advance("op-11", "ready", "ramp-5")
 		s.Waits("op-11", "soak at 5 %: 3s of 1m0s")
 		if r := do("status"); !strings.Contains(r.out, "1 5 25 50 100 %") || !strings.Contains(r.out, "release  v2\n") || !strings.Contains(r.out, "waiting: soak at 5 %") {
 			t.Errorf("exit %d: %s%s", r.code, r.out, r.err)
 		}
-		for _, c := range []struct{ verb, want string }{{"pause", "pause"}, {"promote", "resume"}, {"abort", string(forestall.Cancelled)}} {
+		for _, c := range []struct{ verb, want string }{{"pause", "pause-5"}, {"promote", "resume-5"}, {"abort", string(forestall.Undoing)}} {
 			if r := do(c.verb, "--reason", "agreed"); r.code != 0 || !strings.Contains(do("status", "-o", "json").out, `"`+c.want+`"`) {
 				t.Errorf("%s: exit %d: %s%s", c.verb, r.code, r.out, r.err)
 			}
@@ -37,7 +49,7 @@ func TestARolloutIsStartedLookedAtPausedPromotedAndAborted(t *testing.T) {
 
 func TestTheWayBackIsOpenWhileACopyIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := shop(t)
+		s := versionedShop(t)
 		do := func(args ...string) result {
 			return cli(t.Context(), s, admin, "", false, append([]string{"rollout"}, args...)...)
 		}

@@ -50,7 +50,8 @@ func TestASnapshotIsReadWithoutAClusterAndADamagedOneIsRefused(t *testing.T) {
 				t.Errorf("%s: %+v", verb, r)
 			}
 		}
-		path += ".2" // what this server gives is none
+		path += ".2"
+		s.CorruptSnapshots()
 		if r := cli(t.Context(), s, admin, "", false, "snapshot", "save", path); r.code != 1 || !strings.Contains(r.err, "the received snapshot is invalid") {
 			t.Errorf("%+v", r)
 		}
@@ -62,20 +63,22 @@ func TestASnapshotIsReadWithoutAClusterAndADamagedOneIsRefused(t *testing.T) {
 
 func TestASnapshotIsRestoredAndAGroupAcceptedWhenAPersonSaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, path := fakeapi.Serve(t), file(t)
+		s, path := fakeapi.Serve(t), filepath.Join(t.TempDir(), "shop.snapshot")
+		cli(t.Context(), shop(t), admin, "", false, "snapshot", "save", path).says(t, 0)
+		cli(t.Context(), shop(t), admin, "y\n", true, "node", "waive", "node-1").says(t, 4, "no recovery is waiting")
 		for _, c := range []struct {
 			args, in string
 			code     int
 			want     string
 		}{
-			{"snapshot restore " + path, "n\n", 1, "group shop is there again"},
-			{"snapshot restore " + path, "y\n", 0, "group shop is there again"},
-			{"snapshot restore --dry-run " + path, "", 0, "group shop is there again"},
-			{"group accept shop", "n\n", 1, "writes, by a lease of epoch 8"},
-			{"group accept shop", "y\n", 0, "writes, by a lease of epoch 8"},
-			{"group accept shop --dry-run", "", 0, "its epoch after acceptance is 9"},
-			{"node waive n9", "y\n", 0, "waived"},
-			{"node waive n1", "y\n", 4, "nobody waits"},
+			{"snapshot restore " + path, "n\n", 1, "group shop is restored at epoch 2"},
+			{"snapshot restore --dry-run " + path, "", 0, "group shop is restored at epoch 2"},
+			{"snapshot restore " + path, "y\n", 0, "group shop is restored at epoch 2"},
+			{"group accept shop", "y\n", 4, "node-1 did not report an inventory yet"},
+			{"node waive node-1", "y\n", 0, "waived"},
+			{"group accept shop --dry-run", "", 0, "its epoch after acceptance is 3"},
+			{"group accept shop", "n\n", 1, "node excluded from recovery"},
+			{"group accept shop", "y\n", 0, "node excluded from recovery"},
 		} {
 			if r := cli(t.Context(), s, admin, c.in, true, strings.Fields(c.args)...); r.code != c.code || !strings.Contains(r.out+r.err, c.want) {
 				t.Errorf("%s, %q: %+v", c.args, c.in, r)

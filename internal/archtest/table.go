@@ -237,6 +237,12 @@ var table = []row{
 		why:   "examples represent users' programs, which do not import Forestall",
 	},
 	{
+		from:  "test/fakeapi",
+		may:   []string{".", "api/...", "internal/conf", "server/fsm", "server/fsm/wire", "server/operation"},
+		third: []string{anyone},
+		why:   "serves the real API from the real state machine, without Raft or agents",
+	},
+	{
 		from:  "test/...",
 		may:   []string{".", "test/...", "api/...", "internal/..."},
 		third: []string{anyone},

@@ -130,8 +130,8 @@ func Open(cfg Config) (*Gossip, error) {
 }
 
 // memberlistConfig is memberlist's LAN profile (probe 1 s, suspicion x4 to x6:
-// a crash is noticed after about 5 s among 3, 10 s among 100) with what
-// RELIABILITY section 8 asks for.
+// a crash is noticed after about 5 s among 3, 10 s among 100) with mandatory
+// encryption and a cluster label.
 func memberlistConfig(cfg Config) (*memberlist.Config, error) {
 	m := memberlist.DefaultLANConfig()
 	m.Name = cfg.Name

@@ -221,7 +221,7 @@ func readDisk(cfg Config, logs *logStore) (stores *Stores, votes *voteStore, err
 	return stores, votes, err
 }
 
-// The settings of RELIABILITY section 8.
+// Raft settings that do not depend on the profile.
 const (
 	maxAppendEntries = 64  // one of ours already holds up to 256 requests
 	logCache         = 512 // newest entries kept in memory, above our checksums

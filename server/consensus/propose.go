@@ -15,7 +15,7 @@ import (
 
 // Group commit: one entry is in flight, and what is proposed meanwhile goes
 // into the next, up to these bounds. Many requests in one entry are what makes
-// the log fast (PERFORMANCE.md 1: 7 to 8 times etcd's transactions).
+// the log fast.
 const (
 	maxEntryBytes    = 512 << 10 // hashicorp/raft has no bound of its own
 	maxEntryRequests = 256

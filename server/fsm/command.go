@@ -41,25 +41,25 @@ type Trigger string
 
 // Transition triggers. The table in transitions.go defines what each may change.
 const (
-	T1  Trigger = "T1"
-	T2  Trigger = "T2"
-	T3  Trigger = "T3"
-	T4  Trigger = "T4"
-	T5  Trigger = "T5"
-	T6  Trigger = "T6"
-	T7  Trigger = "T7"
-	T8  Trigger = "T8"
-	T9  Trigger = "T9"
-	T10 Trigger = "T10"
-	T11 Trigger = "T11"
-	T12 Trigger = "T12"
-	T13 Trigger = "T13"
-	T14 Trigger = "T14"
-	T15 Trigger = "T15"
-	T16 Trigger = "T16"
-	T17 Trigger = "T17"
-	T18 Trigger = "T18"
-	T19 Trigger = "T19"
+	T1  Trigger = "T1"  // a resource is added (AddResource)
+	T2  Trigger = "T2"  // a standby becomes ready
+	T3  Trigger = "T3"  // a standby is no longer ready
+	T4  Trigger = "T4"  // healthy to degraded
+	T5  Trigger = "T5"  // degraded to healthy
+	T6  Trigger = "T6"  // evidence expires, so health is unknown
+	T7  Trigger = "T7"  // a resource fails
+	T8  Trigger = "T8"  // draining starts
+	T9  Trigger = "T9"  // fencing starts after draining
+	T10 Trigger = "T10" // fencing is confirmed and quarantine starts
+	T11 Trigger = "T11" // activation starts or completes
+	T12 Trigger = "T12" // traffic shifts (PutRoute)
+	T13 Trigger = "T13" // fencing starts in a failover
+	T14 Trigger = "T14" // a resource leaves quarantine
+	T15 Trigger = "T15" // a resource is retired
+	T16 Trigger = "T16" // a failback starts (StartOperation)
+	T17 Trigger = "T17" // an unknown or failed resource recovers
+	T18 Trigger = "T18" // provisioning or activation fails
+	T19 Trigger = "T19" // a step is rolled back
 )
 
 // Proof is the kind of evidence that a former writer can no longer write (safety rule
@@ -225,16 +225,18 @@ type (
 	// RecordDecision stores a decision. The leader proposes it when the chosen operation,
 	// first failing guard or reason class changes.
 	RecordDecision struct{ Decision forestall.Decision }
-	// SetHold sets a pause, maintenance or kill switch. LiftHold removes one.
-	SetHold  struct{ Hold forestall.Hold }
+	// SetHold sets a pause, maintenance or kill switch.
+	SetHold struct{ Hold forestall.Hold }
+	// LiftHold removes a pause, maintenance or kill switch.
 	LiftHold struct {
 		Mode  forestall.Mode
 		Scope forestall.ScopeKind
 		Name  string
 		Actor string
 	}
-	// LatchStorm enables storm mode for an environment. ClearStorm disables it.
+	// LatchStorm enables storm mode for an environment.
 	LatchStorm struct{ Storm forestall.Storm }
+	// ClearStorm disables storm mode for an environment.
 	ClearStorm struct {
 		Environment forestall.EnvironmentID
 		Actor       string
@@ -250,11 +252,14 @@ type (
 		Role string
 		By   string
 	}
+	// DeleteToken deletes a token. If a user has logged in with it, it is kept as a
+	// record that the user's access is revoked.
 	DeleteToken struct{ ID string }
 	// RaiseAlert records that an alert is firing, and EndAlert that it is resolved, so
 	// that a new leader knows which notifications were sent. Both are idempotent.
 	RaiseAlert struct{ Alert forestall.Alert }
-	EndAlert   struct {
+	// EndAlert records that an alert is resolved.
+	EndAlert struct {
 		Name    string
 		Group   forestall.GroupID
 		Subject string
@@ -279,6 +284,7 @@ type (
 		Next   forestall.Synchrony
 		Broken bool // the writer was using an unexpected set, so earlier guarantees are void
 	}
+	// SettleSync confirms the change begun by [OrderSync].
 	SettleSync struct {
 		Group forestall.GroupID
 		Order uint64
@@ -314,6 +320,7 @@ type (
 		Part int // zero-based part number
 		Data []byte
 	}
+	// RestoreSnapshot restores the file uploaded with [StageSnapshot].
 	RestoreSnapshot struct {
 		ID     string
 		Parts  int
@@ -326,10 +333,12 @@ type (
 		Node     forestall.NodeID
 		Holdings Holdings
 	}
+	// WaiveNode stops waiting for a lost node's inventory.
 	WaiveNode struct {
 		Node   forestall.NodeID
 		Reason string
 	}
+	// AcceptGroup ends a group's recovery and allows operations again.
 	AcceptGroup struct {
 		Group  forestall.GroupID
 		Reason string

@@ -23,7 +23,7 @@ import (
 // role/name/access.
 const as = "test-certificate"
 
-// Secret is the gateway's.
+// Secret authenticates the HTTP gateway to the gRPC server.
 const Secret = "known to this process only"
 
 // Server is one API server in memory.
@@ -59,7 +59,7 @@ func identify(ctx context.Context) (rpc.Caller, bool) {
 	return rpc.Caller{Role: part[0], Name: part[1], Access: rpc.Access(part[2])}, true
 }
 
-// Conn connects with a certificate of identity: role/name or operator/name/access.
+// Conn connects as identity, which is role/name or operator/name/access.
 func (s *Server) Conn(t testing.TB, identity string) *grpc.ClientConn {
 	conn, err := grpc.NewClient("passthrough:///server", s.options(identity)...)
 	if err != nil {
@@ -86,7 +86,7 @@ func (s *Server) options(identity string) []grpc.DialOption {
 	}
 }
 
-// Client returns the project's own client, with a certificate of identity.
+// Client returns an API client that connects as identity and closes with the test.
 func (s *Server) Client(t testing.TB, identity string) *client.Client {
 	c, err := s.Dial(identity, nil)
 	if err != nil {
@@ -96,7 +96,7 @@ func (s *Server) Client(t testing.TB, identity string) *client.Client {
 	return c
 }
 
-// Dial is Client for those that close it themselves.
+// Dial is like Client, but the caller must close the result.
 func (s *Server) Dial(identity string, retried func(string, error)) (*client.Client, error) {
 	return client.Dial(client.Config{Retried: retried, Addresses: []string{"server"}, TLS: &tls.Config{MinVersion: tls.VersionTLS13}, Options: s.options(identity)})
 }
