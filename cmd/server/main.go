@@ -73,7 +73,10 @@ func run(ctx context.Context, args []string) error {
 	fs.Usage = func() { fmt.Fprint(os.Stderr, usage) }
 	path := fs.String("config", "", "configuration file")
 	check := fs.Bool("check-config", false, "validate the configuration and exit")
-	if err := fs.Parse(args); err != nil || fs.NArg() > 0 || *path == "" {
+	if err := fs.Parse(args); err != nil {
+		return usageError{err}
+	}
+	if fs.NArg() > 0 || *path == "" {
 		fs.Usage()
 		return usageError{errors.New("-config is required")}
 	}
