@@ -21,7 +21,7 @@ type key struct {
 	value       any    // the default that the code assigns, if any
 }
 
-var commentForm = regexp.MustCompile(`^(\w+) (?:is |are )?(.+?\.)(?: (Required)\.| Default: (.+)\.)?$`)
+var commentForm = regexp.MustCompile(`^(\w+) (?:is |are |holds )?(.+?\.)(?: (Required)\.| Default: (.+)\.)?$`)
 
 // describe builds a key from a field's doc comment and its default value v. The
 // comment has the form "Name is ...", optionally followed by "Required." or
