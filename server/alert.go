@@ -282,7 +282,7 @@ func (p picture) fires(name string, g forestall.Group) bool {
 	return slices.ContainsFunc(p.state.Alerts(), func(a forestall.Alert) bool { return a.Key() == key && a.Ended.IsZero() })
 }
 
-// changes is what to commit so that the alerts kept (docs/adr/0020) are those
+// changes is what to commit so that the alerts kept are those
 // that are true now; mayEnd is false while a leader is too new to know that one is over.
 func changes(kept, current []forestall.Alert, mayEnd bool) []fsm.Command {
 	var out []fsm.Command

@@ -14,7 +14,7 @@ import (
 // past a moment of bad network, few enough to follow a clock that was set.
 const remembered = 30
 
-// clock relates one agent's clock to ours (docs/adr/0024). The zero value is one
+// clock relates one agent's clock to ours. The zero value is one
 // that has heard nothing.
 type clock struct {
 	ahead []time.Duration // our clock at receipt, minus the agent's at sending, of the last reports

@@ -28,7 +28,7 @@ import (
 // holds up the making of a cluster: it may just be starting.
 const doubt = 10 * time.Second
 
-// claim is a server that gossip names (docs/adr/0021). Whoever has the gossip key, and every
+// claim is a server that gossip names (docs/adr/0057). Whoever has the gossip key, and every
 // agent has, can make one; only the certificate at its address proves it.
 type claim struct {
 	consensus.Server

@@ -10,7 +10,7 @@ import (
 
 // file is a file below /proc or /sys that stays open: a reading costs one
 // pread and no allocation, where open, read and close cost three calls, a path
-// walk and a new kernel object (PERFORMANCE section 3).
+// walk and a new kernel object.
 type file struct{ fd int }
 
 func openFile(path string) (*file, error) {

@@ -111,7 +111,7 @@ func (s *said) holds(now, past, grain float64) bool {
 
 // What is less likely than slight to reach its limit within the horizon is looked at and
 // told every other second, half of all series at a time; after longest in any case, so
-// that the evidence does not run out where a second was missed (docs/adr/0267).
+// that the evidence does not run out where a second was missed.
 const (
 	slight  = 0.001
 	longest = 2500 * time.Millisecond

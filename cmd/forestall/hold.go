@@ -54,7 +54,7 @@ func scope(_ *cobra.Command, args []string) error {
 // named is the name in such arguments; empty for the fleet.
 func named(args []string) string { return strings.Join(args[1:], "") }
 
-// does says what each kind of hold does; docs/operate/modes.md has all of it.
+// does says what each kind of hold does; docs/failover.md has all of it.
 var does = map[string]string{
 	"maintenance": "Within the scope, Forestall starts no automatic operation and does not treat downtime or restarts as failures.\nManual operations continue, and you can start new ones.",
 	"pause":       "Within the scope, Forestall starts no automatic operation, including failover. Running automatic operations wait,\nunless they are past the point of no return. Manual operations continue, and you can start new ones.",

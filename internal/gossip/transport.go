@@ -20,7 +20,7 @@ const (
 	overhead   = 1 + 12 + 16
 )
 
-// screened refuses what makes memberlist v0.7.0 panic (docs/adr/0175): one packet of
+// screened refuses what makes memberlist v0.7.0 panic (docs/adr/0002): one packet of
 // the old encryption whose padding is longer than it, or one stream with nothing in
 // it, ends the process that gets it. To send them takes the gossip key, which every
 // agent has.

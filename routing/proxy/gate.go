@@ -16,7 +16,7 @@ import (
 // takes hardly longer than the shortest, fewer when it takes a multiple; and each
 // minute from the beginning, as BBR does, because the shortest may not be true any
 // more. Who came last is next: who came first is about to give up (Maurer, Fail at
-// Scale, ACM Queue 2015, "adaptive LIFO"). docs/adr/0120.
+// Scale, ACM Queue 2015, "adaptive LIFO"). docs/adr/0042.
 type gate struct {
 	mu    sync.Mutex // guards all below
 	busy  int        // that have begun, and not ended

@@ -16,7 +16,7 @@ import (
 // web answers the clients of a route with listen.protocol http: each request is
 // balanced by itself, whatever connection it comes on, and has one of its own to an
 // endpoint, by the same way as those of other protocols. So a connection that an endpoint
-// ends while it is idle costs nobody a request. docs/adr/0275.
+// ends while it is idle costs nobody a request.
 type web struct {
 	rt     *route
 	server *http.Server

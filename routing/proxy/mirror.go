@@ -14,7 +14,6 @@ import (
 // An endpoint whose Mirror is set gets copies of reads, so that it is known before
 // anybody relies on it. Nobody waits for it: a copy is not made where too many are
 // under way, its answer is thrown away, and it is compared with that to the read itself.
-// docs/adr/0286.
 
 const (
 	copiesAtOnce = 16               // of one route

@@ -8,7 +8,7 @@ import (
 
 // Messages are written and read field by field, by the numbers of Envoy's .proto
 // files: linking their generated code would cost each agent, and each guardian, as
-// much memory again as it has (docs/adr/0210). Tests read them by that code.
+// much memory again as it has (docs/adr/0002). Tests read them by that code.
 
 // message is a field that holds others.
 func message(number protowire.Number, fields ...[]byte) []byte {

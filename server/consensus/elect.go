@@ -20,7 +20,7 @@ const (
 // miss has raft stand for election soon after the leader was silent for a heartbeat's
 // time-out, one follower after the other. By itself the library looks at any time, once
 // in one to two time-outs: two may stand at once, and until the last has noticed it
-// grants the others no vote (docs/adr/0261). Time in which this process did not run
+// grants the others no vote (docs/adr/0005). Time in which this process did not run
 // itself says nothing of the leader: a look counts once, however late it comes.
 func (n *Node) miss() {
 	tick := time.NewTicker(n.timing.heartbeat / looks)

@@ -58,7 +58,7 @@ func (s *Store) Node(id forestall.NodeID, now time.Time) (NodeInfo, bool) {
 }
 
 // reporting tells a stream that brings reports from one that merely stands, as
-// that of a frozen agent does, and since when it is so (docs/adr/0022).
+// that of a frozen agent does, and since when it is so.
 func (n *node) reporting(now time.Time) (bool, time.Time) {
 	last := n.since // a stream that began brings its first report within a second
 	if n.reported.After(last) {
@@ -71,7 +71,7 @@ func (n *node) reporting(now time.Time) (bool, time.Time) {
 }
 
 // mute reports that what a node said last it could not take back by now: its
-// stream ended, or two reports did not come (docs/adr/0085).
+// stream ended, or two reports did not come.
 func (n *node) mute(now time.Time) bool {
 	return !n.ended.IsZero() && !n.reported.After(n.ended) || now.Sub(n.reported) > muteAfter
 }

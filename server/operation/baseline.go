@@ -12,7 +12,7 @@ import (
 
 // The baseline of a rollout is a new copy of the old release, which begins with that of
 // the new one and has as much work: so both are as warm when they are compared. None of
-// its troubles is the rollout's, which then goes on as one without it (docs/adr/0265).
+// its troubles is the rollout's, which then goes on as one without it.
 
 // raises is the identity of the order to op's baseline by which it is brought up.
 func raises(op forestall.Operation, verb forestall.TaskVerb) forestall.TaskID {

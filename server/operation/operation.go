@@ -106,7 +106,7 @@ const (
 	retireWithin    = time.Minute
 	undoWithin      = 10 * time.Second // rule 4
 	appliedWithin   = 10 * time.Second // routers confirm a route, or are held for absent
-	freshFor        = 5 * time.Second  // evidence of an agent (DESIGN 12)
+	freshFor        = 5 * time.Second  // evidence of an agent
 	taskSlack       = 10 * time.Second // past a task's own timeout, for its report
 	connectWithin   = 3 * time.Second  // routers log in ahead of a move, while work goes on
 	settleWithin    = time.Second      // a session that is not held by then is one that cannot be moved

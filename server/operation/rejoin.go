@@ -12,7 +12,7 @@ import (
 
 // A resource of a single writer's group that is there already, and follows nobody
 // or somebody who writes no more, is made a standby of the present writer by the
-// verb that makes any standby (docs/adr/0061): the writer before, from quarantine;
+// verb that makes any standby (docs/adr/0040): the writer before, from quarantine;
 // a standby that is not ready; one that failed. Nothing is removed where that
 // fails: its data may be all that is left.
 

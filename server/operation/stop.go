@@ -19,7 +19,7 @@ import (
 // another way out, which every wait names.
 //
 // A group that is released ends in the same order, and each is handed back as it
-// runs (docs/adr/0095). It keeps its role until the group goes: the state has no
+// runs (docs/adr/0066). It keeps its role until the group goes: the state has no
 // other for what works and is nobody's.
 func (r run) stopAll() Step {
 	verb := r.verb()

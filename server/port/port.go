@@ -30,7 +30,7 @@ import (
 // RaftProtocol is the ALPN name of the connections between servers.
 const RaftProtocol = "forestall-raft/1"
 
-// The limits of RELIABILITY section 8. net/http's own defaults are 1 MiB of
+// Connection limits. net/http's own defaults are 1 MiB of
 // headers and no time-outs.
 const (
 	maxHeaderBytes    = 16 << 10

@@ -22,7 +22,7 @@ type call struct {
 }
 
 // models keeps what the alarms of each model came to, on the same terms for all of them,
-// and demotes one that does worse than what it was promoted over (docs/adr/0290).
+// and demotes one that does worse than what it was promoted over.
 func (l *Loop) models(ctx context.Context, view scheduler.View, now time.Time) {
 	s := l.cfg.State()
 	if !s.Has(fsm.Models) {

@@ -16,7 +16,7 @@ import (
 // refuted: what was moved away from bears less than it did.
 const patience = 4
 
-// label says what became of predictions, once it is known (docs/adr/0221).
+// label says what became of predictions, once it is known.
 func (l *Loop) label(ctx context.Context, now time.Time) {
 	for _, c := range l.outcomes(l.cfg.State(), now) {
 		what := ""

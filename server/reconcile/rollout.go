@@ -26,7 +26,7 @@ const enough = 30
 const unnoticed = 0.001
 
 // trial compares the new release of one rollout with those that do the same work, by
-// what this leader was told of both (docs/adr/0230). A new leader begins anew.
+// what this leader was told of both. A new leader begins anew.
 type trial struct {
 	canary.Trial
 	points              map[string]*canary.Points // by signal

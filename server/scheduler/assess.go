@@ -11,8 +11,8 @@ import (
 )
 
 // Storm mode is latched when this share of a domain, in percent, and at least
-// this many resources are unwell at once (DESIGN 12), on more than one host: all that
-// runs on a sick one is to leave it (docs/adr/0264).
+// this many resources are unwell at once, on more than one host: all that
+// runs on a sick one is to leave it.
 const (
 	stormPercent = 20
 	stormAtLeast = 3

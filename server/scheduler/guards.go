@@ -81,7 +81,7 @@ func (k *situation) guardsOf(p proposal) []check {
 			all = append(all, rested)
 		}
 	case forestall.Restart:
-		all = []check{operation, stillFailing, retry, hold} // moves nothing: draws on no budget (ADR 0009)
+		all = []check{operation, stillFailing, retry, hold} // moves nothing: draws on no budget
 	case forestall.PreProvision:
 		all = []check{operation, retry, hold}
 		if p.predictive {

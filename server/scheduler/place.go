@@ -25,7 +25,7 @@ type placement struct {
 // placeBy is the placement of the first rule that fits; when none does, that of
 // the first rule, with what stands in its way. A rule for the failure domain in
 // which the work is now provides at home instead, and where home is unfit, for
-// another rule's environment (docs/adr/0010). Rules must not be empty.
+// another rule's environment. Rules must not be empty.
 func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *placement {
 	type option struct {
 		rule forestall.StandbyRule

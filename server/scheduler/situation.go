@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/scoring/cost"
 )
 
-// Limits on evidence (DESIGN 12).
+// Limits on evidence.
 const (
 	evidenceTTL = 5 * time.Second
 	futureSkew  = 2 * time.Second // a clock further ahead than this says nothing

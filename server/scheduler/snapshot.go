@@ -115,12 +115,12 @@ type Attempt struct {
 // cool-down.
 const Withdrawn = "withdrawn: "
 
-// predictiveLimit and reactiveLimit are max(1, share) of the fleet (DESIGN 12).
+// predictiveLimit and reactiveLimit are max(1, share) of the fleet.
 func predictiveLimit(fleet int) int { return max(1, fleet*2/100) }
 func reactiveLimit(fleet int) int   { return max(1, fleet*10/100) }
 
 // domainLimit is how many predictive operations may leave one failure domain at
-// a time (DESIGN 12).
+// a time.
 const domainLimit = 1
 
 // census is the part of a Snapshot that all groups share, counted once.

@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Groups of which one depends on another move as a unit (docs/adr/0105). Each is
+// Groups of which one depends on another move as a unit. Each is
 // decided about by itself, with what the planner finds about the others in its
 // snapshot; that one goes at a time, and in which order, follows from where each
 // of them is, so that no leader has to remember anything.

@@ -38,7 +38,7 @@ const (
 
 // TestStorm lets faults of all kinds loose on whole clusters whose groups are being
 // moved, until its time is over, and asks after each storm for what must hold then and
-// what must always have held (docs/adr/0170). The faults are drawn from the seed; the
+// what must always have held. The faults are drawn from the seed; the
 // order of goroutines is not, so a seed that goes wrong may have to be tried again.
 func TestStorm(t *testing.T) {
 	var (

@@ -229,7 +229,7 @@ func (r *reader) asksForCertificates(t *testing.T) {
 	}
 }
 
-// admitsPeople follows docs/operate/people.md.
+// admitsPeople follows docs/security.md.
 func (r *reader) admitsPeople(t *testing.T) {
 	const ann = "unset FORESTALL_CACERT FORESTALL_CERT FORESTALL_KEY; export XDG_CONFIG_HOME=$PWD/ann; "
 	for _, step := range []struct {

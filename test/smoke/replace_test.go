@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// TestReplaceAServer follows docs/operate/servers.md: a fourth server joins by a
+// TestReplaceAServer follows docs/operations.md: a fourth server joins by a
 // token, gets its vote, and the one it replaces is removed.
 func TestReplaceAServer(t *testing.T) {
 	t.Parallel()

@@ -7,7 +7,7 @@
 //
 // The second tries a hundred seeds of chance and stops at the first with which the
 // test fails. It needs wazero, which is not in the module that ships: make replay
-// builds it with that of tools/wazero (docs/adr/0171).
+// builds it with that of tools/wazero.
 package main
 
 import (
