@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// What is promised of the agent's router: docs/routing.md.
+// Performance targets of the router. Results are in docs/benchmarks.md.
 const (
 	leastOfHAProxy = 0.8                   // of its bytes a second
 	soonest        = 50 * time.Millisecond // p99 until a new route has its effect, by router and xDS

@@ -14,7 +14,7 @@ import (
 
 // The test-bench: the same requests to five endpoints, one of which is ill, or all of
 // which are, through this package and through what others do. `make bench-balance`
-// prints the table of docs/routing.md; the number in brackets is the share of
+// prints the table of docs/benchmarks.md; the number in brackets is the share of
 // requests that the sick one got.
 
 const (

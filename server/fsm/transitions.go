@@ -59,7 +59,7 @@ type move struct {
 	operation     forestall.Operation // zero for observations
 }
 
-// rules is the table: section 5 of docs/dev/architecture.md. T1 is AddResource, T15 ends with RemoveResource,
+// rules is the transition table; see docs/dev/architecture.md. T1 is AddResource, T15 ends with RemoveResource,
 // T12 is PutRoute with AdvanceOperation, T16 is StartOperation of a failback.
 //
 // Two encodings that the design leaves open. A restart in place (operation kind

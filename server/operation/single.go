@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// The ways of a group with a single writer (docs/adr/0040, 0050). What differs
+// The ways of a group with a single writer (docs/adr/0040). What differs
 // from many writers: the source is stopped, and that is proven, before the
 // destination begins. The phase of the source says how far it is: draining while
 // work is held back, fencing from before it is asked to stop until the proof.

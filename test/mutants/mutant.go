@@ -39,7 +39,7 @@ func around(src []byte, from, to int) string {
 }
 
 // planted are the bugs that a person thought of, one file for each rule of
-// docs/dev/architecture.md. One begins with a line "@ NAME FILE" or "@ NAME FILE safety"
+// docs/concepts.md. One begins with a line "@ NAME FILE" or "@ NAME FILE safety"
 // and a line that says what goes wrong. What follows is read as a diff without line
 // numbers: its lines with a space or a minus are in FILE exactly once.
 //

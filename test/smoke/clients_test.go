@@ -137,7 +137,7 @@ func psql(dsn string) func(context.Context, *count) {
 }
 
 // TestWhatClientsNoticeOfAMove moves a writer under the programs that people use and
-// prints the table of docs/routing.md.
+// prints the table of docs/benchmarks.md.
 func TestWhatClientsNoticeOfAMove(t *testing.T) {
 	if os.Getenv("CLIENTS") == "" {
 		t.Skip("takes two minutes: make clients")
