@@ -158,7 +158,7 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 	slow := one
 	said.on(&slow)
 	done := begin(slow, anyone(2, two, three))
-	conformance.Until(t, "it waits for the sender of pg-3", func() bool { return said.said("not yet known to pg-3") })
+	conformance.Until(t, "it waits for the sender of pg-3", func() bool { return said.said(`pending WAL sender: "pg-3"`) })
 	select {
 	case err := <-done:
 		t.Fatalf("said to wait for both while a sender cannot know: %v", err)
