@@ -182,6 +182,17 @@ func troubled(t *testing.T) *fakeapi.Server {
 	return s
 }
 
+func TestExplainLeadsWithRouteFaultWhenNoOperationRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := troubled(t)
+		s.Advance("op-9", "done", "")
+		const want = "shop is Degraded, but node node-1 cannot serve its route: listen tcp 127.0.0.1:7000: address already in use\n"
+		if r := cli(t.Context(), s, admin, "", false, "explain", "shop"); !strings.HasPrefix(r.out, want) {
+			t.Errorf("got %s", r.out)
+		}
+	})
+}
+
 func TestTroubleIsSeenAtAGlance(t *testing.T) {
 	for name, args := range map[string][]string{
 		"trouble-group-list": {"group", "list"}, "trouble-group-describe": {"group", "describe", "shop"}, "trouble-node-list": {"node", "list"},

@@ -18,6 +18,8 @@ var tolerated = []*regexp.Regexp{
 	// These constants identify the current version, so their values must change.
 	regexp.MustCompile(`^- \./server/scheduler\.Version: value changed `),
 	regexp.MustCompile(`^- \./server/fsm\.Newest: value changed `),
+	// This constant is the wording of an error message.
+	regexp.MustCompile(`^- RedisNoSync: value changed `),
 	// A new RPC adds a method to the generated interfaces. gRPC requires servers to
 	// embed the Unimplemented type, and clients come from the generated constructor.
 	regexp.MustCompile(`^- \./api/forestallpb\.(ControlPlane|Enrollment|AgentLink|AgentPeer)(Client|Server)\.\w+: added$`),

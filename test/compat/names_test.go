@@ -7,6 +7,7 @@ import (
 	"go/token"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"reflect"
 	"regexp"
@@ -25,10 +26,9 @@ func TestReleasedNamesStillExist(t *testing.T) {
 		samples []string
 	}{
 		{"REST routes", routes, []string{"get /v1/groups"}},
-		{"CLI", func(t *testing.T, root string) []string { return commands(t, root) }, []string{"group switchover", "group switchover --reason", "status -o"}},
 		{"daemon flags", daemonFlags, []string{"cmd/server -lost", "cmd/agent -config"}},
 		{"YAML and JSON keys", keys, []string{"server Config.DataDir data_dir", ". GroupSpec.Home home"}},
-		{"metrics", metrics, []string{"forestall_alert", "forestall_raft_leader"}},
+		{"metrics", metrics, []string{"forestall_alert", "forestall_raft_commit_seconds"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before, now := c.list(t, released), c.list(t, current)
@@ -44,6 +44,32 @@ func TestReleasedNamesStillExist(t *testing.T) {
 			}
 			t.Logf("%d names checked", len(before))
 		})
+	}
+}
+
+func TestReleasedCommandsStillExist(t *testing.T) {
+	released, current := trees(t)
+	before, now := commands(t, released), commands(t, current)
+	if !slices.Contains(before, "group switchover --reason") || !slices.Contains(before, "status -o") {
+		t.Fatalf("the release's help was not parsed: %q", before)
+	}
+	// A flag may be hidden from the help as long as it is accepted. With --help first, the
+	// command does not run.
+	hidden := func(name string) bool {
+		if !strings.Contains(name, " -") {
+			return false
+		}
+		args := strings.Fields(strings.Replace(name, " -", " --help -", 1))
+		out, err := exec.CommandContext(t.Context(), filepath.Join(current, "bin/forestall"), args...).CombinedOutput()
+		return err == nil || strings.Contains(string(out), "flag needs an argument")
+	}
+	if hidden("status --no-such-flag") {
+		t.Fatal("an unknown flag counts as accepted")
+	}
+	for _, name := range before {
+		if !slices.Contains(now, name) && !hidden(name) {
+			t.Errorf("%q was removed or renamed", name)
+		}
 	}
 }
 
@@ -128,6 +154,8 @@ func keys(t *testing.T, root string) (names []string) {
 	return names
 }
 
+var identifier = regexp.MustCompile(`^\w+$`)
+
 // metrics lists the metric names in the source. A scrape would miss labelled metrics
 // that have no series yet. Where a helper adds a prefix, as in `Name: "forestall_raft_" +
 // name`, the names are the first arguments of the calls that follow in that file.
@@ -142,7 +170,7 @@ func metrics(t *testing.T, root string) (names []string) {
 				prefixes[file] = literal(sum.X)
 			}
 		case *ast.CallExpr:
-			if len(n.Args) < 2 || literal(n.Args[0]) == "" {
+			if len(n.Args) < 2 || !identifier.MatchString(literal(n.Args[0])) {
 				return
 			}
 			if name := prefixes[file] + literal(n.Args[0]); strings.HasPrefix(name, "forestall_") {
