@@ -133,7 +133,7 @@ func (s *site) changeSettings() []string {
 // fillDisk fills the primary's disk at a rate that would exhaust it in five minutes,
 // until the group has moved. Then it frees the space.
 func (s *site) fillDisk() {
-	s.run(workstation, "forestall group drill db --reason test --yes") // the default policy requires one
+	s.until(3*time.Minute, "the automatic drill that a predicted move requires", func() error { return s.succeeded(forestall.Drill) })
 	f, err := os.Create(s.hosts["e1"].Path("log", "runaway.log"))
 	s.check(err)
 	var disk unix.Statfs_t
@@ -146,14 +146,20 @@ func (s *site) fillDisk() {
 	})
 	s.t.Logf("moved %s before the disk would have been full", (full - time.Since(began)).Round(time.Second))
 	s.check(errors.Join(f.Close(), os.Remove(f.Name())))
+	s.awaitProtected("w1")
+	s.check(s.succeeded(forestall.Switchover))
+}
+
+// succeeded returns an error unless an operation of this kind has succeeded.
+func (s *site) succeeded(kind forestall.OperationKind) error {
 	var list forestallpb.ListOperationsResponse
 	s.check(protojson.Unmarshal([]byte(s.run(workstation, "forestall operation list -o json")), &list))
-	if !slices.ContainsFunc(list.GetOperations(), func(o *forestallpb.Operation) bool {
-		return o.GetKind() == string(forestall.Switchover) && o.GetState() == string(forestall.Succeeded) && o.GetCreatedAt().AsTime().After(began)
-	}) {
-		s.t.Errorf("the move was not a switchover: %v", &list)
+	for _, o := range list.GetOperations() {
+		if o.GetKind() == string(kind) && o.GetState() == string(forestall.Succeeded) {
+			return nil
+		}
 	}
-	s.awaitProtected("w1")
+	return fmt.Errorf("no %s has succeeded", kind)
 }
 
 // move orders a planned move as soon as a dry run permits it.

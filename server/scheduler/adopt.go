@@ -1,0 +1,33 @@
+package scheduler
+
+import (
+	"fmt"
+
+	"github.com/forestall/forestall"
+)
+
+// adoptReplica redirects a proposal for a new standby to a node that the spec lists as
+// already running a replica. Applying the spec was the consent. The list describes the
+// original topology, so it is ignored once the primary is on another node.
+func (k *situation) adoptReplica(p proposal) proposal {
+	can := k.in.Spec.Capabilities()
+	if can.Adopt == nil || k.source.Node != can.Adopt.Node {
+		return p
+	}
+	for _, replica := range can.AdoptReplicas {
+		for _, place := range k.in.Places {
+			env := place.Environment.ID
+			for _, n := range place.Nodes {
+				if n.ID != replica.Node || k.mine(n.ID) > 0 || !n.Alive || !n.Connected || n.Used >= n.Slots || k.heldAt(env, n.ID) != nil {
+					continue
+				}
+				p.place, p.consented = k.try(env, forestall.Hot), true
+				p.place.node = n.ID
+				p.place.checks = append(p.place.checks, k.otherDomain(env))
+				p.why += fmt.Sprintf("; adopting the replica in %s on %s", replica.DataDir, n.ID)
+				return p
+			}
+		}
+	}
+	return p
+}
