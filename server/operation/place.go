@@ -81,7 +81,8 @@ func (r run) from() string {
 	best := ""
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		fit, _ := r.ready(m)
-		if m.ID == r.dst.ID || !follows(m) || m.Health != forestall.Healthy || !fit {
+		// A standby that has not yet replicated from the current primary may have diverged.
+		if m.ID == r.dst.ID || !follows(m) || m.Health != forestall.Healthy || !fit || !m.StaleSince.IsZero() {
 			continue
 		}
 		if best == "" || m.Environment == r.dst.Environment {
