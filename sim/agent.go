@@ -14,16 +14,17 @@ import (
 // agent is the memory of one agent process. See task.go and lease.go for how it
 // runs the code of agent/act and agent/lease.
 type agent struct {
-	session  *session
-	revision uint64 // of the last assignment
-	duty     duty
-	eager    bool // an extra report is scheduled
-	workers  map[forestall.ResourceID]*worker
-	running  int                           // tasks
-	gone     map[forestall.ResourceID]bool // reported as having no processes
-	verdicts map[check]verdict
-	journal  map[forestall.TaskID]forestall.TaskResult
-	routes   map[forestall.GroupID]forestall.Route // applied by the router
+	session   *session
+	revision  uint64 // of the last assignment
+	duty      duty
+	eager     bool // an extra report is scheduled
+	workers   map[forestall.ResourceID]*worker
+	running   int                           // tasks
+	gone      map[forestall.ResourceID]bool // reported as having no processes
+	verdicts  map[check]verdict
+	endpoints map[forestall.ResourceID]forestall.EndpointStatus
+	journal   map[forestall.TaskID]forestall.TaskResult
+	routes    map[forestall.GroupID]forestall.Route // applied by the router
 }
 
 // Pace of agents, as in package agent.
@@ -36,7 +37,7 @@ const (
 // start begins a life of the agent; what it had on disk it has still.
 func (n *node) start() {
 	was := n.agent
-	a := &agent{workers: map[forestall.ResourceID]*worker{}, verdicts: map[check]verdict{}, gone: map[forestall.ResourceID]bool{}, journal: map[forestall.TaskID]forestall.TaskResult{}, routes: map[forestall.GroupID]forestall.Route{}}
+	a := &agent{workers: map[forestall.ResourceID]*worker{}, verdicts: map[check]verdict{}, gone: map[forestall.ResourceID]bool{}, endpoints: map[forestall.ResourceID]forestall.EndpointStatus{}, journal: map[forestall.TaskID]forestall.TaskResult{}, routes: map[forestall.GroupID]forestall.Route{}}
 	if was != nil {
 		a.revision, a.duty, a.journal = was.revision, was.duty, was.journal
 	}
@@ -161,11 +162,7 @@ func (n *node) routed() []forestall.RouterStatus {
 		at := n.routes[route.Group]
 		st := forestall.RouterStatus{Group: route.Group, Version: at.Version}
 		for _, e := range at.Endpoints {
-			open := 0
-			if e.Weight > 0 {
-				open = 2
-			}
-			st.Endpoints = append(st.Endpoints, forestall.EndpointStatus{Resource: e.Resource, Open: open})
+			st.Endpoints = append(st.Endpoints, n.traffic(n.w.book(route.Group), e))
 		}
 		all = append(all, st)
 	}
@@ -180,7 +177,7 @@ func (n *node) look(r forestall.Resource, at time.Time, evs []forestall.Evidence
 	switch {
 	case d == nil || !d.runs:
 	case d.stopped > w.now:
-		o.Running, o.ReadyWhy, o.Address = "unknown", "no answer", d.address()
+		o.Running, o.ReadyWhy, o.Address = "unknown", "no response", d.address()
 	default:
 		o.Running, o.Address = "yes", d.address()
 		end := d.position()
@@ -196,11 +193,11 @@ func (n *node) look(r forestall.Resource, at time.Time, evs []forestall.Evidence
 			waits := d.sync
 			o.Data.Waits = &waits
 		case d.source == "" && !d.fenced: // made, and nobody writes yet
-			o.Ready, o.ReadyWhy = true, "standby of nobody"
+			o.Ready, o.ReadyWhy = true, "initialized; the group has no primary yet"
 		case source == nil:
-			o.ReadyWhy = "it follows nobody"
+			o.ReadyWhy = "no replication source"
 		case !d.streaming():
-			o.ReadyWhy = "it receives nothing"
+			o.ReadyWhy = "not receiving WAL"
 		case source.branch != d.branch || source.at > d.at+8:
 			o.ReadyWhy = "behind"
 		default:
@@ -218,7 +215,7 @@ func (n *node) look(r forestall.Resource, at time.Time, evs []forestall.Evidence
 		gone.Value, gone.Hard, gone.Reason = 1, true, "gone"
 		evs = append(evs, gone)
 	case said && !n.gone[r.ID]:
-		gone.Reason = "runs again"
+		gone.Reason = "running again"
 		evs = append(evs, gone)
 	}
 	return o, evs

@@ -23,12 +23,20 @@ type book struct {
 	without      time.Duration  // all such times together, without the shortest
 	unsure       bool           // somebody took over who need not have had each
 	befell, done int            // faults that concerned it, and operations that succeeded
+
+	last      *database           // the most recent writer; nil before the first
+	covered   forestall.Synchrony // its synchronous standby set when the outage became avoidable
+	owedSince time.Duration       // start of the avoidable outage; 0 if there is none
+	rescued   time.Duration       // when the operator last reacted to an outage
 }
 
 func newBook(w *World, s forestall.GroupSpec) *book {
 	b := &book{w: w, id: s.ID, spec: s, forks: make([]point, 1), acked: map[int]uint64{}}
 	b.writes = w.beats("writes to "+string(s.ID), w.cfg.Writes, func() bool { b.write(); return true })
 	b.writes.start()
+	if w.cfg.Availability {
+		w.beats("availability of "+string(s.ID), time.Second, func() bool { b.checkAvailability(); return true }).start()
+	}
 	return b
 }
 
@@ -65,6 +73,7 @@ type database struct {
 	doomed   time.Duration                  // when it fails for good unless its disk is cleared; 0: never
 	full     time.Duration                  // its disk is, until then
 	slow     time.Duration                  // its disk is, until then
+	crashed  time.Duration                  // when it was killed as a streaming standby; 0 after a task for it
 	fenced   bool                           // it was a writer, and needs a source
 	ordered  bool                           // to write, and not stopped by an order since
 	permit   bool                           // of a promotion that is under way
@@ -182,7 +191,7 @@ func (b *book) acknowledge(d *database) {
 		}
 		b.w.Stats.Writes++
 		if last := (point{b.newest, b.acked[b.newest]}); last.branch != x.branch && last.at > b.forks[last.branch].at && !b.has(d.point, last) {
-			b.w.never("%s acknowledges a write, and its log is not that of the writes that were acknowledged before", d.id)
+			b.w.never("%s acknowledged a write, but its log lacks writes that were acknowledged earlier", d.id)
 		}
 		b.acked[x.branch], b.newest = x.at, x.branch
 		if b.heard(d.node) {
@@ -194,12 +203,9 @@ func (b *book) acknowledge(d *database) {
 	}
 }
 
-// heard reports whether callers on some other host reach n.
-func (b *book) heard(n *node) bool {
-	return slices.ContainsFunc(b.w.nodes, func(m *node) bool {
-		return m != n && b.w.reaches(string(m.id), string(n.id)) && b.w.reaches(string(n.id), string(m.id))
-	})
-}
+// heard reports whether clients can reach n. They are outside any host that a
+// fault has isolated.
+func (b *book) heard(n *node) bool { return n.isolated <= b.w.now }
 
 // begins makes d a writer, on a timeline of its own. planned: it was not forced to.
 func (b *book) begins(d *database, planned bool) {
@@ -213,14 +219,15 @@ func (b *book) begins(d *database, planned bool) {
 		lost := int(last.at - kept)
 		switch strict := b.strict(); {
 		case planned:
-			b.w.never("%s takes over as planned, and %d acknowledged writes are lost", d.id, lost)
+			b.w.never("the switchover to %s lost %d acknowledged writes", d.id, lost)
 		case strict && !b.byHand(): // who asks for that is told what it may cost
-			b.w.never("%s takes over, and %d acknowledged writes are lost that a standby had to have", d.id, lost)
+			b.w.never("the failover to %s lost %d synchronously acknowledged writes", d.id, lost)
 		}
 		b.w.say("%d acknowledged writes are lost", lost)
 		b.w.Stats.Lost += lost
 		b.acked[x] = kept
 	}
+	b.last, b.covered = d, forestall.Synchrony{}
 	b.forks = append(b.forks, d.point)
 	d.branch, d.timeline = len(b.forks)-1, d.timeline+1
 	d.writes, d.fenced, d.source, d.have, d.waiting = true, false, "", map[forestall.ResourceID]point{}, nil
@@ -265,7 +272,7 @@ func (b *book) alone() {
 			continue
 		}
 		if one != nil {
-			b.w.never("%s and %s both take writes", one.id, d.id)
+			b.w.never("split brain: %s and %s both accept writes", one.id, d.id)
 		}
 		one = d
 	}

@@ -1,16 +1,16 @@
-// Package sim is where a whole cluster lives in one process, on time of its own.
+// Package sim is a deterministic simulator of a whole cluster.
 //
-// Tier A is this package: the state machine, the leader's round, the planner, the
-// operations, the lease clock and the guardian as they are, around them agents,
-// databases, networks and clocks that are made to fail, on one heap of events in one
-// goroutine. A World is a function of its seed and its faults, so that what goes
-// wrong can be told again, with fewer and fewer of them (docs/adr/0135). Time in which
-// nothing changes is skipped (docs/adr/0165).
+// It runs the production state machine, reconcile loop, planner, operations,
+// assignments, lease clock and guardian state machine, and the agent's lease, task and
+// probe selection logic. Raft, PostgreSQL, routers, networks and clocks are models
+// into which faults are injected. One event queue drives everything in virtual time,
+// and idle time is skipped.
 //
-// Tier B is sim/bubble: the real servers and agents on a network in memory inside a
-// testing/synctest bubble, where a minute takes some milliseconds and a fault comes at
-// the step that the test names.
+// A World depends only on its Config, so a failing scenario (Story) can be replayed
+// and minimized. Every run checks that a group never has two writers and loses no
+// write that its policy protects. A Story also checks that each group regains a writer
+// within a bounded time whenever a safe one is possible.
 //
-// What is decided is tested where it is decided, as pure functions; both tiers show
-// that the parts hold together. Nothing but tests and the CLI's own verbs imports them.
+// Package sim/bubble complements this with real servers and agents on an in-memory
+// network. Only tests and the CLI import either package.
 package sim

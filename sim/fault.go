@@ -12,45 +12,55 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Kind is what befalls a cluster.
+// Kind is a type of injected fault or operator action.
 type Kind string
 
-// The faults.
+// The kinds of fault.
 const (
-	LeaderLost    Kind = "leader-lost"   // its process ends
-	LeaderCut     Kind = "leader-cut"    // from the others: it goes on for a moment with what it knew
-	LeaderFrozen  Kind = "leader-frozen" // and goes on later
-	ServersGone   Kind = "servers-gone"  // all of them
+	LeaderLost    Kind = "leader-lost"   // the leader's process exits
+	LeaderCut     Kind = "leader-cut"    // the leader is partitioned and briefly acts on stale state
+	LeaderFrozen  Kind = "leader-frozen" // the leader is frozen and resumes later
+	ServersGone   Kind = "servers-gone"  // all servers are down
 	AgentKilled   Kind = "agent-killed"
 	AgentFrozen   Kind = "agent-frozen"
 	GuardKilled   Kind = "guardian-killed"
 	GuardFrozen   Kind = "guardian-frozen"
 	BothFrozen    Kind = "both-frozen"
-	HostFrozen    Kind = "host-frozen" // its clocks run on
-	HostPaused    Kind = "host-paused" // no clock of its own saw it
+	HostFrozen    Kind = "host-frozen" // the host is frozen while its clocks advance
+	HostPaused    Kind = "host-paused" // the host is paused along with its monotonic clocks
 	PowerCut      Kind = "power-cut"
-	CutFromServer Kind = "cut-from-servers" // one node, both ways
-	DeafToServer  Kind = "deaf-to-servers"  // one way
+	CutFromServer Kind = "cut-from-servers" // traffic between one node and the servers is dropped
+	DeafToServer  Kind = "deaf-to-servers"  // traffic from the servers to one node is dropped
 	CutFromPeers  Kind = "cut-from-peers"
-	Island        Kind = "island"       // both
+	Island        Kind = "island"       // CutFromServer and CutFromPeers together
 	Blackout      Kind = "blackout"     // no agent reaches the servers
-	WildNetwork   Kind = "wild-network" // messages late, lost, doubled
+	WildNetwork   Kind = "wild-network" // messages are delayed, lost and duplicated
 	WriterKilled  Kind = "writer-killed"
-	WriterStopped Kind = "writer-stopped" // by a signal
+	WriterStopped Kind = "writer-stopped" // the writer gets SIGSTOP
 	AnyKilled     Kind = "database-killed"
-	StockStart    Kind = "stock-start" // somebody starts what is stopped, by stock means
-	DiskFills     Kind = "disk-fills"  // foretold
-	DiskFull      Kind = "disk-full"   // at once
+	StockStart    Kind = "stock-start" // stopped databases are started outside Forestall
+	DiskFills     Kind = "disk-fills"  // the disk fills slowly enough to be predicted
+	DiskFull      Kind = "disk-full"   // the disk is full without warning
 	MoveByHand    Kind = "move-by-hand"
 	DiskSlow      Kind = "disk-slow"
-	ServerDisk    Kind = "server-disk"   // the leader's fails: it does not know what is committed
-	RouterStuck   Kind = "router-stuck"  // it goes by an old route
-	HostileAgent  Kind = "hostile-agent" // says what cannot be, and of others
-	FileChanged   Kind = "file-changed"  // the group's, by its owner
-	Held          Kind = "held"          // a person keeps automation off a group, or off all
-	Upgraded      Kind = "upgraded"      // the last server of the release before was replaced: the newest rules hold
-	// FailoverByHand is asked for by somebody who takes a writer for lost.
+	ServerDisk    Kind = "server-disk"   // the leader's disk fails, so commits have an unknown outcome
+	RouterStuck   Kind = "router-stuck"  // a router keeps an outdated route
+	HostileAgent  Kind = "hostile-agent" // an agent reports invalid values, also about other nodes
+	FileChanged   Kind = "file-changed"  // an operator changes the group spec
+	Held          Kind = "held"          // an operator pauses automation for a group or the fleet
+	Upgraded      Kind = "upgraded"      // the cluster feature version is raised to the latest
+	// FailoverByHand is a manual failover that does not accept data loss.
 	FailoverByHand Kind = "failover-by-hand"
+	RestartByHand  Kind = "restart-by-hand"  // an operator requests a rolling restart
+	CancelByHand   Kind = "cancel-by-hand"   // an operator cancels the running operation
+	AnyStopped     Kind = "database-stopped" // every database on the node gets SIGSTOP
+	AgentRestarted Kind = "agent-restarted"  // the agent gets SIGTERM and is started again later
+)
+
+// Values of Fault.Node that select a node by its role.
+const (
+	onWriter  = -1
+	onStandby = -2
 )
 
 // kinds are all of them, each as often as it is to come.
@@ -59,13 +69,13 @@ var kinds = []Kind{
 	CutFromServer, DeafToServer, CutFromPeers, WildNetwork, WriterKilled, WriterStopped, AnyKilled, StockStart, DiskFills, DiskFills, DiskFull, MoveByHand, MoveByHand, DiskSlow, ServerDisk, RouterStuck, Blackout, HostileAgent, FileChanged, Held,
 }
 
-// Fault befalls a cluster at a time, for a while.
+// Fault is one injected fault, with its start time and duration.
 type Fault struct {
-	At   time.Duration `json:"at"`  // nanoseconds since the world began
+	At   time.Duration `json:"at"`  // nanoseconds since the simulation began
 	For  time.Duration `json:"for"` // nanoseconds
 	Kind Kind          `json:"kind"`
-	Node int           `json:"node"` // which node it is about, where that is open; -1: the writer's
-	// Group is of whom the writer is meant, or the move.
+	Node int           `json:"node"` // index of the affected node; -1 for the writer's, -2 for a standby's
+	// Group is the index of the affected group, in order of ID.
 	Group int `json:"group,omitempty"`
 }
 
@@ -138,6 +148,10 @@ func (w *World) befall(t Fault) {
 	if t.Node >= 0 {
 		n = w.nodes[t.Node]
 	}
+	if i := slices.IndexFunc(b.dbs, func(d *database) bool { return d.node != n }); t.Node == onStandby && i >= 0 {
+		n = b.dbs[i].node
+	}
+	w.injected = w.now
 	w.Stats.Faults[string(t.Kind)]++
 	for _, o := range w.books {
 		if o == b || t.Kind.everywhere() || slices.ContainsFunc(o.dbs, func(d *database) bool { return d.node == n }) {
@@ -176,6 +190,11 @@ func (w *World) befall(t Fault) {
 		w.after(t.For*4, func() { w.servers = 3; w.elect(w.between(time.Second, 3*time.Second)) })
 	case AgentKilled:
 		w.killAgent(n, t.For/4)
+	case AgentRestarted:
+		if n.alive(n.process) {
+			w.killAgent(n, t.For)
+			n.grace = w.now + restartGrace
+		}
 	case AgentFrozen:
 		n.process.until = until
 	case GuardKilled:
@@ -196,6 +215,7 @@ func (w *World) befall(t Fault) {
 	case DeafToServer:
 		cutOff(toServers, string(n.id))
 	case CutFromPeers, Island:
+		n.isolated = max(n.isolated, until)
 		for _, m := range w.nodes {
 			if m != n {
 				cutOff(string(n.id), string(m.id))
@@ -212,12 +232,15 @@ func (w *World) befall(t Fault) {
 	case WriterKilled, AnyKilled:
 		for d := range n.databases() {
 			if d.writes || t.Kind == AnyKilled {
+				if d.acts() && d.streaming() {
+					d.crashed = w.now
+				}
 				n.ward(d.book.id).kill(d.id)
 			}
 		}
-	case WriterStopped:
+	case WriterStopped, AnyStopped:
 		for d := range n.databases() {
-			if d.writes {
+			if d.writes || t.Kind == AnyStopped {
 				d.stopped = until
 				w.after(t.For, d.book.alone)
 			}
@@ -225,7 +248,7 @@ func (w *World) befall(t Fault) {
 	case StockStart:
 		for _, d := range b.dbs {
 			if !d.runs && d.branch != 0 && d.node.acts() {
-				w.say("somebody starts %s", d.id)
+				w.say("%s is started outside Forestall", d.id)
 				d.runs, d.stopped = true, 0
 				if w.cfg.Broken == NoGate {
 					d.writes = true
@@ -272,6 +295,10 @@ func (w *World) befall(t Fault) {
 		w.insist(func() fsm.Command { return fsm.InitCluster{ID: "sim", LeaseTTL: w.cfg.LeaseTTL, Rules: fsm.Newest} }, func() bool { return w.state.Has(fsm.Newest) })
 	case MoveByHand:
 		b.order(forestall.Switchover)
+	case RestartByHand:
+		b.order(forestall.RollingRestart)
+	case CancelByHand:
+		b.cancel()
 	case FailoverByHand:
 		b.order(forestall.Failover)
 	}
@@ -283,9 +310,9 @@ func (k Kind) everywhere() bool {
 }
 
 // ask has the leader commit what a person wants; false: nobody answers, or it is refused.
-func (w *World) ask(c fsm.Command) bool {
+func (w *World) ask(c ...fsm.Command) bool {
 	l := w.leader
-	if l == nil || l.until > w.now || w.commit(fsm.Request{Actor: "ann", Commands: []fsm.Command{c}}).Err != nil {
+	if l == nil || l.until > w.now || w.commit(fsm.Request{Actor: "ann", Commands: c}).Err != nil {
 		return false
 	}
 	l.state = w.state
@@ -303,7 +330,7 @@ func (w *World) insist(c func() fsm.Command, over func() bool) {
 // hold has automation kept off for d.
 func (b *book) hold(d time.Duration) {
 	modes := fsm.Modes()
-	h := forestall.Hold{Mode: modes[b.w.rng.IntN(len(modes))].Mode, Scope: forestall.ScopeGroup, Name: string(b.id), Actor: "ann", Reason: "to have a look", Until: b.w.time().Add(d)}
+	h := forestall.Hold{Mode: modes[b.w.rng.IntN(len(modes))].Mode, Scope: forestall.ScopeGroup, Name: string(b.id), Actor: "ann", Reason: "investigation", Until: b.w.time().Add(d)}
 	if b.w.chance(25) {
 		h.Scope, h.Name = forestall.ScopeFleet, ""
 	}
@@ -315,7 +342,7 @@ func (w *World) decide(id forestall.OperationID) {
 	yes := w.chance(80)
 	w.insist(func() fsm.Command {
 		if yes {
-			return fsm.ApproveOperation{ID: id, Actor: "ben", Reason: "it is in order"}
+			return fsm.ApproveOperation{ID: id, Actor: "ben", Reason: "approved"}
 		}
 		return fsm.EndOperation{ID: id, State: forestall.Cancelled, Error: "not now"}
 	}, func() bool {
@@ -361,7 +388,7 @@ func (b *book) correct(env forestall.EnvironmentID) {
 // clear ends a storm some minutes after it began, as people do who had a look.
 func (w *World) clear(env forestall.EnvironmentID) {
 	w.trouble = w.now
-	w.insist(func() fsm.Command { return fsm.ClearStorm{Environment: env, Actor: "ann", Reason: "all is mended"} }, func() bool {
+	w.insist(func() fsm.Command { return fsm.ClearStorm{Environment: env, Actor: "ann", Reason: "faults repaired"} }, func() bool {
 		return !slices.ContainsFunc(w.state.Storms(), func(s forestall.Storm) bool { return s.Environment == env })
 	})
 }
@@ -392,11 +419,14 @@ func (w *World) risk(d *database, at time.Time, evs []forestall.Evidence) []fore
 	return append(evs, fills, stalls)
 }
 
-// Settle mends everything, clears what only a person clears, and gives the cluster
-// time: then each group must have a writer, and nothing is half done. It returns what is
-// not so.
+// Settle ends all faults, clears storm mode, and runs until every group has a healthy
+// writer and no operation is running. If that takes longer than within, the error
+// describes what is still wrong.
 func (w *World) Settle(within time.Duration) error {
 	w.cuts, w.wild, w.servers = nil, 0, 3
+	for _, n := range w.nodes {
+		n.isolated = 0
+	}
 	if w.leader == nil {
 		w.elect(time.Second)
 	}
@@ -417,7 +447,7 @@ func (w *World) Settle(within time.Duration) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("after %s without fault: %s", within, w.unsettled())
+	return fmt.Errorf("%s after the last fault: %s", within, w.unsettled())
 }
 
 // unsettled says what is not as it should be when all is well; empty: nothing.
@@ -428,7 +458,7 @@ func (w *World) unsettled() string {
 		if w.leader != nil {
 			why = w.leader.seen.Waiting(op.ID)
 		}
-		return fmt.Sprintf("%s is still at %s: %s", op.ID, op.Step, why)
+		return fmt.Sprintf("%s is still at step %s: %s", op.ID, op.Step, why)
 	}
 	for _, b := range w.books {
 		if why := b.unsettled(); why != "" {
@@ -451,16 +481,16 @@ func (b *book) unsettled() string {
 	}
 	if i < 0 {
 		g, _ := w.state.Group(b.id)
-		return fmt.Sprintf("nobody is the writer of %s in epoch %d, and well: %s", b.id, g.Epoch, why)
+		return fmt.Sprintf("%s has no healthy writer in epoch %d: %s", b.id, g.Epoch, why)
 	}
 	switch d := b.db(all[i].ID); {
 	case d == nil || !d.writes || !d.acts():
-		return fmt.Sprintf("%s should write and does not: %s", all[i].ID, why)
+		return fmt.Sprintf("%s has the writer role but accepts no writes: %s", all[i].ID, why)
 	case len(d.waiting) == clients:
-		return fmt.Sprintf("%s acknowledges nothing until %s follows: %s", d.id, d.sync, why)
+		return fmt.Sprintf("commits on %s are waiting for synchronous standbys (%s): %s", d.id, d.sync, why)
 	}
 	if g, _ := w.state.Group(b.id); g.Spec.Listen != nil && !slices.ContainsFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == all[i].ID && e.Weight > 0 }) {
-		return fmt.Sprintf("the route of %s leads not to %s: %s", b.id, all[i].ID, why)
+		return fmt.Sprintf("the route of %s does not point to %s: %s", b.id, all[i].ID, why)
 	}
 	kept := slices.ContainsFunc(b.spec.Standbys, func(r forestall.StandbyRule) bool { return r.When.Always })
 	if kept && !slices.ContainsFunc(all, func(r forestall.Resource) bool { return r.State() == forestall.Standby }) {

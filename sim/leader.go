@@ -14,9 +14,7 @@ import (
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/lease"
-	"github.com/forestall/forestall/server/operation"
 	"github.com/forestall/forestall/server/reconcile"
-	"github.com/forestall/forestall/server/scheduler"
 )
 
 // leader is a server that leads, or believes so: what server wires around
@@ -105,7 +103,7 @@ func (w *World) elect(d time.Duration) {
 			Agents: l, Listener: l, Log: w.log,
 		})
 		w.leader, w.leaders, w.changed = l, append(w.leaders, l), w.now
-		w.say("a server leads, term %d", w.term)
+		w.say("leader elected for term %d", w.term)
 		l.round()
 	})
 }
@@ -148,7 +146,7 @@ func (l *leader) propose(_ context.Context, r fsm.Request) (fsm.Result, error) {
 			l.w.commit(r)
 			l.state = l.w.state
 		}
-		return fsm.Result{}, fmt.Errorf("it is not known whether this is committed: %w", forestall.ErrUnavailable)
+		return fsm.Result{}, fmt.Errorf("commit outcome unknown: %w", forestall.ErrUnavailable)
 	}
 	res := l.w.commit(r)
 	l.state = l.w.state
@@ -335,6 +333,9 @@ func (l *leader) Peers() map[forestall.NodeID]string {
 
 // Decided implements reconcile.Listener.
 func (l *leader) Decided(d forestall.Decision) {
+	if l.w.cfg.Operator {
+		l.w.after(operatorDelay, l.w.book(d.Group).follow)
+	}
 	for _, g := range d.Guards {
 		l.w.Stats.Guards[fmt.Sprintf("%s %t", g.Name, g.OK)]++
 	}
@@ -350,30 +351,3 @@ func (l *leader) Ended(op forestall.Operation) {
 
 // Foretold implements reconcile.Listener.
 func (l *leader) Foretold(time.Duration) {}
-
-// order is what a person asks for, as `forestall operation start` does.
-func (b *book) order(kind forestall.OperationKind) { b.orderIn(kind, "") }
-
-func (b *book) orderIn(kind forestall.OperationKind, env forestall.EnvironmentID) {
-	w := b.w
-	l := w.leader
-	if l == nil || l.until > w.now {
-		return
-	}
-	g, ok := w.state.Group(b.id)
-	if !ok {
-		return
-	}
-	asked := scheduler.Asked{By: "ann", Reason: "a planned move", Kind: kind, Environment: env}
-	d := scheduler.Decide(scheduler.Ask(w.state, l.seen.View(w.state, w.time()), g, w.time(), asked))
-	if veto := scheduler.Binding(d); veto != nil {
-		w.say("ann is refused: %s", veto.Name)
-		return
-	}
-	w.asked++
-	op := scheduler.StartAsked(d, asked, forestall.OperationID(fmt.Sprintf("ann-%d", w.asked)), w.state)
-	op.Step, op.StepSince = operation.FirstStep(kind), w.time()
-	w.commit(fsm.Request{Actor: "ann", Commands: []fsm.Command{fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op}}})
-	l.state = w.state
-	l.wake()
-}

@@ -23,11 +23,12 @@ type node struct {
 	w  *World
 	id forestall.NodeID
 
-	off    bool
-	paused time.Duration // all that is on it, until then
-	thawed time.Duration // when it went on
-	rate   int           // of its clocks, in thousandths
-	hidden time.Duration // time that only its wall clock knows of
+	off      bool
+	paused   time.Duration // all that is on it, until then
+	thawed   time.Duration // when it went on
+	rate     int           // of its clocks, in thousandths
+	isolated time.Duration // cut off from clients and other nodes until then
+	hidden   time.Duration // time that only its wall clock knows of
 
 	guard process
 	wards []*ward // in the order in which they came here
@@ -94,7 +95,7 @@ func (x *ward) stands(d forestall.ResourceID) bool {
 }
 
 // errAway: the guardian does not answer.
-var errAway = fmt.Errorf("the guardian does not answer: %w", forestall.ErrUnavailable)
+var errAway = fmt.Errorf("the guardian does not respond: %w", forestall.ErrUnavailable)
 
 // ask has the guardian take one step, after a look at its clocks.
 func (x *ward) ask(f func(guardian.Group) (guardian.Group, error)) error {
@@ -160,7 +161,7 @@ func (x *ward) look() bool {
 	case n.alive(n.guard):
 		g := x.guarded.Look(n.clock())
 		if g.Holder != x.guarded.Holder {
-			n.w.say("%s: the lease of %s is over", n.id, x.guarded.Holder)
+			n.w.say("%s: the lease of %s expired", n.id, x.guarded.Holder)
 		}
 		if g.Stopping != x.guarded.Stopping || g.Stopping != "" {
 			x.put(g)
@@ -232,7 +233,7 @@ func (n *node) cutPower(d time.Duration) {
 	}
 	n.w.after(d, func() {
 		n.off, n.paused, n.w.changed = false, 0, n.w.now
-		n.w.say("%s is on again", n.id)
+		n.w.say("%s has rebooted", n.id)
 		n.reborn(true)
 		n.start()
 	})

@@ -82,3 +82,33 @@ func (d *database) streaming() bool {
 
 // linked reports whether messages pass between a and b in both directions.
 func (w *World) linked(a, b string) bool { return w.reaches(a, b) && w.reaches(b, a) }
+
+// dial runs the TCP checks that the leader's evidence store asks for.
+func (l *leader) dial(at time.Time) {
+	for id, address := range l.seen.Dials(at) {
+		if r, ok := l.state.Resource(id); ok {
+			l.seen.Dialed(id, l.w.book(r.Group).accepts(toServers, address), at)
+		}
+	}
+}
+
+// accepts reports whether a TCP connection to address succeeds.
+func (b *book) accepts(from, address string) bool {
+	d := b.reached(address)
+	return d != nil && d.runs && d.node.acts() && b.w.linked(from, string(d.node.id))
+}
+
+// traffic returns what the router of n reports for an endpoint. Every node that
+// is not isolated has clients, which reconnect after a failure.
+func (n *node) traffic(b *book, e forestall.Endpoint) forestall.EndpointStatus {
+	st := forestall.EndpointStatus{Resource: e.Resource, Failed: n.endpoints[e.Resource].Failed}
+	switch {
+	case e.Weight == 0 || !b.heard(n):
+	case b.accepts(string(n.id), e.Address):
+		st.Open = 2
+	default:
+		st.Failed++
+	}
+	n.endpoints[e.Resource] = st
+	return st
+}

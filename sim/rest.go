@@ -78,7 +78,7 @@ func (b *book) steady() bool {
 			return false
 		}
 	}
-	return true
+	return b.owedSince == 0
 }
 
 // skip has it be next, as it would be after all went on as they do.
@@ -113,6 +113,7 @@ func (w *World) skip(next time.Duration) {
 				n.session.heard, n.spoke = next, next
 			}
 		}
+		l.dial(at)
 		l.seen.Tick(l.state, at)
 	}
 	for _, n := range w.nodes {
@@ -148,7 +149,9 @@ func (b *book) goOn(n uint64, next time.Duration) {
 			}
 		}
 		if last, ok := b.acked[d.branch]; ok && last == d.at {
-			b.acked[d.branch], b.ackedAt = last+n, next
+			if b.acked[d.branch] = last + n; b.heard(d.node) {
+				b.ackedAt = next
+			}
 			b.w.Stats.Writes += int(n)
 		}
 		d.at += n

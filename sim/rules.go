@@ -1,19 +1,20 @@
 package sim
 
-// Rule is one that a world may break, to show that it would be seen.
+// Rule names a safety mechanism that a simulation can disable, to show that the
+// invariant checks notice.
 type Rule string
 
 // The rules that can be broken.
 const (
-	NoMate         Rule = "no-mate"         // nobody stops a writer whose guardian is frozen
-	EpochForgotten Rule = "epoch-forgotten" // an agent takes orders of an epoch below one that it has seen
-	NotBinding     Rule = "not-binding"     // a promise not to take over binds nobody
+	NoMate         Rule = "no-mate"         // there is no backup guardian
+	EpochForgotten Rule = "epoch-forgotten" // agents accept tasks of outdated epochs
+	NotBinding     Rule = "not-binding"     // peer lease grants are not enforced
 	NotReplayed    Rule = "not-replayed"    // a standby is promoted before it has replayed the final position
-	OnlyRequested  Rule = "only-requested"  // that a stop was asked for counts as stopped
-	NoGate         Rule = "no-gate"         // a server that is started by stock means writes
+	OnlyRequested  Rule = "only-requested"  // a fence reports success without stopping the writer
+	NoGate         Rule = "no-gate"         // a database started outside Forestall accepts writes
 )
 
-// Rules are all of them.
+// Rules returns every Rule.
 func Rules() []Rule {
 	return []Rule{NoMate, EpochForgotten, NotBinding, NotReplayed, OnlyRequested, NoGate}
 }

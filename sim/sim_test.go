@@ -158,7 +158,7 @@ func TestStories(t *testing.T) {
 		t.Run(strings.TrimSuffix(filepath.Base(f), ".json"), func(t *testing.T) {
 			t.Parallel()
 			s := read(t, f)
-			if _, err := s.Tell("", nil); err != nil {
+			if err := replay(s); err != nil {
 				t.Errorf("%v\nit was: %s", err, s.Why)
 			}
 		})

@@ -19,22 +19,22 @@ const (
 
 const year = 365 * 24 * time.Hour
 
-// Stats is what a world has seen.
+// Stats counts what happened in one or more simulations.
 type Stats struct {
-	Lasted     time.Duration // in the time of the world
-	Skipped    time.Duration // of that: nothing changed
-	Explored   time.Duration // of all groups together
-	Counted    time.Duration // of that: in groups to which enough happened
+	Lasted     time.Duration // simulated time
+	Skipped    time.Duration // the part of Lasted that was idle and skipped
+	Explored   time.Duration // simulated time, summed over groups
+	Counted    time.Duration // the part of Explored with enough faults and operations per day
 	Events     int
-	Rounds     int // of leaders
-	Writes     int // acknowledged
-	Lost       int // acknowledged, and gone in a failover that could not know of them
+	Rounds     int // reconcile passes
+	Writes     int // acknowledged writes
+	Lost       int // acknowledged writes lost in failovers
 	Leaders    int
-	Operations map[string]int // ended, by kind and state
-	Steps      map[string]int // of operations, by kind and name
-	Refused    map[string]int // by the guard that refused
+	Operations map[string]int // finished operations, by kind and state
+	Steps      map[string]int // operation steps, by kind and name
+	Refused    map[string]int // rejected commands, by guard
 	Edges      map[string]int // transitions that were accepted, by trigger
-	Guards     map[string]int // of decisions, by name and outcome
+	Guards     map[string]int // planner guard evaluations, by name and outcome
 	Faults     map[string]int
 }
 
@@ -44,7 +44,7 @@ func newStats() Stats {
 	}
 }
 
-// Add sums up.
+// Add adds the counts of o to s.
 func (s *Stats) Add(o Stats) {
 	s.Lasted, s.Skipped, s.Explored, s.Counted = s.Lasted+o.Lasted, s.Skipped+o.Skipped, s.Explored+o.Explored, s.Counted+o.Counted
 	s.Events, s.Rounds, s.Writes, s.Lost, s.Leaders = s.Events+o.Events, s.Rounds+o.Rounds, s.Writes+o.Writes, s.Lost+o.Lost, s.Leaders+o.Leaders
@@ -126,7 +126,7 @@ func (w *World) covers(c fsm.Command) {
 func (w *World) founded(op forestall.Operation) {
 	reacts := op.Kind == forestall.Failover || op.Kind == forestall.Restart || op.Kind == forestall.Switchover
 	if reacts && op.RequestedBy == fsm.ActorPlanner && op.ForGroup == "" && w.now-w.trouble > 10*time.Minute {
-		w.never("%s of %s begins, and nothing has happened for %s: %s", op.Kind, op.Source, (w.now - w.trouble).Round(time.Second), op.Reason)
+		w.never("%s of %s started although there was no fault for %s: %s", op.Kind, op.Source, (w.now - w.trouble).Round(time.Second), op.Reason)
 	}
 }
 
@@ -141,7 +141,7 @@ func (w *World) count() {
 	}
 }
 
-// String is a table of what was covered.
+// String returns a coverage report.
 func (s Stats) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%.3f group-years, %.3f of them with at least %d operations and %d faults a day; %d events, %d rounds of %d leaders; %d writes acknowledged, %d of them lost in failovers that accept that\n",

@@ -9,16 +9,17 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Story is what makes a world tell the same again: with the same code it goes the
-// same way, event by event.
+// Story is a reproducible scenario. With the same code, it always produces the same
+// events.
 type Story struct {
-	Why      string                `json:"why,omitempty"` // what it found, and what became of that
+	Why      string                `json:"why,omitempty"` // the bug that the scenario found
 	Seed     uint64                `json:"seed"`
 	LeaseTTL forestall.Duration    `json:"lease_ttl,omitempty"`
 	Places   []Place               `json:"places,omitempty"`
-	Rules    fsm.Rules             `json:"rules,omitempty"` // that the cluster begins with; 0: the newest
+	Rules    fsm.Rules             `json:"rules,omitempty"` // initial cluster feature version; 0 for the latest
 	Specs    []forestall.GroupSpec `json:"specs"`
 	Faults   []Fault               `json:"faults"`
+	Operator bool                  `json:"operator,omitempty"` // see Config.Operator
 
 	awake bool // nothing is skipped
 }
@@ -29,10 +30,11 @@ const brief = 45 * time.Second
 // settleWithin is how long a cluster may take to be well once nothing faults it.
 const settleWithin = 5 * time.Minute
 
-// Tell runs the story, with a rule broken or none, until all is well after it. The
-// error is what was never to be.
+// Tell runs the scenario until the cluster has recovered, and returns the first
+// invariant violation. If broken is not empty, that mechanism is disabled and
+// availability is not checked during faults. log may be nil.
 func (s Story) Tell(broken Rule, log func(string)) (Stats, error) {
-	w := New(Config{Seed: s.Seed, LeaseTTL: s.LeaseTTL.D(), Places: s.Places, Rules: s.Rules, Specs: s.Specs, Faults: s.Faults, Broken: broken, Awake: s.awake, Log: log})
+	w := New(Config{Seed: s.Seed, LeaseTTL: s.LeaseTTL.D(), Places: s.Places, Rules: s.Rules, Specs: s.Specs, Faults: s.Faults, Broken: broken, Awake: s.awake, Log: log, Availability: broken == "", Operator: s.Operator})
 	defer w.Close()
 	var last time.Duration
 	for _, t := range s.Faults {
@@ -46,8 +48,8 @@ func (s Story) Tell(broken Rule, log func(string)) (Stats, error) {
 	return w.Stats, err
 }
 
-// Shrink leaves out of a story that goes wrong whatever it goes wrong without, and
-// makes the rest as short as it may be. It tells at most tries stories.
+// Shrink minimizes a failing scenario by removing and shortening faults while it still
+// fails. It makes at most tries runs.
 func (s Story) Shrink(broken Rule, tries int) Story {
 	wrong := func(next []Fault) bool {
 		if tries--; tries < 0 {
@@ -80,8 +82,8 @@ func (s Story) Shrink(broken Rule, tries int) Story {
 	return s
 }
 
-// Draw makes the story of a seed: where it plays, policies, and scenes of faults with at
-// most gap between two.
+// Draw generates a scenario from a seed: a topology, group specs, and the given number
+// of bursts of faults, at most gap apart.
 func Draw(seed uint64, scenes int, gap time.Duration) Story {
 	s := Story{Seed: seed}
 	groups, nodes := 1, 5

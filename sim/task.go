@@ -27,7 +27,7 @@ type job struct {
 	t        forestall.Task
 	deadline time.Duration
 	cancel   context.CancelCauseFunc
-	dead     bool // its agent has exited
+	dead     bool // it has finished, or its agent has exited
 
 	resume func() (struct{}, bool)
 	yield  func(struct{}) bool
@@ -71,7 +71,7 @@ func (n *node) work(k *worker) {
 		if cancel(nil); j.dead {
 			return
 		}
-		res.ID, res.Done = t.ID, true
+		res.ID, res.Done, j.dead = t.ID, true, true
 		n.journal[t.ID] = res
 		n.w.say("%s: %s of %s: %t %s", n.id, t.Verb, t.Resource, res.OK, res.Message)
 		k.queue.Running, k.job, k.standing = nil, nil, k.standing.After(t, res.OK)

@@ -19,6 +19,9 @@ var errNoResponse = errors.New("the database does not respond")
 
 // drive is the driver method for the job's task.
 func (j *job) drive(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if d := j.db(); d != nil {
+		d.crashed = 0
+	}
 	switch j.t.Verb {
 	case forestall.VerbProvision:
 		return j.result(j.provision(ctx))
@@ -91,6 +94,7 @@ func (j *job) provision(ctx context.Context) error {
 	w, b := j.n.w, j.ward().book
 	d := b.db(j.t.Resource)
 	if d == nil {
+		b.checkCopy(j.t.Resource)
 		d = &database{book: b, id: j.t.Resource, node: j.n}
 		b.dbs = append(b.dbs, d)
 		slices.SortFunc(b.dbs, func(a, b *database) int { return cmp.Compare(a.id, b.id) })
@@ -190,12 +194,12 @@ func (d *database) promoted(j *job) {
 	case !d.node.acts():
 		w.after(max(d.node.paused-w.now, 0)+time.Millisecond, func() { d.promoted(j) })
 	case !d.permit:
-		w.say("%s ends: its promotion has no permit", d.id)
+		w.say("%s exits because its promotion was cancelled", d.id)
 		d.runs = false
 	default:
 		d.permit = false
 		d.book.begins(d, d.book.planned(d.id))
-		w.say("%s writes, as epoch %d, timeline %d", d.id, j.t.Epoch, d.timeline)
+		w.say("%s is the writer in epoch %d, timeline %d", d.id, j.t.Epoch, d.timeline)
 	}
 }
 

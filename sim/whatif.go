@@ -9,79 +9,83 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/scheduler"
 )
 
-// Place is an environment with so many nodes.
+// Place is a simulated environment and its number of nodes.
 type Place struct {
 	Environment   forestall.EnvironmentID `json:"environment"`
 	Nodes         int                     `json:"nodes"`
-	FailureDomain []string                `json:"failure_domain,omitempty"` // default one of its own
-	Capacity      int                     `json:"capacity,omitempty"`       // resources; 0: as many as its nodes take
-	HourlyCost    forestall.Money         `json:"hourly_cost,omitempty"`    // of one resource
+	FailureDomain []string                `json:"failure_domain,omitempty"` // default: a separate domain
+	Capacity      int                     `json:"capacity,omitempty"`       // maximum number of resources; 0 for no limit beyond node slots
+	HourlyCost    forestall.Money         `json:"hourly_cost,omitempty"`    // cost per resource
 }
 
-// Question is what a group's owner asks: what if this befell it?
+// Question describes a group, its topology, and the faults to simulate.
 type Question struct {
 	Spec     forestall.GroupSpec
 	Places   []Place
 	LeaseTTL time.Duration
-	Kinds    []Kind // of fault, as KIND or KIND:NODE, of which fail:NODE is a power cut; empty: all that come alone
-	Runs     int    // of each, at another moment and for another while
+	Kinds    []Kind // KIND, KIND:NODE, or fail:NODE for a power loss; default: all of Alone
+	Runs     int    // runs per fault, each with a different start time and duration
 	Seed     uint64
 }
 
-// Answer is what came of one kind of fault, each time alone.
+// Answer summarizes the runs of one kind of fault.
 type Answer struct {
 	Fault Kind   `json:"fault"`
 	Means string `json:"means"`
 	Runs  int    `json:"runs"`
-	// For how long callers on other hosts had no write acknowledged, in the runs that
-	// did not wait for the end of the fault; zero where all did.
+	// Typical and Longest measure how long clients could not write. They exclude the runs
+	// counted in Waited.
 	Typical forestall.Duration `json:"typical_pause"` // the median
 	Longest forestall.Duration `json:"longest_pause"`
-	Moved   int                `json:"moved"`       // runs after which somebody else writes
-	Lost    int                `json:"lost_writes"` // acknowledged, of all runs
-	// MayLose: somebody took over who need not have had each acknowledged write.
+	Moved   int                `json:"moved"`       // runs that ended with the writer on another node
+	Lost    int                `json:"lost_writes"` // acknowledged writes lost, summed over runs
+	// MayLose is true if a standby was promoted that was not guaranteed to have every
+	// acknowledged write.
 	MayLose bool   `json:"may_lose"`
-	Waited  int    `json:"waited"` // runs in which nothing was acknowledged until the fault was over
-	Stuck   int    `json:"stuck"`  // runs after which something waits for a person still
+	Waited  int    `json:"waited"` // runs in which clients could not write until the fault ended
+	Stuck   int    `json:"stuck"`  // runs that still needed an operator after the fault ended
 	Why     string `json:"why,omitempty"`
 	pauses  []time.Duration
 	node    int // that it is about; -1: the writer's
 }
 
-// ByItself reports whether the group needs neither a person nor the fault's end.
+// ByItself reports whether the group recovered automatically while the fault lasted.
 func (a Answer) ByItself() bool { return a.Waited == 0 && a.Stuck == 0 }
 
-// Means is a fault that a Question may ask about, in words.
+// Means pairs a kind of fault with its description.
 type Means struct {
 	Kind  Kind
 	Means string
 }
 
-// Alone are all of them.
+// Alone returns the faults that a Question can name.
 func Alone() []Means {
 	return []Means{
-		{MoveByHand, "a person moves the writer"},
-		{DiskFills, "the writer's disk fills, as foretold"},
+		{MoveByHand, "manual switchover"},
+		{DiskFills, "the writer's disk fills up gradually"},
 		{WriterKilled, "the writer's process is killed"},
 		{WriterStopped, "the writer hangs"},
 		{PowerCut, "the writer's host loses power"},
-		{HostFrozen, "the writer's host freezes, and goes on"},
+		{HostFrozen, "the writer's host freezes and resumes"},
 		{CutFromServer, "the writer's host cannot reach the servers"},
 		{CutFromPeers, "the writer's host cannot reach the other hosts"},
-		{Island, "nobody reaches the writer's host"},
-		{AgentKilled, "the agent beside the writer is killed, and started again"},
-		{LeaderLost, "the leading server is lost"},
-		{ServersGone, "all servers are gone"},
+		{Island, "the writer's host is fully isolated"},
+		{AgentKilled, "the writer's agent crashes and restarts"},
+		{AgentRestarted, "the writer's agent is stopped for an upgrade"},
+		{LeaderLost, "the Raft leader is lost"},
+		{ServersGone, "all servers are down"},
 	}
 }
 
 // What faults do here, where the group is at rest: these times are long enough to
 // need an answer.
 const (
-	quietFor = 45 * time.Second // until the standbys are there, and one was rehearsed
-	atLeast  = 20 * time.Second
+	quietFor     = 45 * time.Second // until the standbys are there, and one was rehearsed
+	atLeast      = 20 * time.Second
+	longestFault = 10 * time.Minute
 )
 
 // asked are the faults of q. One that is none of Alone, or about no node of q, is an
@@ -103,9 +107,9 @@ func (q Question) asked() (out []Answer, err error) {
 		}
 		a := Answer{Fault: k, Means: Alone()[i].Means, Runs: q.Runs, node: -1}
 		if about {
-			a.Means = fmt.Sprintf("%s befalls %s", name, node)
+			a.Means = fmt.Sprintf("%s on %s", name, node)
 			if a.node = slices.Index(q.nodes(), node); a.node < 0 {
-				return nil, fmt.Errorf("node %q, of %s: %w", node, strings.Join(q.nodes(), ", "), forestall.ErrUnknown)
+				return nil, fmt.Errorf("node %q (the nodes are %s): %w", node, strings.Join(q.nodes(), ", "), forestall.ErrUnknown)
 			}
 		}
 		out = append(out, a)
@@ -134,8 +138,8 @@ func (a Answer) kind() Kind {
 	return Kind(name)
 }
 
-// WhatIf runs the group under each fault. It calls progress before each run. A fault
-// or a node that there is not is an error that wraps forestall.ErrUnknown.
+// WhatIf simulates each fault separately, and calls progress before each run. For an
+// unknown fault or node, the error wraps forestall.ErrUnknown.
 func WhatIf(ctx context.Context, q Question, progress func(done, all int)) ([]Answer, error) {
 	out, err := q.asked()
 	if err != nil {
@@ -165,6 +169,9 @@ func WhatIf(ctx context.Context, q Question, progress func(done, all int)) ([]An
 func (b *book) prepare() {
 	w := b.w
 	for _, rule := range b.spec.Standbys {
+		if !rule.When.Always {
+			continue
+		}
 		for n := range max(rule.Count, 1) {
 			w.after(time.Duration(8+10*n)*time.Second, func() {
 				have := 0
@@ -174,7 +181,7 @@ func (b *book) prepare() {
 					}
 				}
 				if have <= n {
-					b.orderIn(forestall.PreProvision, rule.Environment)
+					b.request(scheduler.Asked{Kind: forestall.PreProvision, Environment: rule.Environment})
 				}
 			})
 		}
@@ -190,9 +197,24 @@ func (q Question) placed(seed uint64, writes time.Duration) (*World, error) {
 		return nil, err
 	}
 	if w.Stats.Writes == 0 {
-		return nil, fmt.Errorf("%s is never placed: %s: %w", q.Spec.ID, w.unsettled(), forestall.ErrRefused)
+		return nil, fmt.Errorf("%s never accepts a write in this topology: %s: %w", q.Spec.ID, w.unsettled(), forestall.ErrRefused)
 	}
 	return w, nil
+}
+
+// fault returns the fault of a, with an effect of about the given duration.
+func (a Answer) fault(lasts time.Duration) Fault {
+	switch a.kind() {
+	case AgentKilled:
+		lasts = 4 * time.Second // the agent is back after a quarter of this
+	case AgentRestarted:
+		lasts = min(lasts, time.Minute)
+	case ServersGone:
+		lasts /= 4 // the servers are back after four times this
+	case DiskFills:
+		lasts /= 2 // the disk is full 15 s after this
+	}
+	return Fault{For: lasts, Kind: a.kind(), Node: a.node}
 }
 
 // add is one run.
@@ -203,13 +225,10 @@ func (a *Answer) add(q Question, seed uint64) error {
 	}
 	defer w.Close()
 	b := w.books[0]
-	before, lasts := b.writer(), atLeast+w.upTo(atLeast)
-	if a.kind() == AgentKilled {
-		lasts = 4 * time.Second // its host starts it again within one
-	}
+	before, lasts := b.writer(), min(b.bound(), longestFault)+w.upTo(atLeast)
 	b.gap, b.ackedAt = 0, w.now
-	w.befall(Fault{For: lasts, Kind: a.kind(), Node: a.node})
-	if err := w.Run(w.now + atLeast - time.Second); err != nil {
+	w.befall(a.fault(lasts))
+	if err := w.Run(w.now + lasts - time.Second); err != nil {
 		return err
 	}
 	waits := w.now-b.ackedAt > atLeast/2
@@ -217,7 +236,7 @@ func (a *Answer) add(q Question, seed uint64) error {
 		a.Waited++
 		a.Why = cmp.Or(a.Why, b.whyNot())
 	}
-	if err := w.Run(w.now + 70*time.Second); err != nil {
+	if err := w.Run(w.now + 2*atLeast); err != nil {
 		return err
 	}
 	if !waits {
@@ -239,11 +258,14 @@ func (a *Answer) add(q Question, seed uint64) error {
 func (b *book) whyNot() string {
 	for _, d := range b.dbs {
 		if d.writes && d.acts() && len(d.waiting) > 0 && b.heard(d.node) {
-			return fmt.Sprintf("%s writes, and acknowledges nothing until %s follows (postgres.sync_policy)", d.id, d.sync)
+			return fmt.Sprintf("commits on %s are waiting for synchronous standbys (%s); see postgres.sync_policy", d.id, d.sync)
 		}
 	}
 	if b.w.leader == nil {
-		return "no server answers, and policy.on_control_loss lets no writer go on"
+		return "no server is reachable, and policy.on_control_loss stops the writer"
+	}
+	if op, ok := b.operation(); ok {
+		return fmt.Sprintf("%s is waiting at step %s: %s", op.Kind, op.Step, b.w.leader.seen.Waiting(op.ID))
 	}
 	d, _ := b.w.leader.loop.Decision(b.id)
 	return d.Reason

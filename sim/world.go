@@ -16,22 +16,29 @@ import (
 // noon is when every world begins.
 var noon = time.Date(2026, 3, 2, 12, 0, 0, 0, time.UTC)
 
-// Config says what world it is to be.
+// Config configures a World.
 type Config struct {
 	Seed     uint64
 	LeaseTTL time.Duration // default 4s
 	Specs    []forestall.GroupSpec
-	Writes   time.Duration // a write to each group every so often; default 500ms
+	Writes   time.Duration // interval between writes to each group; default 500ms
 	Places   []Place       // default two nodes in east and three in west
-	Rules    fsm.Rules     // that the cluster begins with; default the newest
+	Rules    fsm.Rules     // initial cluster feature version; default: the latest
 	Faults   []Fault
-	Broken   Rule         // a rule that this world breaks; empty: none
-	Awake    bool         // time in which nothing changes is lived through, and not skipped
-	Log      func(string) // what happens, line by line; nil: it is not told
+	Broken   Rule         // a safety mechanism to disable, if any
+	Awake    bool         // simulate idle time instead of skipping it
+	Log      func(string) // receives the event log line by line; may be nil
+
+	// Availability makes Run fail if a group stays unavailable although a safe
+	// writer is possible. The safety invariants are always checked.
+	Availability bool
+	// Operator adds an operator who follows recommendations. With Availability, the
+	// operator also ends outages manually, accepting data loss if necessary.
+	Operator bool
 }
 
-// World is a cluster of three servers and some nodes, with groups of databases and
-// their clients, in one goroutine. Time in it is what its events say.
+// World is a simulated cluster of three servers and some nodes, with database groups
+// and their clients. It runs in virtual time and is not safe for concurrent use.
 type World struct {
 	cfg   Config
 	src   *rand.PCG
@@ -51,6 +58,7 @@ type World struct {
 	cuts     []cut
 	wild     time.Duration // until then messages come late, or not at all
 	trouble  time.Duration // the newest that may call for something
+	injected time.Duration // when the most recent fault began
 	skipped  time.Duration // in which nobody's clock ran
 	restless time.Duration // there is nothing to skip before
 
@@ -101,7 +109,8 @@ func (w *World) never(format string, args ...any) {
 	}
 }
 
-// New makes a world in which nothing has happened yet: its groups are to be placed.
+// New returns a World at time zero, before its groups are placed. The caller should
+// Close it.
 func New(cfg Config) *World {
 	cfg.LeaseTTL, cfg.Writes = cmp.Or(cfg.LeaseTTL, 4*time.Second), cmp.Or(cfg.Writes, 500*time.Millisecond)
 	src := rand.NewPCG(cfg.Seed, 1)
@@ -141,6 +150,12 @@ func New(cfg Config) *World {
 		n.ticks.start()
 	}
 	w.beats("leaders", 250*time.Millisecond, func() bool { w.round(); return true }).start()
+	w.beats("dials", time.Second, func() bool {
+		if l := w.leader; l != nil && l.until <= w.now {
+			l.dial(w.time())
+		}
+		return true
+	}).start()
 	w.elect(0)
 	for _, t := range cfg.Faults {
 		w.after(t.At, func() { w.befall(t) })
@@ -152,7 +167,8 @@ func nodeID(e forestall.EnvironmentID, i int) forestall.NodeID {
 	return forestall.NodeID(fmt.Sprintf("%s-%d", e, i+1))
 }
 
-// Run goes on until until, or until something is as it must never be, and returns that.
+// Run advances the simulation to the given time. It stops at the first invariant
+// violation and returns it.
 func (w *World) Run(until time.Duration) error {
 	for w.wrong == nil && len(w.queue) > 0 && w.queue[0].at <= until {
 		e := w.queue.pop()

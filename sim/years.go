@@ -4,29 +4,27 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/forestall/forestall"
 )
 
-// Life is what a group lives through in years.
+// Life is the result of a simulation over several years.
 type Life struct {
 	Years  int `json:"years"`
 	Faults int `json:"faults"`
-	Moved  int `json:"moved"` // times that somebody else came to write
-	// For how long callers on other hosts had no write acknowledged, pauses below a
-	// second left out: all together, and the longest.
+	Moved  int `json:"moved"` // faults after which the writer was on another node
+	// Unavailable is the total time for which clients could not write, excluding pauses
+	// below one second. Longest is the longest pause.
 	Unavailable forestall.Duration `json:"unavailable"`
 	Longest     forestall.Duration `json:"longest_pause"`
-	Lost        int                `json:"lost_writes"` // acknowledged
-	Helped      int                `json:"helped"`      // faults after which a person had to do something
+	Lost        int                `json:"lost_writes"` // acknowledged writes that were lost
+	Helped      int                `json:"helped"`      // faults that needed an operator
 	Why         string             `json:"why,omitempty"`
-	Shares      []Share            `json:"shares"` // what each kind of fault had in that
+	Shares      []Share            `json:"shares"` // breakdown by kind of fault
 }
 
-// Share is what one kind of fault did in those years.
+// Share is the part of a Life that one kind of fault caused.
 type Share struct {
 	Fault       Kind               `json:"fault"`
 	Means       string             `json:"means"`
@@ -51,8 +49,8 @@ const (
 	personComes = 30 * time.Minute
 )
 
-// Years has the group live for years, with all faults of q at any time. It calls progress
-// before each fault, in months.
+// Years simulates the group for the given number of years, with the faults of q at
+// random times. Before each fault it calls progress with the elapsed and total months.
 func Years(ctx context.Context, q Question, years int, progress func(done, all int)) (Life, error) {
 	l := Life{Years: years}
 	all, err := q.asked()
@@ -104,13 +102,7 @@ func (l *Life) befall(w *World, a Answer, s *Share) error {
 	without, lost := b.without, w.Stats.Lost
 	b.gap = 0
 	before, lasts := b.writer(), 10*time.Second+w.upTo(5*time.Minute)
-	switch a.kind() {
-	case AgentKilled:
-		lasts = 4 * time.Second
-	case ServersGone:
-		lasts /= 4 // they are away four times as long
-	}
-	w.befall(Fault{For: lasts, Kind: a.kind(), Node: a.node})
+	w.befall(a.fault(lasts))
 	s.Times++
 	if err := w.Run(w.now + personComes); err != nil {
 		return err
@@ -121,7 +113,7 @@ func (l *Life) befall(w *World, a Answer, s *Share) error {
 			l.Why = cmp.Or(l.Why, a.Means+": "+w.unsettled())
 		}
 		if try == 12 {
-			return fmt.Errorf("%s is not well an hour after %s, whatever is recommended: %s: %w", b.id, a.Means, w.unsettled(), forestall.ErrRefused)
+			return fmt.Errorf("%s has not recovered an hour after the fault (%s), although all recommendations were followed: %s: %w", b.id, a.Means, w.unsettled(), forestall.ErrRefused)
 		}
 		b.follow()
 		if err := w.Run(w.now + 5*time.Minute); err != nil {
@@ -135,16 +127,4 @@ func (l *Life) befall(w *World, a Answer, s *Share) error {
 	s.Longest = max(s.Longest, forestall.Duration(b.gap.Round(100*time.Millisecond)))
 	s.Lost += w.Stats.Lost - lost
 	return nil
-}
-
-// follow does what the planner recommends.
-func (b *book) follow() {
-	if b.w.leader == nil {
-		return
-	}
-	d, _ := b.w.leader.loop.Decision(b.id)
-	kind, recommended := strings.CutPrefix(d.Class, "recommend-")
-	if recommended && slices.Contains([]forestall.OperationKind{forestall.PreProvision, forestall.Failover, forestall.Switchover, forestall.Restart, forestall.Deprovision}, forestall.OperationKind(kind)) {
-		b.orderIn(forestall.OperationKind(kind), d.Environment)
-	}
 }

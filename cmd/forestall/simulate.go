@@ -26,7 +26,8 @@ type simulated struct {
 func (a *app) simulate() *cobra.Command {
 	var file string
 	var inject []string
-	var nodes, runs, years int
+	var hosts topology
+	var runs, years int
 	var seed uint64
 	var ttl time.Duration
 	var kinds []string
@@ -35,23 +36,24 @@ func (a *app) simulate() *cobra.Command {
 	}
 	c := &cobra.Command{
 		Use: "simulate -f FILE", Short: "Test a group's policy against simulated faults",
-		Long: "Simulates the group in FILE with three servers and their agents, using the real planner, operations and leases, and\ninjects one fault at a time. With --years, each fault occurs at random about once a month for that long.\nThe command needs no cluster and changes nothing.\n\n" +
-			"Only the postgres driver is supported. Routers are not simulated, so real clients wait slightly longer. The standbys\nin the spec exist before each fault, even if an operator would have to add them.\n\nFaults:\n" +
+		Long: "Simulates the group in FILE with three servers and their agents, using the real planner and leases and the spec's probes, and\ninjects one fault at a time. With --years, each fault occurs at random about once a month for that long.\nThe command needs no cluster and changes nothing.\n\n" +
+			"Only the postgres driver is supported. Reconnects are not simulated, so real clients wait slightly longer. Standbys\nwith when.always exist before each fault, even if an operator would have to add them.\n\nFaults:\n" +
 			strings.Join(kinds, "\n") + "\n\nExit codes: 0 if the group recovers from every fault automatically, 4 if it needs an operator or stays down during a fault.",
-		Example: "  forestall simulate -f orders.yaml\n  forestall simulate -f orders.yaml --inject power-cut,island --runs 50 -o json\n  forestall simulate -f orders.yaml --inject fail:east-1\n  forestall simulate -f orders.yaml --years 10",
+		Example: "  forestall simulate -f orders.yaml\n  forestall simulate -f orders.yaml --topology east=1,west=1,apps=2\n  forestall simulate -f orders.yaml --inject power-cut,island --runs 50 -o json\n  forestall simulate -f orders.yaml --inject fail:east-1\n  forestall simulate -f orders.yaml --years 10",
 	}
 	f := c.Flags()
 	f.StringVarP(&file, "filename", "f", "", "file with the group spec; - for standard input")
 	f.StringSliceVar(&inject, "inject", nil, "faults to inject, as FAULT, FAULT:NODE, or fail:NODE for a power loss; nodes are named ENVIRONMENT-1 and so on; default: every fault, on the primary's node")
-	f.IntVar(&nodes, "nodes", 2, "nodes per environment, 1 to 20")
+	f.IntVar(&hosts.each, "nodes", 0, "nodes in each environment of the group, 1 to 20; default: one per primary or standby")
+	f.StringToIntVar(&hosts.stated, "topology", nil, "nodes by environment, as `ENV=N,...`; overrides --nodes and can add environments, such as that of your application hosts")
 	f.IntVar(&runs, "runs", 10, "runs per fault, 1 to 1000")
 	f.IntVar(&years, "years", 0, "simulate this many years instead, 1 to 100; an operator follows the recommendation 30 minutes after each fault")
 	f.Uint64Var(&seed, "seed", 1, "random seed; the same seed gives the same result")
 	f.DurationVar(&ttl, "lease-ttl", 4*time.Second, "lease_ttl of the servers, 1s to 1m")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch {
-		case nodes < 1 || nodes > 20:
-			return usageError{fmt.Errorf("--nodes %d: use 1 to 20", nodes)}
+		case f.Changed("nodes") && (hosts.each < 1 || hosts.each > 20):
+			return usageError{fmt.Errorf("--nodes %d: use 1 to 20", hosts.each)}
 		case runs < 1 || runs > 1000:
 			return usageError{fmt.Errorf("--runs %d: use 1 to 1000", runs)}
 		case years < 0 || years > 100:
@@ -59,15 +61,18 @@ func (a *app) simulate() *cobra.Command {
 		case ttl < time.Second || ttl > time.Minute:
 			return usageError{fmt.Errorf("--lease-ttl %s: use 1s to 1m", ttl)}
 		}
+		if err := hosts.check(); err != nil {
+			return err
+		}
 		docs, err := a.documents(file)
 		if err != nil {
 			return err
 		}
 		var out []simulated
-		places := map[forestall.EnvironmentID]forestall.Environment{}
+		hosts.environments = map[forestall.EnvironmentID]forestall.Environment{}
 		for _, doc := range docs {
 			if e := doc.Environment; e != nil {
-				places[e.ID] = *e
+				hosts.environments[e.ID] = *e
 			}
 		}
 		for _, doc := range docs {
@@ -78,7 +83,7 @@ func (a *app) simulate() *cobra.Command {
 				fmt.Fprintf(a.err, "skipping %s: driver %s cannot be simulated yet\n", doc.Group.ID, doc.Group.Driver)
 				continue
 			}
-			s, err := a.simulateOne(cmd.Context(), *doc.Group, sim.Question{Runs: runs, Seed: seed, LeaseTTL: ttl, Kinds: faults(inject)}, places, nodes, years)
+			s, err := a.simulateOne(cmd.Context(), *doc.Group, sim.Question{Runs: runs, Seed: seed, LeaseTTL: ttl, Kinds: faults(inject)}, hosts, years)
 			if err != nil {
 				return err
 			}
@@ -116,19 +121,13 @@ func faults(names []string) (all []sim.Kind) {
 	return all
 }
 
-func (a *app) simulateOne(ctx context.Context, spec forestall.GroupSpec, q sim.Question, places map[forestall.EnvironmentID]forestall.Environment, nodes, years int) (simulated, error) {
-	spec.Listen, spec.DependsOn, spec.Postgres.Adopt = nil, nil, nil // what is played is one group and its own servers
-	named := []forestall.EnvironmentID{spec.Home}
-	for _, r := range spec.Standbys {
-		if !slices.Contains(named, r.Environment) {
-			named = append(named, r.Environment)
-		}
+func (a *app) simulateOne(ctx context.Context, spec forestall.GroupSpec, q sim.Question, hosts topology, years int) (simulated, error) {
+	// Simulated nodes have other names than real ones, and start empty.
+	spec.DependsOn, spec.Postgres.Adopt, spec.Postgres.AdoptReplicas, spec.Postgres.AdoptAsync = nil, nil, nil, false
+	if spec.Listen != nil {
+		spec.Listen.Nodes = nil
 	}
-	for _, e := range named {
-		is := places[e]
-		q.Places = append(q.Places, sim.Place{Environment: e, Nodes: nodes, FailureDomain: is.FailureDomain, Capacity: is.Capacity, HourlyCost: is.HourlyCost})
-	}
-	q.Spec = spec
+	q.Spec, q.Places = spec, hosts.places(spec)
 	progress := func(done, all int) {
 		if a.draws && done%10 == 0 {
 			fmt.Fprintf(a.err, "\r%s: %d of %d", spec.ID, done, all)
@@ -169,6 +168,7 @@ func drawSimulated(w io.Writer, all []simulated) {
 		if i > 0 {
 			fmt.Fprintln(w)
 		}
+		fmt.Fprintf(w, "Nodes: %s (change with --topology)\n", topologyFlag(s.Places))
 		if l := s.Life; l != nil {
 			fmt.Fprintf(w, "%s in %d years, with each fault about once a month\n", s.Group, l.Years)
 			table(w, "FAULTS MOVED UNAVAILABLE LONGEST AVAILABLE LOST MANUAL", [][]string{{

@@ -47,3 +47,26 @@ func TestSimulateSaysWhatAPolicyDoesAndWhyItWaits(t *testing.T) {
 		t.Error("it goes on though it was interrupted")
 	}
 }
+
+func TestSimulateDependsOnTopologyProbesAndStandbyRules(t *testing.T) {
+	const group = "schema: forestall.group/v1\nid: db\nkind: database\ndriver: postgres\nhome: east\npostgres: {password_file: /p}\npolicy: {autonomy: auto, autonomy_for: {failover: auto}}\n"
+	const standby = "standbys: [{environment: west, when: {always: true}}]\n"
+	for _, c := range []struct {
+		spec, args, output string
+		code               int
+	}{
+		{standby, "--inject power-cut", "east=1,west=1 ", 0},
+		{standby, "--inject power-cut --topology west=0", "west=0", 4},
+		{"standbys: [{environment: west, when: {score: 50}}]\n", "--inject power-cut", "whole fault", 4},
+		{standby, "--inject cut-from-peers --topology apps=1", "apps=1,east=1,west=1 ", 0},
+		{standby, "--inject writer-stopped", "hangs", 0},
+		{standby + "probes: [{name: port, type: tcp}]\n", "--inject writer-stopped", "whole fault", 4},
+		{standby, "--topology west=21", "", 2},
+		{standby, "--topology West!=1", "", 2},
+	} {
+		r := cli(t.Context(), fakeapi.Serve(t), "", group+c.spec, false, strings.Fields("simulate -f - --runs 1 "+c.args)...)
+		if r.code != c.code || !strings.Contains(r.out, c.output) {
+			t.Errorf("%s%s: want exit code %d and %q, got %+v", c.spec, c.args, c.code, c.output, r)
+		}
+	}
+}

@@ -1,0 +1,164 @@
+package sim
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/probes"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// This file checks the availability invariant: if a safe writer is possible and
+// the policy allows it, clients can write again within a bounded time, whether or
+// not the fault has ended. What is possible is judged from the true state of the
+// hosts and their data, never from the control plane's view of their health.
+
+// recoveryBound is the longest avoidable outage after the most recent fault. The
+// spec's probe interval and degrade_after are added to it.
+const recoveryBound = 45 * time.Second
+
+// checkAvailability runs once per second.
+func (b *book) checkAvailability() {
+	w := b.w
+	var d *database
+	if !b.available() {
+		d = b.possibleWriter()
+	}
+	if d == nil {
+		b.owedSince = 0
+		if b.last != nil {
+			b.covered = b.last.sync
+		}
+		return
+	}
+	b.owedSince = max(cmp.Or(b.owedSince, w.now), w.injected)
+	switch outage := w.now - b.owedSince; {
+	case outage > b.bound():
+		w.never("%s has been unavailable for %s although %s could be its writer: %s", b.id, outage.Round(time.Second), d.id, b.whyNot())
+	case w.cfg.Operator && outage > operatorDelay:
+		b.rescue(d)
+	}
+}
+
+func (b *book) bound() time.Duration {
+	var slowest, degrade time.Duration
+	for _, p := range b.spec.Probes {
+		slowest = max(slowest, p.Interval.D()+p.Timeout.D())
+	}
+	if b.last.writes && b.last.acts() && b.heard(b.last.node) {
+		degrade, _ = b.spec.Postgres.DegradeAfter()
+	}
+	return recoveryBound + slowest + degrade
+}
+
+// available reports whether clients' writes are being acknowledged.
+func (b *book) available() bool {
+	if b.last == nil || b.w.now-b.ackedAt > b.w.cfg.Writes+unnoticed {
+		return false
+	}
+	g, _ := b.w.state.Group(b.id)
+	return g.Spec.Listen == nil || slices.ContainsFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == b.last.id && e.Weight > 0 })
+}
+
+// possibleWriter returns a database that could safely acknowledge writes under
+// the group's policy, or nil.
+func (b *book) possibleWriter() *database {
+	w, last := b.w, b.last
+	op, busy := b.operation()
+	switch {
+	case last == nil, w.leader == nil, w.now < w.wild, !w.state.Has(fsm.Availability):
+		return nil
+	case len(w.state.HoldsAt(w.time())) > 0, len(w.state.Storms()) > 0, op.State == forestall.AwaitingApproval:
+		return nil // the policy waits for an operator
+	case last.usable():
+		if (last.writes || busy || b.allows(forestall.Restart)) && b.canAcknowledge(last) {
+			return last
+		}
+		return nil
+	case !b.allows(forestall.Failover) || !b.replaceable(last):
+		return nil
+	}
+	var best *database
+	confirmed := 0
+	for _, d := range b.dbs {
+		if d == last || !d.usable() || !d.runs || d.source != last.id || d.branch != last.branch {
+			continue
+		}
+		if slices.Contains(b.covered.Members, d.id) {
+			confirmed++
+		}
+		if best == nil || d.at > best.at {
+			best = d
+		}
+	}
+	lossless := b.covered.K > 0 && confirmed > len(b.covered.Members)-b.covered.K
+	accepted := w.cfg.Operator || b.spec.Postgres.Sync == 0 && b.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
+	if best == nil || !lossless && !accepted || !b.canAcknowledge(best) {
+		return nil
+	}
+	return best
+}
+
+// managed reports whether the servers can run tasks on n.
+func (n *node) managed() bool {
+	return n.alive(n.process) && n.alive(n.guard) && n.w.linked(string(n.id), toServers)
+}
+
+// usable reports whether d is running or can be started, and clients can reach it.
+func (d *database) usable() bool {
+	return d.node.managed() && d.book.heard(d.node) && max(d.full, d.slow, d.stopped) <= d.node.w.now
+}
+
+// allows reports whether the planner, or an operator, may start an operation.
+func (b *book) allows(kind forestall.OperationKind) bool {
+	p := b.spec.Policy
+	return b.w.cfg.Operator || cmp.Or(p.AutonomyFor[kind], p.Autonomy) == forestall.Auto
+}
+
+// replaceable reports whether the failure of the former primary d can be
+// detected, and d can be fenced.
+func (b *book) replaceable(d *database) bool {
+	w, n := b.w, d.node
+	if b.spec.Policy.OnControlLoss == forestall.KeepWriting && !n.managed() {
+		return w.cfg.Operator && n.off
+	}
+	witnesses := 0
+	for _, m := range w.nodes {
+		if m != n && m.managed() && slices.ContainsFunc(b.spec.EffectiveProbes(), func(p forestall.ProbeSpec) bool {
+			v, _ := m.try(p.Type, forestall.Resource{Group: b.id, Node: n.id, Address: d.address()})
+			return p.Vantage != "own" && v == probes.Fail
+		}) {
+			witnesses++
+		}
+	}
+	if n.managed() && !b.heard(n) && !w.cfg.Operator {
+		return witnesses >= 2 // with one, it is unknown which of the two is cut off
+	}
+	return witnesses >= 1
+}
+
+// canAcknowledge reports whether d would have the synchronous standbys that the
+// spec requires.
+func (b *book) canAcknowledge(d *database) bool {
+	standbys := 0
+	for _, s := range b.dbs {
+		if s != d && s.usable() && s.runs && s.source != "" {
+			standbys++
+		}
+	}
+	return !b.strict() || standbys >= b.spec.Postgres.Sync
+}
+
+// checkCopy is called before the planner makes a full copy. A standby that only
+// crashed must be restarted on its own data first.
+func (b *book) checkCopy(id forestall.ResourceID) {
+	op, _ := b.operation()
+	for _, d := range b.dbs {
+		if b.w.cfg.Availability && b.w.state.Has(fsm.Availability) && !b.byHand() && d.crashed > 0 && d.crashed == b.w.injected &&
+			op.CreatedAt.After(noon.Add(d.crashed)) && d.usable() && len(b.dbs) >= 1+b.spec.Standbys[0].Count {
+			b.w.never("%s is copied from the primary, but crashed standby %s was never restarted", id, d.id)
+		}
+	}
+}

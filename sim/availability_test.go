@@ -1,0 +1,93 @@
+package sim
+
+import (
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+var generated = flag.Uint64("sim.generated", 24, "number of scenarios that TestGeneratedInstallationsStayAvailable runs, starting at -sim.seed")
+
+func TestGeneratedInstallationsStayAvailable(t *testing.T) {
+	for seed := *from; seed < *from+*generated; seed++ {
+		s := Generate(seed, 3)
+		if _, err := s.Tell("", nil); err != nil {
+			s = s.Shrink("", 12)
+			s.Why = fmt.Sprint(replay(s))
+			text, bad := json.Marshal(s)
+			t.Errorf("seed %d: %s\n%s", seed, errors.Join(err, bad), text)
+		}
+	}
+}
+
+// replay runs s, and prints its log if -sim.tell is set.
+func replay(s Story) error {
+	var log func(string)
+	if *one {
+		log = func(line string) { fmt.Println(line) }
+	}
+	_, err := s.Tell("", log)
+	return err
+}
+
+// pair is a synchronous PostgreSQL pair with the default policy apart from autonomy.
+func pair(hosts int, faults ...Fault) Story {
+	return Story{Places: []Place{{Environment: "east", Nodes: 1}, {Environment: "west", Nodes: 1}, {Environment: "apps", Nodes: hosts - 2}}, Faults: faults, Specs: []forestall.GroupSpec{{
+		Schema: forestall.SchemaGroup, ID: "pg", Kind: forestall.Database, Driver: "postgres", Home: "east",
+		Postgres: &forestall.PostgresSpec{PasswordFile: "/etc/forestall/password", Sync: 1, SyncPolicy: "degrade_after 30s"},
+		Standbys: []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west"}},
+		Policy:   forestall.Policy{Autonomy: forestall.Auto},
+	}}}
+}
+
+func TestOrdinaryFailures(t *testing.T) {
+	const at, lasts = time.Minute, 10 * time.Minute
+	for name, s := range map[string]Story{
+		"switchover to a degraded standby": pair(3, Fault{At: at, For: 3 * time.Second, Kind: AnyStopped, Node: onStandby}, Fault{At: at + 5*time.Second, Kind: MoveByHand}),
+		"one of two hosts lost":            pair(2, Fault{At: at, For: lasts, Kind: PowerCut, Node: onWriter}),
+		"host lost without probes":         pair(3, Fault{At: at, For: lasts, Kind: PowerCut, Node: onWriter}),
+		"only servers reach the primary":   pair(3, Fault{At: at, For: lasts, Kind: CutFromPeers, Node: onWriter}),
+		"standby crashed":                  pair(3, Fault{At: at, For: lasts, Kind: AnyKilled, Node: onStandby}),
+	} {
+		t.Run(name, func(t *testing.T) {
+			if err := replay(s); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+// A group that needs more observers than there are hosts never fails over. It
+// recovers once the fault has ended, so only the availability check can notice.
+func TestAvailabilityCheckDetectsAMissingFailover(t *testing.T) {
+	s := pair(2, Fault{At: time.Minute, For: 10 * time.Minute, Kind: PowerCut, Node: onWriter})
+	s.Specs[0].Policy.OnFailure.Observers = 3
+	if err := replay(s); err == nil || !strings.Contains(err.Error(), "pg-2 could be its writer") {
+		t.Errorf("got %v, want a violation of availability", err)
+	}
+}
+
+func TestAgentRestartCausesNoOperation(t *testing.T) {
+	for hosts := 2; hosts <= 3; hosts++ {
+		for _, node := range []int{onWriter, onStandby} {
+			s := pair(hosts, Fault{At: time.Minute, For: 4 * time.Minute, Kind: AgentRestarted, Node: node})
+			if node == onWriter {
+				s.Faults = append(s.Faults, Fault{At: 2 * time.Minute, Kind: LeaderLost})
+			}
+			w := New(Config{Places: s.Places, Specs: s.Specs, Faults: s.Faults})
+			defer w.Close()
+			err := w.Run(time.Minute - time.Second)
+			b := w.books[0]
+			b.gap, b.done = 0, 0
+			if err = errors.Join(err, w.Run(8*time.Minute)); err != nil || b.gap > unnoticed || b.done > 0 || w.unsettled() != "" {
+				t.Errorf("%d hosts, node %d: longest pause %s, operations %v, error %v %s", hosts, node, b.gap, w.Stats.Operations, err, w.unsettled())
+			}
+		}
+	}
+}

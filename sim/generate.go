@@ -1,0 +1,78 @@
+package sim
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// Generate returns a scenario for an ordinary installation: two to five hosts,
+// a spec that leaves most settings at their defaults, faults that outlast the
+// availability bound, and manual operations while those faults are in effect.
+// Draw, in contrast, uses short overlapping faults and short timers to provoke races.
+func Generate(seed uint64, episodes int) Story {
+	g := generator{rand.New(rand.NewPCG(seed, 3))}
+	s := Story{Seed: seed, Places: []Place{{Environment: "east", Nodes: pick(g, 1, 1, 1, 2)}, {Environment: "west", Nodes: pick(g, 1, 1, 1, 2)}}}
+	if g.IntN(3) == 0 {
+		s.Places = append(s.Places, Place{Environment: "apps", Nodes: 1})
+	}
+	spec := g.spec(s.Places[1].Nodes)
+	s.Specs, s.Operator = []forestall.GroupSpec{spec}, spec.Policy.Autonomy == "" || g.IntN(4) == 0
+	at := 90 * time.Second
+	for range episodes {
+		s.Faults = append(s.Faults, g.episode(at)...)
+		at += pick(g, 4*time.Minute, 10*time.Minute, 2*time.Hour)
+	}
+	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+	return s
+}
+
+type generator struct{ *rand.Rand }
+
+func pick[T any](g generator, from ...T) T { return from[g.IntN(len(from))] }
+
+func (g generator) upTo(d time.Duration) time.Duration {
+	return time.Duration(g.Int64N(int64(d))).Round(time.Millisecond)
+}
+
+func (g generator) spec(standbyHosts int) forestall.GroupSpec {
+	s := forestall.GroupSpec{
+		Schema: forestall.SchemaGroup, ID: "pg", Kind: forestall.Database, Driver: "postgres", Home: "east",
+		Postgres: &forestall.PostgresSpec{PasswordFile: "/etc/forestall/password", Sync: pick(g, 0, 1, 1, 1)},
+		Standbys: []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Count: 1 + g.IntN(standbyHosts)}},
+		Listen:   pick(g, nil, &forestall.ListenSpec{Address: "127.0.0.1:5000", Protocol: forestall.ProtocolPostgres}),
+		Policy: forestall.Policy{
+			Autonomy:      pick(g, "", forestall.Auto, forestall.Auto, forestall.Auto),
+			OnControlLoss: pick(g, "", "", "", "", forestall.Fence, forestall.KeepWriting),
+		},
+	}
+	if g.IntN(2) == 0 {
+		s.Probes = []forestall.ProbeSpec{{Name: "check", Type: pick(g, "postgres", "postgres", "tcp"), Vantage: pick(g, "", "", "own", "peers")}}
+	}
+	switch {
+	case s.Postgres.Sync > 0:
+		s.Postgres.SyncPolicy = pick(g, "", "degrade_after 30s", "degrade_after 30s")
+	case g.IntN(3) > 0:
+		s.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
+	}
+	return s
+}
+
+// episode returns one fault on the primary's or a standby's host, with up to two
+// manual operations or leader changes shortly before or after it.
+func (g generator) episode(at time.Duration) []Fault {
+	all := []Fault{{
+		At: at, For: pick(g, 2500*time.Millisecond, 12*time.Second, 150*time.Second, 150*time.Second), Node: pick(g, onWriter, onWriter, onStandby),
+		Kind: pick(g, PowerCut, PowerCut, Island, CutFromPeers, CutFromServer, HostFrozen, AnyKilled, AnyStopped, AgentFrozen, AgentRestarted, DiskFull),
+	}}
+	for range g.IntN(3) {
+		all = append(all, Fault{
+			At: at - time.Second + g.upTo(pick(g, time.Second, 8*time.Second, 40*time.Second)), Node: onWriter,
+			Kind: pick(g, MoveByHand, MoveByHand, FailoverByHand, RestartByHand, CancelByHand, LeaderLost),
+		})
+	}
+	return all
+}

@@ -1,0 +1,76 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// operatorDelay is how long the operator of Config.Operator takes to react.
+const operatorDelay = 15 * time.Second
+
+func (b *book) order(kind forestall.OperationKind) { b.request(scheduler.Asked{Kind: kind}) }
+
+// request starts a manual operation, subject to the same guards as the API.
+func (b *book) request(asked scheduler.Asked) {
+	w, l := b.w, b.w.leader
+	g, ok := w.state.Group(b.id)
+	if !ok || l == nil || l.until > w.now {
+		return
+	}
+	asked.By, asked.Reason = "ann", "manual operation"
+	d := scheduler.Decide(scheduler.Ask(w.state, l.seen.View(w.state, w.time()), g, w.time(), asked))
+	if veto := scheduler.Binding(d); veto != nil {
+		w.say("manual %s refused by guard %s: %s", asked.Kind, veto.Name, veto.Value)
+		return
+	}
+	w.asked++
+	op := scheduler.StartAsked(d, asked, forestall.OperationID(fmt.Sprintf("ann-%d", w.asked)), w.state)
+	op.Step, op.StepSince = operation.FirstStep(op.Kind), w.time()
+	w.ask(fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})
+}
+
+// cancel asks for the running operation to be rolled back.
+func (b *book) cancel() {
+	if op, ok := b.operation(); ok && op.State == forestall.Running {
+		b.w.ask(fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: "undo", Message: "cancelled by ann", Undo: true})
+	}
+}
+
+// follow starts the operation that the planner recommends, if any.
+func (b *book) follow() {
+	if b.w.leader == nil {
+		return
+	}
+	d, _ := b.w.leader.loop.Decision(b.id)
+	name, recommended := strings.CutPrefix(d.Class, "recommend-")
+	kind := forestall.OperationKind(name)
+	if recommended && slices.Contains([]forestall.OperationKind{forestall.PreProvision, forestall.Failover, forestall.Switchover, forestall.Restart, forestall.Deprovision}, kind) {
+		b.request(scheduler.Asked{Kind: kind, Environment: d.Environment})
+	}
+}
+
+// rescue is the operator's reaction to an outage in which d could be the writer.
+func (b *book) rescue(d *database) {
+	if b.w.now-b.rescued < operatorDelay {
+		return
+	}
+	b.rescued = b.w.now
+	if d == b.last {
+		if !d.writes {
+			b.order(forestall.Restart)
+		}
+		return
+	}
+	asked := scheduler.Asked{Kind: forestall.Failover, AcceptDataLoss: true}
+	if n := b.last.node; n.off {
+		asked.PoweredOff = n.id
+	}
+	b.request(asked)
+}
