@@ -1,18 +1,17 @@
 # -*- mode: ruby -*-
 # The cluster of docs/install.md on five virtual machines: three servers, and an agent
-# in each of two environments. What it runs is what that page says, word for word
+# in each of two environments. A test checks that it runs the same commands
 # (TestTheVagrantfileInstallsAsTheManualSays).
 #
 #   make build && vagrant up             # on Linux: the machines run what is in bin/
 #   vagrant ssh s1 -c forestall-status
 #
-# All machines get all keys (bin/trust): this is to try things on, and no example of
-# how to keep secrets.
+# All machines get all keys (bin/trust): use this setup only for experiments.
 
 SERVERS = { "s1" => "10.0.0.1", "s2" => "10.0.0.2", "s3" => "10.0.0.3" }
 AGENTS = { "e1" => ["10.0.1.1", "east"], "w1" => ["10.0.1.2", "west"] }
 
-# On this host, once: a machine's own folder is not seen by the others.
+# Certificates are created once on the host, because the machines share no directory.
 CERTIFICATES = "cd bin && { [ -d trust ] || PATH=$PWD:$PATH forestall-server init -cluster prod -servers s1,s2,s3 -out trust; }"
 
 BOTH = <<~'SH'
