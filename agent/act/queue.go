@@ -50,7 +50,7 @@ func (q *Queue) Start() bool {
 }
 
 // Gives reports whether a running task is cancelled in favour of the next one. A
-// fence cancels everything but a fence. A failover or restart does not wait for a
+// fence cancels everything but a fence. A failover, restart or removal does not wait for a
 // provision, which may hang on a lost source. Background tasks yield to any other
 // kind of task, except a change of the synchronous standby set.
 func Gives(running, next forestall.TaskVerb) bool {
@@ -58,7 +58,7 @@ func Gives(running, next forestall.TaskVerb) bool {
 	case next == forestall.VerbFence:
 		return running != forestall.VerbFence
 	case running == forestall.VerbProvision:
-		return next == forestall.VerbActivate || next == forestall.VerbRestart || next == forestall.VerbWithhold
+		return next == forestall.VerbActivate || next == forestall.VerbRestart || next == forestall.VerbWithhold || next == forestall.VerbDeprovision
 	}
 	return slices.Contains([]forestall.TaskVerb{verbReload, forestall.VerbDrill, forestall.VerbPrepare, forestall.VerbSynchronize, forestall.VerbWithhold, forestall.VerbAsk}, running) &&
 		next != running && next != forestall.VerbSynchronize

@@ -69,10 +69,12 @@ type origin struct {
 
 // local is the data that a resource has, its server stopped or in recovery.
 type local struct {
-	system  string
-	at      forestall.Position // end of all the log it has
-	rewinds bool               // pg_rewind could work on it
-	broken  bool               // a rewind was cut short
+	history  []fork // of the timeline of at; empty if unknown
+	promoted bool   // it was the primary of that timeline
+	system   string
+	at       forestall.Position // end of all the log it has
+	rewinds  bool               // pg_rewind could work on it
+	broken   bool               // a rewind was cut short
 }
 
 // means is how data becomes that of a standby.
@@ -89,6 +91,8 @@ func cheapest(l local, o origin) (means, string) {
 	switch end, known := o.endOf(l.at.Timeline); {
 	case l.broken:
 		return afresh, "an earlier pg_rewind was interrupted"
+	case known && collides(l, o):
+		return afresh, fmt.Sprintf("this server and the source each have a different timeline %d, which pg_rewind cannot repair", l.at.Timeline)
 	case known && l.at.Offset <= end:
 		return follow, fmt.Sprintf("position %s is in the source's history", l.at)
 	case l.rewinds:

@@ -123,6 +123,10 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record) 
 	if l.system != o.system {
 		return fmt.Errorf("the data has system identifier %s, but %s has %s; remove this standby and add a new one: %w", l.system, ref.Source, o.system, forestall.ErrRefused)
 	}
+	if l.history, err = p.timelineHistory(l.at.Timeline); err != nil {
+		return err
+	}
+	l.promoted = r.Writer || r.Fenced && r.Source == ""
 	how, why := cheapest(l, o)
 	if how == follow {
 		if has, err := hasLog(ctx, ref, l.at.Offset); err != nil {
