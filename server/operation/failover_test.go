@@ -219,6 +219,17 @@ func TestFailoverDoesNotWaitForProvisioning(t *testing.T) {
 	}
 }
 
+func TestManualRestartKillsHungPrimary(t *testing.T) {
+	w := database(t)
+	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true})
+	if err := w.start(forestall.Restart, "alice", func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
+		t.Fatal(err)
+	}
+	if w.wantPrimary("shop-1", 10*time.Second); w.newest().State != forestall.Succeeded {
+		t.Error(w.out.String())
+	}
+}
+
 func TestStalledFailoverFreesTheBudget(t *testing.T) {
 	w := synchronous(t)
 	w.powerOff("shop-1")

@@ -72,6 +72,10 @@ func (r run) anew() Step {
 		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.another(string(forestall.VerbRestart), "all its processes have exited; epoch %d granted to %s for the restart", r.g.NextEpoch(), r.src.ID))
 	case r.waited() > proveWithin, r.lost(r.src):
 		return r.fail("%s was not restarted, because its agent did not confirm that its processes have exited", r.src.ID)
+	case fresh && r.op.RequestedBy != fsm.ActorPlanner: // it hangs, and an operator chose to kill it
+		kill := r.task(forestall.VerbFence, r.src, restartWithin)
+		kill.ID, kill.How = kill.ID+"-kill", forestall.AtOnce
+		return r.inFlight(kill, forestall.TaskResult{})
 	}
 	return wait("waiting for the agent to confirm that the processes of %s have exited", r.src.ID)
 }

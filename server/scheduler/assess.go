@@ -243,9 +243,12 @@ func (p *patient) assess(storm bool) (fsm.Transition, bool) {
 	return p.lostReadiness()
 }
 
-// works: it carries the work, and all who look at it say so, whatever its score.
+// works reports whether a failed resource is usable again, whatever its score. A node that
+// is still cut off from it does not keep it failed.
 func (p *patient) works() bool {
-	return p.Carries() && p.scored() && p.running() && !p.readOnly() && len(p.seen.FailingFrom) == 0 && len(p.seen.PassingFrom) > 0
+	return p.scored() && p.running() && (p.Carries() || p.Role == forestall.RoleStandby && p.seen.Ready && p.score.Permille < p.policy.Clear*10) &&
+		!p.readOnly() && len(p.seen.PassingFrom) > 0 &&
+		(len(p.seen.FailingFrom) == 0 || slices.Contains(p.seen.PassingFrom, p.Node) && !p.seen.Unreachable)
 }
 
 // canSucceed reports whether the resource is a running standby that a failover needs.

@@ -82,6 +82,13 @@ func TestIsolatedPrimaryIsReplaced(t *testing.T) {
 	if d := Decide(in); d.Operation != forestall.Failover {
 		t.Error(d.Reason)
 	}
+	p.Health, p.score, p.seen.Isolated = forestall.Broken, primary.Score, false
+	for unreachable, want := range map[bool]forestall.Health{true: "", false: forestall.Unwell} {
+		p.seen.Unreachable = unreachable
+		if change, _ := p.assess(false); change.Health != want {
+			t.Errorf("unreachable %t: %+v", unreachable, change)
+		}
+	}
 }
 
 func TestCrashedStandbyIsRestartedBeforeItIsCopied(t *testing.T) {
@@ -105,8 +112,12 @@ func TestCrashedStandbyIsRestartedBeforeItIsCopied(t *testing.T) {
 		"crashed again at once":     {func(in *Snapshot) { in.Members[1].PhaseSince = noon }, ""},
 		"another one failed thrice": {failed("shop-7"), "pre-provision shop-2"},
 		"three restarts failed":     {failed("shop-2"), "deprovision shop-2"},
-		"host is rebooting":         {away(time.Second), ""},
-		"host stays away":           {away(time.Minute), "pre-provision shop-9"},
+		"cannot reach the primary": {func(in *Snapshot) {
+			in.Members[1].HealthSince, in.Members[0].Seen.FailingFrom = noon.Add(-time.Hour), []forestall.NodeID{"west-1"}
+			in.Attempts = []Attempt{{Kind: forestall.PreProvision, Failures: 1, EndedAt: noon.Add(-time.Minute)}}
+		}, ""},
+		"host is rebooting": {away(time.Second), ""},
+		"host stays away":   {away(time.Minute), "pre-provision shop-9"},
 	} {
 		in := syncPair()
 		m := &in.Members[1]

@@ -202,7 +202,12 @@ func (k *situation) replace() proposal {
 	p := proposal{kind: forestall.PreProvision, source: k.donor(), why: k.failure() + "; no standby is ready"}
 	switch {
 	case k.in.Spec.Capabilities().HoldsData && p.source.Health == forestall.Broken:
-		why := p.why + ", and a new one cannot be copied from a failed primary; bring " + string(p.source.Node) + " back"
+		why := p.why + ", and a new one cannot be copied from a failed primary; "
+		if k.site(p.source).Connected {
+			why += "check its probes and network, or run forestall group restart " + string(k.in.Spec.ID)
+		} else {
+			why += "bring " + string(p.source.Node) + " back"
+		}
 		if len(k.lost)+len(k.broken)+len(k.quar) > 0 {
 			why += ", or promote another copy with forestall group failover " + string(k.in.Spec.ID) + " --accept-data-loss"
 		}

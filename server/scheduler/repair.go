@@ -11,8 +11,8 @@ import (
 // data after which it is replaced with a new copy.
 const rejoinTries = 3
 
-// repairable reports whether m should be restarted on its own data instead of replaced.
-func (k *situation) repairable(m *Member) bool {
+// failedRejoins counts the consecutive failed attempts to make m a standby.
+func (k *situation) failedRejoins(m *Member) int {
 	a := k.attempt(forestall.PreProvision)
 	failures := a.Failures
 	for _, id := range a.Destinations {
@@ -20,14 +20,21 @@ func (k *situation) repairable(m *Member) bool {
 			failures--
 		}
 	}
-	return k.in.Spec.WriterPolicy != forestall.Multi && failures < rejoinTries
+	return failures
 }
 
-// partitioned reports whether standby m is running but its node cannot reach the primary.
-// Neither a rejoin nor a new copy would help, and replication resumes when the network does.
+// repairable reports whether m should be restarted on its own data instead of replaced.
+func (k *situation) repairable(m *Member) bool {
+	return k.in.Spec.WriterPolicy != forestall.Multi && k.failedRejoins(m) < rejoinTries
+}
+
+// partitioned reports whether a rejoin of m should wait because its node cannot reach the
+// primary. A running standby reconnects by itself. Any other member gets one attempt, in
+// case only the probe is at fault; more would use up its tries and discard good data.
 func (k *situation) partitioned(m *Member) bool {
-	return k.in.Spec.Capabilities().HoldsData && m.Role == forestall.RoleStandby && m.Health != forestall.Broken && m.StaleSince.IsZero() &&
-		k.running(m) && k.source != nil && k.seen(k.source) && slices.Contains(k.source.Seen.FailingFrom, m.Node)
+	reconnects := m.Role == forestall.RoleStandby && m.Health != forestall.Broken && m.StaleSince.IsZero() && k.running(m)
+	return k.in.Spec.Capabilities().HoldsData && k.source != nil && k.seen(k.source) && slices.Contains(k.source.Seen.FailingFrom, m.Node) &&
+		(reconnects || k.failedRejoins(m) > 0)
 }
 
 // recovering reports whether a failed or unready standby is expected back, so that no
@@ -46,7 +53,8 @@ func (k *situation) recovering(m *Member) bool {
 		return lately
 	}
 	// It runs but fails its probes. A replacement would probably fail them too.
-	return k.running(m) && !m.Seen.Silent && (lately || k.failed() && k.running(k.source))
+	shared := k.source != nil && k.running(k.source) && (k.failed() || k.in.Now.Sub(k.source.HealthSince) < evidenceTTL)
+	return k.running(m) && !m.Seen.Silent && (lately || shared)
 }
 
 // occupied reports whether a node holds a copy of the group's data that is out of service
