@@ -26,7 +26,7 @@ GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/open
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
 STEPS := deps generate-check build docs-check lint check-tests compat smoke test-ui sim $(if $(filter 0,$(shell id -u)),test-field-short jepsen-short)
-LONG  := deps build race fuzz bitrot mutants sim storm replay upgrade-test clients smoke test-field jepsen
+LONG  := deps build race fuzz bitrot mutants sim sim-availability storm replay upgrade-test clients smoke test-field jepsen
 
 .PHONY: check-long fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help deps bench-deps build test race check-tests fuzz lint generate generate-check smoke clients demo demo-db bench-failover check
 .DEFAULT_GOAL := help
@@ -123,7 +123,7 @@ compat: build tools/node_modules/.stamp ## Check that the APIs, names and stored
 	tools/with-release.sh $(FROM) go test -tags smoke -count=1 -p 1 -run '^TestReleased' ./test/compat ./test/smoke
 
 upgrade-test: build ## Test a rolling upgrade from release FROM, and a rollback, under load
-	tools/with-release.sh $(FROM) go test -tags smoke -count=1 -v -run UpgradeThereAndBack ./test/smoke
+	tools/with-release.sh $(FROM) go test -tags smoke -count=1 -v -run 'UpgradeThereAndBack|AgentUpgradeKeeps' ./test/smoke
 
 .PHONY: test-versions
 test-versions: deps ## Test PostgreSQL 16 to 18, Redis 8 and Valkey from conda-forge (needs micromamba)
@@ -135,6 +135,11 @@ SIM ?= 5m
 SEED ?= $(shell date +%s)
 sim: ## Simulate random failures for SIM (5m) and check the invariants
 	GOGC=800 go test ./sim -count=1 -v -timeout 0 -run NothingThatMustNeverBe -sim.for $(SIM) -sim.seed $(SEED)
+
+SCENARIOS ?= 1000
+.PHONY: sim-availability
+sim-availability: ## Check availability in SCENARIOS (1000) generated installations, starting at SEED
+	GOGC=800 go test ./sim -count=1 -v -timeout 0 -run GeneratedInstallations -sim.generated $(SCENARIOS) -sim.seed $(SEED)
 
 # Prints coverage, and the command that repeats a failing seed.
 STORM ?= 2m
