@@ -282,10 +282,10 @@ func (k *situation) floorGap() []forestall.StandbyRule {
 
 func (k *situation) keepFloor() proposal {
 	rules := k.floorGap()
-	return proposal{
+	return k.adoptReplica(proposal{
 		act: true, kind: forestall.PreProvision, source: k.donor(), place: k.placeBy(rules, false),
 		why: fmt.Sprintf("the group has %d of %d permanent standbys", k.have(), rules[0].Count),
-	}
+	})
 }
 
 // consider is the predictive path: to move where the score is past activate and
