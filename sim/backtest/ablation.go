@@ -72,7 +72,7 @@ func partsOf(names []string) (parts []part) {
 	}
 	for _, n := range names {
 		if _, pace, ok := strings.Cut(n, "/"); ok {
-			add("smoothing "+pace, n)
+			add("pace "+pace, n)
 		}
 	}
 	return parts

@@ -142,7 +142,7 @@ func TestAPrometheusBecomesASet(t *testing.T) {
 	for want, r := range map[string]Recording{
 		"no series with label rack": {By: "rack"},
 		"unexpected":                {Match: []string{"{job="}},
-		"name the folder":           {From: firstBlock(t, data)},
+		"specify its parent directory":           {From: firstBlock(t, data)},
 	} {
 		is := recording(data)
 		if r.By != "" {
@@ -176,7 +176,7 @@ func TestWhatCannotBeRecordedIsRefusedByName(t *testing.T) {
 		"step 1.5s":      func(r *Recording) { r.Step = 1500 * time.Millisecond },
 		"horizon 1s":     func(r *Recording) { r.Horizon = time.Second },
 		"less than two":  func(r *Recording) { r.Until = r.Since },
-		"the most is 50": func(r *Recording) { r.Since = r.Since.AddDate(-1, 0, 0) },
+		"the limit of 50": func(r *Recording) { r.Since = r.Since.AddDate(-1, 0, 0) },
 	} {
 		r := recording("x")
 		change(&r)
@@ -194,7 +194,7 @@ func TestWhatCannotBeRecordedIsRefusedByName(t *testing.T) {
 	if err := g.dump(strings.NewReader(dump.String())); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := g.write(t.TempDir()); err == nil || !strings.Contains(err.Error(), "a has 201 metrics that change") {
+	if _, err := g.write(t.TempDir()); err == nil || !strings.Contains(err.Error(), "a has 201 non-constant metrics") {
 		t.Errorf("%v", err)
 	}
 }

@@ -194,7 +194,7 @@ func call(t *testing.T, address string) *callers {
 				c.refused += refused
 				c.longest = max(c.longest, time.Since(began))
 				if err != nil {
-					c.failed, c.last = c.failed+1, err
+					c.failed, c.last = c.failed+1, fmt.Errorf("sent at %s, after %s: %w", began.UTC().Format("15:04:05.000"), time.Since(began), err)
 				} else {
 					c.answered++
 				}
