@@ -42,6 +42,12 @@ func TestLimitsOfAPostgresGroup(t *testing.T) {
 		{"postgres.settings.work_mem", func(s *GroupSpec) { s.Postgres.Settings = map[string]string{"work_mem": "1MB\nport = 1"} }},
 		{"postgres.hba[0]", func(s *GroupSpec) { s.Postgres.HBA = []string{"host all all all trust\nlocal all all trust"} }},
 		{"postgres.copy_rate", func(s *GroupSpec) { s.Postgres.CopyRate = 1 << 10 }},
+		{"postgres.settings.wal_level", func(s *GroupSpec) { s.Postgres.Settings = map[string]string{"wal_level": "minimal"} }},
+		{"postgres.adopt", func(s *GroupSpec) { s.Postgres.AdoptAsync = true }},
+		{"postgres.adopt_replicas", func(s *GroupSpec) {
+			s.Standbys, s.Postgres.Adopt = nil, &AdoptSpec{Node: "e1", DataDir: "/data"}
+			s.Postgres.AdoptReplicas = []AdoptSpec{{Node: "w1", DataDir: "/data"}}
+		}},
 		{"postgres.max_slot_wal", func(s *GroupSpec) { s.Postgres.MaxSlotWAL = 1 << 20 }},
 		{"postgres.long_transactions", func(s *GroupSpec) { s.Postgres.LongTransactions = "kill" }},
 		{"postgres.drain_for", func(s *GroupSpec) { s.Postgres.DrainFor = Duration(2 * time.Hour) }},

@@ -72,7 +72,7 @@ func TestConfigurationSurvivesMovesAndNewCopies(t *testing.T) {
 		mv main/postgresql.conf main/pg_ident.conf etc; rm main/pg_hba.conf
 		mv main/pg_wal wal; ln -s $PWD/wal main/pg_wal
 		openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=db -keyout etc/key -out etc/crt
-		printf 'local all all trust\nhostssl all @users all scram-sha-256\n' > etc/pg_hba.conf
+		printf '# Latin-1: \344\nlocal all all trust\nhostssl all @users all scram-sha-256\n' > etc/pg_hba.conf
 		echo app > etc/users; echo 'staff root app' >> etc/pg_ident.conf
 		printf "data_directory = '$PWD/main'\ninclude_dir 'conf.d'\n" >> etc/postgresql.conf
 		cat > etc/conf.d/site.conf <<EOF

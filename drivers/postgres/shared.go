@@ -134,7 +134,8 @@ func (d *Driver) publish(ctx context.Context, ref drivers.Ref, p place, r *recor
 		return s, err
 	}
 	s.FailoverSlots = r.SlotSync
-	return s, s.store(c.data, a)
+	err = s.store(c.data, a)
+	return readShared(c.data, a), err // as a standby sees it: JSON replaces invalid UTF-8
 }
 
 // checkRules returns an error if the server cannot parse its pg_hba.conf. A running

@@ -180,11 +180,11 @@ func (s *site) group() *forestallpb.Group {
 
 func primaryOn(g *forestallpb.Group, node string) error {
 	for _, r := range g.GetResources() {
-		if r.GetNode() == node && r.GetRole() == string(forestall.RoleWriter) && g.GetOperation() == "" {
+		if r.GetNode() == node && r.GetRole() == string(forestall.RoleWriter) && r.GetPhase() == string(forestall.Steady) {
 			return nil
 		}
 	}
-	return fmt.Errorf("the primary is not on %s, or operation %q is running", node, g.GetOperation())
+	return fmt.Errorf("the primary is not on %s", node)
 }
 
 // awaitProtected waits until the group reports that it would survive the loss of its
@@ -193,8 +193,8 @@ func (s *site) awaitProtected(primary string) {
 	s.t.Helper()
 	s.until(3*time.Minute, "a protected primary on "+primary, func() error {
 		g := s.group()
-		if g.GetProtection().GetState() != "protected" {
-			return fmt.Errorf("%v", g.GetProtection())
+		if g.GetProtection().GetState() != "protected" || g.GetOperation() != "" {
+			return fmt.Errorf("%v; operation %q", g.GetProtection(), g.GetOperation())
 		}
 		return primaryOn(g, primary)
 	})
