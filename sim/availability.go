@@ -29,7 +29,7 @@ func (b *book) checkAvailability() {
 	if d == nil {
 		b.owedSince = 0
 		if b.last != nil {
-			b.covered = b.last.sync
+			b.covered = b.confirmed
 		}
 		return
 	}

@@ -48,7 +48,10 @@ func pair(hosts int, faults ...Fault) Story {
 
 func TestOrdinaryFailures(t *testing.T) {
 	const at, lasts = time.Minute, 10 * time.Minute
+	hung := pair(2, Fault{At: at, For: lasts, Kind: WriterStopped, Node: onWriter})
+	hung.Specs[0].Policy.OnControlLoss = forestall.KeepWriting
 	for name, s := range map[string]Story{
+		"keep_writing primary hangs":       hung,
 		"switchover to a degraded standby": pair(3, Fault{At: at, For: 3 * time.Second, Kind: AnyStopped, Node: onStandby}, Fault{At: at + 5*time.Second, Kind: MoveByHand}),
 		"one of two hosts lost":            pair(2, Fault{At: at, For: lasts, Kind: PowerCut, Node: onWriter}),
 		"host lost without probes":         pair(3, Fault{At: at, For: lasts, Kind: PowerCut, Node: onWriter}),

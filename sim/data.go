@@ -25,7 +25,8 @@ type book struct {
 	befell, done int            // faults that concerned it, and operations that succeeded
 
 	last      *database           // the most recent writer; nil before the first
-	covered   forestall.Synchrony // its synchronous standby set when the outage became avoidable
+	covered   forestall.Synchrony // confirmed, as of when the outage became avoidable
+	confirmed forestall.Synchrony // the synchronous standby set that its agent confirmed last (safety rule 3)
 	owedSince time.Duration       // start of the avoidable outage; 0 if there is none
 	rescued   time.Duration       // when the operator last reacted to an outage
 }
@@ -227,7 +228,7 @@ func (b *book) begins(d *database, planned bool) {
 		b.w.Stats.Lost += lost
 		b.acked[x] = kept
 	}
-	b.last, b.covered = d, forestall.Synchrony{}
+	b.last, b.confirmed, b.covered = d, forestall.Synchrony{}, forestall.Synchrony{}
 	b.forks = append(b.forks, d.point)
 	d.branch, d.timeline = len(b.forks)-1, d.timeline+1
 	d.writes, d.fenced, d.source, d.have, d.waiting = true, false, "", map[forestall.ResourceID]point{}, nil

@@ -65,7 +65,7 @@ func (j *job) synchronize(ctx context.Context) error {
 	if d == nil || !d.writes || !d.acts() {
 		return errors.New("the database is not running as the primary")
 	}
-	d.sync = *j.t.Sync
+	d.sync, d.book.confirmed = *j.t.Sync, *j.t.Sync
 	d.book.acknowledge(d)
 	return nil
 }

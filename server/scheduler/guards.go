@@ -344,7 +344,7 @@ func budget(name string, after, limit int, what string) forestall.Guard {
 func writers(k *situation, p proposal) forestall.Guard {
 	w := k.in.Spec.WriterPolicy
 	if m := k.source; w == forestall.Single && p.kind == forestall.Failover && k.pol.OnControlLoss == forestall.KeepWriting && m != nil &&
-		(m.Seen == nil || m.Seen.Running != "yes" && m.Seen.Running != "no") {
+		(m.Seen == nil || m.Seen.Running != "yes" && m.Seen.Running != "no" && (m.Seen.Silent || !k.site(m).Connected)) {
 		return guard("writer-policy", false, "on_control_loss is keep_writing and the agent of "+string(m.Resource.ID)+" is not reporting, so it may still accept writes", "a primary that its agent can stop", "restart the agent, or power off its host and run forestall group failover with --powered-off")
 	}
 	by := ""

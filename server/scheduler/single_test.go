@@ -73,10 +73,14 @@ func TestAStandbyThatLostItsWriterIsReadyForItsFailoverAndForNothingElse(t *test
 		t.Errorf("its agent says that it is gone, and decided is %s: %s", d.Operation, d.Reason)
 	}
 	in.Members[0].Seen.Running, in.Members[0].Seen.FailingFrom, in.Members[0].Seen.PassingFrom = "unknown", []forestall.NodeID{"west-1", "west-2"}, nil
+	if d := Decide(in); d.Operation != forestall.Failover {
+		t.Errorf("a hung primary that its agent can stop is not replaced: %s", d.Reason)
+	}
+	in.Members[0].Seen.Silent = true
 	if d := Decide(in); d.Operation != "" || !strings.Contains(d.Reason, "keep_writing") {
 		t.Errorf("it may write on without servers, and decided is %s: %s", d.Operation, d.Reason)
 	}
-	in.Members[0].Seen.Running = "no"
+	in.Members[0].Seen.Running, in.Members[0].Seen.Silent = "no", false
 	in.Members[1].Seen.Running = "unknown"
 	if d := Decide(in); d.Operation != "" || !strings.Contains(d.Reason, "destination-ready") {
 		t.Errorf("decided %s: %s", d.Operation, d.Reason)
