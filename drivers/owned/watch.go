@@ -25,16 +25,23 @@ type Watch struct {
 	exits  map[forestall.ResourceID]string        // how the last first process ended, where we are its parent
 }
 
-// set is a process set, cached for looks and collectors; no order trusts it.
+// set is a process set, cached for monitoring and telemetry. Tasks never use the cache.
 type set struct {
 	first procset.Proc
 	pids  []int
 	at    time.Time
+	since time.Time // when first was first seen
 }
 
-// setAge is how long a running server's set may be taken from the cache: a look
-// at every process of the host, each second, would cost more than all else.
-const setAge = 10 * time.Second
+// maxAge returns how long the set may be cached. Scanning all processes of the host is
+// expensive. A new server is still starting its children, however, and telemetry would
+// learn an incomplete set as its baseline.
+func (s set) maxAge() time.Duration {
+	if s.at.Sub(s.since) < 15*time.Second {
+		return 500 * time.Millisecond
+	}
+	return 10 * time.Second
+}
 
 // PIDs returns the process IDs of resource id. The result is cached for up to 10
 // seconds while the main process is alive.
@@ -42,14 +49,17 @@ func (w *Watch) PIDs(id forestall.ResourceID, look Look) ([]int, error) {
 	w.mu.Lock()
 	c := w.sets[id]
 	w.mu.Unlock()
-	if c.first.PID != 0 && time.Since(c.at) < setAge && c.first.Alive() {
+	if c.first.PID != 0 && time.Since(c.at) < c.maxAge() && c.first.Alive() {
 		return c.pids, nil
 	}
 	first, all, err := look()
 	if err != nil {
 		return nil, err
 	}
-	c = set{first: first, at: time.Now(), pids: make([]int, len(all))}
+	if first.PID != c.first.PID {
+		c.since = time.Now()
+	}
+	c = set{first: first, at: time.Now(), since: c.since, pids: make([]int, len(all))}
 	for i, q := range all {
 		c.pids[i] = q.PID
 	}
