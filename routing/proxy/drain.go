@@ -50,7 +50,7 @@ func (rt *route) deafen() {
 // underway reports whether connections are open that may end by themselves. Sessions of
 // PostgreSQL are told to, between two transactions.
 func (rt *route) underway() bool {
-	return rt.spec().Listen.Protocol != forestall.ProtocolPostgres && len(rt.links()) > 0
+	return rt.spec().Listen.Protocol != forestall.ProtocolPostgres && (rt.carried.Load() > 0 || len(rt.links()) > 0)
 }
 
 func (rt *route) shut() {

@@ -125,10 +125,14 @@ func (rt *route) accept(ctx context.Context, l net.Listener) {
 			rt.refuse(c, "limit")
 			continue
 		}
+		protocol := rt.spec().Listen.Protocol
+		if protocol != forestall.ProtocolHTTP {
+			rt.asked.Add(1)
+			rt.carried.Add(1)
+		}
 		rt.p.conns.Go(func() {
-			protocol := rt.spec().Listen.Protocol
 			if protocol != forestall.ProtocolHTTP {
-				rt.asked.Add(1)
+				defer rt.carried.Add(-1)
 			}
 			switch protocol {
 			case forestall.ProtocolPostgres:

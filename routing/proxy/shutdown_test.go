@@ -1,0 +1,54 @@
+package proxy
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/test/bufconn"
+)
+
+func TestShutdownWaitsForConnectionThatIsStillDialling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		front := bufconn.Listen(1024)
+		p, err := New(Config{
+			Log:    slog.New(slog.DiscardHandler),
+			Listen: func(string) (net.Listener, error) { return front, nil },
+			Dial: func(context.Context, string) (net.Conn, error) {
+				time.Sleep(lastWords / 10)
+				ours, backend := net.Pipe()
+				go func() {
+					defer backend.Close()
+					io.WriteString(backend, "hello")
+				}()
+				return ours, nil
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		done := make(chan error)
+		go func() { done <- p.Run(ctx) }()
+		synctest.Wait()
+		apply(t, p, routeOf(1, 0, end("a", "127.0.0.1:1", 100)))
+		client, err := front.Dial()
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		stop()
+		if got, err := io.ReadAll(client); string(got) != "hello" {
+			t.Errorf("got %q, %v; want the backend's response", got, err)
+		}
+		client.Close()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+}
