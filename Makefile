@@ -120,10 +120,10 @@ wire-corpus: ## Record this build's wire and storage formats for compatibility t
 FROM ?= 9d2153f
 .PHONY: compat
 compat: build tools/node_modules/.stamp ## Check that the APIs, names and stored data of release FROM still work
-	tools/with-release.sh $(FROM) go test -tags smoke -count=1 -p 1 -run '^TestReleased' ./test/compat ./test/smoke
+	tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -p 1 -run '^TestReleased' ./test/compat ./test/smoke
 
 upgrade-test: build ## Test a rolling upgrade from release FROM, and a rollback, under load
-	tools/with-release.sh $(FROM) go test -tags smoke -count=1 -v -run 'UpgradeThereAndBack|AgentUpgradeKeeps' ./test/smoke
+	tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -v -run 'UpgradeThereAndBack|AgentUpgradeKeeps' ./test/smoke
 
 .PHONY: test-versions
 test-versions: deps ## Test PostgreSQL 16 to 18, Redis 8 and Valkey from conda-forge (needs micromamba)

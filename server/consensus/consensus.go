@@ -259,7 +259,7 @@ func or[T comparable](v, otherwise T) T {
 }
 
 // Run calls lead each time this server becomes leader and has applied all earlier
-// commits. It calls lead at most once per term, and calls never overlap. lead must
+// commits. Only one server runs lead in a term, and calls never overlap. lead must
 // return when its context is cancelled, which happens as soon as leadership is lost or
 // the log store stalls.
 //

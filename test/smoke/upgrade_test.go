@@ -4,6 +4,7 @@ package smoke
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -149,8 +150,12 @@ func (u *upgrade) moveOne(group, when string) {
 		u.t.Fatal(err)
 	}
 	var id string
+	request := rand.Text() // kept while the outcome is unknown, as after a leader change
 	if err := local.Until(u.t.Context(), 40*time.Second, when+": a move to "+standby, func(ctx context.Context) (bool, error) {
-		r, err := u.StartOperation(ctx, &forestallpb.StartOperationRequest{Group: group, Kind: string(forestall.Switchover), Destination: standby, Reason: when})
+		r, err := u.StartOperation(ctx, &forestallpb.StartOperationRequest{Group: group, Kind: string(forestall.Switchover), Destination: standby, Reason: when, RequestId: request})
+		if errors.Is(err, forestall.ErrRefused) || errors.Is(err, forestall.ErrBusy) {
+			request = rand.Text()
+		}
 		id = r.GetOperation().GetId()
 		return err == nil, err
 	}); err != nil {
