@@ -42,8 +42,8 @@ policy: {autonomy: auto}
 
 func TestField(t *testing.T) {
 	s := newSite(t)
-	s.install()
 	s.createPair()
+	s.install()
 	s.adopt()
 	t.Log("installed; primary and replica adopted")
 	l := s.startLoad()

@@ -263,18 +263,30 @@ func nearest(parts []part) *forestall.Forecast {
 	return f
 }
 
-// strongest keeps one part per family and cause: the likeliest, then by name.
+// maxLevels is how many series count merely for being above their baseline. A healthy
+// database outgrows many baselines permanently. Together they must stay below the default
+// policy.clear, or a Degraded resource would never become healthy again.
+const maxLevels = 3
+
+// strongest keeps the likeliest part of each family, and at most maxLevels level signals.
 func strongest(parts []part) []part {
 	slices.SortStableFunc(parts, func(a, b part) int {
 		return cmp.Or(cmp.Compare(b.p, a.p), cmp.Compare(a.e.Signal, b.e.Signal))
 	})
 	seen := map[string]bool{}
 	out := parts[:0:0]
+	counted := 0
 	for _, p := range parts {
-		if !seen[p.family] {
-			seen[p.family] = true
-			out = append(out, p)
+		if seen[p.family] {
+			continue
 		}
+		if class, _ := classify(p.e.Signal); class == levels && p.family != "learned" && !p.e.Hard {
+			if counted++; counted > maxLevels {
+				continue
+			}
+		}
+		seen[p.family] = true
+		out = append(out, p)
 	}
 	return out
 }

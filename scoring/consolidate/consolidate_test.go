@@ -202,3 +202,14 @@ func BenchmarkConsolidate(b *testing.B) {
 		Score(i)
 	}
 }
+
+func TestOrdinaryGrowthStaysBelowTheClearThreshold(t *testing.T) {
+	var grown []forestall.Evidence
+	for _, series := range []string{"files.open", "host.disk.used", "host.inodes.used", "io.read", "memory.data", "processes", "threads", "xid.age"} {
+		grown = append(grown, ev(series+".level", 1))
+	}
+	limit := forestall.GroupSpec{}.WithDefaults().Policy.Clear
+	if got := Score(in(grown...)).Percent; got == 0 || got >= float64(limit) {
+		t.Errorf("score %v, want above 0 and below %d", got, limit)
+	}
+}
