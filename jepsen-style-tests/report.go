@@ -23,7 +23,7 @@ import (
 
 // String is the line of a round.
 func (r round) String() string {
-	if r.Nemesis == control {
+	if r.Nemesis == control && len(r.Violations) == 0 {
 		return fmt.Sprintf("%3d control: stale reads of %d records; %d were detected as not linearizable (at least 1 is expected)", r.Number, records, len(r.Records.Illegal))
 	}
 	line := fmt.Sprintf("%3d %s of %s for %s: the servers paused for %s, the database for %s",
