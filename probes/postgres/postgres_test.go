@@ -152,7 +152,7 @@ func TestWhatIsOurOwnFaultSaysNothingAboutTheServer(t *testing.T) {
 	}
 	expect(t, login(func(p *forestall.PostgresSpec) { p.PasswordFile = wrong }), probes.Inconclusive, "28P01")
 	expect(t, login(func(p *forestall.PostgresSpec) { p.PasswordFile = "/no/such/file" }), probes.Inconclusive, "the password is unavailable")
-	expect(t, login(func(p *forestall.PostgresSpec) { p.PasswordFile, p.PasswordCommand = "", []string{"/bin/false"} }), probes.Inconclusive, "its command")
+	expect(t, login(func(p *forestall.PostgresSpec) { p.PasswordFile, p.PasswordCommand = "", []string{"/bin/false"} }), probes.Inconclusive, "password_command")
 	expect(t, login(func(p *forestall.PostgresSpec) { p.User = "app" }), probes.Inconclusive, "42501")
 	expect(t, login(func(p *forestall.PostgresSpec) {
 		p.PasswordFile, p.PasswordCommand = "", []string{"/bin/cat", s.PasswordFile}
