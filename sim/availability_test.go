@@ -50,13 +50,16 @@ func TestOrdinaryFailures(t *testing.T) {
 	const at, lasts = time.Minute, 10 * time.Minute
 	hung := pair(2, Fault{At: at, For: lasts, Kind: WriterStopped, Node: onWriter})
 	hung.Specs[0].Policy.OnControlLoss = forestall.KeepWriting
+	split := pair(2, Fault{At: at, For: lasts, Kind: CutFromPeers, Node: onWriter})
+	split.Specs[0].Listen = &forestall.ListenSpec{Address: "127.0.0.1:5000", Protocol: forestall.ProtocolPostgres}
 	for name, s := range map[string]Story{
-		"keep_writing primary hangs":       hung,
-		"switchover to a degraded standby": pair(3, Fault{At: at, For: 3 * time.Second, Kind: AnyStopped, Node: onStandby}, Fault{At: at + 5*time.Second, Kind: MoveByHand}),
-		"one of two hosts lost":            pair(2, Fault{At: at, For: lasts, Kind: PowerCut, Node: onWriter}),
-		"host lost without probes":         pair(3, Fault{At: at, For: lasts, Kind: PowerCut, Node: onWriter}),
-		"only servers reach the primary":   pair(3, Fault{At: at, For: lasts, Kind: CutFromPeers, Node: onWriter}),
-		"standby crashed":                  pair(3, Fault{At: at, For: lasts, Kind: AnyKilled, Node: onStandby}),
+		"two hosts cannot reach each other": split,
+		"keep_writing primary hangs":        hung,
+		"switchover to a degraded standby":  pair(3, Fault{At: at, For: 3 * time.Second, Kind: AnyStopped, Node: onStandby}, Fault{At: at + 5*time.Second, Kind: MoveByHand}),
+		"one of two hosts lost":             pair(2, Fault{At: at, For: lasts, Kind: PowerCut, Node: onWriter}),
+		"host lost without probes":          pair(3, Fault{At: at, For: lasts, Kind: PowerCut, Node: onWriter}),
+		"only servers reach the primary":    pair(3, Fault{At: at, For: lasts, Kind: CutFromPeers, Node: onWriter}),
+		"standby crashed":                   pair(3, Fault{At: at, For: lasts, Kind: AnyKilled, Node: onStandby}),
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := replay(s); err != nil {
@@ -92,5 +95,15 @@ func TestAgentRestartCausesNoOperation(t *testing.T) {
 				t.Errorf("%d hosts, node %d: longest pause %s, operations %v, error %v %s", hosts, node, b.gap, w.Stats.Operations, err, w.unsettled())
 			}
 		}
+	}
+}
+
+// Detecting a partition depends on timers in the evidence store, which skipping
+// idle time must not jump over.
+func TestWhatIfReportsTheFailoverOfAPartitionedPrimary(t *testing.T) {
+	s := pair(3)
+	all, err := WhatIf(t.Context(), Question{Spec: s.Specs[0], Places: s.Places, Kinds: []Kind{CutFromPeers}, Runs: 2, Seed: 1}, func(int, int) {})
+	if err != nil || all[0].Moved != 2 || !all[0].ByItself() || all[0].Longest.D() > 40*time.Second {
+		t.Errorf("got %+v, %v; want writes to resume after the failover and degrade_after", all, err)
 	}
 }

@@ -44,6 +44,8 @@ func (n *node) probe(r forestall.Resource, at time.Time, evs []forestall.Evidenc
 		e := forestall.Evidence{Resource: r.ID, Signal: "probe." + p.Name, Cause: forestall.CauseHost, Reason: "passed", At: at, TTL: forestall.Duration(evidence.TTL)}
 		if v.Verdict == probes.Fail {
 			e.Value, e.Reason = 1, "no response"
+			// The evidence store has timers that reconcile.Loop.Rests cannot see.
+			w.restless = max(w.restless, w.changed+silence+2*w.book(r.Group).spec.Policy.OnFailure.Grace.D())
 		}
 		if v.Verdict != probes.Inconclusive {
 			evs = append(evs, e)

@@ -140,9 +140,9 @@ func TestAPrometheusBecomesASet(t *testing.T) {
 		}
 	}
 	for want, r := range map[string]Recording{
-		"no series with label rack": {By: "rack"},
-		"unexpected":                {Match: []string{"{job="}},
-		"specify its parent directory":           {From: firstBlock(t, data)},
+		"no series with label rack":    {By: "rack"},
+		"unexpected":                   {Match: []string{"{job="}},
+		"specify its parent directory": {From: firstBlock(t, data)},
 	} {
 		is := recording(data)
 		if r.By != "" {
@@ -171,11 +171,11 @@ func firstBlock(t *testing.T, data string) string {
 
 func TestWhatCannotBeRecordedIsRefusedByName(t *testing.T) {
 	for want, change := range map[string]func(*Recording){
-		"from":           func(r *Recording) { r.From = "" },
-		"match":          func(r *Recording) { r.Match = nil },
-		"step 1.5s":      func(r *Recording) { r.Step = 1500 * time.Millisecond },
-		"horizon 1s":     func(r *Recording) { r.Horizon = time.Second },
-		"less than two":  func(r *Recording) { r.Until = r.Since },
+		"from":            func(r *Recording) { r.From = "" },
+		"match":           func(r *Recording) { r.Match = nil },
+		"step 1.5s":       func(r *Recording) { r.Step = 1500 * time.Millisecond },
+		"horizon 1s":      func(r *Recording) { r.Horizon = time.Second },
+		"less than two":   func(r *Recording) { r.Until = r.Since },
 		"the limit of 50": func(r *Recording) { r.Since = r.Since.AddDate(-1, 0, 0) },
 	} {
 		r := recording("x")
