@@ -35,7 +35,7 @@ func TestAskingAgainFindsWhatTheFirstAskingStarted(t *testing.T) {
 		}
 		refused := func() (n int) {
 			for _, d := range c.State().DecisionsOf("shop") {
-				if d.Class == "by-hand" && d.Operation == "" && strings.Contains(d.Reason, "vetoes") {
+				if d.Class == "by-hand" && d.Operation == "" && strings.Contains(d.Reason, "blocked by guard") {
 					n++
 				}
 			}

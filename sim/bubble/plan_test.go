@@ -144,7 +144,7 @@ func TestAPersonIsToldWhichGuardBindsBeforeAndWhenTheyAsk(t *testing.T) {
 		// There is room for no second.
 		q.ValidateOnly = true
 		a = Call(c, c.API.StartOperation, q)
-		if g := guards(a)["environment-capacity"]; g.GetOk() || g.GetValue() != "1 used in west" || g.GetLimit() != "1" || a.GetOperation() != nil {
+		if g := guards(a)["environment-capacity"]; g.GetOk() || g.GetValue() != "1 slots used in west" || g.GetLimit() != "fewer than 1" || a.GetOperation() != nil {
 			t.Errorf("%v", a)
 		}
 		q.ValidateOnly = false

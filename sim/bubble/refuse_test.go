@@ -103,7 +103,7 @@ func TestAnAgentThatIsNotTheOneWhoJoinedIsRefused(t *testing.T) {
 	}{
 		{"another cluster's", func(h *forestallpb.Hello) { h.Cluster = "other" }, `belongs to cluster "other"`},
 		{"another data directory", func(h *forestallpb.Hello) { h.InstanceId = "i9" }, "another data directory"},
-		{"another node's name", func(h *forestallpb.Hello) { h.Node = "west-2" }, "the certificate \"west-1\""},
+		{"another node's name", func(h *forestallpb.Hello) { h.Node = "west-2" }, "the certificate was issued to \"west-1\""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

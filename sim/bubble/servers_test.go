@@ -219,19 +219,19 @@ func TestTheLogTellsWhoLeadsAndWhichNodesFellSilent(t *testing.T) {
 			}
 			return false
 		}
-		c.Until(10*time.Second, "the first leader", func() bool { return told("leader.changed", "server "+string(c.Leader().ID)+" leads") })
+		c.Until(10*time.Second, "the first leader", func() bool { return told("leader.changed", "server "+string(c.Leader().ID)+" became leader") })
 		agent := c.On("west-2")
 		c.must(agent.Stop())
-		c.Until(30*time.Second, "the silent node", func() bool { return told("alert.began", "the agent of west-2 does not report") })
+		c.Until(30*time.Second, "the silent node", func() bool { return told("alert.began", "the agent on west-2 is not reporting") })
 
 		// The leader that saw it go is not the one that sees it come back.
 		first := c.Leader()
 		c.must(first.Stop())
 		c.Until(20*time.Second, "the next leader", func() bool {
-			return c.Leader() != nil && told("leader.changed", "server "+string(c.Leader().ID)+" leads")
+			return c.Leader() != nil && told("leader.changed", "server "+string(c.Leader().ID)+" became leader")
 		})
 		agent.Start()
-		c.Until(time.Minute, "the node to be back", func() bool { return told("alert.ended", "the agent of west-2 does not report") })
+		c.Until(time.Minute, "the node to be back", func() bool { return told("alert.ended", "the agent on west-2 is not reporting") })
 	})
 }
 
