@@ -45,6 +45,11 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		return drivers.Result{}, ref.Wrap("provision", err)
 	}
 	s, err := d.caughtUp(ctx, ref, p, r)
+	if err == nil {
+		if err := checkpointNewTimeline(ctx, ref, p, s.data.Received.Timeline); err != nil {
+			d.cfg.Log.Debug("the primary has not completed a checkpoint on its timeline", "resource", ref.Resource, "err", err)
+		}
+	}
 	if err == nil && ref.Tier == forestall.Warm {
 		err = d.rest(ctx, ref, p, &r, s)
 	}
