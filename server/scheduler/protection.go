@@ -104,7 +104,7 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 	const automate = "set policy.autonomy: auto for automatic failover"
 	switch sync := in.Spec.Capabilities().Sync; {
 	case veto != nil && veto.Name != guardAutonomy:
-		return unprotected(veto.Name, fmt.Sprintf("failover would be blocked by guard %s: %s", veto.Name, veto.Value), veto.Lifts)
+		return unprotected(veto.Name, fmt.Sprintf("failover would be blocked by guard %s: %s", veto.Name, veto.Value), k.prevention(veto))
 	case veto == nil && d.Operation != forestall.Failover:
 		return unprotected("", "the planner would not fail over: "+d.Reason, "see forestall explain "+string(in.Spec.ID))
 	case !waited(k, proposal{dest: k.standby[0]}).OK:
@@ -122,6 +122,21 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 		p.Remedy = "set policy.autonomy_for.failover: auto"
 	}
 	return p
+}
+
+// prevention returns the remedy for a guard that would block a failover. The data-loss
+// guard's own remedy is a manual failover, which is wrong while the primary works.
+func (k *situation) prevention(veto *forestall.Guard) string {
+	const accept = "accept the loss of recent writes with policy.autonomy_for.failover: auto"
+	switch can := k.in.Spec.Capabilities(); {
+	case veto.Name != "acknowledged-writes":
+		return veto.Lifts
+	case can.Sync.Standbys > 0:
+		return "wait for a synchronous standby to catch up, or repair it"
+	case can.Synchronous:
+		return "set " + can.Driver + ".sync: 1, or " + accept
+	}
+	return accept
 }
 
 // withoutHost returns a copy of in as it would be shortly after the loss of node: the
@@ -231,7 +246,10 @@ func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
 			}
 			switch {
 			case n.ID == node:
-				m.ID, m.Role, m.Fenceable = "the active instance", forestall.RoleWriter, "its guardian"
+				m.ID, m.Role = "the active instance", forestall.RoleWriter
+				if can.HoldsData || k.source != nil && k.source.Fenceable != "" { // only database drivers report that lease expiry stops a writer
+					m.Fenceable = "its guardian"
+				}
 			case !n.Connected || len(in.Status.Held.Members) >= k.floor():
 				continue
 			default:

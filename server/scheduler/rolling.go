@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// allRunning is the guard of a rolling restart: every active instance works, and the
+// allRunning is the guard of a rolling restart: the group is complete, and the
 // agent of every member to restart is connected.
 func allRunning(k *situation, p proposal) forestall.Guard {
 	const name, limit = "members", "running, with connected agents"
@@ -26,6 +26,10 @@ func allRunning(k *situation, p proposal) forestall.Guard {
 		case chosen && m.Role != forestall.RoleNone && m.Phase == forestall.Steady && !k.site(m).Connected:
 			return guard(name, false, fmt.Sprintf("the agent on %s, which runs %s, is not connected", m.Node, m.ID), limit, "start that agent, or restart the other resources one by one with --from")
 		}
+	}
+	// A missing member may be the victim of the configuration that the rest would now get.
+	if k.in.Asked.Source == "" && (len(k.carry) < k.in.Spec.Instances || len(k.standby) < max(k.floor(), min(1, len(k.broken)+len(k.lost)))) {
+		return guard(name, false, "an instance or a standby is missing or not ready", limit, "repair or add it first, or restart single resources with --from")
 	}
 	return guard(name, true, "all are running", limit, "")
 }

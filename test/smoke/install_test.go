@@ -180,7 +180,7 @@ func (r *reader) observes(t *testing.T, before picture) {
 		_ = conn.Close()
 		t.Error("a router listens for a group that is only observed")
 	}
-	if got := r.shell("you", "forestall explain shop\n"); !strings.Contains(got, "observe") || !strings.Contains(got, "byte for byte") {
+	if got := r.shell("you", "forestall explain shop\n"); !strings.Contains(got, "observe") || !strings.Contains(got, "reproduces this decision") {
 		t.Errorf("explain does not say that it observes:\n%s", got)
 	}
 }
@@ -237,7 +237,7 @@ func (r *reader) admitsPeople(t *testing.T) {
 		code       int
 		says       string
 	}{
-		{"a token", "forestall token create --role viewer --name ann.b > ann.token", 0, "admits one viewer"},
+		{"a token", "forestall token create --role viewer --name ann.b > ann.token", 0, "is valid for one viewer"},
 		{"another of that name", "forestall token create --role admin --name ann.b", 1, "revoke it first"},
 		{"the first admin's name", "forestall token create --role viewer --name admin", 2, "use another name"},
 		{"login", ann + "forestall login ann.token", 0, "you are ann.b in prod, with access viewer"},
@@ -246,7 +246,7 @@ func (r *reader) admitsPeople(t *testing.T) {
 		{"she may not change anything", ann + "forestall pause on fleet --yes --reason x", 1, "access operator or more"},
 		{"her access ends", "forestall token revoke ann.b --yes", 0, ""},
 		{"she looks again", ann + "forestall status", 1, "revoked"},
-		{"her name is free", "forestall token create --role operator --name ann.b > again.token", 0, "admits one operator"},
+		{"her name is free", "forestall token create --role operator --name ann.b > again.token", 0, "is valid for one operator"},
 		{"the old certificate stays out", ann + "forestall status", 1, "revoked"},
 		{"she comes back", ann + "forestall login again.token && forestall status", 0, "access operator"},
 	} {

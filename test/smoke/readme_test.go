@@ -32,7 +32,7 @@ func TestReadme(t *testing.T) {
 				t.Errorf("the group does not answer as soon as apply --wait says that it is served: %s", got)
 			}
 		case strings.HasPrefix(command, "bin/forestall group explain"):
-			if got := r.shell("you", command); !strings.Contains(got, "byte for byte") {
+			if got := r.shell("you", command); !strings.Contains(got, "reproduces this decision") {
 				t.Errorf("explain: %s", got)
 			}
 		case strings.HasPrefix(command, "bin/forestall group switchover"):
