@@ -240,15 +240,15 @@ func (r *reader) admitsPeople(t *testing.T) {
 		{"a token", "forestall token create --role viewer --name ann.b > ann.token", 0, "is valid for one viewer"},
 		{"another of that name", "forestall token create --role admin --name ann.b", 1, "revoke it first"},
 		{"the first admin's name", "forestall token create --role viewer --name admin", 2, "use another name"},
-		{"login", ann + "forestall login ann.token", 0, "you are ann.b in prod, with access viewer"},
+		{"login", ann + "forestall login ann.token", 0, "logged in as ann.b to cluster prod with role viewer"},
 		{"the same token again", ann + "forestall login ann.token", 1, "already used"},
 		{"she looks", ann + "forestall status", 0, ""},
-		{"she may not change anything", ann + "forestall pause on fleet --yes --reason x", 1, "access operator or more"},
+		{"she may not change anything", ann + "forestall pause on fleet --yes --reason x", 1, "access operator or higher"},
 		{"her access ends", "forestall token revoke ann.b --yes", 0, ""},
 		{"she looks again", ann + "forestall status", 1, "revoked"},
 		{"her name is free", "forestall token create --role operator --name ann.b > again.token", 0, "is valid for one operator"},
 		{"the old certificate stays out", ann + "forestall status", 1, "revoked"},
-		{"she comes back", ann + "forestall login again.token && forestall status", 0, "access operator"},
+		{"she comes back", ann + "forestall login again.token && forestall status", 0, "role operator"},
 	} {
 		if got := r.try("%s", step.line); got.code != step.code || !strings.Contains(got.out+got.errout, step.says) {
 			t.Errorf("%s: exit %d: %s%s", step.what, got.code, got.out, got.errout)
