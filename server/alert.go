@@ -258,7 +258,7 @@ func (p picture) floorLost(g forestall.Group) int {
 		return 0
 	}
 	for _, r := range p.state.ResourcesOf(g.Spec.ID) {
-		if r.Role == forestall.RoleStandby && p.view.Seen[r.ID].Ready {
+		if seen := p.view.Seen[r.ID]; r.Role == forestall.RoleStandby && (seen.Ready || seen.Running == "yes" && p.state.Heir(r)) {
 			return 0
 		}
 	}

@@ -29,6 +29,7 @@ type reach struct {
 	// Copied from the cluster state by Tick.
 	address  string // empty unless the resource is active
 	policy   forestall.OnFailure
+	metered  bool                 // routers count bytes while a connection is open, not only at its end
 	replicas []forestall.Resource // other members of a group that holds data
 
 	// path is true for a node whose probes have passed, and false for a firewalled node.
@@ -47,6 +48,8 @@ type reach struct {
 // describe copies what reachability depends on from the cluster state.
 func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members []forestall.Resource) {
 	r.address, r.policy, r.replicas = "", spec.Policy.OnFailure, r.replicas[:0]
+	l := spec.Listen
+	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass
 	if m.Carries() {
 		r.address = m.Address
 	}
@@ -99,7 +102,7 @@ func (s *Store) noteClients(node forestall.NodeID, st forestall.RouterStatus, at
 		case e.Failed > before[i].Failed:
 			r.clientFailedAt = at
 		case slices.Contains(r.failingFrom, node): // its open connections may hang
-		case e.Open > 0 || e.Total > before[i].Total:
+		case e.Bytes > before[i].Bytes || e.Total > before[i].Total || e.Open > 0 && !r.metered: // an idle connection's client may be cut off
 			r.clientServedAt = at
 		}
 	}

@@ -14,7 +14,7 @@ import (
 type pair struct{ state }
 
 func (pair) Groups() iter.Seq[forestall.Group] {
-	return slices.Values([]forestall.Group{{Spec: forestall.GroupSpec{ID: "shop", Kind: forestall.Database, Driver: "postgres"}}})
+	return slices.Values([]forestall.Group{{Spec: forestall.GroupSpec{ID: "shop", Kind: forestall.Database, Driver: "postgres", Listen: &forestall.ListenSpec{Protocol: forestall.ProtocolPostgres}}}})
 }
 
 func TestObservers(t *testing.T) {
@@ -54,7 +54,7 @@ func TestObservers(t *testing.T) {
 				"west-1": {{Resource: "shop-2", Running: "yes", At: now, Data: &forestall.DataState{Received: forestall.Position{Timeline: 1, Offset: counts["+wal"]}}}},
 			}
 			endpoints := map[string][]forestall.EndpointStatus{
-				"east-1": {{Resource: "shop-1", Total: counts["+clients"]}}, "west-1": {{Resource: "shop-1", Failed: counts["-clients"]}},
+				"east-1": {{Resource: "shop-1", Open: 3, Total: counts["+clients"]}}, "west-1": {{Resource: "shop-1", Failed: counts["-clients"]}},
 			}
 			for _, f := range facts {
 				if node := f[1:]; strings.Contains(node, "-") {

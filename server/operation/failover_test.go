@@ -221,6 +221,7 @@ func TestFailoverDoesNotWaitForProvisioning(t *testing.T) {
 
 func TestManualRestartKillsHungPrimary(t *testing.T) {
 	w := database(t)
+	w.unready["shop-1"], w.agents["e1"].bad[forestall.VerbRestart] = "no response", "a fenced primary restarts as a standby"
 	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true})
 	if err := w.start(forestall.Restart, "alice", func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
 		t.Fatal(err)
@@ -228,6 +229,16 @@ func TestManualRestartKillsHungPrimary(t *testing.T) {
 	if w.wantPrimary("shop-1", 10*time.Second); w.newest().State != forestall.Succeeded {
 		t.Error(w.out.String())
 	}
+}
+
+func TestRestartEndsIfNewLeaderFindsPrimaryWriting(t *testing.T) {
+	w := database(t)
+	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true})
+	if err := w.start(forestall.Restart, fsm.ActorPlanner, func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
+		t.Fatal(err)
+	}
+	w.newLeader()
+	w.wantPrimary("shop-1", 5*time.Second)
 }
 
 func TestStalledFailoverFreesTheBudget(t *testing.T) {

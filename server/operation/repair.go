@@ -15,7 +15,8 @@ func (r run) restart() Step {
 		return r.anew()
 	}
 	t := r.task(forestall.VerbRestart, r.src, restartWithin)
-	if r.verb() == string(forestall.VerbActivate) {
+	// A driver restarts a database that was fenced as a standby, so it must be activated.
+	if r.verb() == string(forestall.VerbActivate) || r.single() && r.spec.Capabilities().HoldsData {
 		t.Verb = forestall.VerbActivate
 	}
 	res, done, bad := r.outcome(t)
@@ -66,7 +67,8 @@ func (r run) anew() Step {
 		return do(r.nextEpoch("", forestall.Position{}), r.another(string(forestall.VerbActivate), "%s; epoch %d granted to %s for another attempt", res.Message, r.g.NextEpoch(), r.src.ID))
 	case res.Done:
 		return r.fail("%s is read-only: %s", r.src.ID, res.Message)
-	case fresh && s.Running == "yes" && s.Role == forestall.RoleStandby && r.waited() <= restartWithin+taskSlack:
+	case fresh && s.Running == "yes" && (s.Role == forestall.RoleStandby || s.Role == forestall.RoleWriter && s.Ready) && r.waited() <= restartWithin+taskSlack:
+		// If it writes already, a new leader asks again and gets the result from the agent's journal.
 		return r.inFlight(t, res)
 	case fresh && s.Running == "no":
 		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.another(string(forestall.VerbRestart), "all its processes have exited; epoch %d granted to %s for the restart", r.g.NextEpoch(), r.src.ID))

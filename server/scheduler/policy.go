@@ -254,7 +254,7 @@ func (k *situation) stray() *Member {
 		// its readiness.
 		rested := m.Health != forestall.Broken || m.Phase == forestall.Quarantine || k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= evidenceTTL
 		rested = rested || k.gone(m) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL
-		if m.Claim == "" && k.seen(m) && k.site(m).Connected && rested && k.repairable(m) && !k.partitioned(m) {
+		if m.Claim == "" && k.seen(m) && !m.Seen.Silent && k.site(m).Connected && rested && k.repairable(m) && !k.partitioned(m) {
 			return m
 		}
 	}
@@ -266,7 +266,7 @@ func (k *situation) rejoin() proposal {
 	m := k.stray()
 	return proposal{
 		act: true, kind: forestall.PreProvision, source: k.source, dest: m, consented: true,
-		why: fmt.Sprintf("%s is the primary, and %s (%s) is not replicating from it", k.source.Resource.ID, m.Resource.ID, m.State()),
+		why: fmt.Sprintf("%s is the primary, and %s is not replicating from it", k.source.Resource.ID, m.Resource.ID),
 	}
 }
 
