@@ -608,11 +608,11 @@ func TestAnAgentRefusesWhatIsNotIts(t *testing.T) {
 		}
 		for want, change := range map[string]func(*plant){
 			`belongs to node "east-1", this is "east-2"`:           func(p *plant) { p.cfg.Node = "east-2" },
-			"the join token is for another cluster":                 func(p *plant) { p.cfg.JoinToken = other.token.String() },
+			"the join token is for another cluster":                func(p *plant) { p.cfg.JoinToken = other.token.String() },
 			"has a certificate but no node.json":                   func(p *plant) { os.Remove(filepath.Join(p.cfg.DataDir, "node.json")) },
 			"not of the form ID.SECRET.CAHASH":                     func(p *plant) { p.cfg.JoinToken = "nonsense" },
 			"this node has not joined a cluster yet":               func(p *plant) { p.cfg.DataDir += "2"; p.cfg.JoinToken = "" },
-			"create another token: forestall token create":        func(p *plant) { p.cfg.DataDir += "3"; o.token.ID = "used" },
+			"create another token: forestall token create":         func(p *plant) { p.cfg.DataDir += "3"; o.token.ID = "used" },
 			"is in use by another agent":                           func(p *plant) { p.start(); t.Cleanup(func() { p.stop() }); time.Sleep(time.Second) },
 			`the join token is for environment "east", but the co`: func(p *plant) { p.cfg.DataDir += "4"; p.cfg.Environment = "west" },
 		} {

@@ -320,7 +320,9 @@ func TestCtrlCLeavesTheOperationRunningAndSaysHowToGoOn(t *testing.T) {
 		if r := <-done; r.code != 5 || !strings.Contains(r.err, "forestall operation watch op-11") || !strings.Contains(r.err, "forestall operation cancel op-11") || r.out != "" {
 			t.Errorf("exit %d: %q %q", r.code, r.out, r.err)
 		}
-		go func() { done <- cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "2h") }()
+		go func() {
+			done <- cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "2h")
+		}()
 		advance(s, "op-11")
 		if r := <-done; r.code != 0 || !strings.Contains(r.out, "succeeded") || !strings.Contains(r.err, "activate") {
 			t.Errorf("exit %d: %q %q", r.code, r.out, r.err)

@@ -82,7 +82,9 @@ func TestTheWaitForAnOperationEndsWithTheTimeoutThatIsGiven(t *testing.T) {
 		cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "1m").says(t, 5, "after 1m")
 		s.Waits("op-11", "")
 		cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "1s").says(t, 5, "claim: in progress")
-		go func() { done <- cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "2h") }()
+		go func() {
+			done <- cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "2h")
+		}()
 		time.Sleep(time.Hour) // an explicit timeout replaces the limit on progress
 		advance(s, "op-11")
 		(<-done).says(t, 0)

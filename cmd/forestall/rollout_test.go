@@ -70,7 +70,7 @@ func TestTheStatusOfARolloutSaysHowItsBaselineIs(t *testing.T) {
 		"baseline  shop-4-base of v1 on e3, failed: it is gone\n":    {Resources: []*forestallpb.Resource{{Id: "shop-4-base", Artifact: "v1", Node: "e3", Health: "failed", Phase: "baseline", Reason: "it is gone"}}},
 		"baseline  shop-4-base of v1 on e3, healthy\n":               {Resources: []*forestallpb.Resource{copied}},
 		"baseline  shop-4-base of v1 on e3, unknown, provisioning\n": {Resources: []*forestallpb.Resource{{Id: "shop-4-base", Artifact: "v1", Node: "e3", Health: "unknown", Phase: "provisioning"}}},
-		"baseline  shop-4-base (removed)\n":           {},
+		"baseline  shop-4-base (removed)\n":                          {},
 	} {
 		var out strings.Builder
 		if drawRollout(&out, r, g); !strings.Contains(out.String(), want) {
