@@ -198,7 +198,7 @@ func TestARouterIsToldTheScoresThatCallForSomething(t *testing.T) {
 	s := built(t, serving(
 		fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Newest}, put, floor(),
 		fsm.AddResource{Claim: "op3", Resource: forestall.Resource{ID: "shop-2", Group: "shop", Node: "n1", Tier: forestall.Hot}},
-		fsm.PutRoute{Operation: "op3", Route: forestall.Route{Group: "shop", Version: 2, Epoch: 2, Endpoints: []forestall.Endpoint{
+		fsm.PutRoute{Operation: "op3", Route: forestall.Route{Group: "shop", Version: 3, Epoch: 2, Endpoints: []forestall.Endpoint{
 			{Resource: "shop-1", Address: "10.0.0.1:80", Weight: 100}, {Resource: "shop-2", Address: "10.0.0.1:81"},
 		}}},
 	)...)

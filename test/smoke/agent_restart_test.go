@@ -120,10 +120,7 @@ func TestAgentRestartKeepsPrimaryRunning(t *testing.T) {
 // TestAgentUpgradeKeepsPrimaryRunning starts with the previous release's agent,
 // whose guardian keeps running throughout.
 func TestAgentUpgradeKeepsPrimaryRunning(t *testing.T) {
-	from := os.Getenv("UPGRADE_FROM")
-	if from == "" {
-		t.Skip("needs the previous release: run make upgrade-test")
-	}
+	from := releasedPrograms(t)
 	c, secret, _ := founded(t)
 	agent, config := c.Agents["e1"], filepath.Join(c.Dir, "e1.yaml")
 	current := agent.Args[0]
