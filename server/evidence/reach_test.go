@@ -43,8 +43,8 @@ func TestObservers(t *testing.T) {
 	} {
 		s := newStore(t)
 		counts, got := map[string]uint64{}, ""
-		for i := range 16 {
-			now, facts := at(i), strings.Fields([]string{c.before, c.after}[i/8])
+		for i := range 32 { // ends just after the second periodic TCP check
+			now, facts := at(i), strings.Fields([]string{c.before, c.after}[i/16])
 			for _, f := range facts {
 				counts[f]++
 			}
