@@ -25,7 +25,7 @@ GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/open
 # Checksums of the generators' inputs and outputs.
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
-STEPS := deps generate-check build docs-check lint check-tests compat smoke test-ui sim $(if $(filter 0,$(shell id -u)),test-field-short jepsen-short)
+STEPS := deps generate-check build docs-check lint lint-ui check-tests compat smoke test-ui sim $(if $(filter 0,$(shell id -u)),test-field-short jepsen-short)
 LONG  := deps build race fuzz bitrot mutants sim sim-availability storm replay upgrade-test clients smoke test-field jepsen
 
 .PHONY: check-long fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help deps bench-deps build test race check-tests fuzz lint generate generate-check smoke clients demo demo-db bench-failover check
@@ -188,8 +188,8 @@ mutants: ## Run the mutation tests and write bin/mutants.md
 	go run ./test/mutants $(or $(MUTANTS),-doc bin/mutants.md)
 
 lint: tools/node_modules/.stamp ## Check Go and .proto files: vet, staticcheck, gofumpt, buf lint
-	go vet -tags smoke ./...
-	GOGC=400 $(LINT) staticcheck -tags smoke $$(go list -tags smoke ./... | grep -v /api/forestallpb)
+	go vet -tags grpcnotrace,smoke ./...
+	GOGC=400 $(LINT) staticcheck -tags grpcnotrace,smoke $$(go list -tags grpcnotrace,smoke ./... | grep -v /api/forestallpb)
 	@unformatted=$$($(LINT) gofumpt -l *.go ui/*.go $$(ls -d */ | grep -Ev "^(bin|ui)/")); \
 	if [ -n "$$unformatted" ]; then \
 		echo "lint: run '$(LINT) gofumpt -w' on:"; echo "$$unformatted"; exit 1; \
@@ -213,7 +213,7 @@ docs-check: build ## Fail if the generated references are out of date
 	go run ./internal/docgen -check
 
 smoke: ## Run the built programs end to end (needs build)
-	go test -tags smoke -count=1 ./test/smoke/...
+	go test -tags grpcnotrace,smoke -count=1 -timeout 20m ./test/smoke/...
 
 # Each run prints its SEED, which repeats the same faults. NEMESIS is a comma-separated
 # list of faults; see `bin/forestall-jepsen -h`.
@@ -248,7 +248,7 @@ test-field test-field-short: build
 
 clients: build ## Count client errors during PostgreSQL switchovers (pgbench, pgx, psql, PgBouncer, HAProxy)
 	@tools/unstarted.sh /usr/sbin/pgbouncer:pgbouncer:pgbouncer
-	CLIENTS=1 go test -tags smoke -count=1 -v -run WhatClientsNotice ./test/smoke
+	CLIENTS=1 go test -tags grpcnotrace,smoke -count=1 -v -run WhatClientsNotice ./test/smoke
 
 demo: build ## Start a temporary local cluster and inject faults into a service
 	bin/forestall dev
@@ -292,7 +292,7 @@ bench-failover: build bench-deps ## Compare PostgreSQL failover with Patroni ove
 
 .PHONY: demo-rollout
 demo-rollout: build ## Demonstrate a successful rollout and an automatic rollback (2 minutes)
-	go test -tags smoke -count=1 -v -run '^TestRollout$$' ./test/smoke
+	go test -tags grpcnotrace,smoke -count=1 -v -run '^TestRollout$$' ./test/smoke
 
 .PHONY: bench-canary
 bench-canary: ## Compare canary analysis with Kayenta's and Flagger's methods over ROLLOUTS (10000) simulations

@@ -140,3 +140,10 @@ func (s GroupSpec) ValidateNew() error {
 // HoldsSessions reports whether routers pause client sessions between transactions
 // during a switchover. l may be nil.
 func (l *ListenSpec) HoldsSessions() bool { return l != nil && l.Protocol == ProtocolPostgres }
+
+// UsesServiceOptions reports whether the spec sets a process, router or Redis field
+// that servers reject before cluster feature version 5.
+func (s GroupSpec) UsesServiceOptions() bool {
+	p, l, r := s.Process, s.Listen, s.Redis
+	return p != nil && (p.OSUser != "" || p.LogMaxSize != 0) || l != nil && len(l.TrustedProxies) > 0 || r != nil && len(r.Users) > 0
+}

@@ -95,10 +95,7 @@ func since(c Command) Rules {
 			return People
 		}
 	case PutGroup:
-		if usesServiceOptions(c.Spec) {
-			return Availability
-		}
-		if c.Spec.UsesExtendedAdoption() {
+		if c.Spec.UsesServiceOptions() || c.Spec.UsesExtendedAdoption() {
 			return Availability
 		}
 		if p := c.Spec.Policy; p.Ramp.MaxLatency != 0 || p.Canary.WarmUp != 0 {
@@ -130,10 +127,3 @@ func (s State) MayWrite(commands ...Command) error {
 
 // Has reports whether the cluster feature version is at least r.
 func (s State) Has(r Rules) bool { return s.cluster.Rules >= r }
-
-// usesServiceOptions reports whether spec sets a process, router or Redis field
-// that was added with Availability.
-func usesServiceOptions(spec forestall.GroupSpec) bool {
-	p, l, r := spec.Process, spec.Listen, spec.Redis
-	return p != nil && (p.OSUser != "" || p.LogMaxSize != 0) || l != nil && len(l.TrustedProxies) > 0 || r != nil && len(r.Users) > 0
-}
