@@ -11,6 +11,7 @@ import (
 // Observers that are not probing nodes. Their names are not valid node IDs.
 const (
 	leaderObserver  forestall.NodeID = "the leader"
+	agentObserver   forestall.NodeID = "its agent"
 	clientsObserver forestall.NodeID = "clients"
 )
 
@@ -163,6 +164,9 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 	chronic := witnesses == 0 && s.node(r.owner).reported.Sub(r.failingSince) > grace
 	if len(seen.FailingFrom) > 0 && (silent && !chronic || refused) {
 		seen.Confirmed = append(seen.Confirmed, leaderObserver)
+	}
+	if r.address != "" && seen.Running == "unknown" && now.Sub(r.observed.At) <= muteAfter && slices.Equal(seen.FailingFrom, []forestall.NodeID{r.owner}) {
+		seen.Confirmed = append(seen.Confirmed, agentObserver) // it is frozen, and no other node is left to probe it
 	}
 	if clients {
 		seen.Confirmed = append(seen.Confirmed, clientsObserver)

@@ -28,6 +28,7 @@ func TestObservers(t *testing.T) {
 		"host lost":                    {two, "-west-1", "[west-1] [the leader] unreachable"},
 		"host lost, leader firewalled": {"+east-1 +west-1", "-west-1", "[west-1] [the leader] unreachable"},
 		"only host lost":               {"+east-1 +leader", "", "[] [] unreachable"},
+		"last host frozen":             {two, "-east-1 +leader +frozen", "[east-1] [its agent]"},
 		"agent restarts":               {two, "+west-1 +leader +wal", "[] []"},
 		"leader firewalled":            {"+east-1 +west-1", "+east-1 -west-1", "[west-1] []"},
 		"unrelated node firewalled":    {two + " -east-2", "+east-1 -west-1 -east-2 +leader", "[west-1] []"},
@@ -52,6 +53,9 @@ func TestObservers(t *testing.T) {
 			observed := map[string][]forestall.Observed{
 				"east-1": {{Resource: "shop-1", Running: "yes", Commits: true, At: now}},
 				"west-1": {{Resource: "shop-2", Running: "yes", At: now, Data: &forestall.DataState{Received: forestall.Position{Timeline: 1, Offset: counts["+wal"]}}}},
+			}
+			if slices.Contains(facts, "+frozen") {
+				observed["east-1"][0].Running = "unknown"
 			}
 			endpoints := map[string][]forestall.EndpointStatus{
 				"east-1": {{Resource: "shop-1", Open: 3, Total: counts["+clients"]}}, "west-1": {{Resource: "shop-1", Failed: counts["-clients"]}},

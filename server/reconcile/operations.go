@@ -66,6 +66,9 @@ func (l *Loop) decided(op forestall.Operation, r forestall.ResourceID) *forestal
 func (l *Loop) finished(op forestall.Operation) {
 	l.cfg.Listener.Ended(op)
 	l.cfg.Log.Info("operation ended", "operation", op.ID, "group", op.Group, "reason", string(op.State)+" "+op.Error, "took", op.EndedAt.Sub(op.CreatedAt))
+	if dst, _ := l.cfg.State().Resource(op.Destination); op.NoReturn && dst.Role == forestall.RoleWriter && dst.Health == forestall.Unknown {
+		l.cfg.Seen.Reborn(dst.ID, op.EndedAt) // its promotion started it, so earlier reports show it as stopped
+	}
 	if op.Kind == forestall.Restart && op.State == forestall.Succeeded {
 		l.cfg.Seen.Reborn(op.Source, op.EndedAt)
 	}
