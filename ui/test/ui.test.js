@@ -186,7 +186,7 @@ test("web UI against a real cluster", async (t) => {
     const score = async () => Number(await field("Failure Score of shop-1").getAttribute("aria-valuenow"));
     await until("a low score", async () => (await score()) < 35);
     const { resource } = await get("/v1/resources/shop-1");
-    await run(shop, ["inject", "--target", resource.address, "--fault", "memory-leak", "--seconds", "150"]);
+    await run(shop, ["inject", "--target", resource.address, "--fault", "memory-leak", "--seconds", "100"]);
     await until("a high score", async () => (await score()) >= 80);
     await see("Reaches the limit in", panel("Contributing metrics"));
     await visit("Overview");

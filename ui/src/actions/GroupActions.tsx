@@ -17,6 +17,7 @@ interface Request {
   destination?: string;
   environment?: string;
   accept_data_loss?: boolean;
+  powered_off?: string;
   rollout?: Message<"RolloutSpec">;
 }
 
@@ -52,8 +53,11 @@ export function GroupActions({ group }: Props) {
         <AddStandby group={group} />
       </Action>
       <Action name="Restart" subject={id}>
-        <Start group={group} request={{ kind: "rolling-restart" }}>
-          <Text>Restarts the resources one at a time, which applies pending changes.</Text>
+        <Start group={group} request={{ kind: "restart" }}>
+          <Text>
+            Restarts the resources one at a time, which applies pending changes.
+            {group.spec?.postgres && " Restarting the primary empties unlogged tables."}
+          </Text>
         </Start>
       </Action>
       {driver?.rollouts && (
@@ -127,11 +131,15 @@ function Move({
 }: Props & { kind: string; mayLoseData?: boolean; children: ReactNode }) {
   const [destination, setDestination] = useState("");
   const [acceptLoss, setAcceptLoss] = useState(false);
+  const [poweredOff, setPoweredOff] = useState("");
+  const lostWriter = group.resources?.find(
+    (r) => r.role === "writer" && (r.health === "failed" || r.health === "unknown"),
+  );
   const standbys = (group.resources ?? [])
     .filter((r) => r.role === "standby")
     .map((r) => ({ value: r.id ?? "", label: `${r.id} on ${r.node} (${r.state})` }));
   return (
-    <Start group={group} request={{ kind, destination, accept_data_loss: acceptLoss }}>
+    <Start group={group} request={{ kind, destination, accept_data_loss: acceptLoss, powered_off: poweredOff }}>
       <Text>{children}</Text>
       <NativeSelect
         label="Standby"
@@ -139,6 +147,14 @@ function Move({
         value={destination}
         onChange={(event) => setDestination(event.target.value)}
       />
+      {kind === "failover" && lostWriter && (
+        <Checkbox
+          label={`I have confirmed that ${lostWriter.node} is powered off`}
+          description="Only needed if the plan asks for it. If the host is still running, this can cause a split brain."
+          checked={!!poweredOff}
+          onChange={(event) => setPoweredOff(event.target.checked ? (lostWriter.node ?? "") : "")}
+        />
+      )}
       {mayLoseData && (
         <Checkbox
           label="Accept data loss"

@@ -60,14 +60,20 @@ function drawRules(plot: uPlot, { levels = [], marks = [] }: Props, dark: boolea
     ctx.fillText(name, bbox.left + 4 * px, y - 2 * px);
   }
   ctx.strokeStyle = ctx.fillStyle = dark ? "#ced4da" : "#434a52";
-  marks.forEach(({ name, time }, i) => {
+  // Labels fill two rows from right to left. Where there is no room, the newer operation keeps its label.
+  const freeUntil = [Infinity, Infinity];
+  for (const { name, time } of marks.toSorted((a, b) => b.time - a.time)) {
     const x = plot.valToPos(time, "x", true);
-    if (x < bbox.left) return;
-    const top = bbox.top - (i % 2) * 13 * px; // two rows, so that neighboring labels do not overlap
+    if (x < bbox.left) break;
+    const { width } = ctx.measureText(name);
+    const left = Math.min(Math.max(x - width / 2, bbox.left), ctx.canvas.width - width);
+    const row = freeUntil.findIndex((edge) => left + width < edge);
+    const top = bbox.top - Math.max(row, 0) * 13 * px;
     rule(x, top, x, bbox.top + bbox.height);
-    ctx.textAlign = x > bbox.left + bbox.width - 50 * px ? "right" : x < bbox.left + 50 * px ? "left" : "center";
-    ctx.fillText(name, x, top);
-  });
+    if (row < 0) continue;
+    ctx.fillText(name, left, top);
+    freeUntil[row] = left - 6 * px;
+  }
   ctx.restore();
 }
 
@@ -127,7 +133,7 @@ export function Chart(props: Props) {
             stroke: palette[i % palette.length],
             width: 2,
             dash: line.dashed ? [6, 4] : undefined,
-            points: { show: line.times.length === 1 },
+            points: { show: (self, n) => self.data[n]?.length === 1 },
             value: (_plot, value: number | null, _series, index) => {
               const shown = index === null ? latest.current.lines[i]?.values.at(-1) : value;
               return shown == null ? "–" : quantity(shown, unit);

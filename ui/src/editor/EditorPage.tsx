@@ -1,7 +1,7 @@
-import { Button, Code, Group, Modal, SegmentedControl, Stack, Text, Textarea } from "@mantine/core";
+import { Anchor, Button, Code, Group, Modal, SegmentedControl, Stack, Text, Textarea } from "@mantine/core";
 import { useWindowEvent } from "@mantine/hooks";
 import { useMutation, useQuery } from "@tanstack/react-query";
-import { useState } from "react";
+import { useRef, useState } from "react";
 import { Link, useLocation } from "wouter";
 import { isMap, parseDocument, type Document } from "yaml";
 import { api, ApiError, call, hasStatus, type Message } from "../api/client";
@@ -54,6 +54,7 @@ function nameError(description: string) {
 function Editor({ id, initial }: { id?: string; initial: Stored }) {
   const [, navigate] = useLocation();
   const [view, setView] = useParam("view");
+  const textarea = useRef<HTMLTextAreaElement>(null);
   const [base, setBase] = useState(initial);
   const [text, setText] = useState(initial.yaml ?? template);
   useWindowEvent("beforeunload", (event) => text !== (base.yaml ?? template) && event.preventDefault());
@@ -134,7 +135,20 @@ function Editor({ id, initial }: { id?: string; initial: Stored }) {
               ? error.message
               : errors.map((e, i) => (
                   <Text key={i}>
-                    {!showForm && e.line && `Line ${e.line}: `}
+                    {!showForm && e.line && (
+                      <>
+                        <Anchor
+                          component="button"
+                          inherit
+                          c="inherit"
+                          underline="always"
+                          onClick={() => selectLine(textarea.current, e.line)}
+                        >
+                          Line {e.line}
+                        </Anchor>
+                        {": "}
+                      </>
+                    )}
                     <b>{e.field}</b>: {e.description}
                   </Text>
                 ))}
@@ -147,6 +161,7 @@ function Editor({ id, initial }: { id?: string; initial: Stored }) {
         </DraftContext>
       ) : (
         <Textarea
+          ref={textarea}
           label="Group spec"
           description="The same format as forestall group apply. Comments are not stored."
           rows={28}
@@ -189,6 +204,15 @@ function Editor({ id, initial }: { id?: string; initial: Stored }) {
       </Modal>
     </Page>
   );
+}
+
+function selectLine(textarea: HTMLTextAreaElement | null, line = 1) {
+  if (!textarea) return;
+  const lines = textarea.value.split("\n").slice(0, line);
+  const end = lines.join("\n").length;
+  textarea.setSelectionRange(end, end);
+  textarea.focus(); // scrolls to the caret
+  textarea.setSelectionRange(end - (lines.at(-1)?.length ?? 0), end);
 }
 
 async function exists(id: string): Promise<boolean> {

@@ -65,7 +65,7 @@ export function Risk({ group, policy, operations }: Props) {
                   { name: `Pre-provision at ${policy.preprovision}`, value: policy.preprovision ?? 0 },
                   { name: `Move at ${policy.activate}`, value: policy.activate ?? 0 },
                 ]}
-                marks={operations.map((op) => ({ name: op.kind ?? "", time: unix(op.created_at) })).reverse()}
+                marks={operations.map((op) => ({ name: op.kind ?? "", time: unix(op.created_at) }))}
               />
             )
           }
@@ -91,6 +91,9 @@ export function Risk({ group, policy, operations }: Props) {
   );
 }
 
+/** Strips the detector from a signal name: "memory.data.level" is about "memory.data". */
+const metricOf = (signal = "") => signal.replace(/\.\w+$/, "");
+
 function Metrics({ id, series, range }: { id: string; series: Message<"HistorySeries">[]; range: [number, number] }) {
   const query = useQuery({
     queryKey: ["resource", id],
@@ -103,7 +106,8 @@ function Metrics({ id, series, range }: { id: string; series: Message<"HistorySe
         // Free places show the metrics that came closest to their limit.
         const usage = (s: Message<"HistorySeries">) => Math.max(...(s.values ?? [])) / (s.limit ?? Infinity);
         const others = series
-          .filter((s) => s.limit && !contributions.some((c) => c.signal === s.signal))
+          .filter((s) => s.limit && !contributions.some((c) => metricOf(c.signal) === metricOf(s.signal)))
+          .filter((s, i, all) => all.findIndex((other) => metricOf(other.signal) === metricOf(s.signal)) === i)
           .sort((a, b) => usage(b) - usage(a));
         const shown: Message<"Contribution">[] = [
           ...contributions,
