@@ -1,6 +1,6 @@
-// Package drivers is the contract between Forestall and the technologies it
-// acts on: Driver, and the rules in README.md that every driver keeps. Drivers
-// run on agents; none decides anything.
+// Package drivers defines the interface through which agents manage a technology, such
+// as PostgreSQL. README.md lists the rules that every [Driver] must follow. Drivers
+// carry out tasks; the leader makes all decisions.
 package drivers
 
 import (
@@ -14,8 +14,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Ref names what a verb is about. Every verb is idempotent by Task: the same
-// order again, after a crash at any line, ends in the same state.
+// Ref identifies the resource and the task of a driver call. Every method is
+// idempotent: repeating a task after a crash at any point gives the same state.
 type Ref struct {
 	Task     forestall.TaskID
 	Group    forestall.GroupID
@@ -23,35 +23,37 @@ type Ref struct {
 	Node     forestall.NodeID // the node that runs the task; empty outside a task
 	Epoch    uint64
 	Spec     forestall.GroupSpec
-	Dir      string // the resource's own directory on this node; the driver owns all below it
+	Dir      string // the resource's directory on this node, which the driver owns
 	Host     string // address at which this node is reached
 	Tier     forestall.Tier
-	Source   string        // address to copy from, and to follow; empty: none
-	From     string        // address of a standby of Source to copy from; empty: none
-	How      forestall.How // of a fence; empty: graceful
-	// MinPosition must have been replayed before an activation; zero: not asked.
+	Source   string        // address to copy and replicate from, if any
+	From     string        // address of a standby of Source to copy from instead, if any
+	How      forestall.How // how Fence stops the resource; empty means gracefully
+	// MinPosition, if set, is the position that must be replayed before activation.
 	MinPosition forestall.Position
-	// MayWrite is asked right before a verb takes the step that makes a writer: no
-	// (an error) means that its lease is not held any more. nil: not asked.
+	// MayWrite, if not nil, is called immediately before a promotion. It returns an error
+	// if the lease is no longer held.
 	MayWrite func(ctx context.Context) error
-	// LetGo is called by Release when only what is ours is left to be removed: from
-	// then on the end of the lease stops nobody. An error: it would. nil: no lease.
+	// LetGo is called by Release when only Forestall's own files remain to be removed.
+	// After it succeeds, lease expiry no longer stops the resource. It is nil if there is
+	// no lease.
 	LetGo func(ctx context.Context) error
-	// Progress may be called from the verb's goroutine, as often as it likes.
+	// Progress reports progress. A method may call it any number of times from its own
+	// goroutine.
 	Progress func(percent int, message string)
 	// Restarting is set during a rolling restart. Fence must then preserve data that
 	// the resource holds only in memory, or fail and leave it running.
 	Restarting bool
 }
 
-// Report calls Progress, where there is one.
+// Report calls Progress if it is set.
 func (r Ref) Report(percent int, message string) {
 	if r.Progress != nil {
 		r.Progress(percent, message)
 	}
 }
 
-// Wrap says of err that it is verb's about this resource; nil stays nil.
+// Wrap adds the action and the resource ID to err. It returns nil if err is nil.
 func (r Ref) Wrap(verb string, err error) error {
 	if err == nil {
 		return nil
@@ -59,38 +61,40 @@ func (r Ref) Wrap(verb string, err error) error {
 	return fmt.Errorf("%s %s: %w", verb, r.Resource, err)
 }
 
-// Result is what a verb did.
+// Result is the outcome of a driver call.
 type Result struct {
 	Address string // host:port where the resource is reached now
-	// Empty reports that the whole process set was seen gone (rule 1 d).
+	// Empty is true if all of the resource's processes were confirmed to have exited
+	// (safety rule 1).
 	Empty bool
-	// Position is the final one after a fence, else the replayed one; zero:
-	// unknown, or a resource without data.
+	// Position is the final position after Fence, and otherwise the replayed one. It is
+	// zero if unknown or if the resource holds no data.
 	Position forestall.Position
 	Message  string
 }
 
-// Description says what a driver can do, and what it cannot.
+// Description lists what a driver supports on this node.
 type Description struct {
 	Name  string
 	Kinds []forestall.Kind
 	Tiers []forestall.Tier
-	// Unfenceable names the missing piece that bars `auto` for single writers;
-	// empty: it can prove a fence.
+	// Unfenceable describes what the driver lacks to prove that a resource has stopped. It
+	// is empty if nothing is missing.
 	Unfenceable string
-	// Typical durations of verbs, for planning before anything was measured.
+	// Typical holds the estimated duration of each kind of task.
 	Typical map[forestall.TaskVerb]time.Duration
 }
 
-// Faults gathers what Check finds.
+// Faults collects the validation errors of Check.
 type Faults struct{ list forestall.FieldErrors }
 
-// Add adds one; format says how to remedy it.
+// Add records an error for a field. format describes the remedy.
 func (f *Faults) Add(field, value, format string, args ...any) {
 	f.list = append(f.list, &forestall.FieldError{Field: field, Value: value, Remedy: fmt.Sprintf(format, args...)})
 }
 
-// Err gives all of them by field, as forestall.FieldErrors; nil: none.
+// Err returns the errors as forestall.FieldErrors, sorted by field, or nil if there
+// are none.
 func (f *Faults) Err() error {
 	if len(f.list) == 0 {
 		return nil
@@ -99,65 +103,63 @@ func (f *Faults) Err() error {
 	return f.list
 }
 
-// Driver acts on one technology. All methods may be called concurrently for
-// different resources; the caller serialises them per resource. A verb that
-// ctx ends leaves a state from which the same verb can be repeated; its caller
-// then looks (Monitor) and does not guess.
+// Driver manages resources of one technology. Its methods may be called concurrently
+// for different resources; the caller serializes the calls for each resource. A
+// cancelled call must be safe to repeat, and its caller uses Monitor to learn the
+// resulting state.
 type Driver interface {
 	Describe() Description
-	// Check says what in the spec this driver cannot carry out, all faults at
-	// once (forestall.FieldErrors). It changes nothing.
+	// Check returns every setting of the spec that this driver cannot carry out, as
+	// forestall.FieldErrors. It changes nothing.
 	Check(spec forestall.GroupSpec) error
 	// Provision brings a resource to ref.Tier, with the data of ref.Source.
 	Provision(ctx context.Context, ref Ref) (Result, error)
-	// Monitor looks: fresh connections, own deadline, never changes anything.
+	// Monitor returns the resource's current status. It uses new connections and its own
+	// deadline, and changes nothing.
 	Monitor(ctx context.Context, ref Ref) (forestall.Observed, error)
-	// Activate returns when the resource serves.
+	// Activate starts or promotes the resource, and returns when it is serving.
 	Activate(ctx context.Context, ref Ref) (Result, error)
-	// Drain asks the resource to finish what it has and take nothing new.
+	// Drain asks the resource to finish its current work and accept no more.
 	Drain(ctx context.Context, ref Ref) (Result, error)
-	// Fence makes the resource unable to act; only Empty counts as proof.
+	// Fence stops the resource. Only Result.Empty proves that it has stopped.
 	Fence(ctx context.Context, ref Ref) (Result, error)
-	// Restart starts a resource whose process set is gone, on its own data.
+	// Restart starts a stopped resource on its existing data.
 	Restart(ctx context.Context, ref Ref) (Result, error)
-	// Drill starts a copy aside, proves work and stops it.
+	// Drill starts an isolated copy of the resource, checks that it works, and stops it.
 	Drill(ctx context.Context, ref Ref) (Result, error)
 	// Deprovision removes what Provision created, and nothing else.
 	Deprovision(ctx context.Context, ref Ref) (Result, error)
-	// Processes gives the ids of the resource's whole process set, for the
-	// collectors; empty when there is none.
+	// Processes returns the IDs of all of the resource's processes, for telemetry.
 	Processes(ref Ref) []int
-	// Gone delivers when the process set of ref ends, at once (pidfd), so that
-	// a death is reported without waiting for the next look. The channel is
-	// closed when ctx ends.
+	// Gone returns a channel that receives as soon as the resource's processes have
+	// exited, without waiting for the next Monitor call. The channel is closed when ctx
+	// ends.
 	Gone(ctx context.Context, ref Ref) <-chan struct{}
 }
 
-// Preparer is a Driver that is asked about a planned move while the resource works
-// on: Prepare refuses (forestall.ErrRefused) what forbids it, and does ahead what
-// would lengthen the stop of a writer. The move goes on after any other error.
+// Preparer is a Driver that checks a planned move while the resource is still serving.
+// Prepare returns forestall.ErrRefused to block the move; other errors do not block
+// it. It also does work that would otherwise lengthen the writer's shutdown.
 type Preparer interface {
 	Prepare(ctx context.Context, ref Ref) (Result, error)
 }
 
-// Synchronizer is a Driver whose writers can wait for standbys before they
-// acknowledge a commit. Synchronize returns when each later commit was seen to
-// wait as want says, with the writer's position then; cut short, it waits as
-// before, as want says, or for more. A standby will wait so from its first commit
-// as a writer.
+// Synchronizer is a Driver that supports synchronous replication. Synchronize returns
+// the writer's position once all later commits are confirmed to wait for the standbys
+// in want. If it is interrupted, commits wait for the old set, the new set or more. On
+// a standby, want applies from its first commit after promotion.
 type Synchronizer interface {
 	Synchronize(ctx context.Context, ref Ref, want forestall.Synchrony) (Result, error)
 }
 
-// Releaser is a Driver that leaves something on its servers which their owner must
-// be rid of when nobody cares for them any more: Release takes it away while the
-// resource works on. One of a Driver without it runs on as it is.
+// Releaser is a Driver that must undo changes to a server when Forestall stops
+// managing it. Release does so while the resource keeps running. Resources of other
+// drivers are left as they are.
 type Releaser interface {
 	Release(ctx context.Context, ref Ref) (Result, error)
 }
 
-// Layout is where drivers keep a resource's data and where its errors are
-// written, below its directory.
+// Layout returns the paths of a resource's data directory and error log below dir.
 func Layout(dir string, spec forestall.GroupSpec) (data, log string) {
 	data, log = filepath.Join(dir, "data"), filepath.Join(dir, "log", "stderr")
 	if p := spec.Process; p != nil {

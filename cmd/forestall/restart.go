@@ -15,6 +15,7 @@ func (a *app) groupRestart() *cobra.Command {
 		Use: "restart GROUP", Short: "Restart a group's resources one at a time, to apply pending changes", Args: cobra.ExactArgs(1),
 		Long: `Restarts each resource in place: first the standbys, then the active instances. The primary restarts first if the
 database requires it, as when PostgreSQL's max_connections is lowered. No role changes.
+Restarting a PostgreSQL primary empties its unlogged tables.
 
 Routers queue clients while a single writer restarts. With writer_policy multi, the other instances or a hot
 standby serve meanwhile. If a resource does not start, it returns to its previous spec and the restart stops.

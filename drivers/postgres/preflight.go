@@ -363,7 +363,7 @@ func managersOf(h host, settings map[string]string, extensions []Extension) []Ma
 	in("pg_auto_failover", "pg_autoctl started the server, or left its configuration", "pg_autoctl drop node, then stop and disable its service", above("pg_autoctl") || auto != "" || strings.Contains(preload, "pgautofailover"))
 	in("Stolon", "stolon-keeper started the server", "remove the keeper from its cluster, then stop and disable it", above("stolon-keeper"))
 	cib, seen := h.files["cib.xml"]
-	in("Pacemaker", "pacemakerd runs here, and has a resource of type pgsql, or its configuration cannot be read", "pcs resource unmanage it, then delete it",
+	in("Pacemaker", "pacemakerd is running and has a pgsql resource or an unreadable configuration", "pcs resource unmanage it, then delete it",
 		here("pacemakerd") && (!seen || strings.Contains(cib, `type="pgsql`)))
 	if at := slices.IndexFunc(h.procs, func(q process) bool { return q.pid == h.postmaster }); at >= 0 {
 		switch unit := h.procs[at].unit; {

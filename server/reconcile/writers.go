@@ -14,7 +14,7 @@ import (
 func (l *Loop) fenceable(ctx context.Context, now time.Time) {
 	s := l.cfg.State()
 	for g := range s.Groups() {
-		if g.Spec.WriterPolicy == forestall.Multi || g.Recovery != nil {
+		if g.Spec.WriterPolicy == forestall.Multi || g.Recovery != nil || !g.Spec.Capabilities().Fenceable {
 			continue
 		}
 		seen := map[forestall.ResourceID]operation.Sight{}

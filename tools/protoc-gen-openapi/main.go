@@ -137,7 +137,7 @@ func merge(files []*pluginpb.CodeGeneratorResponse_File) (_ string, err error) {
 	}
 	doc.Info = info{
 		Title: "Forestall",
-		Description: "Predicts failures, prepares a standby in another environment and moves the work there in time. " +
+		Description: "Predicts failures, prepares a standby in another environment and switches over to it. " +
 			"Generated from api/proto; errors are google.rpc.Status.",
 		Version: "v1",
 	}

@@ -1,13 +1,13 @@
-// Command wasi runs a test binary that was built for WebAssembly, again and again
-// the same: the clock that it sees is its own, and all chance comes from a seed, with
-// which Go orders goroutines, selects and maps too.
+// Command wasi runs a WebAssembly test binary deterministically. The clock is
+// simulated, and a seed determines all randomness, including the order of goroutines,
+// select cases and map iteration.
 //
 //	bin/replay -runtime 7 bin/replay.wasm -test.run TestStory -seed 3
 //	bin/replay -runtime 1 -search 100 bin/replay.wasm -test.run TestStory -seed 3
 //
-// The second tries a hundred seeds of chance and stops at the first with which the
-// test fails. It needs wazero, which is not in the module that ships: make replay
-// builds it with that of tools/wazero.
+// The second example tries 100 runtime seeds and stops at the first failure. The
+// command needs wazero, which is not a dependency of the main module; make replay
+// builds it with tools/wazero.
 package main
 
 import (
@@ -20,8 +20,8 @@ import (
 )
 
 func main() {
-	seed := flag.Uint64("runtime", 1, "the seed of all that Go leaves to chance")
-	search := flag.Uint64("search", 1, "try so many seeds from there, until one fails")
+	seed := flag.Uint64("runtime", 1, "seed for the Go runtime's randomness")
+	search := flag.Uint64("search", 1, "number of consecutive seeds to try; stops at the first failure")
 	flag.Parse()
 	if flag.NArg() == 0 {
 		fmt.Fprintln(os.Stderr, "replay: name a test binary that was built for wasip1/wasm: make replay does both")
