@@ -23,19 +23,29 @@ type ManualFailover struct {
 // group spec, so it cannot collide with a declared probe.
 const DefaultProbeName = "built_in"
 
-// EffectiveProbes returns the probes that agents run for the group. A group without
-// probes gets its driver's default: the probe type with the driver's name, or else a TCP
-// connect. If all declared probes run only on the resource's own node, other nodes run
-// the default probe, so that the loss of a host is still detected.
+// EffectiveProbes returns the probes that agents run for the group: the declared ones,
+// and the driver's default probe where those would miss a failure. The default is a
+// write for a database and a TCP connect otherwise. Other nodes always probe a
+// resource, to detect the loss of its host. A database is also always probed from its
+// own node, and a TCP probe does not count for it, because a hung database passes one.
 func (s GroupSpec) EffectiveProbes() []ProbeSpec {
-	if slices.ContainsFunc(s.Probes, func(p ProbeSpec) bool { return p.Vantage != "own" }) {
-		return s.Probes
-	}
 	p := ProbeSpec{Name: DefaultProbeName, Type: "tcp", Interval: Duration(time.Second), Timeout: Duration(time.Second), Vantage: "all"}
-	if s.Postgres != nil || s.Redis != nil {
+	database := s.Postgres != nil || s.Redis != nil
+	if database {
 		p.Type = s.Driver
 	}
-	if len(s.Probes) > 0 {
+	var local, remote bool
+	for _, declared := range s.Probes {
+		if !database || declared.Type != "tcp" {
+			local, remote = local || declared.Vantage != "peers", remote || declared.Vantage != "own"
+		}
+	}
+	switch {
+	case remote && (local || !database):
+		return s.Probes
+	case remote:
+		p.Vantage = "own"
+	case local:
 		p.Vantage = "peers"
 	}
 	return append(slices.Clip(s.Probes), p)

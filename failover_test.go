@@ -15,6 +15,8 @@ func TestEffectiveProbes(t *testing.T) {
 		{GroupSpec{Driver: "redis", Redis: &RedisSpec{}}, []string{"redis all"}},
 		{GroupSpec{Driver: "process", Probes: []ProbeSpec{{Type: "http"}}}, []string{"http all"}},
 		{GroupSpec{Driver: "process", Probes: []ProbeSpec{{Type: "exec", Vantage: "own"}}}, []string{"exec own", "tcp peers"}},
+		{GroupSpec{Driver: "redis", Redis: &RedisSpec{}, Probes: []ProbeSpec{{Type: "tcp"}}}, []string{"tcp all", "redis all"}},
+		{GroupSpec{Driver: "redis", Redis: &RedisSpec{}, Probes: []ProbeSpec{{Type: "exec", Vantage: "peers"}}}, []string{"exec peers", "redis own"}},
 	} {
 		var got []string
 		for _, p := range c.spec.WithDefaults().EffectiveProbes() {

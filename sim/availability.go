@@ -124,34 +124,19 @@ func (b *book) replaceable(d *database) bool {
 	if b.spec.Policy.OnControlLoss == forestall.KeepWriting && !n.managed() {
 		return w.cfg.Operator && n.off
 	}
-	witnesses, own := 0, probes.Inconclusive
+	witnesses := 0
 	for _, m := range w.nodes {
-		if v := b.verdictAt(m, d); m == n {
-			own = v
-		} else if m.managed() && v == probes.Fail {
+		if m != n && m.managed() && slices.ContainsFunc(b.spec.EffectiveProbes(), func(p forestall.ProbeSpec) bool {
+			v, _ := m.try(p.Type, forestall.Resource{Group: b.id, Node: n.id, Address: d.address()})
+			return p.Vantage != "own" && v == probes.Fail
+		}) {
 			witnesses++
 		}
 	}
-	switch {
-	case w.cfg.Operator || !n.managed() || own == probes.Fail:
-	case own == probes.Pass && b.heard(n):
-		return false // the spec's own probe considers it healthy
-	default:
-		return witnesses >= 2 // a single observer may itself be cut off
+	if n.managed() && !b.heard(n) && !w.cfg.Operator {
+		return witnesses >= 2 // with one, it is unknown which of the two is cut off
 	}
 	return witnesses >= 1
-}
-
-// verdictAt returns the worst result of the probes that n can run against d.
-func (b *book) verdictAt(n *node, d *database) probes.Verdict {
-	r := forestall.Resource{Group: b.id, Node: d.node.id, Address: d.address(), Role: forestall.RoleWriter}
-	worst := probes.Inconclusive
-	for _, p := range probes.Select(b.spec, r, n == d.node) {
-		if v, _ := n.try(p.Type, r); v == probes.Fail || worst == probes.Inconclusive {
-			worst = v
-		}
-	}
-	return worst
 }
 
 // canAcknowledge reports whether d would have the synchronous standbys that the

@@ -52,7 +52,15 @@ func TestOrdinaryFailures(t *testing.T) {
 	hung.Specs[0].Policy.OnControlLoss = forestall.KeepWriting
 	split := pair(2, Fault{At: at, For: lasts, Kind: CutFromPeers, Node: onWriter})
 	split.Specs[0].Listen = &forestall.ListenSpec{Address: "127.0.0.1:5000", Protocol: forestall.ProtocolPostgres}
+	hangsWith := func(probe forestall.ProbeSpec) Story {
+		s := pair(2, Fault{At: at, For: lasts, Kind: WriterStopped, Node: onWriter})
+		s.Specs[0].Probes = []forestall.ProbeSpec{probe}
+		return s
+	}
 	for name, s := range map[string]Story{
+		"hang with only a TCP probe":        hangsWith(forestall.ProbeSpec{Name: "check", Type: "tcp"}),
+		"hang with only a local TCP probe":  hangsWith(forestall.ProbeSpec{Name: "check", Type: "tcp", Vantage: "own"}),
+		"hang with only a remote probe":     hangsWith(forestall.ProbeSpec{Name: "check", Type: "postgres", Vantage: "peers"}),
 		"two hosts cannot reach each other": split,
 		"keep_writing primary hangs":        hung,
 		"switchover to a degraded standby":  pair(3, Fault{At: at, For: 3 * time.Second, Kind: AnyStopped, Node: onStandby}, Fault{At: at + 5*time.Second, Kind: MoveByHand}),
