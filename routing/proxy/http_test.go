@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -213,8 +212,9 @@ func TestAConnectionThatChangesItsProtocolIsPassedOn(t *testing.T) {
 }
 
 func TestAReadThatWaitsIsAskedOfAnotherEndpointToo(t *testing.T) {
-	var left atomic.Int64
+	var arrived, left atomic.Int64
 	hung := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		arrived.Add(1)
 		io.Copy(io.Discard, r.Body) // only then it sees who leaves
 		<-r.Context().Done()
 		left.Add(1)
@@ -231,9 +231,8 @@ func TestAReadThatWaitsIsAskedOfAnotherEndpointToo(t *testing.T) {
 			t.Error(got)
 		}
 	}
-	for left.Load() < 5 { // nobody waits for it any more
-		runtime.Gosched()
-	}
+	// Every request that lost is cancelled. On a busy machine, some are cancelled before they arrive.
+	until(t, func() bool { return left.Load() > 0 && left.Load() == arrived.Load() && counts(t, p, "a").Open == 0 })
 	r.Version, r.Listen.AnswerWithin = 3, forestall.Duration(100*time.Millisecond)
 	if err := p.Apply(t.Context(), r); err != nil {
 		t.Fatal(err)
