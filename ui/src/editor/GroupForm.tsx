@@ -46,6 +46,12 @@ const driverFields: Record<string, ReactNode> = {
         placeholder={0}
         help="With 0, a failover can lose writes."
       />
+      <TextField
+        field="postgres.sync_policy"
+        label="While standbys are missing"
+        placeholder="strict"
+        help="strict blocks commits. For two hosts, use degrade_after 5s."
+      />
     </Row>
   ),
   redis: (
