@@ -13,9 +13,26 @@ const precompress = {
   },
 };
 
+// Loading only the styles in use shortens the first load, but makes it easy to forget one.
+const checkLibraryStyles = {
+  name: "check-library-styles",
+  writeBundle(_, bundle) {
+    const all = readFileSync("node_modules/@mantine/core/styles.css", "utf8");
+    const text = (key) =>
+      Object.values(bundle)
+        .map((file) => file[key])
+        .join();
+    const bundled = text("source");
+    const missing = text("code")
+      .match(/m_[0-9a-f]{6,8}/g)
+      .find((name) => all.includes(name) && !bundled.includes(name));
+    if (missing) this.error(`add the file of @mantine/core/styles that defines .${missing} to src/library.css`);
+  },
+};
+
 export default defineConfig({
   base: "/ui/",
-  plugins: [precompress],
+  plugins: [precompress, checkLibraryStyles],
   build: {
     outDir: "dist/app",
     chunkSizeWarningLimit: 700,

@@ -1,4 +1,4 @@
-import "@mantine/core/styles.css";
+import "./library.css";
 import "./style.css";
 import { MantineProvider } from "@mantine/core";
 import { QueryClientProvider } from "@tanstack/react-query";
