@@ -60,7 +60,7 @@ func TestSimulateDependsOnTopologyProbesAndStandbyRules(t *testing.T) {
 		{"standbys: [{environment: west, when: {score: 50}}]\n", "--inject power-cut", "whole fault", 4},
 		{standby, "--inject cut-from-peers --topology apps=1", "apps=1,east=1,west=1 ", 0},
 		{standby, "--inject writer-stopped", "hangs", 0},
-		{standby + "probes: [{name: port, type: tcp}]\n", "--inject writer-stopped", "whole fault", 4},
+		{standby + "probes: [{name: port, type: tcp}]\n", "--inject writer-stopped", "moved in 1 of 1", 0},
 		{standby, "--topology west=21", "", 2},
 		{standby, "--topology West!=1", "", 2},
 	} {
