@@ -79,10 +79,22 @@ func (s *screened) DialAddressTimeout(a memberlist.Address, timeout time.Duratio
 	return &stream{Conn: c}, nil
 }
 
+// Shutdown discards incoming traffic until the inner transport has stopped. That
+// transport waits for its listeners, which block until their last message is consumed.
 func (s *screened) Shutdown() error {
 	s.once.Do(func() { close(s.done) })
 	s.wg.Wait()
-	return s.NodeAwareTransport.Shutdown()
+	stopped := make(chan error, 1)
+	go func() { stopped <- s.NodeAwareTransport.Shutdown() }()
+	for {
+		select {
+		case <-s.NodeAwareTransport.PacketCh():
+		case c := <-s.NodeAwareTransport.StreamCh():
+			_ = c.Close()
+		case err := <-stopped:
+			return err
+		}
+	}
 }
 
 // stream is a connection whose other side begins with one encrypted message.
