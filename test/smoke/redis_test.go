@@ -157,7 +157,9 @@ func TestRedisMovesWithoutALossAndIsReplacedWhenItIsKilled(t *testing.T) {
 	}
 
 	writes = add(t, listen, word, "killed")
-	wait(t, 500*time.Millisecond)
+	// After a diskless full sync, Redis streams to a replica only from its next
+	// acknowledgement, which is sent once a second. The bound below holds from then on.
+	wait(t, 2*time.Second)
 	killed := time.Now()
 	if err := syscall.Kill(redisOf(t, filepath.Join(dir, now.GetNode())), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
