@@ -31,6 +31,8 @@ LONG  := deps build race fuzz bitrot mutants sim sim-availability storm replay u
 .PHONY: check-long fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help deps bench-deps build test race check-tests fuzz lint generate generate-check smoke clients demo demo-db bench-failover check
 .DEFAULT_GOAL := help
 
+include $(wildcard tools/make/*.mk)
+
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
