@@ -37,7 +37,7 @@ func TestMetricsThatWouldNotBeReadAreAFaultOfTheGroupFile(t *testing.T) {
 	for want, m := range map[string]MetricsSpec{
 		"":                  {},
 		"metrics.path":      {Requests: "shop_requests_total"},
-		"metrics":           {Path: "/metrics"},
+		"metrics.errors":    {Path: "/metrics", Errors: "rate(errors[1m])"},
 		"metrics.limits[0]": {Path: "/metrics", Limits: []MetricLimit{{Metric: "shop_queue"}}},
 		" ":                 {Path: "/metrics", Errors: "shop_errors_total"},
 	} {

@@ -130,7 +130,8 @@ type ProcessSpec struct {
 // FORESTALL_LIMIT_OPEN_FILES.
 type Limits struct {
 	// Memory is the memory limit. It is enforced by a cgroup if the agent has one, and
-	// otherwise by RLIMIT_DATA. Default: unlimited.
+	// otherwise by RLIMIT_DATA, which counts all writable private mappings of a process,
+	// whether resident or not. Default: unlimited.
 	Memory Bytes `json:"memory,omitempty"`
 	// Disk is the size limit of the data directory. It is forecast and passed to the
 	// process, but not enforced. Default: unlimited.
@@ -154,16 +155,19 @@ type HTTPCheck struct {
 	Timeout Duration `json:"timeout,omitempty"`
 }
 
-// MetricsSpec selects series from the workload's Prometheus endpoint. Other series are
-// not collected.
+// MetricsSpec selects series from the workload's Prometheus endpoint. The standard
+// metrics of Prometheus client libraries and Micrometer are detected automatically.
 type MetricsSpec struct {
 	// Path is the HTTP path to scrape, such as /metrics. Nothing is scraped without it.
 	Path string `json:"path,omitempty"`
-	// Requests is the name of a counter of completed requests.
+	// Requests selects a counter of completed requests, by name and optional labels.
+	// Default: detected.
 	Requests string `json:"requests,omitempty"`
-	// Errors is the name of a counter of failed requests.
+	// Errors selects a counter of failed requests, such as
+	// http_requests_total{code=~"5.."}. Default: the requests with a 5xx status label.
 	Errors string `json:"errors,omitempty"`
-	// Latency is the name of a histogram of request latency in seconds.
+	// Latency selects a histogram or summary of request latency in seconds. Default:
+	// detected.
 	Latency string `json:"latency,omitempty"`
 	// Limits lists gauges that must stay below a limit.
 	Limits []MetricLimit `json:"limits,omitempty"`
@@ -171,7 +175,8 @@ type MetricsSpec struct {
 
 // MetricLimit is a gauge that means failure when it reaches Limit.
 type MetricLimit struct {
-	// Metric is the name of the gauge. Required.
+	// Metric selects the gauge, by name and optional labels. The highest matching series
+	// counts. Required.
 	Metric string `json:"metric"`
 	// Limit is the positive value at which the workload fails. Required.
 	Limit float64 `json:"limit"`

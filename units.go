@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -57,22 +58,44 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// maxDays is above what a Duration can hold, which is 292 years.
-const maxDays = int64(math.MaxInt64/(24*time.Hour)) + 1
+// durationTerm matches one number with a unit that time.ParseDuration may not know.
+var durationTerm = regexp.MustCompile(`\s*([0-9.]+)\s*([A-Za-z]+)\s*`)
 
-// ParseDuration reads "10s", "1h30m" or "30d". A number without a unit is an error.
-func ParseDuration(s string) (Duration, error) {
-	if days, ok := strings.CutSuffix(s, "d"); ok {
-		if n, err := strconv.ParseInt(days, 10, 32); err == nil && n > -maxDays && n < maxDays {
-			return Duration(time.Duration(n) * 24 * time.Hour), nil
-		}
+// standardTerm rewrites a term such as "10 min" or "2d" for time.ParseDuration.
+func standardTerm(term string) string {
+	m := durationTerm.FindStringSubmatch(term)
+	number, unit := m[1], strings.ToLower(m[2])
+	n, err := strconv.ParseFloat(number, 64)
+	if err != nil || m[2] == "M" { // minutes or months
+		return term
 	}
+	switch unit {
+	case "msec", "millisecond", "milliseconds":
+		unit = "ms"
+	case "sec", "secs", "second", "seconds", "min", "mins", "minute", "minutes", "hr", "hrs", "hour", "hours":
+		unit = unit[:1]
+	case "d", "day", "days":
+		number, unit = strconv.FormatFloat(n*24, 'f', -1, 64), "h"
+	case "w", "week", "weeks":
+		number, unit = strconv.FormatFloat(n*7*24, 'f', -1, 64), "h"
+	}
+	return number + unit
+}
+
+// ParseDuration reads "10s", "1h30m", "10 min" or "30d". A number without a unit is an
+// error.
+func ParseDuration(s string) (Duration, error) {
 	v, err := time.ParseDuration(s)
+	if err != nil && !splitNumber.MatchString(s) {
+		v, err = time.ParseDuration(durationTerm.ReplaceAllStringFunc(s, standardTerm))
+	}
 	if err != nil {
 		return 0, fmt.Errorf("%q is not a duration: use a number with a unit, such as \"10s\", \"500ms\" or \"30d\"", s)
 	}
 	return Duration(v), nil
 }
+
+var splitNumber = regexp.MustCompile(`[0-9.]\s+[0-9.]`)
 
 // Bytes is an amount of data, written "64MiB", "1GiB" or as a plain number.
 type Bytes int64
@@ -82,11 +105,15 @@ var byteUnits = []struct {
 	size   int64
 }{{"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"TiB", 1 << 40}, {"kB", 1e3}, {"MB", 1e6}, {"GB", 1e9}, {"TB", 1e12}, {"B", 1}}
 
-// ParseBytes reads "64MiB", "1.5GiB", "10MB" or "4096".
+// ParseBytes reads "64MiB", "1.5GiB", "256Mi", "10MB" or "4096". Units may have any
+// letter case.
 func ParseBytes(s string) (Bytes, error) {
-	num, size := strings.TrimSpace(s), int64(1)
+	num, size := strings.ToLower(strings.TrimSpace(s)), int64(1)
+	if strings.HasSuffix(num, "i") { // as in Kubernetes
+		num += "b"
+	}
 	for _, u := range byteUnits {
-		if n, ok := strings.CutSuffix(num, u.suffix); ok {
+		if n, ok := strings.CutSuffix(num, strings.ToLower(u.suffix)); ok {
 			num, size = strings.TrimSpace(n), u.size
 			break
 		}

@@ -99,9 +99,8 @@ func (s GroupSpec) Validate() error {
 		f.add("metrics.path", m.Path, "use a path beginning with /, such as /metrics")
 	case m.Path == "" && !reflect.DeepEqual(m, MetricsSpec{}):
 		f.missing("metrics.path", "give the path of the workload's metrics endpoint, such as /metrics")
-	case m.Path != "" && reflect.DeepEqual(m, MetricsSpec{Path: m.Path}):
-		f.missing("metrics", "set at least one of requests, errors, latency and limits; other metrics are not collected")
 	}
+	s.Metrics.validateSelectors(f)
 	for i, l := range s.Metrics.Limits {
 		if l.Metric == "" || !(l.Limit > 0) {
 			f.add(fmt.Sprintf("metrics.limits[%d]", i), l.Metric, "name a gauge, and a limit above 0 that it must not reach")

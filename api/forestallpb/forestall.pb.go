@@ -2897,6 +2897,7 @@ type GetResourceResponse struct {
 	Score         *FailureScore          `protobuf:"bytes,2,opt,name=score,proto3" json:"score,omitempty"`
 	Evidence      []*Evidence            `protobuf:"bytes,3,rep,name=evidence,proto3" json:"evidence,omitempty"`
 	Observed      *Observed              `protobuf:"bytes,4,opt,name=observed,proto3" json:"observed,omitempty"`
+	Watched       []*WatchedSeries       `protobuf:"bytes,120,rep,name=watched,proto3" json:"watched,omitempty"` // what the score does and does not cover
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2955,6 +2956,13 @@ func (x *GetResourceResponse) GetEvidence() []*Evidence {
 func (x *GetResourceResponse) GetObserved() *Observed {
 	if x != nil {
 		return x.Observed
+	}
+	return nil
+}
+
+func (x *GetResourceResponse) GetWatched() []*WatchedSeries {
+	if x != nil {
+		return x.Watched
 	}
 	return nil
 }
@@ -3114,6 +3122,7 @@ type GetNodeResponse struct {
 	Holds         []*Hold                `protobuf:"bytes,3,rep,name=holds,proto3" json:"holds,omitempty"`         // holds on the node, its environment or the fleet
 	Offers        []string               `protobuf:"bytes,4,rep,name=offers,proto3" json:"offers,omitempty"`       // groups that the node's router serves
 	Index         uint64                 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`
+	Watched       []*WatchedSeries       `protobuf:"bytes,120,rep,name=watched,proto3" json:"watched,omitempty"` // what the node score does and does not cover
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3181,6 +3190,13 @@ func (x *GetNodeResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *GetNodeResponse) GetWatched() []*WatchedSeries {
+	if x != nil {
+		return x.Watched
+	}
+	return nil
 }
 
 type RemoveNodeRequest struct {
@@ -6279,6 +6295,7 @@ type Report struct {
 	Routers       []*RouterStatus        `protobuf:"bytes,5,rep,name=routers,proto3" json:"routers,omitempty"`
 	Assignment    uint64                 `protobuf:"varint,6,opt,name=assignment,proto3" json:"assignment,omitempty"` // revision applied
 	Dropped       uint64                 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`       // items dropped from the send buffer since the agent started
+	Host          *HostReport            `protobuf:"bytes,120,opt,name=host,proto3" json:"host,omitempty"`            // sent at the start of a stream and after each change
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6360,6 +6377,13 @@ func (x *Report) GetDropped() uint64 {
 		return x.Dropped
 	}
 	return 0
+}
+
+func (x *Report) GetHost() *HostReport {
+	if x != nil {
+		return x.Host
+	}
+	return nil
 }
 
 type TaskUpdate struct {
@@ -8079,12 +8103,13 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\"F\n" +
 	"\x12GetResourceRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
-	"\vconsistency\x18\x02 \x01(\tR\vconsistency\"\xe3\x01\n" +
+	"\vconsistency\x18\x02 \x01(\tR\vconsistency\"\x9a\x02\n" +
 	"\x13GetResourceResponse\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x120\n" +
 	"\x05score\x18\x02 \x01(\v2\x1a.forestall.v1.FailureScoreR\x05score\x122\n" +
 	"\bevidence\x18\x03 \x03(\v2\x16.forestall.v1.EvidenceR\bevidence\x122\n" +
-	"\bobserved\x18\x04 \x01(\v2\x16.forestall.v1.ObservedR\bobserved\"4\n" +
+	"\bobserved\x18\x04 \x01(\v2\x16.forestall.v1.ObservedR\bobserved\x125\n" +
+	"\awatched\x18x \x03(\v2\x1b.forestall.v1.WatchedSeriesR\awatched\"4\n" +
 	"\x10ListNodesRequest\x12 \n" +
 	"\vconsistency\x18\x01 \x01(\tR\vconsistency\"S\n" +
 	"\x11ListNodesResponse\x12(\n" +
@@ -8092,13 +8117,14 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"B\n" +
 	"\x0eGetNodeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
-	"\vconsistency\x18\x02 \x01(\tR\vconsistency\"\xc7\x01\n" +
+	"\vconsistency\x18\x02 \x01(\tR\vconsistency\"\xfe\x01\n" +
 	"\x0fGetNodeResponse\x12&\n" +
 	"\x04node\x18\x01 \x01(\v2\x12.forestall.v1.NodeR\x04node\x124\n" +
 	"\tresources\x18\x02 \x03(\v2\x16.forestall.v1.ResourceR\tresources\x12(\n" +
 	"\x05holds\x18\x03 \x03(\v2\x12.forestall.v1.HoldR\x05holds\x12\x16\n" +
 	"\x06offers\x18\x04 \x03(\tR\x06offers\x12\x14\n" +
-	"\x05index\x18\x05 \x01(\x04R\x05index\"n\n" +
+	"\x05index\x18\x05 \x01(\x04R\x05index\x125\n" +
+	"\awatched\x18x \x03(\v2\x1b.forestall.v1.WatchedSeriesR\awatched\"n\n" +
 	"\x11RemoveNodeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1d\n" +
@@ -8321,7 +8347,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aHolding\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x16\n" +
-	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\x9e\x02\n" +
+	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\xcc\x02\n" +
 	"\x06Report\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x122\n" +
@@ -8331,7 +8357,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\n" +
 	"assignment\x18\x06 \x01(\x04R\n" +
 	"assignment\x12\x18\n" +
-	"\adropped\x18\a \x01(\x04R\adropped\"\xa3\x02\n" +
+	"\adropped\x18\a \x01(\x04R\adropped\x12,\n" +
+	"\x04host\x18x \x01(\v2\x18.forestall.v1.HostReportR\x04host\"\xa3\x02\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -8692,17 +8719,19 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*FailureScore)(nil),               // 141: forestall.v1.FailureScore
 	(*Evidence)(nil),                   // 142: forestall.v1.Evidence
 	(*Observed)(nil),                   // 143: forestall.v1.Observed
-	(*Node)(nil),                       // 144: forestall.v1.Node
-	(*LostWeight)(nil),                 // 145: forestall.v1.LostWeight
-	(*NearWork)(nil),                   // 146: forestall.v1.NearWork
-	(*Protection)(nil),                 // 147: forestall.v1.Protection
-	(*durationpb.Duration)(nil),        // 148: google.protobuf.Duration
-	(*JoinToken)(nil),                  // 149: forestall.v1.JoinToken
-	(*Event)(nil),                      // 150: forestall.v1.Event
-	(*RouterStatus)(nil),               // 151: forestall.v1.RouterStatus
-	(*Position)(nil),                   // 152: forestall.v1.Position
-	(*Route)(nil),                      // 153: forestall.v1.Route
-	(*Synchrony)(nil),                  // 154: forestall.v1.Synchrony
+	(*WatchedSeries)(nil),              // 144: forestall.v1.WatchedSeries
+	(*Node)(nil),                       // 145: forestall.v1.Node
+	(*LostWeight)(nil),                 // 146: forestall.v1.LostWeight
+	(*NearWork)(nil),                   // 147: forestall.v1.NearWork
+	(*Protection)(nil),                 // 148: forestall.v1.Protection
+	(*durationpb.Duration)(nil),        // 149: google.protobuf.Duration
+	(*JoinToken)(nil),                  // 150: forestall.v1.JoinToken
+	(*Event)(nil),                      // 151: forestall.v1.Event
+	(*RouterStatus)(nil),               // 152: forestall.v1.RouterStatus
+	(*HostReport)(nil),                 // 153: forestall.v1.HostReport
+	(*Position)(nil),                   // 154: forestall.v1.Position
+	(*Route)(nil),                      // 155: forestall.v1.Route
+	(*Synchrony)(nil),                  // 156: forestall.v1.Synchrony
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	124, // 0: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
@@ -8750,175 +8779,178 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	141, // 42: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
 	142, // 43: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
 	143, // 44: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
-	144, // 45: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
-	144, // 46: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
-	136, // 47: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
-	124, // 48: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
-	126, // 49: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
-	134, // 50: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
-	131, // 51: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
-	131, // 52: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
-	141, // 53: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
-	132, // 54: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
-	145, // 55: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
-	146, // 56: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
-	133, // 57: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	147, // 58: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
-	131, // 59: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
-	124, // 60: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
-	125, // 61: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
-	148, // 62: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
-	124, // 63: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
-	148, // 64: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	149, // 65: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
-	149, // 66: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
-	84,  // 67: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
-	127, // 68: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
-	85,  // 69: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
-	88,  // 70: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
-	150, // 71: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
-	150, // 72: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
-	141, // 73: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
-	98,  // 74: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
-	100, // 75: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
-	101, // 76: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
-	122, // 77: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
-	99,  // 78: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
-	136, // 79: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
-	127, // 80: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
-	142, // 81: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
-	143, // 82: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
-	151, // 83: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
-	148, // 84: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	152, // 85: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	103, // 86: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	106, // 87: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	107, // 88: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	110, // 89: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	105, // 90: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	153, // 91: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	148, // 92: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	104, // 93: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	136, // 94: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	148, // 95: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	152, // 96: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	154, // 97: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	109, // 98: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	108, // 99: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	123, // 100: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	148, // 101: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	104, // 102: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	148, // 103: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	148, // 104: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	1,   // 105: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	4,   // 106: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	6,   // 107: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	8,   // 108: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	10,  // 109: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	12,  // 110: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	14,  // 111: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	16,  // 112: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	18,  // 113: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	20,  // 114: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	22,  // 115: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	24,  // 116: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	26,  // 117: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	28,  // 118: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	30,  // 119: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	32,  // 120: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	34,  // 121: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	36,  // 122: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	38,  // 123: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	40,  // 124: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	42,  // 125: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	44,  // 126: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	46,  // 127: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	48,  // 128: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	50,  // 129: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	52,  // 130: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	54,  // 131: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	56,  // 132: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	58,  // 133: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	60,  // 134: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	62,  // 135: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	64,  // 136: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	66,  // 137: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	68,  // 138: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	70,  // 139: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	72,  // 140: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	74,  // 141: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	76,  // 142: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	91,  // 143: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	78,  // 144: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	80,  // 145: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	82,  // 146: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	86,  // 147: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	89,  // 148: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	93,  // 149: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	95,  // 150: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	97,  // 151: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	111, // 152: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	113, // 153: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	115, // 154: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	119, // 155: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	117, // 156: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	2,   // 157: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	5,   // 158: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	7,   // 159: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	9,   // 160: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	11,  // 161: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	13,  // 162: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	15,  // 163: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	17,  // 164: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	19,  // 165: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	21,  // 166: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	23,  // 167: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	25,  // 168: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	27,  // 169: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	29,  // 170: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	31,  // 171: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	33,  // 172: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	35,  // 173: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	37,  // 174: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	39,  // 175: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	41,  // 176: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	43,  // 177: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	45,  // 178: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	47,  // 179: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	49,  // 180: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	51,  // 181: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	53,  // 182: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	55,  // 183: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	57,  // 184: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	59,  // 185: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	61,  // 186: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	63,  // 187: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	65,  // 188: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	67,  // 189: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	69,  // 190: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	71,  // 191: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	73,  // 192: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	75,  // 193: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	77,  // 194: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	92,  // 195: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	79,  // 196: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	81,  // 197: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	83,  // 198: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	87,  // 199: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	90,  // 200: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	94,  // 201: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	96,  // 202: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	102, // 203: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	112, // 204: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	114, // 205: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	116, // 206: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	120, // 207: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	118, // 208: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	157, // [157:209] is the sub-list for method output_type
-	105, // [105:157] is the sub-list for method input_type
-	105, // [105:105] is the sub-list for extension type_name
-	105, // [105:105] is the sub-list for extension extendee
-	0,   // [0:105] is the sub-list for field type_name
+	144, // 45: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
+	145, // 46: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
+	145, // 47: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
+	136, // 48: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
+	124, // 49: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
+	144, // 50: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
+	126, // 51: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
+	134, // 52: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
+	131, // 53: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
+	131, // 54: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
+	141, // 55: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
+	132, // 56: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
+	146, // 57: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
+	147, // 58: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
+	133, // 59: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	148, // 60: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
+	131, // 61: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
+	124, // 62: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
+	125, // 63: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
+	149, // 64: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
+	124, // 65: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
+	149, // 66: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	150, // 67: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
+	150, // 68: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
+	84,  // 69: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
+	127, // 70: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
+	85,  // 71: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
+	88,  // 72: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
+	151, // 73: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
+	151, // 74: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
+	141, // 75: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
+	98,  // 76: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
+	100, // 77: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
+	101, // 78: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
+	122, // 79: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
+	99,  // 80: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
+	136, // 81: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
+	127, // 82: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
+	142, // 83: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
+	143, // 84: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
+	152, // 85: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
+	153, // 86: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
+	149, // 87: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	154, // 88: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	103, // 89: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	106, // 90: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	107, // 91: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	110, // 92: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	105, // 93: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	155, // 94: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	149, // 95: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	104, // 96: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	136, // 97: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	149, // 98: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	154, // 99: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	156, // 100: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	109, // 101: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	108, // 102: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	123, // 103: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	149, // 104: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	104, // 105: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	149, // 106: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	149, // 107: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	1,   // 108: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	4,   // 109: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	6,   // 110: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	8,   // 111: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	10,  // 112: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	12,  // 113: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	14,  // 114: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	16,  // 115: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	18,  // 116: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	20,  // 117: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	22,  // 118: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	24,  // 119: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	26,  // 120: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	28,  // 121: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	30,  // 122: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	32,  // 123: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	34,  // 124: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	36,  // 125: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	38,  // 126: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	40,  // 127: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	42,  // 128: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	44,  // 129: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	46,  // 130: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	48,  // 131: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	50,  // 132: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	52,  // 133: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	54,  // 134: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	56,  // 135: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	58,  // 136: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	60,  // 137: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	62,  // 138: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	64,  // 139: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	66,  // 140: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	68,  // 141: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	70,  // 142: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	72,  // 143: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	74,  // 144: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	76,  // 145: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	91,  // 146: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	78,  // 147: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	80,  // 148: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	82,  // 149: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	86,  // 150: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	89,  // 151: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	93,  // 152: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	95,  // 153: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	97,  // 154: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	111, // 155: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	113, // 156: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	115, // 157: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	119, // 158: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	117, // 159: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	2,   // 160: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	5,   // 161: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	7,   // 162: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	9,   // 163: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	11,  // 164: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	13,  // 165: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	15,  // 166: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	17,  // 167: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	19,  // 168: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	21,  // 169: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	23,  // 170: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	25,  // 171: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	27,  // 172: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	29,  // 173: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	31,  // 174: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	33,  // 175: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	35,  // 176: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	37,  // 177: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	39,  // 178: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	41,  // 179: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	43,  // 180: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	45,  // 181: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	47,  // 182: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	49,  // 183: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	51,  // 184: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	53,  // 185: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	55,  // 186: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	57,  // 187: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	59,  // 188: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	61,  // 189: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	63,  // 190: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	65,  // 191: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	67,  // 192: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	69,  // 193: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	71,  // 194: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	73,  // 195: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	75,  // 196: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	77,  // 197: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	92,  // 198: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	79,  // 199: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	81,  // 200: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	83,  // 201: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	87,  // 202: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	90,  // 203: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	94,  // 204: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	96,  // 205: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	102, // 206: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	112, // 207: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	114, // 208: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	116, // 209: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	120, // 210: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	118, // 211: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	160, // [160:212] is the sub-list for method output_type
+	108, // [108:160] is the sub-list for method input_type
+	108, // [108:108] is the sub-list for extension type_name
+	108, // [108:108] is the sub-list for extension extendee
+	0,   // [0:108] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }

@@ -120,7 +120,8 @@ type Node struct {
 	Peer        string                 `protobuf:"bytes,15,opt,name=peer,proto3" json:"peer,omitempty"`                                  // host:port for requests from other agents
 	// Status during recovery: awaited (inventory not yet reported), waived (excluded by an
 	// operator) or empty.
-	Recovery      string `protobuf:"bytes,30,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	Recovery      string    `protobuf:"bytes,30,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	Risk          *NodeRisk `protobuf:"bytes,120,opt,name=risk,proto3" json:"risk,omitempty"` // the node score; absent if the agent is not reporting
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -265,6 +266,13 @@ func (x *Node) GetRecovery() string {
 		return x.Recovery
 	}
 	return ""
+}
+
+func (x *Node) GetRisk() *NodeRisk {
+	if x != nil {
+		return x.Risk
+	}
+	return nil
 }
 
 type GroupSpec struct {
@@ -3643,6 +3651,182 @@ func (x *FailureScore) GetShadow() *ShadowScore {
 	return nil
 }
 
+// NodeRisk estimates the probability that a host exhausts a shared resource within 10
+// minutes, or that its hardware fails within 14 days.
+type NodeRisk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Percent       float64                `protobuf:"fixed64,1,opt,name=percent,proto3" json:"percent,omitempty"`
+	Why           []*Contribution        `protobuf:"bytes,2,rep,name=why,proto3" json:"why,omitempty"` // largest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeRisk) Reset() {
+	*x = NodeRisk{}
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeRisk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeRisk) ProtoMessage() {}
+
+func (x *NodeRisk) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeRisk.ProtoReflect.Descriptor instead.
+func (*NodeRisk) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *NodeRisk) GetPercent() float64 {
+	if x != nil {
+		return x.Percent
+	}
+	return 0
+}
+
+func (x *NodeRisk) GetWhy() []*Contribution {
+	if x != nil {
+		return x.Why
+	}
+	return nil
+}
+
+// WatchedSeries describes one series that an agent watches, or cannot watch.
+type WatchedSeries struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"` // empty for a series of the host
+	Series        string                 `protobuf:"bytes,2,opt,name=series,proto3" json:"series,omitempty"`
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`   // watched, not_watched, or missing (configured, but unreadable)
+	Detail        string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"` // the source and limit, or the problem and remedy
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchedSeries) Reset() {
+	*x = WatchedSeries{}
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchedSeries) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchedSeries) ProtoMessage() {}
+
+func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchedSeries.ProtoReflect.Descriptor instead.
+func (*WatchedSeries) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *WatchedSeries) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *WatchedSeries) GetSeries() string {
+	if x != nil {
+		return x.Series
+	}
+	return ""
+}
+
+func (x *WatchedSeries) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *WatchedSeries) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+// HostReport is an agent's report of its node's score and of the series that it watches.
+type HostReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Risk          *NodeRisk              `protobuf:"bytes,1,opt,name=risk,proto3" json:"risk,omitempty"`
+	Watched       []*WatchedSeries       `protobuf:"bytes,2,rep,name=watched,proto3" json:"watched,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostReport) Reset() {
+	*x = HostReport{}
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostReport) ProtoMessage() {}
+
+func (x *HostReport) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
+func (*HostReport) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *HostReport) GetRisk() *NodeRisk {
+	if x != nil {
+		return x.Risk
+	}
+	return nil
+}
+
+func (x *HostReport) GetWatched() []*WatchedSeries {
+	if x != nil {
+		return x.Watched
+	}
+	return nil
+}
+
 type ShadowScore struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Model         string                 `protobuf:"bytes,1,opt,name=model,proto3" json:"model,omitempty"`
@@ -3656,7 +3840,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3668,7 +3852,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3681,7 +3865,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -3731,7 +3915,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3743,7 +3927,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3756,7 +3940,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -3810,7 +3994,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +4006,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3835,7 +4019,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Observed) GetResource() string {
@@ -3958,7 +4142,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3970,7 +4154,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3983,7 +4167,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -4047,7 +4231,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4059,7 +4243,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4072,7 +4256,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DataState) GetRole() string {
@@ -4156,7 +4340,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4168,7 +4352,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4181,7 +4365,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -4209,7 +4393,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4221,7 +4405,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4234,7 +4418,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -4298,7 +4482,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4310,7 +4494,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4323,7 +4507,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Operation) GetId() string {
@@ -4600,7 +4784,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4612,7 +4796,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4625,7 +4809,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -4666,7 +4850,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4678,7 +4862,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4691,7 +4875,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -4763,7 +4947,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4775,7 +4959,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4788,7 +4972,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *StepRecord) GetName() string {
@@ -4838,7 +5022,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4850,7 +5034,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4863,7 +5047,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -4924,7 +5108,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4936,7 +5120,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4949,7 +5133,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Decision) GetId() string {
@@ -5119,7 +5303,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5131,7 +5315,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5144,7 +5328,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Guard) GetName() string {
@@ -5198,7 +5382,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5210,7 +5394,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5223,7 +5407,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Hold) GetMode() string {
@@ -5294,7 +5478,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5306,7 +5490,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5319,7 +5503,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -5373,7 +5557,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5385,7 +5569,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5398,7 +5582,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Model) GetVersion() string {
@@ -5513,7 +5697,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5525,7 +5709,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5538,7 +5722,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -5581,7 +5765,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5593,7 +5777,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5606,7 +5790,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -5690,7 +5874,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5702,7 +5886,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5715,7 +5899,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Alarm) GetId() string {
@@ -5792,7 +5976,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5804,7 +5988,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5817,7 +6001,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Alert) GetName() string {
@@ -5896,7 +6080,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5908,7 +6092,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5921,7 +6105,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Route) GetGroup() string {
@@ -5973,7 +6157,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5985,7 +6169,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5998,7 +6182,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -6058,7 +6242,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6070,7 +6254,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6083,7 +6267,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -6147,7 +6331,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6159,7 +6343,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6172,7 +6356,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -6214,7 +6398,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6226,7 +6410,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6239,7 +6423,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -6326,7 +6510,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6338,7 +6522,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6351,7 +6535,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -6402,7 +6586,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6414,7 +6598,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6427,7 +6611,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -6461,7 +6645,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6473,7 +6657,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6486,7 +6670,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -6515,7 +6699,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6527,7 +6711,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6540,7 +6724,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -6570,7 +6754,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6582,7 +6766,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6595,7 +6779,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -6646,7 +6830,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6658,7 +6842,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6671,7 +6855,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -6776,7 +6960,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6788,7 +6972,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6801,7 +6985,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Server) GetId() string {
@@ -6885,7 +7069,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6897,7 +7081,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6910,7 +7094,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *JoinToken) GetId() string {
@@ -6996,7 +7180,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7008,7 +7192,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7021,7 +7205,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Grant) GetName() string {
@@ -7065,7 +7249,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7077,7 +7261,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7090,7 +7274,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Protection) GetState() string {
@@ -7136,7 +7320,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7148,7 +7332,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7161,7 +7345,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Replication) GetRole() string {
@@ -7218,7 +7402,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7230,7 +7414,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7243,7 +7427,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -7279,7 +7463,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7291,7 +7475,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7304,7 +7488,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *PendingChange) GetField() string {
@@ -7343,7 +7527,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7355,7 +7539,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7368,7 +7552,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SpecChange) GetField() string {
@@ -7410,7 +7594,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bcapacity\x18\x03 \x01(\x05R\bcapacity\x12\x1f\n" +
 	"\vhourly_cost\x18\x04 \x01(\x01R\n" +
 	"hourlyCost\x12\x14\n" +
-	"\x05index\x18\x05 \x01(\x04R\x05index\"\x8d\x04\n" +
+	"\x05index\x18\x05 \x01(\x04R\x05index\"\xb9\x04\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x18\n" +
@@ -7430,7 +7614,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\froute_faults\x18\r \x03(\v2\x18.forestall.v1.RouteFaultR\vrouteFaults\x12\x10\n" +
 	"\x03key\x18\x0e \x01(\tR\x03key\x12\x12\n" +
 	"\x04peer\x18\x0f \x01(\tR\x04peer\x12\x1a\n" +
-	"\brecovery\x18\x1e \x01(\tR\brecoveryB\f\n" +
+	"\brecovery\x18\x1e \x01(\tR\brecovery\x12*\n" +
+	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04riskB\f\n" +
 	"\n" +
 	"_connected\"\xcc\x05\n" +
 	"\tGroupSpec\x12\x16\n" +
@@ -7792,7 +7977,19 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05stale\x18\n" +
 	" \x01(\bR\x05stale\x12+\n" +
 	"\x03age\x18\v \x01(\v2\x19.google.protobuf.DurationR\x03age\x121\n" +
-	"\x06shadow\x18< \x01(\v2\x19.forestall.v1.ShadowScoreR\x06shadow\"\x87\x01\n" +
+	"\x06shadow\x18< \x01(\v2\x19.forestall.v1.ShadowScoreR\x06shadow\"R\n" +
+	"\bNodeRisk\x12\x18\n" +
+	"\apercent\x18\x01 \x01(\x01R\apercent\x12,\n" +
+	"\x03why\x18\x02 \x03(\v2\x1a.forestall.v1.ContributionR\x03why\"q\n" +
+	"\rWatchedSeries\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
+	"\x06series\x18\x02 \x01(\tR\x06series\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x12\x16\n" +
+	"\x06detail\x18\x04 \x01(\tR\x06detail\"o\n" +
+	"\n" +
+	"HostReport\x12*\n" +
+	"\x04risk\x18\x01 \x01(\v2\x16.forestall.v1.NodeRiskR\x04risk\x125\n" +
+	"\awatched\x18\x02 \x03(\v2\x1b.forestall.v1.WatchedSeriesR\awatched\"\x87\x01\n" +
 	"\vShadowScore\x12\x14\n" +
 	"\x05model\x18\x01 \x01(\tR\x05model\x12\x14\n" +
 	"\x05known\x18\x02 \x01(\bR\x05known\x12\x18\n" +
@@ -8165,7 +8362,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*Node)(nil),                  // 1: forestall.v1.Node
@@ -8202,219 +8399,226 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*Evidence)(nil),              // 32: forestall.v1.Evidence
 	(*Forecast)(nil),              // 33: forestall.v1.Forecast
 	(*FailureScore)(nil),          // 34: forestall.v1.FailureScore
-	(*ShadowScore)(nil),           // 35: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 36: forestall.v1.Contribution
-	(*Observed)(nil),              // 37: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 38: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 39: forestall.v1.DataState
-	(*Synchrony)(nil),             // 40: forestall.v1.Synchrony
-	(*Position)(nil),              // 41: forestall.v1.Position
-	(*Operation)(nil),             // 42: forestall.v1.Operation
-	(*ManualFailover)(nil),        // 43: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 44: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 45: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 46: forestall.v1.Outcome
-	(*Decision)(nil),              // 47: forestall.v1.Decision
-	(*Guard)(nil),                 // 48: forestall.v1.Guard
-	(*Hold)(nil),                  // 49: forestall.v1.Hold
-	(*Storm)(nil),                 // 50: forestall.v1.Storm
-	(*Model)(nil),                 // 51: forestall.v1.Model
-	(*Promotion)(nil),             // 52: forestall.v1.Promotion
-	(*Tally)(nil),                 // 53: forestall.v1.Tally
-	(*Alarm)(nil),                 // 54: forestall.v1.Alarm
-	(*Alert)(nil),                 // 55: forestall.v1.Alert
-	(*Route)(nil),                 // 56: forestall.v1.Route
-	(*Endpoint)(nil),              // 57: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 58: forestall.v1.RouterStatus
-	(*RouteFault)(nil),            // 59: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 60: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 61: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 62: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 63: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 64: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 65: forestall.v1.LostWeight
-	(*Event)(nil),                 // 66: forestall.v1.Event
-	(*Server)(nil),                // 67: forestall.v1.Server
-	(*JoinToken)(nil),             // 68: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 69: forestall.v1.Grant
-	(*Protection)(nil),            // 70: forestall.v1.Protection
-	(*Replication)(nil),           // 71: forestall.v1.Replication
-	(*ConfigState)(nil),           // 72: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 73: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 74: forestall.v1.SpecChange
-	nil,                           // 75: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 76: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 77: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 78: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 79: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 80: forestall.v1.Operation.WeightsEntry
-	(*timestamppb.Timestamp)(nil), // 81: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 82: google.protobuf.Duration
-	(*structpb.Struct)(nil),       // 83: google.protobuf.Struct
+	(*NodeRisk)(nil),              // 35: forestall.v1.NodeRisk
+	(*WatchedSeries)(nil),         // 36: forestall.v1.WatchedSeries
+	(*HostReport)(nil),            // 37: forestall.v1.HostReport
+	(*ShadowScore)(nil),           // 38: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 39: forestall.v1.Contribution
+	(*Observed)(nil),              // 40: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 41: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 42: forestall.v1.DataState
+	(*Synchrony)(nil),             // 43: forestall.v1.Synchrony
+	(*Position)(nil),              // 44: forestall.v1.Position
+	(*Operation)(nil),             // 45: forestall.v1.Operation
+	(*ManualFailover)(nil),        // 46: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 47: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 48: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 49: forestall.v1.Outcome
+	(*Decision)(nil),              // 50: forestall.v1.Decision
+	(*Guard)(nil),                 // 51: forestall.v1.Guard
+	(*Hold)(nil),                  // 52: forestall.v1.Hold
+	(*Storm)(nil),                 // 53: forestall.v1.Storm
+	(*Model)(nil),                 // 54: forestall.v1.Model
+	(*Promotion)(nil),             // 55: forestall.v1.Promotion
+	(*Tally)(nil),                 // 56: forestall.v1.Tally
+	(*Alarm)(nil),                 // 57: forestall.v1.Alarm
+	(*Alert)(nil),                 // 58: forestall.v1.Alert
+	(*Route)(nil),                 // 59: forestall.v1.Route
+	(*Endpoint)(nil),              // 60: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 61: forestall.v1.RouterStatus
+	(*RouteFault)(nil),            // 62: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 63: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 64: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 65: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 66: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 67: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 68: forestall.v1.LostWeight
+	(*Event)(nil),                 // 69: forestall.v1.Event
+	(*Server)(nil),                // 70: forestall.v1.Server
+	(*JoinToken)(nil),             // 71: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 72: forestall.v1.Grant
+	(*Protection)(nil),            // 73: forestall.v1.Protection
+	(*Replication)(nil),           // 74: forestall.v1.Replication
+	(*ConfigState)(nil),           // 75: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 76: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 77: forestall.v1.SpecChange
+	nil,                           // 78: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 79: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 80: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 81: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 82: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 83: forestall.v1.Operation.WeightsEntry
+	(*timestamppb.Timestamp)(nil), // 84: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 85: google.protobuf.Duration
+	(*structpb.Struct)(nil),       // 86: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
-	81,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	81,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	59,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	82,  // 3: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
-	4,   // 4: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
-	11,  // 5: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
-	13,  // 6: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
-	14,  // 7: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	15,  // 8: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	18,  // 9: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
-	5,   // 10: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
-	7,   // 11: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	75,  // 12: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	9,   // 13: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	82,  // 14: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	10,  // 15: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	10,  // 16: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	10,  // 17: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	76,  // 18: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	82,  // 19: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	82,  // 20: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	6,   // 21: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	6,   // 22: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	77,  // 23: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	82,  // 24: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	8,   // 25: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	82,  // 26: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	12,  // 27: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	10,  // 28: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	82,  // 29: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	82,  // 30: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	78,  // 31: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	82,  // 32: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	82,  // 33: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	82,  // 34: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	16,  // 35: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	17,  // 36: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	79,  // 37: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	82,  // 38: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	19,  // 39: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	82,  // 40: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	82,  // 41: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	20,  // 42: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	21,  // 43: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	22,  // 44: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	82,  // 45: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	82,  // 46: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	23,  // 47: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	82,  // 48: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	24,  // 49: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	25,  // 50: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	25,  // 51: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	82,  // 52: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	82,  // 53: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	82,  // 54: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	82,  // 55: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	82,  // 56: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	2,   // 57: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	81,  // 58: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	81,  // 59: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	81,  // 60: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	56,  // 61: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	81,  // 62: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	31,  // 63: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	34,  // 64: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	59,  // 65: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	29,  // 66: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	30,  // 67: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	3,   // 68: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	65,  // 69: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	64,  // 70: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	27,  // 71: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	70,  // 72: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	81,  // 73: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	28,  // 74: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	31,  // 75: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	40,  // 76: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	40,  // 77: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	81,  // 78: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	81,  // 79: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	81,  // 80: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	81,  // 81: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	81,  // 82: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	81,  // 83: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	71,  // 84: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	72,  // 85: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	33,  // 86: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	81,  // 87: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	82,  // 88: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	82,  // 89: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	82,  // 90: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	82,  // 91: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	82,  // 92: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	82,  // 93: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	81,  // 94: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	36,  // 95: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	33,  // 96: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	82,  // 97: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	35,  // 98: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	81,  // 99: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	39,  // 100: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	38,  // 101: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	72,  // 102: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	81,  // 103: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	41,  // 104: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	41,  // 105: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	82,  // 106: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	40,  // 107: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	81,  // 108: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	45,  // 109: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	56,  // 110: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	81,  // 111: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	81,  // 112: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	46,  // 113: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	80,  // 114: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	41,  // 115: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	43,  // 116: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	44,  // 117: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	82,  // 118: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	82,  // 119: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	25,  // 120: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	81,  // 121: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	81,  // 122: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	82,  // 123: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	81,  // 124: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	81,  // 125: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	48,  // 126: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	83,  // 127: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	46,  // 128: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	81,  // 129: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	81,  // 130: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	81,  // 131: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	81,  // 132: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	81,  // 133: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	52,  // 134: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	53,  // 135: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	53,  // 136: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	81,  // 137: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	46,  // 138: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	81,  // 139: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	81,  // 140: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	14,  // 141: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	57,  // 142: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	81,  // 143: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	60,  // 144: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	61,  // 145: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	82,  // 146: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	63,  // 147: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	81,  // 148: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	83,  // 149: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	82,  // 150: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	81,  // 151: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	81,  // 152: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	69,  // 153: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	81,  // 154: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	82,  // 155: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	73,  // 156: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	157, // [157:157] is the sub-list for method output_type
-	157, // [157:157] is the sub-list for method input_type
-	157, // [157:157] is the sub-list for extension type_name
-	157, // [157:157] is the sub-list for extension extendee
-	0,   // [0:157] is the sub-list for field type_name
+	84,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	84,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	62,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	35,  // 3: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
+	85,  // 4: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	4,   // 5: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
+	11,  // 6: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
+	13,  // 7: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
+	14,  // 8: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
+	15,  // 9: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	18,  // 10: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	5,   // 11: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
+	7,   // 12: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
+	78,  // 13: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	9,   // 14: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	85,  // 15: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	10,  // 16: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	10,  // 17: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	10,  // 18: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	79,  // 19: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	85,  // 20: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	85,  // 21: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	6,   // 22: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	6,   // 23: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	80,  // 24: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	85,  // 25: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	8,   // 26: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	85,  // 27: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	12,  // 28: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	10,  // 29: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	85,  // 30: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	85,  // 31: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	81,  // 32: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	85,  // 33: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	85,  // 34: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	85,  // 35: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	16,  // 36: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	17,  // 37: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	82,  // 38: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	85,  // 39: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	19,  // 40: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	85,  // 41: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	85,  // 42: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	20,  // 43: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	21,  // 44: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	22,  // 45: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	85,  // 46: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	85,  // 47: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	23,  // 48: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	85,  // 49: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	24,  // 50: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	25,  // 51: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	25,  // 52: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	85,  // 53: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	85,  // 54: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	85,  // 55: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	85,  // 56: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	85,  // 57: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	2,   // 58: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	84,  // 59: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	84,  // 60: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	84,  // 61: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	59,  // 62: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	84,  // 63: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	31,  // 64: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	34,  // 65: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	62,  // 66: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	29,  // 67: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	30,  // 68: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	3,   // 69: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	68,  // 70: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	67,  // 71: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	27,  // 72: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	73,  // 73: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	84,  // 74: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	28,  // 75: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	31,  // 76: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	43,  // 77: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	43,  // 78: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	84,  // 79: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	84,  // 80: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	84,  // 81: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	84,  // 82: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	84,  // 83: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	84,  // 84: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	74,  // 85: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	75,  // 86: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	33,  // 87: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	84,  // 88: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	85,  // 89: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	85,  // 90: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	85,  // 91: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	85,  // 92: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	85,  // 93: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	85,  // 94: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	84,  // 95: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	39,  // 96: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	33,  // 97: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	85,  // 98: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	38,  // 99: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	39,  // 100: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	35,  // 101: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	36,  // 102: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	84,  // 103: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	42,  // 104: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	41,  // 105: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	75,  // 106: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	84,  // 107: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	44,  // 108: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	44,  // 109: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	85,  // 110: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	43,  // 111: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	84,  // 112: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	48,  // 113: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	59,  // 114: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	84,  // 115: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 116: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	49,  // 117: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	83,  // 118: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	44,  // 119: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	46,  // 120: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	47,  // 121: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	85,  // 122: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	85,  // 123: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	25,  // 124: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	84,  // 125: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	84,  // 126: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	85,  // 127: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	84,  // 128: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	84,  // 129: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	51,  // 130: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	86,  // 131: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	49,  // 132: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	84,  // 133: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	84,  // 134: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	84,  // 135: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	84,  // 136: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	84,  // 137: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	55,  // 138: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	56,  // 139: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	56,  // 140: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	84,  // 141: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	49,  // 142: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	84,  // 143: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	84,  // 144: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	14,  // 145: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	60,  // 146: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	84,  // 147: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	63,  // 148: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	64,  // 149: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	85,  // 150: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	66,  // 151: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	84,  // 152: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	86,  // 153: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	85,  // 154: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	84,  // 155: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 156: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	72,  // 157: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	84,  // 158: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	85,  // 159: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	76,  // 160: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	161, // [161:161] is the sub-list for method output_type
+	161, // [161:161] is the sub-list for method input_type
+	161, // [161:161] is the sub-list for extension type_name
+	161, // [161:161] is the sub-list for extension extendee
+	0,   // [0:161] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -8423,14 +8627,14 @@ func file_forestall_v1_types_proto_init() {
 		return
 	}
 	file_forestall_v1_types_proto_msgTypes[1].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[67].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[70].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   81,
+			NumMessages:   84,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

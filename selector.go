@@ -1,0 +1,108 @@
+package forestall
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+// MetricSelector selects series of one metric in PromQL syntax, such as
+// http_requests_total{code=~"5.."}.
+type MetricSelector struct {
+	Name     string
+	matchers []labelMatcher
+}
+
+type labelMatcher struct {
+	label   string
+	pattern *regexp.Regexp
+	negated bool
+}
+
+var (
+	selectorSyntax = regexp.MustCompile(`(?s)^\s*([a-zA-Z_:][\w:.]*)\s*(?:\{(.*)\})?\s*$`)
+	matcherSyntax  = regexp.MustCompile(`^([a-zA-Z_][\w.]*)\s*(=~|!~|!=|=)\s*("(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|` + "`[^`]*`" + `)\s*(?:,\s*|$)`)
+)
+
+// ParseMetricSelector parses a metric name with optional label matchers (=, !=, =~
+// and !~). As in PromQL, a regular expression must match the whole value.
+func ParseMetricSelector(text string) (MetricSelector, error) {
+	parts := selectorSyntax.FindStringSubmatch(text)
+	if parts == nil {
+		return MetricSelector{}, errors.New(`use a metric name with optional labels, such as http_requests_total{code=~"5.."}, without functions or operators`)
+	}
+	s := MetricSelector{Name: parts[1]}
+	for rest := strings.TrimSpace(parts[2]); rest != ""; {
+		m := matcherSyntax.FindStringSubmatch(rest)
+		if m == nil {
+			return MetricSelector{}, fmt.Errorf(`cannot read the label matcher at %s; use label="value" with =, !=, =~ or !~, separated by commas`, rest)
+		}
+		value, err := unquoteLabel(m[3])
+		if err != nil {
+			return MetricSelector{}, fmt.Errorf("label %s has an invalid escape sequence; double each backslash", m[1])
+		}
+		if !strings.HasSuffix(m[2], "~") {
+			value = regexp.QuoteMeta(value)
+		}
+		pattern, err := regexp.Compile("^(?s:" + value + ")$")
+		if err != nil {
+			return MetricSelector{}, fmt.Errorf("correct the regular expression of label %s: %w", m[1], err)
+		}
+		s.matchers = append(s.matchers, labelMatcher{m[1], pattern, m[2][0] == '!'})
+		rest = rest[len(m[0]):]
+	}
+	return s, nil
+}
+
+func unquoteLabel(quoted string) (string, error) {
+	quote, rest := quoted[0], quoted[1:len(quoted)-1]
+	if quote == '`' {
+		return rest, nil
+	}
+	var b strings.Builder
+	for rest != "" {
+		r, _, tail, err := strconv.UnquoteChar(rest, quote)
+		if err != nil {
+			return "", err
+		}
+		b.WriteRune(r)
+		rest = tail
+	}
+	return b.String(), nil
+}
+
+// Matches reports whether a series satisfies all label matchers. label returns the
+// value of one of its labels, or "" if the series does not have it.
+func (s MetricSelector) Matches(label func(name string) string) bool {
+	for _, m := range s.matchers {
+		if m.pattern.MatchString(label(m.label)) == m.negated {
+			return false
+		}
+	}
+	return true
+}
+
+// Labels returns the names of the labels that s tests.
+func (s MetricSelector) Labels() []string {
+	var names []string
+	for _, m := range s.matchers {
+		names = append(names, m.label)
+	}
+	return names
+}
+
+func (m MetricsSpec) validateSelectors(f *faults) {
+	check := func(field, text string) {
+		if _, err := ParseMetricSelector(text); text != "" && err != nil {
+			f.add("metrics."+field, text, err.Error())
+		}
+	}
+	check("requests", m.Requests)
+	check("errors", m.Errors)
+	check("latency", m.Latency)
+	for i, l := range m.Limits {
+		check(fmt.Sprintf("limits[%d].metric", i), l.Metric)
+	}
+}

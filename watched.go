@@ -1,0 +1,36 @@
+package forestall
+
+// WatchState tells whether a series contributes to predictions.
+type WatchState string
+
+// Values of WatchState.
+const (
+	Watched      WatchState = "watched"     // the series is collected and evaluated
+	NotWatched   WatchState = "not_watched" // no source or limit was found
+	WatchMissing WatchState = "missing"     // the series is configured, but cannot be read
+)
+
+// WatchedSeries describes one series that an agent watches, or cannot watch.
+type WatchedSeries struct {
+	Resource ResourceID `json:"resource,omitempty"` // empty for a series of the host
+	Series   string     `json:"series"`             // such as memory.heap
+	State    WatchState `json:"state"`
+	Detail   string     `json:"detail,omitempty"` // the source and limit, or the problem and remedy
+}
+
+// RiskyNodePercent is the node score from which placement avoids a node.
+const RiskyNodePercent = 20
+
+// NodeRisk is a node's score. It estimates the probability that the host exhausts a
+// shared resource within 10 minutes, or that its hardware fails within 14 days.
+type NodeRisk struct {
+	Percent float64        `json:"percent"`       // in [0, 100]
+	Why     []Contribution `json:"why,omitempty"` // largest first
+}
+
+// HostReport is an agent's report of its node's score and of the series that it
+// watches. The leader keeps the latest one in memory.
+type HostReport struct {
+	Risk    NodeRisk        `json:"risk"`
+	Watched []WatchedSeries `json:"watched,omitempty"`
+}
