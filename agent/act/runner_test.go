@@ -264,7 +264,9 @@ func TestAnAgentThatEndsReportsNothingAndTheRepeatedTaskIsDone(t *testing.T) {
 func TestTasksOfOneResourceComeOneAfterAnotherAndOthersDoNotWait(t *testing.T) {
 	story(t, func(t *testing.T, b *bench) {
 		b.d.Next(forestall.VerbProvision, fake.Outcome{Delay: 5 * time.Second})
-		b.submit(t, order("1", forestall.VerbProvision, "r1", 1), order("2", forestall.VerbActivate, "r1", 1), order("3", forestall.VerbActivate, "r2", 1))
+		b.submit(t, order("1", forestall.VerbProvision, "r1", 1))
+		synctest.Wait() // a drain queues behind a running provision, whereas an activation would cancel it
+		b.submit(t, order("2", forestall.VerbDrain, "r1", 1), order("3", forestall.VerbActivate, "r2", 1))
 		time.Sleep(time.Second)
 		if diff := cmp.Diff([]string{"activate r2", "provision r1"}, slices.Sorted(slices.Values(b.verbs()))); diff != "" {
 			t.Error(diff)
@@ -273,7 +275,7 @@ func TestTasksOfOneResourceComeOneAfterAnotherAndOthersDoNotWait(t *testing.T) {
 			t.Error(diff)
 		}
 		time.Sleep(5 * time.Second)
-		if diff := cmp.Diff([]string{"activate r1"}, b.verbs()[2:]); diff != "" {
+		if diff := cmp.Diff([]string{"drain r1"}, b.verbs()[2:]); diff != "" {
 			t.Error(diff)
 		}
 	})
