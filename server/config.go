@@ -68,6 +68,8 @@ type Config struct {
 	// Metrics is a loopback address that serves /metrics without a client certificate, for
 	// a local Prometheus. By default, metrics are served only on the listen address.
 	Metrics string `json:"metrics,omitempty"`
+	// Fencing lists the devices that can power off nodes. Use the same list on all servers.
+	Fencing []FenceDevice `json:"fencing,omitempty"`
 	// Web configures an additional listener for browsers and API tokens.
 	Web WebConfig `json:"web,omitzero"`
 }
@@ -160,6 +162,9 @@ func (c Config) Check() error {
 		}
 	}
 	c.Web.check(fault)
+	for i, d := range c.Fencing {
+		d.check(fmt.Sprintf("fencing[%d]", i), fault)
+	}
 	if len(faults) == 0 {
 		return nil
 	}

@@ -308,9 +308,10 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 		s.metrics.clear()
 		s.log.Info("no longer the leader", "term", term)
 	}()
+	power := s.newPowerController()
 	l := &leader{
 		rounds: reconcile.New(reconcile.Config{
-			Term: lift + term, Since: since, Propose: s.node.Propose, State: s.node.State, Seen: s.seen, Leases: leases, Agents: s.agents, Listener: s.metrics, Log: s.log,
+			Term: lift + term, Since: since, Propose: s.node.Propose, State: s.node.State, Seen: s.seen, Leases: leases, Agents: s.agents, Power: power, Listener: s.metrics, Log: s.log,
 		}),
 		state: s.node.State, lift: lift, seen: s.seen, metrics: s.metrics, since: since, log: s.log, wake: s.wake,
 		notify: newNotifier(s.identity.Identity().Cluster, s.cfg.Webhooks, s.webhooks, s.metrics.alerts, s.metrics.webhooks, s.log),
@@ -318,6 +319,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return l.run(ctx) })
+	g.Go(func() error { power.Run(ctx); return nil })
 	g.Go(func() error { s.recordHistory(ctx); return nil })
 	g.Go(func() error { return s.observe(ctx) })
 	g.Go(func() error { return s.admitServers(ctx) })

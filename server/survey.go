@@ -124,7 +124,7 @@ func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
 		s.metrics.survey.protected.DeleteLabelValues(string(id))
 		s.metrics.survey.pending.DeleteLabelValues(string(id))
 	}
-	return alerts
+	return append(alerts, s.fenceAlerts(state, now)...)
 }
 
 // configuration counts the resources of g on which the spec is not in effect, and returns

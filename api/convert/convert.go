@@ -63,7 +63,7 @@ func Messages[T any, M proto.Message](records []T, message func() M) ([]M, error
 // seenOnly are the fields that the API shows beside a record and that no
 // record has: what the leader sees, and projections.
 var seenOnly = map[protoreflect.FullName][]protoreflect.Name{
-	"forestall.v1.Node":     {"alive", "connected", "last_report", "route_faults", "risk"},
+	"forestall.v1.Node":     {"alive", "connected", "last_report", "route_faults", "fence_agent", "fence_error", "risk"},
 	"forestall.v1.Group":    {"resources", "scores", "route_faults", "offered_by", "state", "unit", "protection", "config_status"},
 	"forestall.v1.Resource": {"state", "replication", "config_status", "config"},
 }

@@ -6114,6 +6114,7 @@ type Hello struct {
 	Address       string     `protobuf:"bytes,12,opt,name=address,proto3" json:"address,omitempty"`
 	Slots         int32      `protobuf:"varint,13,opt,name=slots,proto3" json:"slots,omitempty"`
 	Complete      bool       `protobuf:"varint,14,opt,name=complete,proto3" json:"complete,omitempty"` // false if the inventory is incomplete because the guardian did not respond
+	Deltas        bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`     // true if the agent accepts assignment deltas
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6221,6 +6222,13 @@ func (x *Hello) GetSlots() int32 {
 func (x *Hello) GetComplete() bool {
 	if x != nil {
 		return x.Complete
+	}
+	return false
+}
+
+func (x *Hello) GetDeltas() bool {
+	if x != nil {
+		return x.Deltas
 	}
 	return false
 }
@@ -6619,16 +6627,19 @@ func (*ConnectResponse_Redirect) isConnectResponse_Item() {}
 // Assignment lists everything that a node must monitor and route. It replaces the
 // previous assignment. The agent stores it on disk for use while the servers are down.
 type Assignment struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	Resources     []*AssignedResource    `protobuf:"bytes,2,rep,name=resources,proto3" json:"resources,omitempty"`
-	Routes        []*Route               `protobuf:"bytes,3,rep,name=routes,proto3" json:"routes,omitempty"`
-	EvidenceTtl   *durationpb.Duration   `protobuf:"bytes,4,opt,name=evidence_ttl,json=evidenceTtl,proto3" json:"evidence_ttl,omitempty"`
-	Leased        []string               `protobuf:"bytes,5,rep,name=leased,proto3" json:"leased,omitempty"`      // routed single-writer groups, whose responses need an epoch check
-	Members       []*Member              `protobuf:"bytes,6,rep,name=members,proto3" json:"members,omitempty"`    // members of the single-writer groups that this node hosts or routes
-	Adaptive      []string               `protobuf:"bytes,40,rep,name=adaptive,proto3" json:"adaptive,omitempty"` // routed groups that use adaptive load balancing
-	Keep          []string               `protobuf:"bytes,10,rep,name=keep,proto3" json:"keep,omitempty"`         // groups in recovery, for which the node keeps its previous assignment
-	Servers       []string               `protobuf:"bytes,11,rep,name=servers,proto3" json:"servers,omitempty"`   // host:port of all current servers
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Revision    uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	Resources   []*AssignedResource    `protobuf:"bytes,2,rep,name=resources,proto3" json:"resources,omitempty"`
+	Routes      []*Route               `protobuf:"bytes,3,rep,name=routes,proto3" json:"routes,omitempty"`
+	EvidenceTtl *durationpb.Duration   `protobuf:"bytes,4,opt,name=evidence_ttl,json=evidenceTtl,proto3" json:"evidence_ttl,omitempty"`
+	Leased      []string               `protobuf:"bytes,5,rep,name=leased,proto3" json:"leased,omitempty"`      // routed single-writer groups, whose responses need an epoch check
+	Members     []*Member              `protobuf:"bytes,6,rep,name=members,proto3" json:"members,omitempty"`    // members of the single-writer groups that this node hosts or routes
+	Adaptive    []string               `protobuf:"bytes,40,rep,name=adaptive,proto3" json:"adaptive,omitempty"` // routed groups that use adaptive load balancing
+	Keep        []string               `protobuf:"bytes,10,rep,name=keep,proto3" json:"keep,omitempty"`         // groups in recovery, for which the node keeps its previous assignment
+	Servers     []string               `protobuf:"bytes,11,rep,name=servers,proto3" json:"servers,omitempty"`   // host:port of all current servers
+	// If changed_groups is not empty, the message is a delta. It replaces only the entries
+	// of these groups in the previous assignment of the same stream.
+	ChangedGroups []string `protobuf:"bytes,60,rep,name=changed_groups,json=changedGroups,proto3" json:"changed_groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6722,6 +6733,13 @@ func (x *Assignment) GetKeep() []string {
 func (x *Assignment) GetServers() []string {
 	if x != nil {
 		return x.Servers
+	}
+	return nil
+}
+
+func (x *Assignment) GetChangedGroups() []string {
+	if x != nil {
+		return x.ChangedGroups
 	}
 	return nil
 }
@@ -8326,7 +8344,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2\x13.forestall.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06report\x18\x02 \x01(\v2\x14.forestall.v1.ReportH\x00R\x06report\x12.\n" +
 	"\x04task\x18\x03 \x01(\v2\x18.forestall.v1.TaskUpdateH\x00R\x04taskB\x06\n" +
-	"\x04item\"\x99\x03\n" +
+	"\x04item\"\xb1\x03\n" +
 	"\x05Hello\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x1f\n" +
@@ -8340,7 +8358,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\venvironment\x18\v \x01(\tR\venvironment\x12\x18\n" +
 	"\aaddress\x18\f \x01(\tR\aaddress\x12\x14\n" +
 	"\x05slots\x18\r \x01(\x05R\x05slots\x12\x1a\n" +
-	"\bcomplete\x18\x0e \x01(\bR\bcomplete\x1a9\n" +
+	"\bcomplete\x18\x0e \x01(\bR\bcomplete\x12\x16\n" +
+	"\x06deltas\x18< \x01(\bR\x06deltas\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"i\n" +
@@ -8379,7 +8398,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x04task\x18\x02 \x01(\v2\x12.forestall.v1.TaskH\x00R\x04task\x12+\n" +
 	"\x03ack\x18\x03 \x01(\v2\x17.forestall.v1.ReportAckH\x00R\x03ack\x124\n" +
 	"\bredirect\x18\x04 \x01(\v2\x16.forestall.v1.RedirectH\x00R\bredirectB\x06\n" +
-	"\x04item\"\xe3\x02\n" +
+	"\x04item\"\x8a\x03\n" +
 	"\n" +
 	"Assignment\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12<\n" +
@@ -8391,7 +8410,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\badaptive\x18( \x03(\tR\badaptive\x12\x12\n" +
 	"\x04keep\x18\n" +
 	" \x03(\tR\x04keep\x12\x18\n" +
-	"\aservers\x18\v \x03(\tR\aservers\"X\n" +
+	"\aservers\x18\v \x03(\tR\aservers\x12%\n" +
+	"\x0echanged_groups\x18< \x03(\tR\rchangedGroups\"X\n" +
 	"\x06Member\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +

@@ -118,6 +118,8 @@ type Node struct {
 	RouteFaults []*RouteFault          `protobuf:"bytes,13,rep,name=route_faults,json=routeFaults,proto3" json:"route_faults,omitempty"` // routes that the node fails to serve
 	Key         string                 `protobuf:"bytes,14,opt,name=key,proto3" json:"key,omitempty"`                                    // hexadecimal SHA-256 of the public key that identifies the node
 	Peer        string                 `protobuf:"bytes,15,opt,name=peer,proto3" json:"peer,omitempty"`                                  // host:port for requests from other agents
+	FenceAgent  string                 `protobuf:"bytes,60,opt,name=fence_agent,json=fenceAgent,proto3" json:"fence_agent,omitempty"`    // fence agent that can power off the node; only the leader sets this
+	FenceError  string                 `protobuf:"bytes,61,opt,name=fence_error,json=fenceError,proto3" json:"fence_error,omitempty"`    // why the fence device failed its last use
 	// Status during recovery: awaited (inventory not yet reported), waived (excluded by an
 	// operator) or empty.
 	Recovery      string    `protobuf:"bytes,30,opt,name=recovery,proto3" json:"recovery,omitempty"`
@@ -257,6 +259,20 @@ func (x *Node) GetKey() string {
 func (x *Node) GetPeer() string {
 	if x != nil {
 		return x.Peer
+	}
+	return ""
+}
+
+func (x *Node) GetFenceAgent() string {
+	if x != nil {
+		return x.FenceAgent
+	}
+	return ""
+}
+
+func (x *Node) GetFenceError() string {
+	if x != nil {
+		return x.FenceError
 	}
 	return ""
 }
@@ -7594,7 +7610,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bcapacity\x18\x03 \x01(\x05R\bcapacity\x12\x1f\n" +
 	"\vhourly_cost\x18\x04 \x01(\x01R\n" +
 	"hourlyCost\x12\x14\n" +
-	"\x05index\x18\x05 \x01(\x04R\x05index\"\xb9\x04\n" +
+	"\x05index\x18\x05 \x01(\x04R\x05index\"\xfb\x04\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x18\n" +
@@ -7613,7 +7629,11 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"lastReport\x12;\n" +
 	"\froute_faults\x18\r \x03(\v2\x18.forestall.v1.RouteFaultR\vrouteFaults\x12\x10\n" +
 	"\x03key\x18\x0e \x01(\tR\x03key\x12\x12\n" +
-	"\x04peer\x18\x0f \x01(\tR\x04peer\x12\x1a\n" +
+	"\x04peer\x18\x0f \x01(\tR\x04peer\x12\x1f\n" +
+	"\vfence_agent\x18< \x01(\tR\n" +
+	"fenceAgent\x12\x1f\n" +
+	"\vfence_error\x18= \x01(\tR\n" +
+	"fenceError\x12\x1a\n" +
 	"\brecovery\x18\x1e \x01(\tR\brecovery\x12*\n" +
 	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04riskB\f\n" +
 	"\n" +

@@ -483,6 +483,7 @@ func node(live Live, n forestall.Node) (*forestallpb.Node, error) {
 	}
 	seen := live.Node(n.ID)
 	m.Alive, m.LastReport = seen.Alive, convert.Time(seen.LastReport)
+	m.FenceAgent, m.FenceError = seen.FenceAgent, seen.FenceError
 	if live.Status().Leads() {
 		m.Connected = &seen.Connected
 	}

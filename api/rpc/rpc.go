@@ -80,6 +80,8 @@ type NodeLive struct {
 	Alive      bool // according to gossip
 	Connected  bool // its agent is connected to this server
 	LastReport time.Time
+	FenceAgent string // fence agent that can power off the node
+	FenceError string // why the fence device failed its last use
 }
 
 // Server is one member of the Raft cluster, as this server sees it.

@@ -168,6 +168,7 @@ func (a *app) drawNode(w io.Writer, r *forestallpb.GetNodeResponse) {
 	n := r.GetNode()
 	facts(w, "node", n.GetId(), "environment", n.GetEnvironment(), "address", n.GetAddress(), "slots", fmt.Sprintf("%d, of which %d used", n.GetSlots(), len(r.GetResources())),
 		"alive", yesNo(n.GetAlive()), "connected", measured(n.Connected, yesNo), "reported", ago(n.GetLastReport()), "joined", stamp(n.GetJoinedAt()), "version", n.GetVersion(),
+		"fence agent", n.GetFenceAgent(), "fence error", n.GetFenceError(),
 		"warning", when(n.Connected != nil && !n.GetConnected(), "the agent is not reporting; this is its last known state"), "routes", strings.Join(r.GetOffers(), ", "))
 	for _, f := range n.GetRouteFaults() {
 		fmt.Fprintf(w, "%s cannot serve the route of %s: %s\n", a.mark(false), f.GetGroup(), f.GetError())
@@ -202,6 +203,9 @@ func nodeNotes(n *forestallpb.Node, holds []*forestallpb.Hold) string {
 		return scope == string(forestall.ScopeNode) && name == n.GetId() || scope == string(forestall.ScopeEnvironment) && name == n.GetEnvironment()
 	}) {
 		notes = append(notes, over(h))
+	}
+	if n.GetFenceError() != "" {
+		notes = append(notes, "fence device failing")
 	}
 	for _, f := range n.GetRouteFaults() {
 		notes = append(notes, fmt.Sprintf("cannot serve %s: %s", f.GetGroup(), f.GetError()))

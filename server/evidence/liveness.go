@@ -43,6 +43,8 @@ type NodeInfo struct {
 	Connected  bool      // the agent's stream is open and delivering reports
 	Since      time.Time // when Alive or Connected last changed
 	LastReport time.Time
+	FenceAgent string // fence agent that can power off the node
+	FenceError string // why the fence device failed its last use
 }
 
 // Node returns a node's liveness at now, or false if the node has never been seen.
@@ -54,7 +56,7 @@ func (s *Store) Node(id forestall.NodeID, now time.Time) (NodeInfo, bool) {
 		return NodeInfo{}, false
 	}
 	connected, since := n.reporting(now)
-	return NodeInfo{n.alive, connected, since, n.reported}, true
+	return NodeInfo{Alive: n.alive, Connected: connected, Since: since, LastReport: n.reported, FenceAgent: n.fenceAgent, FenceError: n.fenceError}, true
 }
 
 // reporting tells a stream that brings reports from one that merely stands, as

@@ -76,10 +76,11 @@ type Store struct {
 }
 
 type node struct {
-	alive, connected bool
-	since, reported  time.Time
-	ended            time.Time // of its last stream; zero while there is one
-	refusal          Refusal
+	alive, connected       bool
+	since, reported        time.Time
+	ended                  time.Time // of its last stream; zero while there is one
+	refusal                Refusal
+	fenceAgent, fenceError string
 }
 
 type task struct {

@@ -255,7 +255,7 @@ func (s *Store) View(state State, now time.Time) scheduler.View {
 		if x := s.nodes[n.ID]; x != nil {
 			connected, since := x.reporting(now)
 			// Who reports is alive, whatever gossip says: an agent may well have none.
-			v.Nodes[n.ID] = scheduler.NodeSeen{Alive: x.alive || connected, Connected: connected, Since: since}
+			v.Nodes[n.ID] = scheduler.NodeSeen{Alive: x.alive || connected, Connected: connected, Since: since, Fence: x.usableFence()}
 		}
 	}
 	avoided := s.avoided(now)

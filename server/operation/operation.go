@@ -40,6 +40,8 @@ type View struct {
 	// LeaseEpoch is the highest epoch for which this leader has granted a lease, or zero.
 	// It is set together with LeaseIdle.
 	LeaseEpoch uint64
+	// PoweredOff holds the confirmations of fence devices, by node. See Step.PowerOff.
+	PoweredOff map[forestall.NodeID]string
 	// Progressed is when the current step's task last reported new progress, or zero.
 	Progressed time.Time
 	// Verdict is the current result of comparing the destination with the source or
@@ -81,6 +83,8 @@ type Step struct {
 	Commands []fsm.Command
 	Tasks    []forestall.Task
 	Waiting  string
+	// PowerOff is a resource that can be fenced only by powering off its host.
+	PowerOff forestall.ResourceID
 }
 
 // undoes reports that the step turns back.

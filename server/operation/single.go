@@ -201,6 +201,9 @@ func (r run) proof(res forestall.Resource, with func(fsm.Transition) Step) Step 
 	case r.poweredOff(res):
 		away.Proof, away.Reason = fsm.ProofPower, fmt.Sprintf("%s confirmed that %s is powered off", r.op.RequestedBy, res.Node)
 		return with(away)
+	case r.v.PoweredOff[res.Node] != "":
+		away.Proof, away.Reason = fsm.ProofPower, r.v.PoweredOff[res.Node]
+		return with(away)
 	case missing == "":
 		away.Proof, away.Lease = fsm.ProofLease, over
 		away.Reason = fmt.Sprintf("its lease for epoch %d was not renewed for %s, and %s", over.Epoch, over.Idle.Round(time.Millisecond), cmp.Or(res.Fenceable, "it never began its promotion"))
@@ -214,6 +217,9 @@ func (r run) proof(res forestall.Resource, with func(fsm.Transition) Step) Step 
 		s.Waiting += ": " + bad
 	}
 	s.Waiting += "; " + missing
+	if r.needsPowerOff(res) {
+		s.PowerOff = res.ID
+	}
 	return s
 }
 

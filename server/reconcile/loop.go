@@ -50,6 +50,7 @@ type Config struct {
 	Seen     *evidence.Store
 	Leases   *lease.Clock
 	Agents   Agents
+	Power    Power // nil if hosts cannot be powered off
 	Listener Listener
 	Log      *slog.Logger
 }

@@ -25,7 +25,7 @@ func (l *Loop) advance(ctx context.Context, id forestall.OperationID, now time.T
 			seen.Verdict = l.judge(s, op, now)
 		}
 		seen.Progressed = l.cfg.Seen.Progressed(operation.TaskOf(op))
-		step := operation.Next(s, id, seen, now)
+		step := l.next(s, op, seen, now)
 		for i, t := range step.Tasks {
 			if b := l.decided(op, t.Resource); b != nil {
 				step.Tasks[i].Glass, step.Tasks[i].Epoch = b.ID, max(t.Epoch, b.Epoch)

@@ -143,9 +143,19 @@ func fenceable(k *situation, p proposal) forestall.Guard {
 		return guard(name, true, fmt.Sprintf("%s confirmed that %s is powered off", k.in.Asked.By, off), limit, "")
 	case m.Fenceable != "" && k.pol.OnControlLoss != forestall.KeepWriting:
 		return guard(name, true, fmt.Sprintf("%s stops when its lease expires", m.Resource.ID), limit, "")
+	case k.powerFence(m) != "":
+		return guard(name, true, k.powerFence(m), limit, "")
 	}
 	return guard(name, false, fmt.Sprintf("%s is unreachable, and lease expiry does not prove that %s has stopped", m.Node, m.Resource.ID), limit,
 		fmt.Sprintf("power off %s, then repeat the command with --powered-off %s", m.Node, m.Node))
+}
+
+// powerFence describes the working fence device of the node of m, or returns "".
+func (k *situation) powerFence(m *Member) string {
+	if agent := k.site(m).Fence; agent != "" {
+		return agent + " powers off " + string(m.Node)
+	}
+	return ""
 }
 
 // blockedCommits warns that the primary promoted by p will wait for a synchronous standby.

@@ -343,19 +343,19 @@ func budget(name string, after, limit int, what string) forestall.Guard {
 
 func writers(k *situation, p proposal) forestall.Guard {
 	w := k.in.Spec.WriterPolicy
-	if m := k.source; w == forestall.Single && p.kind == forestall.Failover && k.pol.OnControlLoss == forestall.KeepWriting && m != nil &&
+	if m := k.source; w == forestall.Single && p.kind == forestall.Failover && k.pol.OnControlLoss == forestall.KeepWriting && m != nil && k.powerFence(m) == "" &&
 		(m.Seen == nil || m.Seen.Running != "yes" && m.Seen.Running != "no" && (m.Seen.Silent || !k.site(m).Connected)) {
 		return guard("writer-policy", false, "on_control_loss is keep_writing and the agent of "+string(m.Resource.ID)+" is not reporting, so it may still accept writes", "a primary that its agent can stop", "restart the agent, or power off its host and run forestall group failover with --powered-off")
 	}
 	by := ""
 	if k.source != nil {
-		by = k.source.Resource.Fenceable
+		by = cmp.Or(k.source.Resource.Fenceable, k.powerFence(k.source))
 	}
 	value := string(w)
 	if w == forestall.Single {
 		value += "; fencing: " + cmp.Or(by, "unknown")
 	}
-	return guard("writer-policy", w == forestall.Multi || by != "", value, "writer_policy multi, or a primary that stops when its lease expires", "set writer_policy: multi for a stateless service; otherwise fix the fencing problem that the agent reports, or fail over manually")
+	return guard("writer-policy", w == forestall.Multi || by != "", value, "writer_policy multi, or a primary that stops when its lease expires", "set writer_policy: multi for a stateless service; otherwise fix the fencing problem that the agent reports, configure a fence device for the node, or fail over manually")
 }
 
 // kept: a failover that nobody asked for loses no acknowledged write, unless the

@@ -456,7 +456,7 @@ func (k *situation) goHome() proposal {
 func (k *situation) rusty() bool {
 	age := k.pol.DrillAge
 	needed := k.in.Spec.WriterPolicy == forestall.Multi ||
-		k.source.Fenceable != "" && k.calm() && k.pol.Prediction != "off" && k.autonomy(proposal{kind: forestall.Switchover}) == forestall.Auto
+		(k.source.Fenceable != "" || k.powerFence(k.source) != "") && k.calm() && k.pol.Prediction != "off" && k.autonomy(proposal{kind: forestall.Switchover}) == forestall.Auto
 	return age != nil && *age > 0 && len(k.standby) > 0 && needed &&
 		k.in.Now.Sub(k.in.Status.DrilledAt) > age.D()/2
 }

@@ -86,6 +86,7 @@ type Site struct {
 	Used      int              `json:"used"`
 	Alive     bool             `json:"alive"`
 	Connected bool             `json:"connected"`
+	Fence     string           `json:"fence,omitempty"` // see NodeSeen
 }
 
 // Budgets counts the operations that are running in the fleet before the decision.
@@ -300,7 +301,7 @@ func (c *census) place(e forestall.Environment) Place {
 	for n := range c.state.Nodes() {
 		if n.Environment == e.ID {
 			seen := c.view.Nodes[n.ID]
-			p.Nodes = append(p.Nodes, Site{ID: n.ID, Slots: n.Slots, Used: c.onNode[n.ID], Alive: seen.Alive, Connected: seen.Connected})
+			p.Nodes = append(p.Nodes, Site{ID: n.ID, Slots: n.Slots, Used: c.onNode[n.ID], Alive: seen.Alive, Connected: seen.Connected, Fence: seen.Fence})
 		}
 	}
 	c.places[e.ID] = p

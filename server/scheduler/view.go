@@ -116,4 +116,5 @@ type NodeSeen struct {
 	Alive     bool      `json:"alive"`     // alive according to gossip, or connected
 	Connected bool      `json:"connected"` // its agent is reporting to the leader
 	Since     time.Time `json:"since,omitzero"`
+	Fence     string    `json:"fence,omitempty"` // working fence agent that can power off the node
 }

@@ -46,6 +46,7 @@ export function Nodes() {
                 Environment: (n) => n.environment,
                 Address: (n) => n.address,
                 Resources: (n) => <NodeResources id={n.id ?? ""} />,
+                Fencing: (n) => (n.fence_error ? `Failing: ${n.fence_error}` : (n.fence_agent ?? "Lease")),
                 Version: (n) => n.version?.split(" ")[0],
                 "Last report": (n) => <Time at={n.last_report} />,
                 Actions: (n) => <SetHold mode="maintenance" scope="node" name={n.id} />,

@@ -1,0 +1,193 @@
+package power
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/forestall/forestall"
+)
+
+const (
+	checkEvery = 5 * time.Minute
+	retryAfter = 5 * time.Second
+	// validFor limits the age of a confirmation, because the host can be powered on again.
+	validFor = 30 * time.Second
+	// inFlight is how long a report may still arrive from a host that is off, and
+	// reportWithin is the time in which a running agent sends at least one.
+	inFlight     = 500 * time.Millisecond
+	reportWithin = 1500 * time.Millisecond
+	maxChecks    = 4 // concurrent status checks
+)
+
+var errWrongHost = errors.New("the device reports that the host is off, but its agent is running; correct the device's options")
+
+// Config configures a Controller for one leadership.
+type Config struct {
+	// Devices lists each node's devices. A host is off only if all of them confirm it.
+	Devices map[forestall.NodeID][]Device
+	// Confirm returns nil if this server is still the leader.
+	Confirm func(context.Context) error
+	// LastReport returns when the node's agent last reported.
+	LastReport func(forestall.NodeID) time.Time
+	// Checked receives the result of each use of a node's devices.
+	Checked func(forestall.NodeID, error)
+	Log     *slog.Logger
+}
+
+// Controller runs fence agents in the background. It is safe for concurrent use.
+type Controller struct {
+	cfg      Config
+	requests chan forestall.NodeID // at most one per node
+
+	mu        sync.Mutex
+	attempts  map[forestall.NodeID]attempt
+	wrongHost map[forestall.NodeID]bool // the devices were seen to control another host
+}
+
+type attempt struct {
+	began, ended time.Time
+	err          error
+}
+
+// New returns a Controller, which does nothing until Run is called.
+func New(cfg Config) *Controller {
+	return &Controller{
+		cfg: cfg, requests: make(chan forestall.NodeID, len(cfg.Devices)),
+		attempts: map[forestall.NodeID]attempt{}, wrongHost: map[forestall.NodeID]bool{},
+	}
+}
+
+// Off reports whether an attempt that began after the given time has powered the node
+// off. Otherwise it makes sure that an attempt is under way. It does not block, and
+// status describes the progress.
+func (c *Controller) Off(node forestall.NodeID, after time.Time) (off bool, status string) {
+	devices := c.cfg.Devices[node]
+	if len(devices) == 0 {
+		return false, "no fence device is configured for " + string(node)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	a, tried := c.attempts[node]
+	switch age := time.Since(a.ended); {
+	case c.wrongHost[node]:
+		return false, fmt.Sprintf("cannot power off %s: %v", node, errWrongHost)
+	case tried && a.ended.IsZero():
+	case a.err != nil && age < retryAfter:
+		return false, fmt.Sprintf("cannot power off %s: %v", node, a.err)
+	case tried && a.err == nil && a.began.After(after) && age < validFor:
+		return true, fmt.Sprintf("%s confirmed that %s is powered off", devices[0].Agent, node)
+	default:
+		c.attempts[node] = attempt{began: time.Now()}
+		c.requests <- node
+	}
+	return false, fmt.Sprintf("powering off %s with %s", node, devices[0].Agent)
+}
+
+// Run serves Off and checks every device periodically, until ctx ends.
+func (c *Controller) Run(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { c.monitor(ctx) })
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case node := <-c.requests:
+			running.Go(func() {
+				err := c.powerOff(ctx, node)
+				c.record(ctx, node, err)
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				c.attempts[node] = attempt{began: c.attempts[node].began, ended: time.Now(), err: err}
+			})
+		}
+	}
+}
+
+func (c *Controller) powerOff(ctx context.Context, node forestall.NodeID) error {
+	for _, d := range c.cfg.Devices[node] {
+		if _, err := d.isOff(ctx); err != nil { // never switch a device whose options are wrong
+			return err
+		}
+		if err := c.cfg.Confirm(ctx); err != nil {
+			return err
+		}
+		c.cfg.Log.Warn("powering off a node", "node", node, "agent", d.Agent)
+		if err := d.powerOff(ctx); err != nil {
+			return err
+		}
+	}
+	return c.verifySilent(ctx, node)
+}
+
+// verifySilent returns an error if the agent of a supposedly powered-off node reports.
+func (c *Controller) verifySilent(ctx context.Context, node forestall.NodeID) error {
+	from := time.Now().Add(inFlight)
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(inFlight + reportWithin):
+	}
+	if c.cfg.LastReport(node).After(from) {
+		return errWrongHost
+	}
+	return nil
+}
+
+func (c *Controller) monitor(ctx context.Context) {
+	for ctx.Err() == nil {
+		var checks errgroup.Group
+		checks.SetLimit(maxChecks)
+		for node := range c.cfg.Devices {
+			checks.Go(func() error {
+				err := c.check(ctx, node)
+				c.record(ctx, node, err)
+				return err
+			})
+		}
+		pause := checkEvery
+		if checks.Wait() != nil {
+			pause = checkEvery / 10
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(pause):
+		}
+	}
+}
+
+// check queries the node's devices without changing anything.
+func (c *Controller) check(ctx context.Context, node forestall.NodeID) error {
+	allOff := true
+	for _, d := range c.cfg.Devices[node] {
+		off, err := d.isOff(ctx)
+		if err != nil {
+			return err
+		}
+		allOff = allOff && off
+	}
+	if allOff {
+		return c.verifySilent(ctx, node)
+	}
+	return nil
+}
+
+// record publishes a result. A device that controls the wrong host stays unusable,
+// because the configuration changes only when the server restarts.
+func (c *Controller) record(ctx context.Context, node forestall.NodeID, err error) {
+	if ctx.Err() != nil {
+		return
+	}
+	c.mu.Lock()
+	if c.wrongHost[node] || errors.Is(err, errWrongHost) {
+		c.wrongHost[node], err = true, errWrongHost
+	}
+	c.mu.Unlock()
+	c.cfg.Checked(node, err)
+}

@@ -1,0 +1,106 @@
+// Package power powers off hosts through the standard fence agents (fence_ipmilan,
+// fence_redfish, fence_virsh and others). See docs/adr/0303-power-fencing.md.
+package power
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall/internal/command"
+)
+
+// Device is one fence agent with the options that select a host.
+type Device struct {
+	Agent       string
+	Options     map[string]string
+	OptionFiles map[string]string // files that hold the values of secret options
+	Timeout     time.Duration
+}
+
+// exitOff is the exit code of the status action for a host that is powered off.
+const exitOff = 2
+
+// isOff returns the power state of the host.
+func (d Device) isOff(ctx context.Context) (bool, error) {
+	output, err := d.run(ctx, "status")
+	// Python and the shell also exit with 2 when they cannot run the agent at all.
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == exitOff && strings.Contains(strings.ToUpper(output), "STATUS: OFF") {
+		return true, nil
+	}
+	return false, err
+}
+
+// powerOff powers the host off and reads the power state back.
+func (d Device) powerOff(ctx context.Context) error {
+	_, failure := d.run(ctx, "off")
+	switch off, err := d.isOff(ctx); {
+	case off:
+		return nil
+	case failure != nil:
+		return failure
+	case err != nil:
+		return err
+	}
+	return fmt.Errorf("%s reported success, but the host is still powered on", d.Agent)
+}
+
+// run passes the options on standard input, which keeps them out of the process list.
+// Secret values are removed from the output.
+func (d Device) run(ctx context.Context, action string) (string, error) {
+	options := map[string]string{"action": action}
+	maps.Copy(options, d.Options)
+	var redact []string
+	for name, path := range d.OptionFiles {
+		content, err := os.ReadFile(path)
+		if err != nil {
+			return "", fmt.Errorf("option_files.%s: %w", name, err)
+		}
+		value := strings.TrimRight(strings.TrimPrefix(string(content), "\ufeff"), "\r\n")
+		if value == "" || strings.ContainsAny(value, "\r\n") {
+			return "", fmt.Errorf("option_files.%s: %s must contain exactly one line", name, path)
+		}
+		options[name], redact = value, append(redact, value, "(redacted)")
+	}
+	var input strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(options)) {
+		fmt.Fprintf(&input, "%s=%s\n", name, options[name])
+	}
+	program, err := d.program()
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithTimeout(ctx, d.Timeout)
+	defer cancel()
+	out := &command.Output{Most: 2048}
+	cmd := command.New(ctx, []string{program})
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input.String()), out, out
+	err = cmd.Run()
+	output := strings.Join(strings.Fields(strings.NewReplacer(redact...).Replace(out.String())), " ")
+	switch {
+	case ctx.Err() != nil:
+		return "", fmt.Errorf("%s %s did not finish within %s", d.Agent, action, d.Timeout)
+	case strings.Contains(output, "Ignoring unknown option"): // it may have used a default host instead
+		return "", fmt.Errorf("%s does not support one of the options; see %[1]s -o metadata: %s", d.Agent, output)
+	case err != nil:
+		return output, fmt.Errorf("%s %s: %w: %s", d.Agent, action, err, output)
+	}
+	return output, nil
+}
+
+// program also searches /usr/sbin, which is not in an unprivileged user's PATH.
+func (d Device) program() (string, error) {
+	for _, name := range []string{d.Agent, filepath.Join("/usr/sbin", d.Agent)} {
+		if path, err := exec.LookPath(name); err == nil {
+			return path, nil
+		}
+	}
+	return "", fmt.Errorf("%s is not installed on this server; install the fence-agents package", d.Agent)
+}

@@ -1,0 +1,54 @@
+package reconcile
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
+)
+
+// Power powers off hosts.
+type Power interface {
+	// Off reports whether the node was confirmed to be off after the given time. If not,
+	// it starts powering the node off. It must not block.
+	Off(node forestall.NodeID, after time.Time) (off bool, status string)
+}
+
+// next returns the next step of op, powering off a host if the step asks for that.
+func (l *Loop) next(s fsm.State, op forestall.Operation, seen operation.View, now time.Time) operation.Step {
+	step := operation.Next(s, op.ID, seen, now)
+	if step.PowerOff == "" || l.cfg.Power == nil {
+		return step
+	}
+	res, _ := s.Resource(step.PowerOff)
+	if n, _ := l.cfg.Seen.Node(res.Node, now); n.FenceAgent == "" {
+		return step
+	}
+	if other := l.stillServing(s, res, now); other != "" {
+		step.Waiting = fmt.Sprintf("not powering off %s, because %s is still serving there; %s", res.Node, other, step.Waiting)
+		return step
+	}
+	off, status := l.cfg.Power.Off(res.Node, res.PhaseSince)
+	if !off {
+		step.Waiting = status + "; " + step.Waiting
+		return step
+	}
+	seen.PoweredOff = map[forestall.NodeID]string{res.Node: status}
+	return operation.Next(s, op.ID, seen, now)
+}
+
+// stillServing returns an active resource of another group that works on the node of
+// res. Powering off that node would cause an outage.
+func (l *Loop) stillServing(s fsm.State, res forestall.Resource, now time.Time) forestall.ResourceID {
+	for r := range s.Resources() {
+		if r.Node != res.Node || r.Group == res.Group || !r.Carries() || r.Health == forestall.Broken || r.Phase == forestall.Fencing {
+			continue
+		}
+		if r.Health == forestall.Healthy || l.cfg.Seen.Passing(r.ID, now) {
+			return r.ID
+		}
+	}
+	return ""
+}
