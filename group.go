@@ -72,6 +72,9 @@ type GroupSpec struct {
 	Redis *RedisSpec `json:"redis,omitempty"`
 	// Metrics selects the workload's own Prometheus metrics that feed the Failure Score.
 	Metrics MetricsSpec `json:"metrics,omitzero"`
+	// Monitoring adds PromQL queries, OTLP metrics and Alertmanager alerts to the Failure
+	// Score.
+	Monitoring *MonitoringSpec `json:"monitoring,omitempty"`
 	// Probes lists the health checks. Without any, the driver's built-in probe is used.
 	Probes []ProbeSpec `json:"probes,omitempty"`
 	// Listen configures the address at which the agents' routers serve the group.

@@ -106,6 +106,7 @@ func (s GroupSpec) Validate() error {
 			f.add(fmt.Sprintf("metrics.limits[%d]", i), l.Metric, "name a gauge, and a limit above 0 that it must not reach")
 		}
 	}
+	s.Monitoring.validate(f)
 	s.validateProbes(f)
 	if s.Listen != nil {
 		if !hostPort(s.Listen.Address) {

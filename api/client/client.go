@@ -46,7 +46,9 @@ type Client struct {
 	Enrollment forestallpb.EnrollmentClient
 	// Console has the calls for sign-in, API tokens, summaries and history.
 	Console forestallpb.ConsoleClient
-	conn    *grpc.ClientConn
+	// Monitoring has the calls for external alerts, scrape targets and installation checks.
+	Monitoring forestallpb.MonitoringClient
+	conn       *grpc.ClientConn
 }
 
 // pause is between attempts; with its jitter five attempts take about 2 s.
@@ -91,6 +93,7 @@ func Dial(cfg Config) (*Client, error) {
 		Agent:              forestallpb.NewAgentLinkClient(conn),
 		Enrollment:         forestallpb.NewEnrollmentClient(conn),
 		Console:            forestallpb.NewConsoleClient(conn),
+		Monitoring:         forestallpb.NewMonitoringClient(conn),
 		conn:               conn,
 	}, nil
 }

@@ -304,6 +304,7 @@ type GroupSpec struct {
 	CallerTimeout *durationpb.Duration   `protobuf:"bytes,9,opt,name=caller_timeout,json=callerTimeout,proto3" json:"caller_timeout,omitempty"`
 	Process       *ProcessSpec           `protobuf:"bytes,10,opt,name=process,proto3" json:"process,omitempty"`
 	Metrics       *MetricsSpec           `protobuf:"bytes,11,opt,name=metrics,proto3" json:"metrics,omitempty"`
+	Monitoring    *MonitoringSpec        `protobuf:"bytes,70,opt,name=monitoring,proto3" json:"monitoring,omitempty"`
 	Probes        []*ProbeSpec           `protobuf:"bytes,12,rep,name=probes,proto3" json:"probes,omitempty"`
 	Listen        *ListenSpec            `protobuf:"bytes,13,opt,name=listen,proto3" json:"listen,omitempty"`
 	Standbys      []*StandbyRule         `protobuf:"bytes,14,rep,name=standbys,proto3" json:"standbys,omitempty"`
@@ -422,6 +423,13 @@ func (x *GroupSpec) GetMetrics() *MetricsSpec {
 	return nil
 }
 
+func (x *GroupSpec) GetMonitoring() *MonitoringSpec {
+	if x != nil {
+		return x.Monitoring
+	}
+	return nil
+}
+
 func (x *GroupSpec) GetProbes() []*ProbeSpec {
 	if x != nil {
 		return x.Probes
@@ -471,6 +479,243 @@ func (x *GroupSpec) GetDependsOn() []string {
 	return nil
 }
 
+// MonitoringSpec feeds data from other monitoring systems into the Failure Score.
+type MonitoringSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Prometheus    string                 `protobuf:"bytes,1,opt,name=prometheus,proto3" json:"prometheus,omitempty"`
+	Signals       []*MonitoringSignal    `protobuf:"bytes,2,rep,name=signals,proto3" json:"signals,omitempty"`
+	Alerts        []*MonitoringAlert     `protobuf:"bytes,3,rep,name=alerts,proto3" json:"alerts,omitempty"`
+	AlertSender   string                 `protobuf:"bytes,4,opt,name=alert_sender,json=alertSender,proto3" json:"alert_sender,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MonitoringSpec) Reset() {
+	*x = MonitoringSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MonitoringSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MonitoringSpec) ProtoMessage() {}
+
+func (x *MonitoringSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MonitoringSpec.ProtoReflect.Descriptor instead.
+func (*MonitoringSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *MonitoringSpec) GetPrometheus() string {
+	if x != nil {
+		return x.Prometheus
+	}
+	return ""
+}
+
+func (x *MonitoringSpec) GetSignals() []*MonitoringSignal {
+	if x != nil {
+		return x.Signals
+	}
+	return nil
+}
+
+func (x *MonitoringSpec) GetAlerts() []*MonitoringAlert {
+	if x != nil {
+		return x.Alerts
+	}
+	return nil
+}
+
+func (x *MonitoringSpec) GetAlertSender() string {
+	if x != nil {
+		return x.AlertSender
+	}
+	return ""
+}
+
+type MonitoringSignal struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Query         string                 `protobuf:"bytes,2,opt,name=query,proto3" json:"query,omitempty"`
+	Otlp          string                 `protobuf:"bytes,3,opt,name=otlp,proto3" json:"otlp,omitempty"`
+	Attributes    map[string]string      `protobuf:"bytes,4,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Type          string                 `protobuf:"bytes,5,opt,name=type,proto3" json:"type,omitempty"`
+	Limit         float64                `protobuf:"fixed64,6,opt,name=limit,proto3" json:"limit,omitempty"`
+	Interval      *durationpb.Duration   `protobuf:"bytes,7,opt,name=interval,proto3" json:"interval,omitempty"`
+	MaxAge        *durationpb.Duration   `protobuf:"bytes,8,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MonitoringSignal) Reset() {
+	*x = MonitoringSignal{}
+	mi := &file_forestall_v1_types_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MonitoringSignal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MonitoringSignal) ProtoMessage() {}
+
+func (x *MonitoringSignal) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MonitoringSignal.ProtoReflect.Descriptor instead.
+func (*MonitoringSignal) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *MonitoringSignal) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MonitoringSignal) GetQuery() string {
+	if x != nil {
+		return x.Query
+	}
+	return ""
+}
+
+func (x *MonitoringSignal) GetOtlp() string {
+	if x != nil {
+		return x.Otlp
+	}
+	return ""
+}
+
+func (x *MonitoringSignal) GetAttributes() map[string]string {
+	if x != nil {
+		return x.Attributes
+	}
+	return nil
+}
+
+func (x *MonitoringSignal) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *MonitoringSignal) GetLimit() float64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *MonitoringSignal) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *MonitoringSignal) GetMaxAge() *durationpb.Duration {
+	if x != nil {
+		return x.MaxAge
+	}
+	return nil
+}
+
+type MonitoringAlert struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Labels        map[string]string      `protobuf:"bytes,2,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Score         int32                  `protobuf:"varint,3,opt,name=score,proto3" json:"score,omitempty"`
+	MaxAge        *durationpb.Duration   `protobuf:"bytes,4,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MonitoringAlert) Reset() {
+	*x = MonitoringAlert{}
+	mi := &file_forestall_v1_types_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MonitoringAlert) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MonitoringAlert) ProtoMessage() {}
+
+func (x *MonitoringAlert) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MonitoringAlert.ProtoReflect.Descriptor instead.
+func (*MonitoringAlert) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *MonitoringAlert) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MonitoringAlert) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *MonitoringAlert) GetScore() int32 {
+	if x != nil {
+		return x.Score
+	}
+	return 0
+}
+
+func (x *MonitoringAlert) GetMaxAge() *durationpb.Duration {
+	if x != nil {
+		return x.MaxAge
+	}
+	return nil
+}
+
 // UnitMove is an unfinished move of a set of dependent groups.
 type UnitMove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -487,7 +732,7 @@ type UnitMove struct {
 
 func (x *UnitMove) Reset() {
 	*x = UnitMove{}
-	mi := &file_forestall_v1_types_proto_msgTypes[3]
+	mi := &file_forestall_v1_types_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -499,7 +744,7 @@ func (x *UnitMove) String() string {
 func (*UnitMove) ProtoMessage() {}
 
 func (x *UnitMove) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[3]
+	mi := &file_forestall_v1_types_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -512,7 +757,7 @@ func (x *UnitMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnitMove.ProtoReflect.Descriptor instead.
 func (*UnitMove) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{3}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *UnitMove) GetTo() string {
@@ -587,7 +832,7 @@ type ProcessSpec struct {
 
 func (x *ProcessSpec) Reset() {
 	*x = ProcessSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[4]
+	mi := &file_forestall_v1_types_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -599,7 +844,7 @@ func (x *ProcessSpec) String() string {
 func (*ProcessSpec) ProtoMessage() {}
 
 func (x *ProcessSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[4]
+	mi := &file_forestall_v1_types_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -612,7 +857,7 @@ func (x *ProcessSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessSpec.ProtoReflect.Descriptor instead.
 func (*ProcessSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{4}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ProcessSpec) GetCommand() []string {
@@ -739,7 +984,7 @@ type PostgresSpec struct {
 
 func (x *PostgresSpec) Reset() {
 	*x = PostgresSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[5]
+	mi := &file_forestall_v1_types_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -751,7 +996,7 @@ func (x *PostgresSpec) String() string {
 func (*PostgresSpec) ProtoMessage() {}
 
 func (x *PostgresSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[5]
+	mi := &file_forestall_v1_types_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -764,7 +1009,7 @@ func (x *PostgresSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PostgresSpec.ProtoReflect.Descriptor instead.
 func (*PostgresSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{5}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PostgresSpec) GetBinDir() string {
@@ -940,7 +1185,7 @@ type AdoptSpec struct {
 
 func (x *AdoptSpec) Reset() {
 	*x = AdoptSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[6]
+	mi := &file_forestall_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -952,7 +1197,7 @@ func (x *AdoptSpec) String() string {
 func (*AdoptSpec) ProtoMessage() {}
 
 func (x *AdoptSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[6]
+	mi := &file_forestall_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -965,7 +1210,7 @@ func (x *AdoptSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptSpec.ProtoReflect.Descriptor instead.
 func (*AdoptSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{6}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AdoptSpec) GetNode() string {
@@ -1008,7 +1253,7 @@ type RedisSpec struct {
 
 func (x *RedisSpec) Reset() {
 	*x = RedisSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[7]
+	mi := &file_forestall_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1020,7 +1265,7 @@ func (x *RedisSpec) String() string {
 func (*RedisSpec) ProtoMessage() {}
 
 func (x *RedisSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[7]
+	mi := &file_forestall_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1033,7 +1278,7 @@ func (x *RedisSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisSpec.ProtoReflect.Descriptor instead.
 func (*RedisSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{7}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RedisSpec) GetServer() string {
@@ -1121,7 +1366,7 @@ type RedisUser struct {
 
 func (x *RedisUser) Reset() {
 	*x = RedisUser{}
-	mi := &file_forestall_v1_types_proto_msgTypes[8]
+	mi := &file_forestall_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1133,7 +1378,7 @@ func (x *RedisUser) String() string {
 func (*RedisUser) ProtoMessage() {}
 
 func (x *RedisUser) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[8]
+	mi := &file_forestall_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1146,7 +1391,7 @@ func (x *RedisUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisUser.ProtoReflect.Descriptor instead.
 func (*RedisUser) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RedisUser) GetName() string {
@@ -1181,7 +1426,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_forestall_v1_types_proto_msgTypes[9]
+	mi := &file_forestall_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1193,7 +1438,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[9]
+	mi := &file_forestall_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1206,7 +1451,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Limits) GetMemory() int64 {
@@ -1243,7 +1488,7 @@ type HTTPCheck struct {
 
 func (x *HTTPCheck) Reset() {
 	*x = HTTPCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[10]
+	mi := &file_forestall_v1_types_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1255,7 +1500,7 @@ func (x *HTTPCheck) String() string {
 func (*HTTPCheck) ProtoMessage() {}
 
 func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[10]
+	mi := &file_forestall_v1_types_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1268,7 +1513,7 @@ func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPCheck.ProtoReflect.Descriptor instead.
 func (*HTTPCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *HTTPCheck) GetMethod() string {
@@ -1319,7 +1564,7 @@ type MetricsSpec struct {
 
 func (x *MetricsSpec) Reset() {
 	*x = MetricsSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[11]
+	mi := &file_forestall_v1_types_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1331,7 +1576,7 @@ func (x *MetricsSpec) String() string {
 func (*MetricsSpec) ProtoMessage() {}
 
 func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[11]
+	mi := &file_forestall_v1_types_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1344,7 +1589,7 @@ func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsSpec.ProtoReflect.Descriptor instead.
 func (*MetricsSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MetricsSpec) GetPath() string {
@@ -1392,7 +1637,7 @@ type MetricLimit struct {
 
 func (x *MetricLimit) Reset() {
 	*x = MetricLimit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[12]
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1649,7 @@ func (x *MetricLimit) String() string {
 func (*MetricLimit) ProtoMessage() {}
 
 func (x *MetricLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[12]
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1662,7 @@ func (x *MetricLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricLimit.ProtoReflect.Descriptor instead.
 func (*MetricLimit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MetricLimit) GetMetric() string {
@@ -1451,7 +1696,7 @@ type ProbeSpec struct {
 
 func (x *ProbeSpec) Reset() {
 	*x = ProbeSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1708,7 @@ func (x *ProbeSpec) String() string {
 func (*ProbeSpec) ProtoMessage() {}
 
 func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1721,7 @@ func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeSpec.ProtoReflect.Descriptor instead.
 func (*ProbeSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ProbeSpec) GetName() string {
@@ -1564,7 +1809,7 @@ type ListenSpec struct {
 
 func (x *ListenSpec) Reset() {
 	*x = ListenSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[14]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1821,7 @@ func (x *ListenSpec) String() string {
 func (*ListenSpec) ProtoMessage() {}
 
 func (x *ListenSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[14]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1834,7 @@ func (x *ListenSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListenSpec.ProtoReflect.Descriptor instead.
 func (*ListenSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListenSpec) GetAddress() string {
@@ -1698,7 +1943,7 @@ type StandbyRule struct {
 
 func (x *StandbyRule) Reset() {
 	*x = StandbyRule{}
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1710,7 +1955,7 @@ func (x *StandbyRule) String() string {
 func (*StandbyRule) ProtoMessage() {}
 
 func (x *StandbyRule) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1723,7 +1968,7 @@ func (x *StandbyRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyRule.ProtoReflect.Descriptor instead.
 func (*StandbyRule) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StandbyRule) GetWhen() *StandbyWhen {
@@ -1786,7 +2031,7 @@ type StandbyWhen struct {
 
 func (x *StandbyWhen) Reset() {
 	*x = StandbyWhen{}
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1798,7 +2043,7 @@ func (x *StandbyWhen) String() string {
 func (*StandbyWhen) ProtoMessage() {}
 
 func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1811,7 +2056,7 @@ func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWhen.ProtoReflect.Descriptor instead.
 func (*StandbyWhen) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StandbyWhen) GetScore() int32 {
@@ -1845,7 +2090,7 @@ type StandbyMinimum struct {
 
 func (x *StandbyMinimum) Reset() {
 	*x = StandbyMinimum{}
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1857,7 +2102,7 @@ func (x *StandbyMinimum) String() string {
 func (*StandbyMinimum) ProtoMessage() {}
 
 func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1870,7 +2115,7 @@ func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyMinimum.ProtoReflect.Descriptor instead.
 func (*StandbyMinimum) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StandbyMinimum) GetRequestsPerSecond() int32 {
@@ -1918,7 +2163,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +2175,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +2188,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Policy) GetPrediction() string {
@@ -2117,7 +2362,7 @@ type Suspicion struct {
 
 func (x *Suspicion) Reset() {
 	*x = Suspicion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2374,7 @@ func (x *Suspicion) String() string {
 func (*Suspicion) ProtoMessage() {}
 
 func (x *Suspicion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2387,7 @@ func (x *Suspicion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicion.ProtoReflect.Descriptor instead.
 func (*Suspicion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Suspicion) GetK() int32 {
@@ -2171,7 +2416,7 @@ type OnFailure struct {
 
 func (x *OnFailure) Reset() {
 	*x = OnFailure{}
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2183,7 +2428,7 @@ func (x *OnFailure) String() string {
 func (*OnFailure) ProtoMessage() {}
 
 func (x *OnFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2196,7 +2441,7 @@ func (x *OnFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OnFailure.ProtoReflect.Descriptor instead.
 func (*OnFailure) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *OnFailure) GetAction() string {
@@ -2238,7 +2483,7 @@ type Canary struct {
 
 func (x *Canary) Reset() {
 	*x = Canary{}
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2250,7 +2495,7 @@ func (x *Canary) String() string {
 func (*Canary) ProtoMessage() {}
 
 func (x *Canary) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2263,7 +2508,7 @@ func (x *Canary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Canary.ProtoReflect.Descriptor instead.
 func (*Canary) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Canary) GetWeight() int32 {
@@ -2299,7 +2544,7 @@ type Ramp struct {
 
 func (x *Ramp) Reset() {
 	*x = Ramp{}
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2311,7 +2556,7 @@ func (x *Ramp) String() string {
 func (*Ramp) ProtoMessage() {}
 
 func (x *Ramp) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2324,7 +2569,7 @@ func (x *Ramp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ramp.ProtoReflect.Descriptor instead.
 func (*Ramp) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Ramp) GetSteps() []int32 {
@@ -2365,7 +2610,7 @@ type FailbackPolicy struct {
 
 func (x *FailbackPolicy) Reset() {
 	*x = FailbackPolicy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2377,7 +2622,7 @@ func (x *FailbackPolicy) String() string {
 func (*FailbackPolicy) ProtoMessage() {}
 
 func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2390,7 +2635,7 @@ func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailbackPolicy.ProtoReflect.Descriptor instead.
 func (*FailbackPolicy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FailbackPolicy) GetMode() string {
@@ -2418,7 +2663,7 @@ type Benefit struct {
 
 func (x *Benefit) Reset() {
 	*x = Benefit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2430,7 +2675,7 @@ func (x *Benefit) String() string {
 func (*Benefit) ProtoMessage() {}
 
 func (x *Benefit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2443,7 +2688,7 @@ func (x *Benefit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Benefit.ProtoReflect.Descriptor instead.
 func (*Benefit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Benefit) GetOutageCost() float64 {
@@ -2478,7 +2723,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2490,7 +2735,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2503,7 +2748,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Window) GetDays() []string {
@@ -2567,7 +2812,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2824,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2837,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Group) GetSpec() *GroupSpec {
@@ -2796,7 +3041,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2808,7 +3053,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2821,7 +3066,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Recovery) GetCause() string {
@@ -2857,7 +3102,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2869,7 +3114,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2882,7 +3127,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Found) GetResource() *Resource {
@@ -2921,7 +3166,7 @@ type SyncState struct {
 
 func (x *SyncState) Reset() {
 	*x = SyncState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2933,7 +3178,7 @@ func (x *SyncState) String() string {
 func (*SyncState) ProtoMessage() {}
 
 func (x *SyncState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2946,7 +3191,7 @@ func (x *SyncState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncState.ProtoReflect.Descriptor instead.
 func (*SyncState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SyncState) GetWriter() string {
@@ -3004,7 +3249,7 @@ type ControlLoss struct {
 
 func (x *ControlLoss) Reset() {
 	*x = ControlLoss{}
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3016,7 +3261,7 @@ func (x *ControlLoss) String() string {
 func (*ControlLoss) ProtoMessage() {}
 
 func (x *ControlLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3029,7 +3274,7 @@ func (x *ControlLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlLoss.ProtoReflect.Descriptor instead.
 func (*ControlLoss) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ControlLoss) GetEpoch() uint64 {
@@ -3093,7 +3338,7 @@ type Resource struct {
 
 func (x *Resource) Reset() {
 	*x = Resource{}
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3105,7 +3350,7 @@ func (x *Resource) String() string {
 func (*Resource) ProtoMessage() {}
 
 func (x *Resource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3118,7 +3363,7 @@ func (x *Resource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resource.ProtoReflect.Descriptor instead.
 func (*Resource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Resource) GetId() string {
@@ -3332,7 +3577,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3344,7 +3589,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3357,7 +3602,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Evidence) GetResource() string {
@@ -3471,7 +3716,7 @@ type Forecast struct {
 
 func (x *Forecast) Reset() {
 	*x = Forecast{}
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3483,7 +3728,7 @@ func (x *Forecast) String() string {
 func (*Forecast) ProtoMessage() {}
 
 func (x *Forecast) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3496,7 +3741,7 @@ func (x *Forecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
 func (*Forecast) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Forecast) GetMedian() *durationpb.Duration {
@@ -3555,7 +3800,7 @@ type FailureScore struct {
 
 func (x *FailureScore) Reset() {
 	*x = FailureScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3567,7 +3812,7 @@ func (x *FailureScore) String() string {
 func (*FailureScore) ProtoMessage() {}
 
 func (x *FailureScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3580,7 +3825,7 @@ func (x *FailureScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureScore.ProtoReflect.Descriptor instead.
 func (*FailureScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *FailureScore) GetResource() string {
@@ -3679,7 +3924,7 @@ type NodeRisk struct {
 
 func (x *NodeRisk) Reset() {
 	*x = NodeRisk{}
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3691,7 +3936,7 @@ func (x *NodeRisk) String() string {
 func (*NodeRisk) ProtoMessage() {}
 
 func (x *NodeRisk) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3704,7 +3949,7 @@ func (x *NodeRisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRisk.ProtoReflect.Descriptor instead.
 func (*NodeRisk) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NodeRisk) GetPercent() float64 {
@@ -3734,7 +3979,7 @@ type WatchedSeries struct {
 
 func (x *WatchedSeries) Reset() {
 	*x = WatchedSeries{}
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3746,7 +3991,7 @@ func (x *WatchedSeries) String() string {
 func (*WatchedSeries) ProtoMessage() {}
 
 func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3759,7 +4004,7 @@ func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedSeries.ProtoReflect.Descriptor instead.
 func (*WatchedSeries) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *WatchedSeries) GetResource() string {
@@ -3801,7 +4046,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3813,7 +4058,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3826,7 +4071,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *HostReport) GetRisk() *NodeRisk {
@@ -3856,7 +4101,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3868,7 +4113,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3881,7 +4126,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -3931,7 +4176,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3943,7 +4188,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3956,7 +4201,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -4010,7 +4255,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4022,7 +4267,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4035,7 +4280,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Observed) GetResource() string {
@@ -4158,7 +4403,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4170,7 +4415,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4183,7 +4428,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -4247,7 +4492,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4259,7 +4504,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4272,7 +4517,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DataState) GetRole() string {
@@ -4356,7 +4601,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4368,7 +4613,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4381,7 +4626,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -4409,7 +4654,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4421,7 +4666,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4434,7 +4679,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -4498,7 +4743,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4510,7 +4755,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4523,7 +4768,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Operation) GetId() string {
@@ -4800,7 +5045,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4812,7 +5057,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4825,7 +5070,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -4866,7 +5111,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4878,7 +5123,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4891,7 +5136,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -4963,7 +5208,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4975,7 +5220,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4988,7 +5233,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *StepRecord) GetName() string {
@@ -5038,7 +5283,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5050,7 +5295,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5063,7 +5308,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -5124,7 +5369,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5136,7 +5381,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5149,7 +5394,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Decision) GetId() string {
@@ -5319,7 +5564,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5331,7 +5576,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5344,7 +5589,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Guard) GetName() string {
@@ -5398,7 +5643,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5410,7 +5655,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5423,7 +5668,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Hold) GetMode() string {
@@ -5494,7 +5739,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5506,7 +5751,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5519,7 +5764,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -5573,7 +5818,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5585,7 +5830,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5598,7 +5843,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Model) GetVersion() string {
@@ -5713,7 +5958,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5725,7 +5970,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5738,7 +5983,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -5781,7 +6026,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5793,7 +6038,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5806,7 +6051,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -5890,7 +6135,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5902,7 +6147,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5915,7 +6160,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Alarm) GetId() string {
@@ -5992,7 +6237,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6004,7 +6249,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6017,7 +6262,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Alert) GetName() string {
@@ -6096,7 +6341,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6108,7 +6353,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6121,7 +6366,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Route) GetGroup() string {
@@ -6173,7 +6418,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6185,7 +6430,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6198,7 +6443,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -6258,7 +6503,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6270,7 +6515,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6283,7 +6528,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -6347,7 +6592,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6359,7 +6604,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6372,7 +6617,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -6414,7 +6659,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6426,7 +6671,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6439,7 +6684,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -6526,7 +6771,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6538,7 +6783,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6551,7 +6796,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -6602,7 +6847,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6614,7 +6859,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6627,7 +6872,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -6661,7 +6906,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6673,7 +6918,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6686,7 +6931,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -6715,7 +6960,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6727,7 +6972,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6740,7 +6985,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -6770,7 +7015,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6782,7 +7027,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6795,7 +7040,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -6846,7 +7091,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6858,7 +7103,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6871,7 +7116,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -6976,7 +7221,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6988,7 +7233,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7001,7 +7246,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Server) GetId() string {
@@ -7085,7 +7330,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7097,7 +7342,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7110,7 +7355,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *JoinToken) GetId() string {
@@ -7196,7 +7441,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7208,7 +7453,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7221,7 +7466,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Grant) GetName() string {
@@ -7265,7 +7510,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7277,7 +7522,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7290,7 +7535,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Protection) GetState() string {
@@ -7336,7 +7581,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7348,7 +7593,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7361,7 +7606,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Replication) GetRole() string {
@@ -7418,7 +7663,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7430,7 +7675,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7443,7 +7688,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -7479,7 +7724,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7491,7 +7736,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7504,7 +7749,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *PendingChange) GetField() string {
@@ -7543,7 +7788,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7555,7 +7800,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7568,7 +7813,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SpecChange) GetField() string {
@@ -7637,7 +7882,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\brecovery\x18\x1e \x01(\tR\brecovery\x12*\n" +
 	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04riskB\f\n" +
 	"\n" +
-	"_connected\"\xcc\x05\n" +
+	"_connected\"\x8a\x06\n" +
 	"\tGroupSpec\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -7650,7 +7895,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x0ecaller_timeout\x18\t \x01(\v2\x19.google.protobuf.DurationR\rcallerTimeout\x123\n" +
 	"\aprocess\x18\n" +
 	" \x01(\v2\x19.forestall.v1.ProcessSpecR\aprocess\x123\n" +
-	"\ametrics\x18\v \x01(\v2\x19.forestall.v1.MetricsSpecR\ametrics\x12/\n" +
+	"\ametrics\x18\v \x01(\v2\x19.forestall.v1.MetricsSpecR\ametrics\x12<\n" +
+	"\n" +
+	"monitoring\x18F \x01(\v2\x1c.forestall.v1.MonitoringSpecR\n" +
+	"monitoring\x12/\n" +
 	"\x06probes\x18\f \x03(\v2\x17.forestall.v1.ProbeSpecR\x06probes\x120\n" +
 	"\x06listen\x18\r \x01(\v2\x18.forestall.v1.ListenSpecR\x06listen\x125\n" +
 	"\bstandbys\x18\x0e \x03(\v2\x19.forestall.v1.StandbyRuleR\bstandbys\x12,\n" +
@@ -7658,7 +7906,36 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bpostgres\x18\x14 \x01(\v2\x1a.forestall.v1.PostgresSpecR\bpostgres\x12-\n" +
 	"\x05redis\x18\x15 \x01(\v2\x17.forestall.v1.RedisSpecR\x05redis\x12\x1d\n" +
 	"\n" +
-	"depends_on\x18\x19 \x03(\tR\tdependsOn\"\x9c\x01\n" +
+	"depends_on\x18\x19 \x03(\tR\tdependsOn\"\xc4\x01\n" +
+	"\x0eMonitoringSpec\x12\x1e\n" +
+	"\n" +
+	"prometheus\x18\x01 \x01(\tR\n" +
+	"prometheus\x128\n" +
+	"\asignals\x18\x02 \x03(\v2\x1e.forestall.v1.MonitoringSignalR\asignals\x125\n" +
+	"\x06alerts\x18\x03 \x03(\v2\x1d.forestall.v1.MonitoringAlertR\x06alerts\x12!\n" +
+	"\falert_sender\x18\x04 \x01(\tR\valertSender\"\xf4\x02\n" +
+	"\x10MonitoringSignal\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05query\x18\x02 \x01(\tR\x05query\x12\x12\n" +
+	"\x04otlp\x18\x03 \x01(\tR\x04otlp\x12N\n" +
+	"\n" +
+	"attributes\x18\x04 \x03(\v2..forestall.v1.MonitoringSignal.AttributesEntryR\n" +
+	"attributes\x12\x12\n" +
+	"\x04type\x18\x05 \x01(\tR\x04type\x12\x14\n" +
+	"\x05limit\x18\x06 \x01(\x01R\x05limit\x125\n" +
+	"\binterval\x18\a \x01(\v2\x19.google.protobuf.DurationR\binterval\x122\n" +
+	"\amax_age\x18\b \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x1a=\n" +
+	"\x0fAttributesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xed\x01\n" +
+	"\x0fMonitoringAlert\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12A\n" +
+	"\x06labels\x18\x02 \x03(\v2).forestall.v1.MonitoringAlert.LabelsEntryR\x06labels\x12\x14\n" +
+	"\x05score\x18\x03 \x01(\x05R\x05score\x122\n" +
+	"\amax_age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9c\x01\n" +
 	"\bUnitMove\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x14\n" +
@@ -8382,263 +8659,276 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 89)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*Node)(nil),                  // 1: forestall.v1.Node
 	(*GroupSpec)(nil),             // 2: forestall.v1.GroupSpec
-	(*UnitMove)(nil),              // 3: forestall.v1.UnitMove
-	(*ProcessSpec)(nil),           // 4: forestall.v1.ProcessSpec
-	(*PostgresSpec)(nil),          // 5: forestall.v1.PostgresSpec
-	(*AdoptSpec)(nil),             // 6: forestall.v1.AdoptSpec
-	(*RedisSpec)(nil),             // 7: forestall.v1.RedisSpec
-	(*RedisUser)(nil),             // 8: forestall.v1.RedisUser
-	(*Limits)(nil),                // 9: forestall.v1.Limits
-	(*HTTPCheck)(nil),             // 10: forestall.v1.HTTPCheck
-	(*MetricsSpec)(nil),           // 11: forestall.v1.MetricsSpec
-	(*MetricLimit)(nil),           // 12: forestall.v1.MetricLimit
-	(*ProbeSpec)(nil),             // 13: forestall.v1.ProbeSpec
-	(*ListenSpec)(nil),            // 14: forestall.v1.ListenSpec
-	(*StandbyRule)(nil),           // 15: forestall.v1.StandbyRule
-	(*StandbyWhen)(nil),           // 16: forestall.v1.StandbyWhen
-	(*StandbyMinimum)(nil),        // 17: forestall.v1.StandbyMinimum
-	(*Policy)(nil),                // 18: forestall.v1.Policy
-	(*Suspicion)(nil),             // 19: forestall.v1.Suspicion
-	(*OnFailure)(nil),             // 20: forestall.v1.OnFailure
-	(*Canary)(nil),                // 21: forestall.v1.Canary
-	(*Ramp)(nil),                  // 22: forestall.v1.Ramp
-	(*FailbackPolicy)(nil),        // 23: forestall.v1.FailbackPolicy
-	(*Benefit)(nil),               // 24: forestall.v1.Benefit
-	(*Window)(nil),                // 25: forestall.v1.Window
-	(*Group)(nil),                 // 26: forestall.v1.Group
-	(*Recovery)(nil),              // 27: forestall.v1.Recovery
-	(*Found)(nil),                 // 28: forestall.v1.Found
-	(*SyncState)(nil),             // 29: forestall.v1.SyncState
-	(*ControlLoss)(nil),           // 30: forestall.v1.ControlLoss
-	(*Resource)(nil),              // 31: forestall.v1.Resource
-	(*Evidence)(nil),              // 32: forestall.v1.Evidence
-	(*Forecast)(nil),              // 33: forestall.v1.Forecast
-	(*FailureScore)(nil),          // 34: forestall.v1.FailureScore
-	(*NodeRisk)(nil),              // 35: forestall.v1.NodeRisk
-	(*WatchedSeries)(nil),         // 36: forestall.v1.WatchedSeries
-	(*HostReport)(nil),            // 37: forestall.v1.HostReport
-	(*ShadowScore)(nil),           // 38: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 39: forestall.v1.Contribution
-	(*Observed)(nil),              // 40: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 41: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 42: forestall.v1.DataState
-	(*Synchrony)(nil),             // 43: forestall.v1.Synchrony
-	(*Position)(nil),              // 44: forestall.v1.Position
-	(*Operation)(nil),             // 45: forestall.v1.Operation
-	(*ManualFailover)(nil),        // 46: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 47: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 48: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 49: forestall.v1.Outcome
-	(*Decision)(nil),              // 50: forestall.v1.Decision
-	(*Guard)(nil),                 // 51: forestall.v1.Guard
-	(*Hold)(nil),                  // 52: forestall.v1.Hold
-	(*Storm)(nil),                 // 53: forestall.v1.Storm
-	(*Model)(nil),                 // 54: forestall.v1.Model
-	(*Promotion)(nil),             // 55: forestall.v1.Promotion
-	(*Tally)(nil),                 // 56: forestall.v1.Tally
-	(*Alarm)(nil),                 // 57: forestall.v1.Alarm
-	(*Alert)(nil),                 // 58: forestall.v1.Alert
-	(*Route)(nil),                 // 59: forestall.v1.Route
-	(*Endpoint)(nil),              // 60: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 61: forestall.v1.RouterStatus
-	(*RouteFault)(nil),            // 62: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 63: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 64: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 65: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 66: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 67: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 68: forestall.v1.LostWeight
-	(*Event)(nil),                 // 69: forestall.v1.Event
-	(*Server)(nil),                // 70: forestall.v1.Server
-	(*JoinToken)(nil),             // 71: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 72: forestall.v1.Grant
-	(*Protection)(nil),            // 73: forestall.v1.Protection
-	(*Replication)(nil),           // 74: forestall.v1.Replication
-	(*ConfigState)(nil),           // 75: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 76: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 77: forestall.v1.SpecChange
-	nil,                           // 78: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 79: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 80: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 81: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 82: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 83: forestall.v1.Operation.WeightsEntry
-	(*timestamppb.Timestamp)(nil), // 84: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 85: google.protobuf.Duration
-	(*structpb.Struct)(nil),       // 86: google.protobuf.Struct
+	(*MonitoringSpec)(nil),        // 3: forestall.v1.MonitoringSpec
+	(*MonitoringSignal)(nil),      // 4: forestall.v1.MonitoringSignal
+	(*MonitoringAlert)(nil),       // 5: forestall.v1.MonitoringAlert
+	(*UnitMove)(nil),              // 6: forestall.v1.UnitMove
+	(*ProcessSpec)(nil),           // 7: forestall.v1.ProcessSpec
+	(*PostgresSpec)(nil),          // 8: forestall.v1.PostgresSpec
+	(*AdoptSpec)(nil),             // 9: forestall.v1.AdoptSpec
+	(*RedisSpec)(nil),             // 10: forestall.v1.RedisSpec
+	(*RedisUser)(nil),             // 11: forestall.v1.RedisUser
+	(*Limits)(nil),                // 12: forestall.v1.Limits
+	(*HTTPCheck)(nil),             // 13: forestall.v1.HTTPCheck
+	(*MetricsSpec)(nil),           // 14: forestall.v1.MetricsSpec
+	(*MetricLimit)(nil),           // 15: forestall.v1.MetricLimit
+	(*ProbeSpec)(nil),             // 16: forestall.v1.ProbeSpec
+	(*ListenSpec)(nil),            // 17: forestall.v1.ListenSpec
+	(*StandbyRule)(nil),           // 18: forestall.v1.StandbyRule
+	(*StandbyWhen)(nil),           // 19: forestall.v1.StandbyWhen
+	(*StandbyMinimum)(nil),        // 20: forestall.v1.StandbyMinimum
+	(*Policy)(nil),                // 21: forestall.v1.Policy
+	(*Suspicion)(nil),             // 22: forestall.v1.Suspicion
+	(*OnFailure)(nil),             // 23: forestall.v1.OnFailure
+	(*Canary)(nil),                // 24: forestall.v1.Canary
+	(*Ramp)(nil),                  // 25: forestall.v1.Ramp
+	(*FailbackPolicy)(nil),        // 26: forestall.v1.FailbackPolicy
+	(*Benefit)(nil),               // 27: forestall.v1.Benefit
+	(*Window)(nil),                // 28: forestall.v1.Window
+	(*Group)(nil),                 // 29: forestall.v1.Group
+	(*Recovery)(nil),              // 30: forestall.v1.Recovery
+	(*Found)(nil),                 // 31: forestall.v1.Found
+	(*SyncState)(nil),             // 32: forestall.v1.SyncState
+	(*ControlLoss)(nil),           // 33: forestall.v1.ControlLoss
+	(*Resource)(nil),              // 34: forestall.v1.Resource
+	(*Evidence)(nil),              // 35: forestall.v1.Evidence
+	(*Forecast)(nil),              // 36: forestall.v1.Forecast
+	(*FailureScore)(nil),          // 37: forestall.v1.FailureScore
+	(*NodeRisk)(nil),              // 38: forestall.v1.NodeRisk
+	(*WatchedSeries)(nil),         // 39: forestall.v1.WatchedSeries
+	(*HostReport)(nil),            // 40: forestall.v1.HostReport
+	(*ShadowScore)(nil),           // 41: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 42: forestall.v1.Contribution
+	(*Observed)(nil),              // 43: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 44: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 45: forestall.v1.DataState
+	(*Synchrony)(nil),             // 46: forestall.v1.Synchrony
+	(*Position)(nil),              // 47: forestall.v1.Position
+	(*Operation)(nil),             // 48: forestall.v1.Operation
+	(*ManualFailover)(nil),        // 49: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 50: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 51: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 52: forestall.v1.Outcome
+	(*Decision)(nil),              // 53: forestall.v1.Decision
+	(*Guard)(nil),                 // 54: forestall.v1.Guard
+	(*Hold)(nil),                  // 55: forestall.v1.Hold
+	(*Storm)(nil),                 // 56: forestall.v1.Storm
+	(*Model)(nil),                 // 57: forestall.v1.Model
+	(*Promotion)(nil),             // 58: forestall.v1.Promotion
+	(*Tally)(nil),                 // 59: forestall.v1.Tally
+	(*Alarm)(nil),                 // 60: forestall.v1.Alarm
+	(*Alert)(nil),                 // 61: forestall.v1.Alert
+	(*Route)(nil),                 // 62: forestall.v1.Route
+	(*Endpoint)(nil),              // 63: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 64: forestall.v1.RouterStatus
+	(*RouteFault)(nil),            // 65: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 66: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 67: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 68: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 69: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 70: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 71: forestall.v1.LostWeight
+	(*Event)(nil),                 // 72: forestall.v1.Event
+	(*Server)(nil),                // 73: forestall.v1.Server
+	(*JoinToken)(nil),             // 74: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 75: forestall.v1.Grant
+	(*Protection)(nil),            // 76: forestall.v1.Protection
+	(*Replication)(nil),           // 77: forestall.v1.Replication
+	(*ConfigState)(nil),           // 78: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 79: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 80: forestall.v1.SpecChange
+	nil,                           // 81: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 82: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 83: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 84: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 85: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 86: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 87: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 88: forestall.v1.Operation.WeightsEntry
+	(*timestamppb.Timestamp)(nil), // 89: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 90: google.protobuf.Duration
+	(*structpb.Struct)(nil),       // 91: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
-	84,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	84,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	62,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	35,  // 3: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	85,  // 4: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
-	4,   // 5: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
-	11,  // 6: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
-	13,  // 7: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
-	14,  // 8: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	15,  // 9: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	18,  // 10: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
-	5,   // 11: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
-	7,   // 12: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	78,  // 13: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	9,   // 14: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	85,  // 15: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	10,  // 16: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	10,  // 17: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	10,  // 18: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	79,  // 19: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	85,  // 20: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	85,  // 21: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	6,   // 22: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	6,   // 23: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	80,  // 24: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	85,  // 25: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	8,   // 26: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	85,  // 27: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	12,  // 28: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	10,  // 29: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	85,  // 30: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	85,  // 31: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	81,  // 32: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	85,  // 33: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	85,  // 34: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	85,  // 35: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	16,  // 36: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	17,  // 37: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	82,  // 38: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	85,  // 39: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	19,  // 40: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	85,  // 41: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	85,  // 42: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	20,  // 43: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	21,  // 44: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	22,  // 45: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	85,  // 46: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	85,  // 47: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	23,  // 48: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	85,  // 49: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	24,  // 50: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	25,  // 51: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	25,  // 52: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	85,  // 53: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	85,  // 54: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	85,  // 55: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	85,  // 56: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	85,  // 57: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	2,   // 58: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	84,  // 59: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	84,  // 60: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	84,  // 61: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	59,  // 62: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	84,  // 63: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	31,  // 64: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	34,  // 65: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	62,  // 66: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	29,  // 67: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	30,  // 68: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	3,   // 69: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	68,  // 70: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	67,  // 71: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	27,  // 72: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	73,  // 73: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	84,  // 74: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	28,  // 75: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	31,  // 76: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	43,  // 77: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	43,  // 78: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	84,  // 79: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	84,  // 80: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	84,  // 81: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	84,  // 82: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	84,  // 83: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	84,  // 84: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	74,  // 85: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	75,  // 86: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	33,  // 87: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	84,  // 88: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	85,  // 89: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	85,  // 90: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	85,  // 91: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	85,  // 92: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	85,  // 93: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	85,  // 94: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	84,  // 95: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	39,  // 96: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	33,  // 97: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	85,  // 98: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	38,  // 99: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	39,  // 100: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	35,  // 101: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	36,  // 102: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	84,  // 103: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	42,  // 104: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	41,  // 105: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	75,  // 106: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	84,  // 107: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	44,  // 108: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	44,  // 109: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	85,  // 110: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	43,  // 111: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	84,  // 112: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	48,  // 113: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	59,  // 114: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	84,  // 115: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 116: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	49,  // 117: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	83,  // 118: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	44,  // 119: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	46,  // 120: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	47,  // 121: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	85,  // 122: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	85,  // 123: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	25,  // 124: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	84,  // 125: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	84,  // 126: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	85,  // 127: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	84,  // 128: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	84,  // 129: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	51,  // 130: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	86,  // 131: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	49,  // 132: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	84,  // 133: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	84,  // 134: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	84,  // 135: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	84,  // 136: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	84,  // 137: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	55,  // 138: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	56,  // 139: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	56,  // 140: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	84,  // 141: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	49,  // 142: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	84,  // 143: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	84,  // 144: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	14,  // 145: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	60,  // 146: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	84,  // 147: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	63,  // 148: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	64,  // 149: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	85,  // 150: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	66,  // 151: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	84,  // 152: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	86,  // 153: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	85,  // 154: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	84,  // 155: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 156: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	72,  // 157: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	84,  // 158: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	85,  // 159: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	76,  // 160: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	161, // [161:161] is the sub-list for method output_type
-	161, // [161:161] is the sub-list for method input_type
-	161, // [161:161] is the sub-list for extension type_name
-	161, // [161:161] is the sub-list for extension extendee
-	0,   // [0:161] is the sub-list for field type_name
+	89,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	89,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	65,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	38,  // 3: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
+	90,  // 4: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	7,   // 5: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
+	14,  // 6: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
+	3,   // 7: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
+	16,  // 8: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
+	17,  // 9: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
+	18,  // 10: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	21,  // 11: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	8,   // 12: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
+	10,  // 13: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
+	4,   // 14: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
+	5,   // 15: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
+	81,  // 16: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	90,  // 17: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	90,  // 18: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	82,  // 19: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	90,  // 20: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	83,  // 21: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	12,  // 22: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	90,  // 23: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	13,  // 24: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	13,  // 25: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	13,  // 26: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	84,  // 27: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	90,  // 28: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	90,  // 29: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	9,   // 30: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	9,   // 31: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	85,  // 32: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	90,  // 33: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	11,  // 34: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	90,  // 35: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	15,  // 36: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	13,  // 37: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	90,  // 38: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	90,  // 39: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	86,  // 40: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	90,  // 41: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	90,  // 42: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	90,  // 43: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	19,  // 44: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	20,  // 45: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	87,  // 46: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	90,  // 47: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	22,  // 48: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	90,  // 49: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	90,  // 50: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	23,  // 51: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	24,  // 52: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	25,  // 53: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	90,  // 54: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	90,  // 55: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	26,  // 56: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	90,  // 57: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	27,  // 58: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	28,  // 59: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	28,  // 60: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	90,  // 61: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	90,  // 62: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	90,  // 63: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	90,  // 64: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	90,  // 65: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	2,   // 66: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	89,  // 67: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	89,  // 68: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	89,  // 69: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	62,  // 70: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	89,  // 71: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	34,  // 72: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	37,  // 73: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	65,  // 74: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	32,  // 75: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	33,  // 76: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	6,   // 77: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	71,  // 78: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	70,  // 79: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	30,  // 80: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	76,  // 81: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	89,  // 82: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	31,  // 83: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	34,  // 84: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	46,  // 85: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	46,  // 86: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	89,  // 87: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	89,  // 88: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	89,  // 89: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	89,  // 90: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	89,  // 91: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	89,  // 92: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	77,  // 93: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	78,  // 94: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	36,  // 95: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	89,  // 96: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	90,  // 97: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	90,  // 98: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	90,  // 99: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	90,  // 100: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	90,  // 101: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	90,  // 102: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	89,  // 103: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	42,  // 104: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	36,  // 105: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	90,  // 106: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	41,  // 107: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	42,  // 108: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	38,  // 109: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	39,  // 110: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	89,  // 111: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	45,  // 112: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	44,  // 113: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	78,  // 114: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	89,  // 115: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	47,  // 116: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	47,  // 117: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	90,  // 118: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	46,  // 119: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	89,  // 120: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	51,  // 121: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	62,  // 122: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	89,  // 123: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	89,  // 124: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	52,  // 125: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	88,  // 126: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	47,  // 127: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	49,  // 128: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	50,  // 129: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	90,  // 130: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	90,  // 131: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	28,  // 132: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	89,  // 133: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	89,  // 134: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	90,  // 135: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	89,  // 136: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	89,  // 137: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	54,  // 138: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	91,  // 139: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	52,  // 140: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	89,  // 141: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	89,  // 142: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	89,  // 143: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	89,  // 144: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	89,  // 145: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	58,  // 146: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	59,  // 147: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	59,  // 148: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	89,  // 149: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	52,  // 150: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	89,  // 151: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	89,  // 152: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	17,  // 153: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	63,  // 154: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	89,  // 155: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	66,  // 156: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	67,  // 157: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	90,  // 158: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	69,  // 159: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	89,  // 160: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	91,  // 161: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	90,  // 162: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	89,  // 163: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	89,  // 164: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	75,  // 165: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	89,  // 166: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	90,  // 167: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	79,  // 168: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	169, // [169:169] is the sub-list for method output_type
+	169, // [169:169] is the sub-list for method input_type
+	169, // [169:169] is the sub-list for extension type_name
+	169, // [169:169] is the sub-list for extension extendee
+	0,   // [0:169] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -8647,14 +8937,14 @@ func file_forestall_v1_types_proto_init() {
 		return
 	}
 	file_forestall_v1_types_proto_msgTypes[1].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[70].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[73].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   84,
+			NumMessages:   89,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -148,6 +148,10 @@ var rules = map[string]rule{
 	forestallpb.Console_ParseGroupDocument_FullMethodName: {need: Operator},
 	forestallpb.Console_ListDrivers_FullMethodName:        {need: Viewer},
 
+	forestallpb.Monitoring_ReceiveAlerts_FullMethodName:     {need: Viewer, where: leader}, // each group names its sender
+	forestallpb.Monitoring_ListScrapeTargets_FullMethodName: {need: Viewer},
+	forestallpb.Monitoring_ListChecks_FullMethodName:        {need: Viewer, where: leaderIfKnow},
+
 	forestallpb.Enrollment_Enroll_FullMethodName: {need: anybody, where: leader, write: true},
 
 	forestallpb.AgentLink_Connect_FullMethodName: {need: agentOnly},

@@ -67,6 +67,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	if b, ok := cfg.Backend.(ConsoleBackend); ok {
 		forestallpb.RegisterConsoleServer(s, console{plane: plane, backend: b})
 	}
+	if b, ok := cfg.Backend.(MonitoringBackend); ok {
+		forestallpb.RegisterMonitoringServer(s, b.Monitoring())
+	}
 	forestallpb.RegisterEnrollmentServer(s, enrollment{backend: cfg.Backend})
 	forestallpb.RegisterAgentLinkServer(s, agentLink{backend: cfg.Backend})
 	grpc_health_v1.RegisterHealthServer(s, h)

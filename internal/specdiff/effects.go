@@ -63,6 +63,8 @@ var fields = map[Effect]string{
 		metrics.path metrics.requests metrics.errors metrics.latency
 		metrics.limits.metric metrics.limits.limit
 
+		monitoring.prometheus monitoring.signals monitoring.alerts monitoring.alert_sender
+
 		probes.name probes.type probes.http probes.command probes.interval probes.timeout
 		probes.vantage probes.options probes.expect
 

@@ -48,6 +48,9 @@ const (
 	// and the spec fields that were added with them.
 	Availability Rules = 5
 
+	// Monitoring enables the monitoring section of group specs.
+	Monitoring Rules = 5
+
 	// Newest is the highest cluster feature version that this release supports.
 	Newest = Availability
 )
@@ -95,6 +98,9 @@ func since(c Command) Rules {
 			return People
 		}
 	case PutGroup:
+		if c.Spec.Monitoring != nil {
+			return Monitoring
+		}
 		if c.Spec.UsesServiceOptions() || c.Spec.UsesExtendedAdoption() {
 			return Availability
 		}
