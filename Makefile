@@ -41,7 +41,7 @@ deps: tools/node_modules/.stamp ## Install build and test dependencies (non-inte
 		{ echo "deps: $$(go version): install Go 1.26 or newer" >&2; exit 1; }
 	@tools/postgres.sh
 	@tools/unstarted.sh /usr/bin/redis-server:redis-server:redis-server /usr/sbin/haproxy:haproxy:haproxy /usr/bin/prometheus:prometheus:prometheus /usr/sbin/named:bind9:named
-	@tools/apt-get.sh curl:curl jq:jq dig:bind9-dnsutils /usr/sbin/snmpd:snmpd openssl:openssl /usr/lib/nagios/plugins/check_tcp:monitoring-plugins-basic
+	@tools/apt-get.sh /usr/sbin/fence_dummy:fence-agents curl:curl jq:jq dig:bind9-dnsutils /usr/sbin/snmpd:snmpd openssl:openssl /usr/lib/nagios/plugins/check_tcp:monitoring-plugins-basic
 	go mod download
 
 bench-deps: ## Install Patroni and the other dependencies of bench-failover

@@ -89,7 +89,7 @@ func (l *leader) fenceAlerts(s fsm.State, now time.Time) (alerts []forestall.Ale
 		if seen, _ := l.seen.Node(n.ID, now); seen.FenceError != "" && len(alerts) < maxSurveyAlerts {
 			alerts = append(alerts, forestall.Alert{
 				Name: "FenceDeviceFailing", Severity: "warning", Node: n.ID, Subject: string(n.ID),
-				Summary: fmt.Sprintf("the fence device of %s is not working; run forestall node show %[1]s", n.ID),
+				Summary: fmt.Sprintf("the fence device of %s is not working; run forestall node describe %[1]s", n.ID),
 			})
 		}
 	}
