@@ -244,4 +244,6 @@ type JoinToken struct {
 	Index       uint64        `json:"index"`
 	// Grant is set for API tokens, sign-in codes and sessions.
 	Grant *Grant `json:"grant,omitempty"`
+	// Scope limits a user's role to some groups and environments.
+	Scope *AccessScope `json:"scope,omitempty"`
 }

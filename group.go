@@ -93,13 +93,13 @@ type GroupSpec struct {
 type ProcessSpec struct {
 	// Command is the program and its arguments. It runs without a shell. Variables such as
 	// ${address}, ${port} and ${data} are expanded. Required.
-	Command []string `json:"command"`
+	Command []string `json:"command" names:"program"`
 	// Artifact is the value of ${artifact} for new instances, such as /opt/shop/1.4.
 	// Running instances keep their release until a rollout replaces them.
 	Artifact string `json:"artifact,omitempty"`
 	// Env holds additional environment variables. Their values are expanded like the
 	// command.
-	Env map[string]string `json:"env,omitempty"`
+	Env map[string]string `json:"env,omitempty" redact:"true"`
 	// Port is the port on which each instance listens. Default: a free port.
 	Port int `json:"port,omitempty"`
 	// Limits sets the resource limits of each instance. They are also the limits for
@@ -121,11 +121,15 @@ type ProcessSpec struct {
 	// Serve is a request that tells a standby to become active.
 	Serve *HTTPCheck `json:"serve,omitempty"`
 	// OSUser is the operating system user that runs the command, with that user's
-	// groups. The agent must run as root to switch users. Default: the agent's user.
-	OSUser string `json:"os_user,omitempty"`
+	// groups. The agent must run as root to switch users. Default: the agent's
+	// workload_user, or else the agent's own user.
+	OSUser string `json:"os_user,omitempty" names:"user,default"`
 	// LogMaxSize is the size at which the instance's stdout and stderr files are
 	// rotated. Two rotated files of each are kept. Default: 16MiB.
 	LogMaxSize Bytes `json:"log_max_size,omitempty"`
+	// EnvFile is the path, on each node, of a file of NAME=VALUE lines that are added to
+	// the environment at each start. Use it for secrets. Default: none.
+	EnvFile string `json:"env_file,omitempty" names:"file"`
 }
 
 // Limits holds the resource limits of one instance. The process receives them as
@@ -197,7 +201,7 @@ type ProbeSpec struct {
 	HTTP *HTTPCheck `json:"http,omitempty"`
 	// Command is the program and arguments of an exec probe, which follows the Nagios
 	// plugin conventions. Variables such as ${address} are expanded.
-	Command []string `json:"command,omitempty"`
+	Command []string `json:"command,omitempty" names:"program"`
 	// Interval is the time between runs. Default: 1s.
 	Interval Duration `json:"interval,omitempty"`
 	// Timeout is the deadline of each run, at most five intervals. Default: 1s.
@@ -226,14 +230,14 @@ type ListenSpec struct {
 	// writer_policy multi) and postgres (pause sessions between transactions during a
 	// move). Default: tcp.
 	Protocol string `json:"protocol,omitempty"`
-	// TLS is the response to a PostgreSQL client that requests encryption: refuse, or pass
-	// it through end to end. Encrypted sessions cannot be migrated. Only for protocol
-	// postgres. Default: refuse.
+	// TLS is how the router treats client encryption. With terminate (protocols http and
+	// postgres), it requires TLS and decrypts it. Protocol postgres also has refuse, and
+	// pass, which forwards TLS end to end but cannot migrate sessions. Default: refuse.
 	TLS string `json:"tls,omitempty"`
 	// PassFile is the path, on each node, of a password file in libpq's .pgpass format.
 	// Sessions of its users are migrated to a new primary; others are closed between
 	// transactions. Only for protocol postgres.
-	PassFile string `json:"pass_file,omitempty"`
+	PassFile string `json:"pass_file,omitempty" names:"file"`
 	// Balance is either adaptive (reduce the weight of slow or failing endpoints) or
 	// fixed. Single-writer routes are always fixed. Default: adaptive.
 	Balance string `json:"balance,omitempty"`
@@ -257,6 +261,19 @@ type ListenSpec struct {
 	// headers are kept; those of other clients are discarded. Protocol http only.
 	// Default: none.
 	TrustedProxies []string `json:"trusted_proxies,omitempty"`
+	// CertFile is the path, on each node, of the PEM certificate chain for tls: terminate.
+	// A renewed file takes effect without a restart. Default: a certificate for the node's
+	// address from the cluster's CA.
+	CertFile string `json:"cert_file,omitempty" names:"file"`
+	// KeyFile is the path, on each node, of the private key for cert_file. Default: none.
+	KeyFile string `json:"key_file,omitempty" names:"file"`
+	// BackendTLS is how the router encrypts connections to the group's resources: disable,
+	// require (without verification), verify-ca or verify-full. Only for protocols http
+	// and postgres. Default: verify-full with postgres.tls, otherwise disable.
+	BackendTLS string `json:"backend_tls,omitempty"`
+	// BackendCAFile is the path, on each node, of the CA certificates for backend_tls.
+	// Default: the cluster's CA.
+	BackendCAFile string `json:"backend_ca_file,omitempty" names:"file"`
 }
 
 // Values of the Protocol, TLS, Balance and Prefer fields of ListenSpec.

@@ -14,10 +14,10 @@ import (
 type PostgresSpec struct {
 	// BinDir is the directory of the PostgreSQL programs, which selects the major version.
 	// Default: /usr/lib/postgresql/15/bin.
-	BinDir string `json:"bin_dir,omitempty"`
+	BinDir string `json:"bin_dir,omitempty" names:"program"`
 	// OSUser is the operating system user that runs the server. It cannot be root.
 	// Default: postgres if the agent is root, otherwise the agent's user.
-	OSUser string `json:"os_user,omitempty"`
+	OSUser string `json:"os_user,omitempty" names:"user"`
 	// Port is the port of the servers that Forestall creates. Default: a free port.
 	Port int `json:"port,omitempty"`
 	// User is the database role that Forestall uses for replication and monitoring. It
@@ -25,24 +25,24 @@ type PostgresSpec struct {
 	User string `json:"user,omitempty"`
 	// PasswordFile is the path, on each node, of a one-line file with that role's
 	// password. Set either this or password_command.
-	PasswordFile string `json:"password_file,omitempty"`
+	PasswordFile string `json:"password_file,omitempty" names:"file"`
 	// PasswordCommand is a program, with arguments, that prints the password. It runs
 	// without a shell.
-	PasswordCommand []string `json:"password_command,omitempty"`
+	PasswordCommand []string `json:"password_command,omitempty" names:"program"`
 	// SSLMode is libpq's sslmode for connections between nodes. Default: prefer.
 	SSLMode string `json:"sslmode,omitempty"`
 	// Settings holds postgresql.conf settings. Those that Forestall manages, such as
 	// primary_conninfo, are rejected.
-	Settings map[string]string `json:"settings,omitempty"`
+	Settings map[string]string `json:"settings,omitempty" redact:"true"`
 	// HBA lists pg_hba.conf lines for clients. Default: [host all all all scram-sha-256].
-	HBA []string `json:"hba,omitempty"`
+	HBA []string `json:"hba,omitempty" redact:"true"`
 	// CopyRate limits a base backup in bytes per second, from 32KiB to 1GiB. Default:
 	// 64MiB.
 	CopyRate Bytes `json:"copy_rate,omitempty"`
 	// BackupHook is a program, with arguments, that restores a base backup into ${data},
 	// instead of copying from a running server. ${source}, ${group} and ${resource} are
 	// also expanded.
-	BackupHook []string `json:"backup_hook,omitempty"`
+	BackupHook []string `json:"backup_hook,omitempty" names:"program"`
 	// MaxLag is the replication lag up to which a standby counts as ready. Default: 16MiB.
 	MaxLag Bytes `json:"max_lag,omitempty"`
 	// MaxSlotWAL limits the WAL retained for a disconnected standby. Default: 4GiB.
@@ -68,7 +68,7 @@ type PostgresSpec struct {
 	// Veto is a program, with arguments, that runs on the primary's node as os_user before
 	// each planned move. It blocks the move unless it exits with 0 within 10s. ${group}
 	// and ${resource} are expanded.
-	Veto []string `json:"veto,omitempty"`
+	Veto []string `json:"veto,omitempty" names:"program"`
 	// Adopt names a running primary to take over instead of creating a new database.
 	Adopt *AdoptSpec `json:"adopt,omitempty"`
 	// AdoptReplicas lists running streaming replicas of the adopted primary that
@@ -78,6 +78,9 @@ type PostgresSpec struct {
 	// whose sync is lower, so that commits wait for fewer standbys or for none.
 	// Default: false, which refuses such an adoption.
 	AdoptAsync bool `json:"adopt_async,omitempty"`
+	// TLS, if set to issued, gives each server a certificate from the cluster's CA and
+	// renews it. Replication then uses sslmode verify-full. Default: none.
+	TLS string `json:"tls,omitempty"`
 }
 
 // AdoptSpec identifies a running PostgreSQL server to adopt. The server keeps its data
@@ -86,7 +89,7 @@ type AdoptSpec struct {
 	// Node is the node on which the server runs. Required.
 	Node NodeID `json:"node"`
 	// DataDir is the server's data_directory. Required.
-	DataDir string `json:"data_dir"`
+	DataDir string `json:"data_dir" names:"file"`
 	// Port is the server's port. Default: 5432.
 	Port int `json:"port,omitempty"`
 }

@@ -12,22 +12,22 @@ import (
 type RedisSpec struct {
 	// Server is the path of the Redis or Valkey server program. Default:
 	// /usr/bin/redis-server.
-	Server string `json:"server,omitempty"`
+	Server string `json:"server,omitempty" names:"program"`
 	// OSUser is the operating system user that runs the server. Default: redis if the
 	// agent is root, otherwise the agent's user.
-	OSUser string `json:"os_user,omitempty"`
+	OSUser string `json:"os_user,omitempty" names:"user"`
 	// Port is the server's port. Default: a free port.
 	Port int `json:"port,omitempty"`
 	// PasswordFile is the path, on each node, of a one-line file with the password of the
 	// Redis user forestall, which is used for management and replication. Required.
-	PasswordFile string `json:"password_file,omitempty"`
+	PasswordFile string `json:"password_file,omitempty" names:"file"`
 	// ClientPasswordFile is the path, on each node, of a one-line file with the password
 	// of the Redis user default, for applications. That user cannot run administrative
 	// commands.
-	ClientPasswordFile string `json:"client_password_file,omitempty"`
+	ClientPasswordFile string `json:"client_password_file,omitempty" names:"file"`
 	// Settings holds redis.conf settings. Those that Forestall manages, such as replicaof,
 	// are rejected.
-	Settings map[string]string `json:"settings,omitempty"`
+	Settings map[string]string `json:"settings,omitempty" redact:"true"`
 	// MaxLag is the replication lag up to which a standby counts as ready. Default: 1MiB.
 	MaxLag Bytes `json:"max_lag,omitempty"`
 	// StopGrace is the time allowed for a clean shutdown before SIGKILL. Default: 10s.

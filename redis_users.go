@@ -14,7 +14,7 @@ type RedisUser struct {
 	Name string `json:"name"`
 	// PasswordFile is the absolute path, on each node, of a file that contains the
 	// password on one line. Required.
-	PasswordFile string `json:"password_file"`
+	PasswordFile string `json:"password_file" names:"file"`
 	// Rules are key, channel and command rules in ACL SETUSER syntax, such as
 	// "~cache:* +@read +@write". Commands that change replication, settings or access
 	// rights are always denied. FUNCTION LOAD is denied unless the rules contain

@@ -108,6 +108,7 @@ func (s GroupSpec) Validate() error {
 	}
 	s.Monitoring.validate(f)
 	s.validateProbes(f)
+	s.validateSecurityOptions(f)
 	if s.Listen != nil {
 		if !hostPort(s.Listen.Address) {
 			f.add("listen.address", s.Listen.Address, "use host:port with a fixed port")
@@ -118,7 +119,7 @@ func (s GroupSpec) Validate() error {
 		if s.Listen.Protocol == ProtocolHTTP && s.WriterPolicy == Single {
 			f.add("listen.protocol", s.Listen.Protocol, "use tcp or set writer_policy: multi; the HTTP router does not support single-writer groups")
 		}
-		oneOf(f, "listen.tls", cmp.Or(s.Listen.TLS, TLSRefuse), TLSRefuse, TLSPass)
+		oneOf(f, "listen.tls", cmp.Or(s.Listen.TLS, TLSRefuse), TLSRefuse, TLSPass, TLSTerminate)
 		if s.Listen.PassFile != "" && !strings.HasPrefix(s.Listen.PassFile, "/") {
 			f.add("listen.pass_file", s.Listen.PassFile, "use an absolute path")
 		}
@@ -147,7 +148,6 @@ func (s GroupSpec) Validate() error {
 			}
 		}
 		if s.Listen.Protocol != ProtocolPostgres {
-			f.onlyPostgres("listen.tls", s.Listen.TLS)
 			f.onlyPostgres("listen.pass_file", s.Listen.PassFile)
 		}
 	}

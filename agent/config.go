@@ -63,6 +63,10 @@ type Config struct {
 	// stopped with SIGTERM or SIGINT, up to 1h. It does not delay a failover. With 0s, a
 	// writer is stopped when its lease expires. Default: 5m.
 	RestartGrace forestall.Duration `json:"restart_grace"`
+	// WorkloadUser is the user that runs services, exec probes and password commands
+	// unless a spec names another. When it is set, specs cannot name root unless
+	// allow.users lists it. Default: the agent's user.
+	WorkloadUser string `json:"workload_user,omitempty"`
 	// HAProxy publishes routes to an HAProxy on this host.
 	HAProxy HAProxy `json:"haproxy,omitzero"`
 	// DNS serves routes as a DNS zone.

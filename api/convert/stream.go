@@ -278,6 +278,7 @@ func FromRoute(r *forestallpb.Route) forestall.Route {
 			Nodes:    all(l.GetNodes(), func(n string) forestall.NodeID { return forestall.NodeID(n) }),
 			Protocol: l.GetProtocol(), TLS: l.GetTls(), PassFile: l.GetPassFile(), Balance: l.GetBalance(), AnswerWithin: FromDuration(l.GetAnswerWithin()), Prefer: l.GetPrefer(),
 			HedgeAfter: FromDuration(l.GetHedgeAfter()), StartRate: int(l.GetStartRate()), TrustedProxies: l.GetTrustedProxies(),
+			CertFile: l.GetCertFile(), KeyFile: l.GetKeyFile(), BackendTLS: l.GetBackendTls(), BackendCAFile: l.GetBackendCaFile(),
 		},
 		Endpoints: all(r.GetEndpoints(), func(e *forestallpb.Endpoint) forestall.Endpoint {
 			return forestall.Endpoint{
@@ -297,6 +298,7 @@ func listen(l forestall.ListenSpec) *forestallpb.ListenSpec {
 		Nodes:    all(l.Nodes, func(n forestall.NodeID) string { return string(n) }),
 		Protocol: l.Protocol, Tls: l.TLS, PassFile: l.PassFile, Balance: l.Balance, AnswerWithin: Duration(l.AnswerWithin), Prefer: l.Prefer,
 		HedgeAfter: Duration(l.HedgeAfter), StartRate: int32(l.StartRate), TrustedProxies: l.TrustedProxies,
+		CertFile: l.CertFile, KeyFile: l.KeyFile, BackendTls: l.BackendTLS, BackendCaFile: l.BackendCAFile,
 	}
 }
 

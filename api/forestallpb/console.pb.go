@@ -65,6 +65,7 @@ type GetIdentityResponse struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                   // The actor name that events record.
 	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`                   // viewer, operator, approver or admin.
 	WebUrl        string                 `protobuf:"bytes,3,opt,name=web_url,json=webUrl,proto3" json:"web_url,omitempty"` // Base URL of the web UI on the server that responded.
+	Scope         *AccessScope           `protobuf:"bytes,220,opt,name=scope,proto3" json:"scope,omitempty"`               // Absent if the role applies to the whole cluster.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -118,6 +119,13 @@ func (x *GetIdentityResponse) GetWebUrl() string {
 		return x.WebUrl
 	}
 	return ""
+}
+
+func (x *GetIdentityResponse) GetScope() *AccessScope {
+	if x != nil {
+		return x.Scope
+	}
+	return nil
 }
 
 type CreateSignInCodeRequest struct {
@@ -379,9 +387,11 @@ func (*SignOutResponse) Descriptor() ([]byte, []int) {
 
 type CreateAPITokenRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // The token's ID and actor name are "api." followed by this name.
-	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"` // viewer, operator, approver or admin.
-	Ttl           *durationpb.Duration   `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`   // Lifetime, at most 365 days. Default: 30 days.
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                   // The token's ID and actor name are "api." followed by this name.
+	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`                   // viewer, operator, approver or admin.
+	Ttl           *durationpb.Duration   `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`                     // Lifetime, at most 365 days. Default: 30 days.
+	Groups        []string               `protobuf:"bytes,220,rep,name=groups,proto3" json:"groups,omitempty"`             // Limits a user role to these groups. * matches any text.
+	Environments  []string               `protobuf:"bytes,221,rep,name=environments,proto3" json:"environments,omitempty"` // Limits a user role to these environments.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -433,6 +443,20 @@ func (x *CreateAPITokenRequest) GetRole() string {
 func (x *CreateAPITokenRequest) GetTtl() *durationpb.Duration {
 	if x != nil {
 		return x.Ttl
+	}
+	return nil
+}
+
+func (x *CreateAPITokenRequest) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *CreateAPITokenRequest) GetEnvironments() []string {
+	if x != nil {
+		return x.Environments
 	}
 	return nil
 }
@@ -1406,11 +1430,12 @@ var File_forestall_v1_console_proto protoreflect.FileDescriptor
 const file_forestall_v1_console_proto_rawDesc = "" +
 	"\n" +
 	"\x1aforestall/v1/console.proto\x12\fforestall.v1\x1a\x18forestall/v1/types.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x14\n" +
-	"\x12GetIdentityRequest\"V\n" +
+	"\x12GetIdentityRequest\"\x88\x01\n" +
 	"\x13GetIdentityResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x17\n" +
-	"\aweb_url\x18\x03 \x01(\tR\x06webUrl\"\x19\n" +
+	"\aweb_url\x18\x03 \x01(\tR\x06webUrl\x120\n" +
+	"\x05scope\x18\xdc\x01 \x01(\v2\x19.forestall.v1.AccessScopeR\x05scope\"\x19\n" +
 	"\x17CreateSignInCodeRequest\"i\n" +
 	"\x18CreateSignInCodeResponse\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x129\n" +
@@ -1423,11 +1448,13 @@ const file_forestall_v1_console_proto_rawDesc = "" +
 	"\n" +
 	"expires_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\"\x10\n" +
 	"\x0eSignOutRequest\"\x11\n" +
-	"\x0fSignOutResponse\"l\n" +
+	"\x0fSignOutResponse\"\xaa\x01\n" +
 	"\x15CreateAPITokenRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12+\n" +
-	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"_\n" +
+	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x17\n" +
+	"\x06groups\x18\xdc\x01 \x03(\tR\x06groups\x12#\n" +
+	"\fenvironments\x18\xdd\x01 \x03(\tR\fenvironments\"_\n" +
 	"\x16CreateAPITokenResponse\x12-\n" +
 	"\x05token\x18\x01 \x01(\v2\x17.forestall.v1.JoinTokenR\x05token\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\"\x8a\x01\n" +
@@ -1549,58 +1576,60 @@ var file_forestall_v1_console_proto_goTypes = []any{
 	(*ListDriversRequest)(nil),         // 22: forestall.v1.ListDriversRequest
 	(*ListDriversResponse)(nil),        // 23: forestall.v1.ListDriversResponse
 	(*DriverCapabilities)(nil),         // 24: forestall.v1.DriverCapabilities
-	(*timestamppb.Timestamp)(nil),      // 25: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 26: google.protobuf.Duration
-	(*JoinToken)(nil),                  // 27: forestall.v1.JoinToken
-	(*FailureScore)(nil),               // 28: forestall.v1.FailureScore
-	(*Protection)(nil),                 // 29: forestall.v1.Protection
-	(*GroupSpec)(nil),                  // 30: forestall.v1.GroupSpec
-	(*Policy)(nil),                     // 31: forestall.v1.Policy
+	(*AccessScope)(nil),                // 25: forestall.v1.AccessScope
+	(*timestamppb.Timestamp)(nil),      // 26: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 27: google.protobuf.Duration
+	(*JoinToken)(nil),                  // 28: forestall.v1.JoinToken
+	(*FailureScore)(nil),               // 29: forestall.v1.FailureScore
+	(*Protection)(nil),                 // 30: forestall.v1.Protection
+	(*GroupSpec)(nil),                  // 31: forestall.v1.GroupSpec
+	(*Policy)(nil),                     // 32: forestall.v1.Policy
 }
 var file_forestall_v1_console_proto_depIdxs = []int32{
-	25, // 0: forestall.v1.CreateSignInCodeResponse.expires_at:type_name -> google.protobuf.Timestamp
-	25, // 1: forestall.v1.SignInResponse.expires_at:type_name -> google.protobuf.Timestamp
-	26, // 2: forestall.v1.CreateAPITokenRequest.ttl:type_name -> google.protobuf.Duration
-	27, // 3: forestall.v1.CreateAPITokenResponse.token:type_name -> forestall.v1.JoinToken
-	12, // 4: forestall.v1.ListGroupSummariesResponse.groups:type_name -> forestall.v1.GroupSummary
-	28, // 5: forestall.v1.GroupSummary.score:type_name -> forestall.v1.FailureScore
-	29, // 6: forestall.v1.GroupSummary.protection:type_name -> forestall.v1.Protection
-	26, // 7: forestall.v1.GetHistoryRequest.window:type_name -> google.protobuf.Duration
-	17, // 8: forestall.v1.GetHistoryResponse.series:type_name -> forestall.v1.HistorySeries
-	25, // 9: forestall.v1.GetHistoryResponse.at:type_name -> google.protobuf.Timestamp
-	26, // 10: forestall.v1.ListHistoryRequest.window:type_name -> google.protobuf.Duration
-	17, // 11: forestall.v1.ListHistoryResponse.series:type_name -> forestall.v1.HistorySeries
-	26, // 12: forestall.v1.HistorySeries.step:type_name -> google.protobuf.Duration
-	30, // 13: forestall.v1.ParseGroupDocumentResponse.spec:type_name -> forestall.v1.GroupSpec
-	24, // 14: forestall.v1.ListDriversResponse.drivers:type_name -> forestall.v1.DriverCapabilities
-	31, // 15: forestall.v1.ListDriversResponse.default_policy:type_name -> forestall.v1.Policy
-	0,  // 16: forestall.v1.Console.GetIdentity:input_type -> forestall.v1.GetIdentityRequest
-	2,  // 17: forestall.v1.Console.CreateSignInCode:input_type -> forestall.v1.CreateSignInCodeRequest
-	4,  // 18: forestall.v1.Console.SignIn:input_type -> forestall.v1.SignInRequest
-	6,  // 19: forestall.v1.Console.SignOut:input_type -> forestall.v1.SignOutRequest
-	8,  // 20: forestall.v1.Console.CreateAPIToken:input_type -> forestall.v1.CreateAPITokenRequest
-	10, // 21: forestall.v1.Console.ListGroupSummaries:input_type -> forestall.v1.ListGroupSummariesRequest
-	13, // 22: forestall.v1.Console.GetHistory:input_type -> forestall.v1.GetHistoryRequest
-	15, // 23: forestall.v1.Console.ListHistory:input_type -> forestall.v1.ListHistoryRequest
-	18, // 24: forestall.v1.Console.GetGroupDocument:input_type -> forestall.v1.GetGroupDocumentRequest
-	20, // 25: forestall.v1.Console.ParseGroupDocument:input_type -> forestall.v1.ParseGroupDocumentRequest
-	22, // 26: forestall.v1.Console.ListDrivers:input_type -> forestall.v1.ListDriversRequest
-	1,  // 27: forestall.v1.Console.GetIdentity:output_type -> forestall.v1.GetIdentityResponse
-	3,  // 28: forestall.v1.Console.CreateSignInCode:output_type -> forestall.v1.CreateSignInCodeResponse
-	5,  // 29: forestall.v1.Console.SignIn:output_type -> forestall.v1.SignInResponse
-	7,  // 30: forestall.v1.Console.SignOut:output_type -> forestall.v1.SignOutResponse
-	9,  // 31: forestall.v1.Console.CreateAPIToken:output_type -> forestall.v1.CreateAPITokenResponse
-	11, // 32: forestall.v1.Console.ListGroupSummaries:output_type -> forestall.v1.ListGroupSummariesResponse
-	14, // 33: forestall.v1.Console.GetHistory:output_type -> forestall.v1.GetHistoryResponse
-	16, // 34: forestall.v1.Console.ListHistory:output_type -> forestall.v1.ListHistoryResponse
-	19, // 35: forestall.v1.Console.GetGroupDocument:output_type -> forestall.v1.GetGroupDocumentResponse
-	21, // 36: forestall.v1.Console.ParseGroupDocument:output_type -> forestall.v1.ParseGroupDocumentResponse
-	23, // 37: forestall.v1.Console.ListDrivers:output_type -> forestall.v1.ListDriversResponse
-	27, // [27:38] is the sub-list for method output_type
-	16, // [16:27] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	25, // 0: forestall.v1.GetIdentityResponse.scope:type_name -> forestall.v1.AccessScope
+	26, // 1: forestall.v1.CreateSignInCodeResponse.expires_at:type_name -> google.protobuf.Timestamp
+	26, // 2: forestall.v1.SignInResponse.expires_at:type_name -> google.protobuf.Timestamp
+	27, // 3: forestall.v1.CreateAPITokenRequest.ttl:type_name -> google.protobuf.Duration
+	28, // 4: forestall.v1.CreateAPITokenResponse.token:type_name -> forestall.v1.JoinToken
+	12, // 5: forestall.v1.ListGroupSummariesResponse.groups:type_name -> forestall.v1.GroupSummary
+	29, // 6: forestall.v1.GroupSummary.score:type_name -> forestall.v1.FailureScore
+	30, // 7: forestall.v1.GroupSummary.protection:type_name -> forestall.v1.Protection
+	27, // 8: forestall.v1.GetHistoryRequest.window:type_name -> google.protobuf.Duration
+	17, // 9: forestall.v1.GetHistoryResponse.series:type_name -> forestall.v1.HistorySeries
+	26, // 10: forestall.v1.GetHistoryResponse.at:type_name -> google.protobuf.Timestamp
+	27, // 11: forestall.v1.ListHistoryRequest.window:type_name -> google.protobuf.Duration
+	17, // 12: forestall.v1.ListHistoryResponse.series:type_name -> forestall.v1.HistorySeries
+	27, // 13: forestall.v1.HistorySeries.step:type_name -> google.protobuf.Duration
+	31, // 14: forestall.v1.ParseGroupDocumentResponse.spec:type_name -> forestall.v1.GroupSpec
+	24, // 15: forestall.v1.ListDriversResponse.drivers:type_name -> forestall.v1.DriverCapabilities
+	32, // 16: forestall.v1.ListDriversResponse.default_policy:type_name -> forestall.v1.Policy
+	0,  // 17: forestall.v1.Console.GetIdentity:input_type -> forestall.v1.GetIdentityRequest
+	2,  // 18: forestall.v1.Console.CreateSignInCode:input_type -> forestall.v1.CreateSignInCodeRequest
+	4,  // 19: forestall.v1.Console.SignIn:input_type -> forestall.v1.SignInRequest
+	6,  // 20: forestall.v1.Console.SignOut:input_type -> forestall.v1.SignOutRequest
+	8,  // 21: forestall.v1.Console.CreateAPIToken:input_type -> forestall.v1.CreateAPITokenRequest
+	10, // 22: forestall.v1.Console.ListGroupSummaries:input_type -> forestall.v1.ListGroupSummariesRequest
+	13, // 23: forestall.v1.Console.GetHistory:input_type -> forestall.v1.GetHistoryRequest
+	15, // 24: forestall.v1.Console.ListHistory:input_type -> forestall.v1.ListHistoryRequest
+	18, // 25: forestall.v1.Console.GetGroupDocument:input_type -> forestall.v1.GetGroupDocumentRequest
+	20, // 26: forestall.v1.Console.ParseGroupDocument:input_type -> forestall.v1.ParseGroupDocumentRequest
+	22, // 27: forestall.v1.Console.ListDrivers:input_type -> forestall.v1.ListDriversRequest
+	1,  // 28: forestall.v1.Console.GetIdentity:output_type -> forestall.v1.GetIdentityResponse
+	3,  // 29: forestall.v1.Console.CreateSignInCode:output_type -> forestall.v1.CreateSignInCodeResponse
+	5,  // 30: forestall.v1.Console.SignIn:output_type -> forestall.v1.SignInResponse
+	7,  // 31: forestall.v1.Console.SignOut:output_type -> forestall.v1.SignOutResponse
+	9,  // 32: forestall.v1.Console.CreateAPIToken:output_type -> forestall.v1.CreateAPITokenResponse
+	11, // 33: forestall.v1.Console.ListGroupSummaries:output_type -> forestall.v1.ListGroupSummariesResponse
+	14, // 34: forestall.v1.Console.GetHistory:output_type -> forestall.v1.GetHistoryResponse
+	16, // 35: forestall.v1.Console.ListHistory:output_type -> forestall.v1.ListHistoryResponse
+	19, // 36: forestall.v1.Console.GetGroupDocument:output_type -> forestall.v1.GetGroupDocumentResponse
+	21, // 37: forestall.v1.Console.ParseGroupDocument:output_type -> forestall.v1.ParseGroupDocumentResponse
+	23, // 38: forestall.v1.Console.ListDrivers:output_type -> forestall.v1.ListDriversResponse
+	28, // [28:39] is the sub-list for method output_type
+	17, // [17:28] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_console_proto_init() }

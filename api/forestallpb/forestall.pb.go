@@ -5911,6 +5911,7 @@ type EnrollResponse struct {
 	Cluster       string                 `protobuf:"bytes,6,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Environment   string                 `protobuf:"bytes,7,opt,name=environment,proto3" json:"environment,omitempty"`
 	CaKey         []byte                 `protobuf:"bytes,8,opt,name=ca_key,json=caKey,proto3" json:"ca_key,omitempty"` // PEM; to servers only: each can enroll others
+	Keyring       []byte                 `protobuf:"bytes,220,opt,name=keyring,proto3" json:"keyring,omitempty"`        // For a server, once keys have been rotated: all current and former keys.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5997,6 +5998,13 @@ func (x *EnrollResponse) GetEnvironment() string {
 func (x *EnrollResponse) GetCaKey() []byte {
 	if x != nil {
 		return x.CaKey
+	}
+	return nil
+}
+
+func (x *EnrollResponse) GetKeyring() []byte {
+	if x != nil {
+		return x.Keyring
 	}
 	return nil
 }
@@ -6301,9 +6309,11 @@ type Report struct {
 	Evidence      []*Evidence            `protobuf:"bytes,3,rep,name=evidence,proto3" json:"evidence,omitempty"`
 	Observed      []*Observed            `protobuf:"bytes,4,rep,name=observed,proto3" json:"observed,omitempty"`
 	Routers       []*RouterStatus        `protobuf:"bytes,5,rep,name=routers,proto3" json:"routers,omitempty"`
-	Assignment    uint64                 `protobuf:"varint,6,opt,name=assignment,proto3" json:"assignment,omitempty"` // revision applied
-	Dropped       uint64                 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`       // items dropped from the send buffer since the agent started
-	Host          *HostReport            `protobuf:"bytes,120,opt,name=host,proto3" json:"host,omitempty"`            // sent at the start of a stream and after each change
+	Assignment    uint64                 `protobuf:"varint,6,opt,name=assignment,proto3" json:"assignment,omitempty"`                              // revision applied
+	Dropped       uint64                 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`                                    // items dropped from the send buffer since the agent started
+	Host          *HostReport            `protobuf:"bytes,120,opt,name=host,proto3" json:"host,omitempty"`                                         // sent at the start of a stream and after each change
+	KeysVersion   uint64                 `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`       // The version of the keys that the agent has installed.
+	RootWorkloads bool                   `protobuf:"varint,221,opt,name=root_workloads,json=rootWorkloads,proto3" json:"root_workloads,omitempty"` // The agent runs workloads as root by default.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6392,6 +6402,20 @@ func (x *Report) GetHost() *HostReport {
 		return x.Host
 	}
 	return nil
+}
+
+func (x *Report) GetKeysVersion() uint64 {
+	if x != nil {
+		return x.KeysVersion
+	}
+	return 0
+}
+
+func (x *Report) GetRootWorkloads() bool {
+	if x != nil {
+		return x.RootWorkloads
+	}
+	return false
 }
 
 type TaskUpdate struct {
@@ -7049,8 +7073,9 @@ type ReportAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
-	Scores        []*EndpointScore       `protobuf:"bytes,40,rep,name=scores,proto3" json:"scores,omitempty"` // scores above policy.clear, for the reported adaptive routes
-	Near          []*NearShares          `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`     // locality shares for the reported routes; other routes use plain weights
+	Scores        []*EndpointScore       `protobuf:"bytes,40,rep,name=scores,proto3" json:"scores,omitempty"`                                // scores above policy.clear, for the reported adaptive routes
+	Near          []*NearShares          `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                    // locality shares for the reported routes; other routes use plain weights
+	KeysVersion   uint64                 `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"` // If the agent has another version, it calls Security.SyncKeys.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7111,6 +7136,13 @@ func (x *ReportAck) GetNear() []*NearShares {
 		return x.Near
 	}
 	return nil
+}
+
+func (x *ReportAck) GetKeysVersion() uint64 {
+	if x != nil {
+		return x.KeysVersion
+	}
+	return 0
 }
 
 // NearShares tells a router how to distribute its clients for one version of a route.
@@ -8329,7 +8361,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"instanceId\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05slots\x18\x06 \x01(\x05R\x05slots\x12\x18\n" +
-	"\aversion\x18\a \x01(\tR\aversion\"\xe6\x01\n" +
+	"\aversion\x18\a \x01(\tR\aversion\"\x81\x02\n" +
 	"\x0eEnrollResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x1d\n" +
@@ -8339,7 +8371,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x06gossip\x18\x05 \x03(\tR\x06gossip\x12\x18\n" +
 	"\acluster\x18\x06 \x01(\tR\acluster\x12 \n" +
 	"\venvironment\x18\a \x01(\tR\venvironment\x12\x15\n" +
-	"\x06ca_key\x18\b \x01(\fR\x05caKey\"\xa5\x01\n" +
+	"\x06ca_key\x18\b \x01(\fR\x05caKey\x12\x19\n" +
+	"\akeyring\x18\xdc\x01 \x01(\fR\akeyring\"\xa5\x01\n" +
 	"\x0eConnectRequest\x12+\n" +
 	"\x05hello\x18\x01 \x01(\v2\x13.forestall.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06report\x18\x02 \x01(\v2\x14.forestall.v1.ReportH\x00R\x06report\x12.\n" +
@@ -8366,7 +8399,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aHolding\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x16\n" +
-	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\xcc\x02\n" +
+	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\x98\x03\n" +
 	"\x06Report\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x122\n" +
@@ -8377,7 +8410,9 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"assignment\x18\x06 \x01(\x04R\n" +
 	"assignment\x12\x18\n" +
 	"\adropped\x18\a \x01(\x04R\adropped\x12,\n" +
-	"\x04host\x18x \x01(\v2\x18.forestall.v1.HostReportR\x04host\"\xa3\x02\n" +
+	"\x04host\x18x \x01(\v2\x18.forestall.v1.HostReportR\x04host\x12\"\n" +
+	"\fkeys_version\x18\xdc\x01 \x01(\x04R\vkeysVersion\x12&\n" +
+	"\x0eroot_workloads\x18\xdd\x01 \x01(\bR\rrootWorkloads\"\xa3\x02\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -8439,12 +8474,13 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x04sync\x18\x0e \x01(\v2\x17.forestall.v1.SynchronyR\x04sync\x12\x14\n" +
 	"\x05glass\x18\x0f \x01(\tR\x05glass\x12\x12\n" +
 	"\x04from\x18\x10 \x01(\tR\x04from\x12\x10\n" +
-	"\x03ask\x18\x11 \x01(\tR\x03ask\"\x94\x01\n" +
+	"\x03ask\x18\x11 \x01(\tR\x03ask\"\xb8\x01\n" +
 	"\tReportAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x123\n" +
 	"\x06scores\x18( \x03(\v2\x1b.forestall.v1.EndpointScoreR\x06scores\x12,\n" +
-	"\x04near\x18) \x03(\v2\x18.forestall.v1.NearSharesR\x04near\"\xcb\x01\n" +
+	"\x04near\x18) \x03(\v2\x18.forestall.v1.NearSharesR\x04near\x12\"\n" +
+	"\fkeys_version\x18\xdc\x01 \x01(\x04R\vkeysVersion\"\xcb\x01\n" +
 	"\n" +
 	"NearShares\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +

@@ -825,7 +825,8 @@ type ProcessSpec struct {
 	// The operating system user that runs the command. Default: the agent's user.
 	OsUser string `protobuf:"bytes,80,opt,name=os_user,json=osUser,proto3" json:"os_user,omitempty"`
 	// The size in bytes at which stdout and stderr are rotated. Default 16 MiB.
-	LogMaxSize    int64 `protobuf:"varint,81,opt,name=log_max_size,json=logMaxSize,proto3" json:"log_max_size,omitempty"`
+	LogMaxSize    int64  `protobuf:"varint,81,opt,name=log_max_size,json=logMaxSize,proto3" json:"log_max_size,omitempty"`
+	EnvFile       string `protobuf:"bytes,220,opt,name=env_file,json=envFile,proto3" json:"env_file,omitempty"` // File of NAME=VALUE lines, for secrets.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -951,6 +952,13 @@ func (x *ProcessSpec) GetLogMaxSize() int64 {
 	return 0
 }
 
+func (x *ProcessSpec) GetEnvFile() string {
+	if x != nil {
+		return x.EnvFile
+	}
+	return ""
+}
+
 type PostgresSpec struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	BinDir           string                 `protobuf:"bytes,1,opt,name=bin_dir,json=binDir,proto3" json:"bin_dir,omitempty"`
@@ -977,7 +985,8 @@ type PostgresSpec struct {
 	// Running replicas of the adopted primary that become standbys without a new copy.
 	AdoptReplicas []*AdoptSpec `protobuf:"bytes,60,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
 	// Permits adoption to make commits wait for fewer standbys than they do now.
-	AdoptAsync    bool `protobuf:"varint,61,opt,name=adopt_async,json=adoptAsync,proto3" json:"adopt_async,omitempty"`
+	AdoptAsync    bool   `protobuf:"varint,61,opt,name=adopt_async,json=adoptAsync,proto3" json:"adopt_async,omitempty"`
+	Tls           string `protobuf:"bytes,220,opt,name=tls,proto3" json:"tls,omitempty"` // issued: use certificates from the cluster's CA.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1171,6 +1180,13 @@ func (x *PostgresSpec) GetAdoptAsync() bool {
 		return x.AdoptAsync
 	}
 	return false
+}
+
+func (x *PostgresSpec) GetTls() string {
+	if x != nil {
+		return x.Tls
+	}
+	return ""
 }
 
 // AdoptSpec identifies a running server to adopt.
@@ -1794,7 +1810,7 @@ type ListenSpec struct {
 	HoldFor      *durationpb.Duration   `protobuf:"bytes,3,opt,name=hold_for,json=holdFor,proto3" json:"hold_for,omitempty"`
 	HoldMax      int32                  `protobuf:"varint,4,opt,name=hold_max,json=holdMax,proto3" json:"hold_max,omitempty"`
 	Protocol     string                 `protobuf:"bytes,5,opt,name=protocol,proto3" json:"protocol,omitempty"`                              // tcp, http, postgres
-	Tls          string                 `protobuf:"bytes,6,opt,name=tls,proto3" json:"tls,omitempty"`                                        // for postgres: refuse, pass
+	Tls          string                 `protobuf:"bytes,6,opt,name=tls,proto3" json:"tls,omitempty"`                                        // terminate; for postgres also refuse, pass
 	PassFile     string                 `protobuf:"bytes,7,opt,name=pass_file,json=passFile,proto3" json:"pass_file,omitempty"`              // for postgres: .pgpass file of the users whose sessions are migrated
 	Balance      string                 `protobuf:"bytes,40,opt,name=balance,proto3" json:"balance,omitempty"`                               // adaptive, fixed
 	AnswerWithin *durationpb.Duration   `protobuf:"bytes,41,opt,name=answer_within,json=answerWithin,proto3" json:"answer_within,omitempty"` // for http: timeout for the start of the response; 0 means none
@@ -1803,6 +1819,10 @@ type ListenSpec struct {
 	StartRate    int32                  `protobuf:"varint,44,opt,name=start_rate,json=startRate,proto3" json:"start_rate,omitempty"`         // slow start: new connections per second in an endpoint's first minute; 0 means unlimited
 	// IP addresses or CIDR ranges of proxies whose forwarding headers are kept. Protocol http only.
 	TrustedProxies []string `protobuf:"bytes,45,rep,name=trusted_proxies,json=trustedProxies,proto3" json:"trusted_proxies,omitempty"`
+	CertFile       string   `protobuf:"bytes,220,opt,name=cert_file,json=certFile,proto3" json:"cert_file,omitempty"` // For tls: terminate.
+	KeyFile        string   `protobuf:"bytes,221,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`
+	BackendTls     string   `protobuf:"bytes,222,opt,name=backend_tls,json=backendTls,proto3" json:"backend_tls,omitempty"` // disable, require, verify-ca, verify-full
+	BackendCaFile  string   `protobuf:"bytes,223,opt,name=backend_ca_file,json=backendCaFile,proto3" json:"backend_ca_file,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1926,6 +1946,34 @@ func (x *ListenSpec) GetTrustedProxies() []string {
 		return x.TrustedProxies
 	}
 	return nil
+}
+
+func (x *ListenSpec) GetCertFile() string {
+	if x != nil {
+		return x.CertFile
+	}
+	return ""
+}
+
+func (x *ListenSpec) GetKeyFile() string {
+	if x != nil {
+		return x.KeyFile
+	}
+	return ""
+}
+
+func (x *ListenSpec) GetBackendTls() string {
+	if x != nil {
+		return x.BackendTls
+	}
+	return ""
+}
+
+func (x *ListenSpec) GetBackendCaFile() string {
+	if x != nil {
+		return x.BackendCaFile
+	}
+	return ""
 }
 
 type StandbyRule struct {
@@ -7324,6 +7372,7 @@ type JoinToken struct {
 	Index         uint64                 `protobuf:"varint,8,opt,name=index,proto3" json:"index,omitempty"`
 	Former        string                 `protobuf:"bytes,9,opt,name=former,proto3" json:"former,omitempty"` // used_by of an earlier, revoked token with this name
 	Grant         *Grant                 `protobuf:"bytes,10,opt,name=grant,proto3" json:"grant,omitempty"`  // Set if role is api, sign-in or session.
+	Scope         *AccessScope           `protobuf:"bytes,220,opt,name=scope,proto3" json:"scope,omitempty"` // Absent if the role applies to the whole cluster.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7424,6 +7473,13 @@ func (x *JoinToken) GetFormer() string {
 func (x *JoinToken) GetGrant() *Grant {
 	if x != nil {
 		return x.Grant
+	}
+	return nil
+}
+
+func (x *JoinToken) GetScope() *AccessScope {
+	if x != nil {
+		return x.Scope
 	}
 	return nil
 }
@@ -7844,6 +7900,112 @@ func (x *SpecChange) GetEffect() string {
 	return ""
 }
 
+// AccessScope lists the roles of a user whose access is limited.
+type AccessScope struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Roles         []*RoleBinding         `protobuf:"bytes,1,rep,name=roles,proto3" json:"roles,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessScope) Reset() {
+	*x = AccessScope{}
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessScope) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessScope) ProtoMessage() {}
+
+func (x *AccessScope) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
+func (*AccessScope) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *AccessScope) GetRoles() []*RoleBinding {
+	if x != nil {
+		return x.Roles
+	}
+	return nil
+}
+
+// RoleBinding is a role with the groups and environments that it applies to.
+type RoleBinding struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
+	Groups        []string               `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`             // IDs, in which * matches any text. Empty means all.
+	Environments  []string               `protobuf:"bytes,3,rep,name=environments,proto3" json:"environments,omitempty"` // Likewise.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RoleBinding) Reset() {
+	*x = RoleBinding{}
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoleBinding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoleBinding) ProtoMessage() {}
+
+func (x *RoleBinding) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
+func (*RoleBinding) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+}
+
+func (x *RoleBinding) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *RoleBinding) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *RoleBinding) GetEnvironments() []string {
+	if x != nil {
+		return x.Environments
+	}
+	return nil
+}
+
 var File_forestall_v1_types_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_types_proto_rawDesc = "" +
@@ -7943,7 +8105,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x12\n" +
 	"\x04back\x18\x06 \x01(\bR\x04back\x12\x1a\n" +
-	"\bfailover\x18\a \x01(\bR\bfailover\"\xa8\x04\n" +
+	"\bfailover\x18\a \x01(\bR\bfailover\"\xc4\x04\n" +
 	"\vProcessSpec\x12\x18\n" +
 	"\acommand\x18\x01 \x03(\tR\acommand\x124\n" +
 	"\x03env\x18\x02 \x03(\v2\".forestall.v1.ProcessSpec.EnvEntryR\x03env\x12\x12\n" +
@@ -7961,10 +8123,11 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bartifact\x18F \x01(\tR\bartifact\x12\x17\n" +
 	"\aos_user\x18P \x01(\tR\x06osUser\x12 \n" +
 	"\flog_max_size\x18Q \x01(\x03R\n" +
-	"logMaxSize\x1a6\n" +
+	"logMaxSize\x12\x1a\n" +
+	"\benv_file\x18\xdc\x01 \x01(\tR\aenvFile\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf9\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8c\a\n" +
 	"\fPostgresSpec\x12\x17\n" +
 	"\abin_dir\x18\x01 \x01(\tR\x06binDir\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -7995,7 +8158,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05adopt\x18\x15 \x01(\v2\x17.forestall.v1.AdoptSpecR\x05adopt\x12>\n" +
 	"\x0eadopt_replicas\x18< \x03(\v2\x17.forestall.v1.AdoptSpecR\radoptReplicas\x12\x1f\n" +
 	"\vadopt_async\x18= \x01(\bR\n" +
-	"adoptAsync\x1a;\n" +
+	"adoptAsync\x12\x11\n" +
+	"\x03tls\x18\xdc\x01 \x01(\tR\x03tls\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"N\n" +
@@ -8055,7 +8219,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06expect\x18Q \x03(\tR\x06expect\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xce\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd3\x04\n" +
 	"\n" +
 	"ListenSpec\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
@@ -8072,7 +8236,12 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"hedgeAfter\x12\x1d\n" +
 	"\n" +
 	"start_rate\x18, \x01(\x05R\tstartRate\x12'\n" +
-	"\x0ftrusted_proxies\x18- \x03(\tR\x0etrustedProxies\"\xf5\x01\n" +
+	"\x0ftrusted_proxies\x18- \x03(\tR\x0etrustedProxies\x12\x1c\n" +
+	"\tcert_file\x18\xdc\x01 \x01(\tR\bcertFile\x12\x1a\n" +
+	"\bkey_file\x18\xdd\x01 \x01(\tR\akeyFile\x12 \n" +
+	"\vbackend_tls\x18\xde\x01 \x01(\tR\n" +
+	"backendTls\x12'\n" +
+	"\x0fbackend_ca_file\x18\xdf\x01 \x01(\tR\rbackendCaFile\"\xf5\x01\n" +
 	"\vStandbyRule\x12-\n" +
 	"\x04when\x18\x01 \x01(\v2\x19.forestall.v1.StandbyWhenR\x04when\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x12\n" +
@@ -8597,7 +8766,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\fclock_offset\x18\t \x01(\v2\x19.google.protobuf.DurationR\vclockOffsetB\b\n" +
 	"\x06_aliveB\n" +
 	"\n" +
-	"\b_healthy\"\xd8\x02\n" +
+	"\b_healthy\"\x8a\x03\n" +
 	"\tJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12 \n" +
@@ -8612,7 +8781,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05index\x18\b \x01(\x04R\x05index\x12\x16\n" +
 	"\x06former\x18\t \x01(\tR\x06former\x12)\n" +
 	"\x05grant\x18\n" +
-	" \x01(\v2\x13.forestall.v1.GrantR\x05grant\"y\n" +
+	" \x01(\v2\x13.forestall.v1.GrantR\x05grant\x120\n" +
+	"\x05scope\x18\xdc\x01 \x01(\v2\x19.forestall.v1.AccessScopeR\x05scope\"y\n" +
 	"\x05Grant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06access\x18\x02 \x01(\tR\x06access\x12\x10\n" +
@@ -8645,7 +8815,13 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\tR\x02to\x12\x16\n" +
-	"\x06effect\x18\x04 \x01(\tR\x06effectB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"\x06effect\x18\x04 \x01(\tR\x06effect\">\n" +
+	"\vAccessScope\x12/\n" +
+	"\x05roles\x18\x01 \x03(\v2\x19.forestall.v1.RoleBindingR\x05roles\"]\n" +
+	"\vRoleBinding\x12\x12\n" +
+	"\x04role\x18\x01 \x01(\tR\x04role\x12\x16\n" +
+	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\"\n" +
+	"\fenvironments\x18\x03 \x03(\tR\fenvironmentsB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_types_proto_rawDescOnce sync.Once
@@ -8659,7 +8835,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 89)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*Node)(nil),                  // 1: forestall.v1.Node
@@ -8742,24 +8918,26 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*ConfigState)(nil),           // 78: forestall.v1.ConfigState
 	(*PendingChange)(nil),         // 79: forestall.v1.PendingChange
 	(*SpecChange)(nil),            // 80: forestall.v1.SpecChange
-	nil,                           // 81: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 82: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 83: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 84: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 85: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 86: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 87: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 88: forestall.v1.Operation.WeightsEntry
-	(*timestamppb.Timestamp)(nil), // 89: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 90: google.protobuf.Duration
-	(*structpb.Struct)(nil),       // 91: google.protobuf.Struct
+	(*AccessScope)(nil),           // 81: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 82: forestall.v1.RoleBinding
+	nil,                           // 83: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 84: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 85: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 86: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 87: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 88: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 89: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 90: forestall.v1.Operation.WeightsEntry
+	(*timestamppb.Timestamp)(nil), // 91: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 92: google.protobuf.Duration
+	(*structpb.Struct)(nil),       // 93: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
-	89,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	89,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	91,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	91,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
 	65,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
 	38,  // 3: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	90,  // 4: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	92,  // 4: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	7,   // 5: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	14,  // 6: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	3,   // 7: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
@@ -8771,62 +8949,62 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	10,  // 13: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
 	4,   // 14: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
 	5,   // 15: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	81,  // 16: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	90,  // 17: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	90,  // 18: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	82,  // 19: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	90,  // 20: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	83,  // 21: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	83,  // 16: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	92,  // 17: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	92,  // 18: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	84,  // 19: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	92,  // 20: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	85,  // 21: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	12,  // 22: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	90,  // 23: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	92,  // 23: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	13,  // 24: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	13,  // 25: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	13,  // 26: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	84,  // 27: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	90,  // 28: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	90,  // 29: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	86,  // 27: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	92,  // 28: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	92,  // 29: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	9,   // 30: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	9,   // 31: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	85,  // 32: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	90,  // 33: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	87,  // 32: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	92,  // 33: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
 	11,  // 34: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	90,  // 35: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	92,  // 35: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
 	15,  // 36: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
 	13,  // 37: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	90,  // 38: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	90,  // 39: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	86,  // 40: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	90,  // 41: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	90,  // 42: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	90,  // 43: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	92,  // 38: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	92,  // 39: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	88,  // 40: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	92,  // 41: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	92,  // 42: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	92,  // 43: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
 	19,  // 44: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
 	20,  // 45: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	87,  // 46: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	90,  // 47: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	89,  // 46: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	92,  // 47: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
 	22,  // 48: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	90,  // 49: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	90,  // 50: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	92,  // 49: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	92,  // 50: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
 	23,  // 51: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
 	24,  // 52: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
 	25,  // 53: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	90,  // 54: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	90,  // 55: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	92,  // 54: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	92,  // 55: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
 	26,  // 56: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	90,  // 57: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	92,  // 57: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
 	27,  // 58: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
 	28,  // 59: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
 	28,  // 60: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	90,  // 61: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	90,  // 62: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	90,  // 63: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	90,  // 64: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	90,  // 65: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	92,  // 61: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	92,  // 62: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	92,  // 63: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	92,  // 64: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	92,  // 65: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
 	2,   // 66: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	89,  // 67: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	89,  // 68: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	89,  // 69: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	91,  // 67: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	91,  // 68: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	91,  // 69: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
 	62,  // 70: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	89,  // 71: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	91,  // 71: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
 	34,  // 72: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
 	37,  // 73: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
 	65,  // 74: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
@@ -8837,98 +9015,100 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	70,  // 79: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
 	30,  // 80: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
 	76,  // 81: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	89,  // 82: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	91,  // 82: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
 	31,  // 83: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
 	34,  // 84: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
 	46,  // 85: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
 	46,  // 86: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	89,  // 87: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	89,  // 88: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	89,  // 89: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	89,  // 90: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	89,  // 91: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	89,  // 92: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	91,  // 87: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	91,  // 88: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	91,  // 89: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	91,  // 90: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	91,  // 91: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	91,  // 92: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
 	77,  // 93: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
 	78,  // 94: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
 	36,  // 95: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	89,  // 96: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	90,  // 97: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	90,  // 98: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	90,  // 99: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	90,  // 100: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	90,  // 101: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	90,  // 102: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	89,  // 103: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	91,  // 96: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	92,  // 97: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	92,  // 98: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	92,  // 99: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	92,  // 100: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	92,  // 101: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	92,  // 102: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	91,  // 103: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
 	42,  // 104: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
 	36,  // 105: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	90,  // 106: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	92,  // 106: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
 	41,  // 107: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
 	42,  // 108: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
 	38,  // 109: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
 	39,  // 110: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	89,  // 111: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	91,  // 111: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
 	45,  // 112: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
 	44,  // 113: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
 	78,  // 114: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	89,  // 115: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	91,  // 115: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
 	47,  // 116: forestall.v1.DataState.received:type_name -> forestall.v1.Position
 	47,  // 117: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	90,  // 118: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	92,  // 118: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
 	46,  // 119: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	89,  // 120: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	91,  // 120: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
 	51,  // 121: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
 	62,  // 122: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	89,  // 123: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	89,  // 124: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	91,  // 123: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	91,  // 124: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
 	52,  // 125: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	88,  // 126: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	90,  // 126: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
 	47,  // 127: forestall.v1.Operation.final:type_name -> forestall.v1.Position
 	49,  // 128: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
 	50,  // 129: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	90,  // 130: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	90,  // 131: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	92,  // 130: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	92,  // 131: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
 	28,  // 132: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	89,  // 133: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	89,  // 134: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	90,  // 135: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	89,  // 136: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	89,  // 137: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	91,  // 133: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	91,  // 134: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	92,  // 135: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	91,  // 136: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	91,  // 137: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
 	54,  // 138: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	91,  // 139: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	93,  // 139: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
 	52,  // 140: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	89,  // 141: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	89,  // 142: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	89,  // 143: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	89,  // 144: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	89,  // 145: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	91,  // 141: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	91,  // 142: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	91,  // 143: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	91,  // 144: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	91,  // 145: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
 	58,  // 146: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
 	59,  // 147: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
 	59,  // 148: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	89,  // 149: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	91,  // 149: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
 	52,  // 150: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	89,  // 151: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	89,  // 152: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	91,  // 151: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	91,  // 152: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
 	17,  // 153: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
 	63,  // 154: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	89,  // 155: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	91,  // 155: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
 	66,  // 156: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
 	67,  // 157: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	90,  // 158: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	92,  // 158: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
 	69,  // 159: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	89,  // 160: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	91,  // 161: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	90,  // 162: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	89,  // 163: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	89,  // 164: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	91,  // 160: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	93,  // 161: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	92,  // 162: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	91,  // 163: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	91,  // 164: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
 	75,  // 165: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	89,  // 166: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	90,  // 167: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	79,  // 168: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	169, // [169:169] is the sub-list for method output_type
-	169, // [169:169] is the sub-list for method input_type
-	169, // [169:169] is the sub-list for extension type_name
-	169, // [169:169] is the sub-list for extension extendee
-	0,   // [0:169] is the sub-list for field type_name
+	81,  // 166: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	91,  // 167: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	92,  // 168: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	79,  // 169: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	82,  // 170: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	171, // [171:171] is the sub-list for method output_type
+	171, // [171:171] is the sub-list for method input_type
+	171, // [171:171] is the sub-list for extension type_name
+	171, // [171:171] is the sub-list for extension extendee
+	0,   // [0:171] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -8944,7 +9124,7 @@ func file_forestall_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   89,
+			NumMessages:   91,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

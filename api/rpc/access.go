@@ -28,8 +28,9 @@ const (
 	Approver Access = "approver"
 	Admin    Access = "admin"
 
-	agentOnly Access = "agent"  // an agent, about its own node
-	anybody   Access = "nobody" // even without a certificate
+	agentOnly  Access = "agent"  // an agent, about its own node
+	serverOnly Access = "server" // another server of this cluster
+	anybody    Access = "nobody" // even without a certificate
 )
 
 // level is 0 for what is none.
@@ -45,6 +46,8 @@ type Caller struct {
 	Key    string    `json:"key,omitempty"`    // hex SHA-256 of the certificate's public key
 	// Token is the ID of the API token or session that the caller used, if any.
 	Token string `json:"token,omitempty"`
+	// Scope limits the caller's role. It is nil if the role applies to the whole cluster.
+	Scope *forestall.AccessScope `json:"scope,omitempty"`
 }
 
 func (c Caller) String() string {
@@ -152,6 +155,19 @@ var rules = map[string]rule{
 	forestallpb.Monitoring_ListScrapeTargets_FullMethodName: {need: Viewer},
 	forestallpb.Monitoring_ListChecks_FullMethodName:        {need: Viewer, where: leaderIfKnow},
 
+	forestallpb.Security_GetSecurityStatus_FullMethodName: {need: Viewer, where: leaderIfKnow},
+	forestallpb.Security_RotateKeys_FullMethodName:        {need: Admin, where: leader, write: true},
+	forestallpb.Security_SetApprovalPolicy_FullMethodName: {need: Admin, where: leader, write: true},
+	forestallpb.Security_ListApprovals_FullMethodName:     {need: Operator, where: leader},
+	forestallpb.Security_ReviewApproval_FullMethodName:    {need: Operator, where: leader, write: true},
+	forestallpb.Security_ListAuditRecords_FullMethodName:  {need: Admin},
+	forestallpb.Security_GetSignInMethods_FullMethodName:  {need: anybody},
+	forestallpb.Security_StartOIDC_FullMethodName:         {need: anybody},
+	forestallpb.Security_FinishOIDC_FullMethodName:        {need: anybody, where: leader, write: true},
+	forestallpb.Security_SyncKeys_FullMethodName:          {need: agentOnly, where: leader},
+	forestallpb.Security_GetServerKeys_FullMethodName:     {need: serverOnly},
+	forestallpb.Security_CopyAuditLog_FullMethodName:      {need: serverOnly},
+
 	forestallpb.Enrollment_Enroll_FullMethodName: {need: anybody, where: leader, write: true},
 
 	forestallpb.AgentLink_Connect_FullMethodName: {need: agentOnly},
@@ -173,6 +189,8 @@ func authorise(c Caller, method string) (rule, error) {
 		return rule{}, fmt.Errorf("%s: %w: the method has no access rule", method, forestall.ErrPermissionDenied)
 	case c.May(r.need):
 		return r, nil
+	case r.need == serverOnly:
+		return rule{}, fmt.Errorf("%s by %s: %w: only servers may call this method", short(method), c, forestall.ErrPermissionDenied)
 	case r.need == agentOnly:
 		return rule{}, fmt.Errorf("%s by %s: %w: only agents may call this method", short(method), c, forestall.ErrPermissionDenied)
 	default:

@@ -37,12 +37,12 @@ var fields = map[Effect]string{
 	// Raising instances is live.
 	Restart: `
 		instances
-		process.command process.env process.port
+		process.command process.env process.env_file process.port
 		process.limits.memory process.limits.disk process.limits.open_files
 		process.os_user postgres.bin_dir postgres.port redis.server redis.port`,
 
 	Reload: `
-		postgres.password_file postgres.password_command postgres.sslmode
+		postgres.password_file postgres.password_command postgres.sslmode postgres.tls
 		postgres.settings postgres.hba postgres.max_slot_wal
 		redis.password_file redis.client_password_file redis.settings
 		redis.users.name redis.users.password_file redis.users.rules`,
@@ -71,6 +71,7 @@ var fields = map[Effect]string{
 		listen.address listen.nodes listen.hold_for listen.hold_max listen.protocol
 		listen.tls listen.pass_file listen.balance listen.answer_within listen.hedge_after
 		listen.start_rate listen.prefer listen.trusted_proxies
+		listen.cert_file listen.key_file listen.backend_tls listen.backend_ca_file
 
 		standbys.when.score standbys.when.kind standbys.when.always standbys.size
 		standbys.count standbys.minimum.requests_per_second standbys.minimum.availability

@@ -243,6 +243,8 @@ func (t *tx) command(c Command) error {
 		return t.recordAlarm(c)
 	case NoteRefusal:
 		return fmt.Errorf("%w: %s", forestall.ErrRefused, c.Message)
+	case PutSecurity:
+		return t.putSecurity(c)
 	case TakeLead:
 		t.takeLead(c)
 		return nil

@@ -51,6 +51,7 @@ func (s State) Saved() State {
 	for _, tok := range s.people() {
 		t.tokens.put(tok.ID, tok)
 	}
+	t.copySecurity(s)
 	t.settle(anyTable.freeze)
 	return t.State
 }

@@ -351,6 +351,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 	case NoteRefusal:
 		w.MaySkip = true
 		w.Body = &wire.Command_NoteRefusal{NoteRefusal: &wire.NoteRefusal{Message: c.Message}}
+	case PutSecurity:
+		w.Body = &wire.Command_PutSecurity{PutSecurity: &wire.PutSecurity{Change: text(c)}}
 	case TakeLead:
 		w.MaySkip = true
 		w.Body = &wire.Command_TakeLead{TakeLead: &wire.TakeLead{Server: string(c.Server), Term: c.Term}}
@@ -572,6 +574,8 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return AcceptGroup{forestall.GroupID(b.AcceptGroup.Group), b.AcceptGroup.Reason}, nil
 	case *wire.Command_NoteRefusal:
 		return NoteRefusal{b.NoteRefusal.Message}, nil
+	case *wire.Command_PutSecurity:
+		return decoded(record[PutSecurity](b.PutSecurity.Change))
 	case *wire.Command_TakeLead:
 		return TakeLead{forestall.ServerID(b.TakeLead.Server), b.TakeLead.Term}, nil
 	default:

@@ -70,6 +70,7 @@ func everyCommand() []Command {
 		RecordAlarm{},
 		NoteRefusal{},
 		TakeLead{},
+		PutSecurity{},
 	}
 }
 

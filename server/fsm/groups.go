@@ -76,7 +76,9 @@ func listenOf(spec forestall.GroupSpec) forestall.ListenSpec {
 	if spec.Listen == nil {
 		return forestall.ListenSpec{}
 	}
-	return *spec.WithDefaults().Listen
+	l := *spec.WithDefaults().Listen
+	l.BackendTLS = spec.BackendTLS()
+	return l
 }
 
 func (t *tx) putGroupRecord(g forestall.Group) { t.groups.put(string(g.Spec.ID), g) }

@@ -240,6 +240,7 @@ func (t *tx) overlay(old State) error {
 			t.tokens.put(tok.ID, tok)
 		}
 	}
+	t.copySecurity(old)
 	for _, h := range old.Holds() {
 		if _, ok := t.holds.get(holdKey(h.Mode, h.Scope, h.Name)); !ok && (h.Until.IsZero() || h.Until.After(t.now)) {
 			t.putHold(h)

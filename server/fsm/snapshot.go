@@ -132,6 +132,11 @@ func (s State) records() iter.Seq2[*wire.SnapshotRecord, error] {
 				return &wire.SnapshotRecord{Record: &wire.SnapshotRecord_Token{Token: b}}
 			})
 		}
+		for v := range s.security.values() {
+			more = more && put(v, func(b []byte) *wire.SnapshotRecord {
+				return &wire.SnapshotRecord{Record: &wire.SnapshotRecord_Security{Security: b}}
+			})
+		}
 		for id, a := range s.seen.all("") {
 			more = more && yield(&wire.SnapshotRecord{Record: &wire.SnapshotRecord_Answer{Answer: encodeAnswer(string(id), a)}}, nil)
 		}
@@ -357,6 +362,10 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 		v, err := record[forestall.JoinToken](b.Token)
 		s.tokens.put(v.ID, v)
 		return "\x0a" + v.ID, err
+	case *wire.SnapshotRecord_Security:
+		v, err := record[SecurityRecord](b.Security)
+		s.security.put(v.Key, v)
+		return "\x0a\xff" + v.Key, err // after all tokens: their IDs are UTF-8
 	case *wire.SnapshotRecord_Answer:
 		a, err := decodeAnswer(b.Answer)
 		s.putAnswer(b.Answer.Request, a)

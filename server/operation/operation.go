@@ -444,6 +444,7 @@ func (r run) route(next forestall.Route, epoch uint64) fsm.PutRoute {
 	next.Group, next.Version, next.Epoch = r.op.Group, r.g.Route.Version+1, epoch
 	if r.spec.Listen != nil {
 		next.Listen = *r.spec.Listen
+		next.Listen.BackendTLS = r.spec.BackendTLS()
 	}
 	return fsm.PutRoute{Route: next, Operation: r.op.ID}
 }

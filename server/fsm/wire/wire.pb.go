@@ -184,6 +184,7 @@ type Command struct {
 	//	*Command_RaiseAlert
 	//	*Command_EndAlert
 	//	*Command_TakeLead
+	//	*Command_PutSecurity
 	//	*Command_SetFenceable
 	//	*Command_NoteRefusal
 	//	*Command_OrderSync
@@ -501,6 +502,15 @@ func (x *Command) GetTakeLead() *TakeLead {
 	return nil
 }
 
+func (x *Command) GetPutSecurity() *PutSecurity {
+	if x != nil {
+		if x, ok := x.Body.(*Command_PutSecurity); ok {
+			return x.PutSecurity
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetFenceable() *SetFenceable {
 	if x != nil {
 		if x, ok := x.Body.(*Command_SetFenceable); ok {
@@ -761,6 +771,10 @@ type Command_TakeLead struct {
 	TakeLead *TakeLead `protobuf:"bytes,42,opt,name=take_lead,json=takeLead,proto3,oneof"`
 }
 
+type Command_PutSecurity struct {
+	PutSecurity *PutSecurity `protobuf:"bytes,220,opt,name=put_security,json=putSecurity,proto3,oneof"`
+}
+
 type Command_SetFenceable struct {
 	SetFenceable *SetFenceable `protobuf:"bytes,43,opt,name=set_fenceable,json=setFenceable,proto3,oneof"`
 }
@@ -880,6 +894,8 @@ func (*Command_RaiseAlert) isCommand_Body() {}
 func (*Command_EndAlert) isCommand_Body() {}
 
 func (*Command_TakeLead) isCommand_Body() {}
+
+func (*Command_PutSecurity) isCommand_Body() {}
 
 func (*Command_SetFenceable) isCommand_Body() {}
 
@@ -3669,6 +3685,51 @@ func (x *RecordAlarm) GetAlarm() []byte {
 	return nil
 }
 
+// PutSecurity stores or deletes a record that controls access to the cluster.
+type PutSecurity struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Change        []byte                 `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"` // JSON
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutSecurity) Reset() {
+	*x = PutSecurity{}
+	mi := &file_wire_wire_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutSecurity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutSecurity) ProtoMessage() {}
+
+func (x *PutSecurity) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wire_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutSecurity.ProtoReflect.Descriptor instead.
+func (*PutSecurity) Descriptor() ([]byte, []int) {
+	return file_wire_wire_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *PutSecurity) GetChange() []byte {
+	if x != nil {
+		return x.Change
+	}
+	return nil
+}
+
 // SnapshotHeader is the first record of a snapshot.
 type SnapshotHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3687,7 +3748,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_wire_wire_proto_msgTypes[51]
+	mi := &file_wire_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3699,7 +3760,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[51]
+	mi := &file_wire_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3712,7 +3773,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SnapshotHeader) GetIndex() uint64 {
@@ -3799,6 +3860,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Part
 	//	*SnapshotRecord_Model
 	//	*SnapshotRecord_Alarm
+	//	*SnapshotRecord_Security
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3806,7 +3868,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_wire_proto_msgTypes[52]
+	mi := &file_wire_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3818,7 +3880,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[52]
+	mi := &file_wire_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3831,7 +3893,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -3976,6 +4038,15 @@ func (x *SnapshotRecord) GetAlarm() []byte {
 	return nil
 }
 
+func (x *SnapshotRecord) GetSecurity() []byte {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Security); ok {
+			return x.Security
+		}
+	}
+	return nil
+}
+
 type isSnapshotRecord_Record interface {
 	isSnapshotRecord_Record()
 }
@@ -4040,6 +4111,10 @@ type SnapshotRecord_Alarm struct {
 	Alarm []byte `protobuf:"bytes,15,opt,name=alarm,proto3,oneof"` // a model's prediction
 }
 
+type SnapshotRecord_Security struct {
+	Security []byte `protobuf:"bytes,220,opt,name=security,proto3,oneof"` // stored directly after the tokens
+}
+
 func (*SnapshotRecord_Header) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Environment) isSnapshotRecord_Record() {}
@@ -4070,6 +4145,8 @@ func (*SnapshotRecord_Model) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Alarm) isSnapshotRecord_Record() {}
 
+func (*SnapshotRecord_Security) isSnapshotRecord_Record() {}
+
 // NumberedDecision is a decision with its sequence number.
 type NumberedDecision struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4081,7 +4158,7 @@ type NumberedDecision struct {
 
 func (x *NumberedDecision) Reset() {
 	*x = NumberedDecision{}
-	mi := &file_wire_wire_proto_msgTypes[53]
+	mi := &file_wire_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4093,7 +4170,7 @@ func (x *NumberedDecision) String() string {
 func (*NumberedDecision) ProtoMessage() {}
 
 func (x *NumberedDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[53]
+	mi := &file_wire_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4106,7 +4183,7 @@ func (x *NumberedDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberedDecision.ProtoReflect.Descriptor instead.
 func (*NumberedDecision) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *NumberedDecision) GetSequence() uint64 {
@@ -4138,7 +4215,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_wire_wire_proto_msgTypes[54]
+	mi := &file_wire_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4150,7 +4227,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[54]
+	mi := &file_wire_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4163,7 +4240,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Answer) GetRequest() string {
@@ -4221,7 +4298,7 @@ type Field struct {
 
 func (x *Field) Reset() {
 	*x = Field{}
-	mi := &file_wire_wire_proto_msgTypes[55]
+	mi := &file_wire_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4233,7 +4310,7 @@ func (x *Field) String() string {
 func (*Field) ProtoMessage() {}
 
 func (x *Field) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[55]
+	mi := &file_wire_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4246,7 +4323,7 @@ func (x *Field) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Field.ProtoReflect.Descriptor instead.
 func (*Field) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Field) GetField() string {
@@ -4288,7 +4365,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\x84\x18\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xca\x18\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -4325,7 +4402,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\vraise_alert\x18( \x01(\v2\x1d.forestall.wire.v1.RaiseAlertH\x00R\n" +
 	"raiseAlert\x12:\n" +
 	"\tend_alert\x18) \x01(\v2\x1b.forestall.wire.v1.EndAlertH\x00R\bendAlert\x12:\n" +
-	"\ttake_lead\x18* \x01(\v2\x1b.forestall.wire.v1.TakeLeadH\x00R\btakeLead\x12F\n" +
+	"\ttake_lead\x18* \x01(\v2\x1b.forestall.wire.v1.TakeLeadH\x00R\btakeLead\x12D\n" +
+	"\fput_security\x18\xdc\x01 \x01(\v2\x1e.forestall.wire.v1.PutSecurityH\x00R\vputSecurity\x12F\n" +
 	"\rset_fenceable\x18+ \x01(\v2\x1f.forestall.wire.v1.SetFenceableH\x00R\fsetFenceable\x12C\n" +
 	"\fnote_refusal\x18, \x01(\v2\x1e.forestall.wire.v1.NoteRefusalH\x00R\vnoteRefusal\x12=\n" +
 	"\n" +
@@ -4532,7 +4610,9 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\bPutModel\x12\x14\n" +
 	"\x05model\x18\x01 \x01(\fR\x05model\"#\n" +
 	"\vRecordAlarm\x12\x14\n" +
-	"\x05alarm\x18\x01 \x01(\fR\x05alarm\"\xae\x02\n" +
+	"\x05alarm\x18\x01 \x01(\fR\x05alarm\"%\n" +
+	"\vPutSecurity\x12\x16\n" +
+	"\x06change\x18\x01 \x01(\fR\x06change\"\xae\x02\n" +
 	"\x0eSnapshotHeader\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12,\n" +
 	"\x03now\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x03now\x12\x1d\n" +
@@ -4546,7 +4626,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x05rules\x18\n" +
 	" \x01(\rR\x05rules\x12\x12\n" +
 	"\x04lift\x18\a \x01(\x04R\x04lift\x120\n" +
-	"\x05known\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05known\"\xa5\x04\n" +
+	"\x05known\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05known\"\xc4\x04\n" +
 	"\x0eSnapshotRecord\x12;\n" +
 	"\x06header\x18\x01 \x01(\v2!.forestall.wire.v1.SnapshotHeaderH\x00R\x06header\x12\"\n" +
 	"\venvironment\x18\x02 \x01(\fH\x00R\venvironment\x12\x14\n" +
@@ -4563,7 +4643,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x05alert\x18\f \x01(\fH\x00R\x05alert\x126\n" +
 	"\x04part\x18\r \x01(\v2 .forestall.wire.v1.StageSnapshotH\x00R\x04part\x12\x16\n" +
 	"\x05model\x18\x0e \x01(\fH\x00R\x05model\x12\x16\n" +
-	"\x05alarm\x18\x0f \x01(\fH\x00R\x05alarmB\b\n" +
+	"\x05alarm\x18\x0f \x01(\fH\x00R\x05alarm\x12\x1d\n" +
+	"\bsecurity\x18\xdc\x01 \x01(\fH\x00R\bsecurityB\b\n" +
 	"\x06record\"J\n" +
 	"\x10NumberedDecision\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1a\n" +
@@ -4593,7 +4674,7 @@ func file_wire_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wire_proto_rawDescData
 }
 
-var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_wire_wire_proto_goTypes = []any{
 	(*Entry)(nil),                 // 0: forestall.wire.v1.Entry
 	(*Request)(nil),               // 1: forestall.wire.v1.Request
@@ -4646,15 +4727,16 @@ var file_wire_wire_proto_goTypes = []any{
 	(*AcceptGroup)(nil),           // 48: forestall.wire.v1.AcceptGroup
 	(*PutModel)(nil),              // 49: forestall.wire.v1.PutModel
 	(*RecordAlarm)(nil),           // 50: forestall.wire.v1.RecordAlarm
-	(*SnapshotHeader)(nil),        // 51: forestall.wire.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 52: forestall.wire.v1.SnapshotRecord
-	(*NumberedDecision)(nil),      // 53: forestall.wire.v1.NumberedDecision
-	(*Answer)(nil),                // 54: forestall.wire.v1.Answer
-	(*Field)(nil),                 // 55: forestall.wire.v1.Field
-	(*timestamppb.Timestamp)(nil), // 56: google.protobuf.Timestamp
+	(*PutSecurity)(nil),           // 51: forestall.wire.v1.PutSecurity
+	(*SnapshotHeader)(nil),        // 52: forestall.wire.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 53: forestall.wire.v1.SnapshotRecord
+	(*NumberedDecision)(nil),      // 54: forestall.wire.v1.NumberedDecision
+	(*Answer)(nil),                // 55: forestall.wire.v1.Answer
+	(*Field)(nil),                 // 56: forestall.wire.v1.Field
+	(*timestamppb.Timestamp)(nil), // 57: google.protobuf.Timestamp
 }
 var file_wire_wire_proto_depIdxs = []int32{
-	56, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
+	57, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
 	1,  // 1: forestall.wire.v1.Entry.requests:type_name -> forestall.wire.v1.Request
 	2,  // 2: forestall.wire.v1.Request.commands:type_name -> forestall.wire.v1.Command
 	3,  // 3: forestall.wire.v1.Command.init_cluster:type_name -> forestall.wire.v1.InitCluster
@@ -4685,44 +4767,45 @@ var file_wire_wire_proto_depIdxs = []int32{
 	32, // 28: forestall.wire.v1.Command.raise_alert:type_name -> forestall.wire.v1.RaiseAlert
 	33, // 29: forestall.wire.v1.Command.end_alert:type_name -> forestall.wire.v1.EndAlert
 	42, // 30: forestall.wire.v1.Command.take_lead:type_name -> forestall.wire.v1.TakeLead
-	35, // 31: forestall.wire.v1.Command.set_fenceable:type_name -> forestall.wire.v1.SetFenceable
-	36, // 32: forestall.wire.v1.Command.note_refusal:type_name -> forestall.wire.v1.NoteRefusal
-	37, // 33: forestall.wire.v1.Command.order_sync:type_name -> forestall.wire.v1.OrderSync
-	38, // 34: forestall.wire.v1.Command.settle_sync:type_name -> forestall.wire.v1.SettleSync
-	40, // 35: forestall.wire.v1.Command.set_peer:type_name -> forestall.wire.v1.SetPeer
-	41, // 36: forestall.wire.v1.Command.confirm_members:type_name -> forestall.wire.v1.ConfirmMembers
-	39, // 37: forestall.wire.v1.Command.note_epoch:type_name -> forestall.wire.v1.NoteEpoch
-	43, // 38: forestall.wire.v1.Command.note_snapshot:type_name -> forestall.wire.v1.NoteSnapshot
-	44, // 39: forestall.wire.v1.Command.stage_snapshot:type_name -> forestall.wire.v1.StageSnapshot
-	45, // 40: forestall.wire.v1.Command.restore_snapshot:type_name -> forestall.wire.v1.RestoreSnapshot
-	46, // 41: forestall.wire.v1.Command.note_holdings:type_name -> forestall.wire.v1.NoteHoldings
-	47, // 42: forestall.wire.v1.Command.waive_node:type_name -> forestall.wire.v1.WaiveNode
-	48, // 43: forestall.wire.v1.Command.accept_group:type_name -> forestall.wire.v1.AcceptGroup
-	34, // 44: forestall.wire.v1.Command.note_follower:type_name -> forestall.wire.v1.NoteFollower
-	49, // 45: forestall.wire.v1.Command.put_model:type_name -> forestall.wire.v1.PutModel
-	50, // 46: forestall.wire.v1.Command.record_alarm:type_name -> forestall.wire.v1.RecordAlarm
-	56, // 47: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
-	56, // 48: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
-	14, // 49: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
-	15, // 50: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
-	12, // 51: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
-	14, // 52: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
-	14, // 53: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
-	13, // 54: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
-	14, // 55: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
-	12, // 56: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
-	56, // 57: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
-	56, // 58: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
-	51, // 59: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
-	53, // 60: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
-	54, // 61: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
-	44, // 62: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
-	55, // 63: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
-	64, // [64:64] is the sub-list for method output_type
-	64, // [64:64] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	51, // 31: forestall.wire.v1.Command.put_security:type_name -> forestall.wire.v1.PutSecurity
+	35, // 32: forestall.wire.v1.Command.set_fenceable:type_name -> forestall.wire.v1.SetFenceable
+	36, // 33: forestall.wire.v1.Command.note_refusal:type_name -> forestall.wire.v1.NoteRefusal
+	37, // 34: forestall.wire.v1.Command.order_sync:type_name -> forestall.wire.v1.OrderSync
+	38, // 35: forestall.wire.v1.Command.settle_sync:type_name -> forestall.wire.v1.SettleSync
+	40, // 36: forestall.wire.v1.Command.set_peer:type_name -> forestall.wire.v1.SetPeer
+	41, // 37: forestall.wire.v1.Command.confirm_members:type_name -> forestall.wire.v1.ConfirmMembers
+	39, // 38: forestall.wire.v1.Command.note_epoch:type_name -> forestall.wire.v1.NoteEpoch
+	43, // 39: forestall.wire.v1.Command.note_snapshot:type_name -> forestall.wire.v1.NoteSnapshot
+	44, // 40: forestall.wire.v1.Command.stage_snapshot:type_name -> forestall.wire.v1.StageSnapshot
+	45, // 41: forestall.wire.v1.Command.restore_snapshot:type_name -> forestall.wire.v1.RestoreSnapshot
+	46, // 42: forestall.wire.v1.Command.note_holdings:type_name -> forestall.wire.v1.NoteHoldings
+	47, // 43: forestall.wire.v1.Command.waive_node:type_name -> forestall.wire.v1.WaiveNode
+	48, // 44: forestall.wire.v1.Command.accept_group:type_name -> forestall.wire.v1.AcceptGroup
+	34, // 45: forestall.wire.v1.Command.note_follower:type_name -> forestall.wire.v1.NoteFollower
+	49, // 46: forestall.wire.v1.Command.put_model:type_name -> forestall.wire.v1.PutModel
+	50, // 47: forestall.wire.v1.Command.record_alarm:type_name -> forestall.wire.v1.RecordAlarm
+	57, // 48: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
+	57, // 49: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
+	14, // 50: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
+	15, // 51: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
+	12, // 52: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
+	14, // 53: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
+	14, // 54: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
+	13, // 55: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
+	14, // 56: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
+	12, // 57: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
+	57, // 58: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
+	57, // 59: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
+	52, // 60: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
+	54, // 61: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
+	55, // 62: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
+	44, // 63: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
+	56, // 64: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
+	65, // [65:65] is the sub-list for method output_type
+	65, // [65:65] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_wire_wire_proto_init() }
@@ -4759,6 +4842,7 @@ func file_wire_wire_proto_init() {
 		(*Command_RaiseAlert)(nil),
 		(*Command_EndAlert)(nil),
 		(*Command_TakeLead)(nil),
+		(*Command_PutSecurity)(nil),
 		(*Command_SetFenceable)(nil),
 		(*Command_NoteRefusal)(nil),
 		(*Command_OrderSync)(nil),
@@ -4776,7 +4860,7 @@ func file_wire_wire_proto_init() {
 		(*Command_PutModel)(nil),
 		(*Command_RecordAlarm)(nil),
 	}
-	file_wire_wire_proto_msgTypes[52].OneofWrappers = []any{
+	file_wire_wire_proto_msgTypes[53].OneofWrappers = []any{
 		(*SnapshotRecord_Header)(nil),
 		(*SnapshotRecord_Environment)(nil),
 		(*SnapshotRecord_Node)(nil),
@@ -4792,6 +4876,7 @@ func file_wire_wire_proto_init() {
 		(*SnapshotRecord_Part)(nil),
 		(*SnapshotRecord_Model)(nil),
 		(*SnapshotRecord_Alarm)(nil),
+		(*SnapshotRecord_Security)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -4799,7 +4884,7 @@ func file_wire_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wire_proto_rawDesc), len(file_wire_wire_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   56,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

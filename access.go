@@ -1,0 +1,89 @@
+package forestall
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+)
+
+// maxScopeEntries bounds a role's lists, which are stored in the user's certificate.
+const maxScopeEntries = 64
+
+// RoleBinding is a role together with the groups and environments that it applies to.
+type RoleBinding struct {
+	// Role is one of Accesses.
+	Role string `json:"role"`
+	// Groups lists group IDs, in which * matches any text. Empty means all groups.
+	Groups []string `json:"groups,omitempty"`
+	// Environments lists environment IDs, in which * matches any text. Empty means all
+	// environments.
+	Environments []string `json:"environments,omitempty"`
+}
+
+// Limited reports whether the role applies to less than the whole cluster.
+func (b RoleBinding) Limited() bool { return len(b.Groups)+len(b.Environments) > 0 }
+
+// HasGroup reports whether Groups admits id.
+func (b RoleBinding) HasGroup(id GroupID) bool { return admits(b.Groups, string(id)) }
+
+// HasEnvironment reports whether Environments admits id.
+func (b RoleBinding) HasEnvironment(id EnvironmentID) bool {
+	return admits(b.Environments, string(id))
+}
+
+func admits(patterns []string, id string) bool {
+	return len(patterns) == 0 || id != "" && slices.ContainsFunc(patterns, func(p string) bool {
+		ok, _ := path.Match(p, id) // an invalid pattern matches nothing
+		return ok
+	})
+}
+
+// String returns a description such as "operator for groups shop-* in environments dc1".
+func (b RoleBinding) String() string {
+	s := b.Role
+	if len(b.Groups) > 0 {
+		s += " for groups " + strings.Join(b.Groups, ",")
+	}
+	if len(b.Environments) > 0 {
+		s += " in environments " + strings.Join(b.Environments, ",")
+	}
+	return s
+}
+
+// Check returns the first validation error, or nil.
+func (b RoleBinding) Check() *FieldError {
+	switch {
+	case !slices.Contains(Accesses, b.Role):
+		return &FieldError{Field: "role", Value: b.Role, Remedy: "use one of " + strings.Join(Accesses, ", ")}
+	case b.Role == "admin" && b.Limited():
+		return &FieldError{Field: "role", Value: b.Role, Remedy: "use approver or lower; an admin can create users, so the role cannot be limited"}
+	case len(b.Groups)+len(b.Environments) > maxScopeEntries:
+		return &FieldError{Field: "groups", Remedy: fmt.Sprintf("list at most %d groups and environments; * matches any text", maxScopeEntries)}
+	}
+	for i, p := range slices.Concat(b.Groups, b.Environments) {
+		field := "groups"
+		if i >= len(b.Groups) {
+			field = "environments"
+		}
+		if CheckName(field, strings.ReplaceAll(p, "*", "x")) != nil {
+			return &FieldError{Field: field, Value: p, Remedy: "use an ID or a pattern such as shop-*"}
+		}
+	}
+	return nil
+}
+
+// AccessScope lists the roles of a user whose access is limited. A call is allowed if
+// one of them covers it. A nil scope means that the user's role applies everywhere.
+type AccessScope struct {
+	Roles []RoleBinding `json:"roles"`
+}
+
+// String describes the roles.
+func (s AccessScope) String() string {
+	var all []string
+	for _, b := range s.Roles {
+		all = append(all, b.String())
+	}
+	return strings.Join(all, "; ")
+}
