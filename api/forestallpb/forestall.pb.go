@@ -4407,7 +4407,9 @@ type CreateTokenRequest struct {
 	Environment   string                 `protobuf:"bytes,2,opt,name=environment,proto3" json:"environment,omitempty"`
 	Ttl           *durationpb.Duration   `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	RequestId     string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	Name          string                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
+	Name          string                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`                   // Identifies the user.
+	Groups        []string               `protobuf:"bytes,220,rep,name=groups,proto3" json:"groups,omitempty"`             // Limits a user role to these groups. * matches any text.
+	Environments  []string               `protobuf:"bytes,221,rep,name=environments,proto3" json:"environments,omitempty"` // Limits a user role to these environments.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4475,6 +4477,20 @@ func (x *CreateTokenRequest) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *CreateTokenRequest) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *CreateTokenRequest) GetEnvironments() []string {
+	if x != nil {
+		return x.Environments
+	}
+	return nil
 }
 
 type CreateTokenResponse struct {
@@ -4791,8 +4807,6 @@ type StageSnapshotRequest struct {
 	Part          int32                  `protobuf:"varint,2,opt,name=part,proto3" json:"part,omitempty"` // part number, starting at 0
 	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`  // at most 256 KiB
 	RequestId     string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	Groups        []string               `protobuf:"bytes,220,rep,name=groups,proto3" json:"groups,omitempty"`             // Limits a user role to these groups. * matches any text.
-	Environments  []string               `protobuf:"bytes,221,rep,name=environments,proto3" json:"environments,omitempty"` // Limits a user role to these environments.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4853,20 +4867,6 @@ func (x *StageSnapshotRequest) GetRequestId() string {
 		return x.RequestId
 	}
 	return ""
-}
-
-func (x *StageSnapshotRequest) GetGroups() []string {
-	if x != nil {
-		return x.Groups
-	}
-	return nil
-}
-
-func (x *StageSnapshotRequest) GetEnvironments() []string {
-	if x != nil {
-		return x.Environments
-	}
-	return nil
 }
 
 type StageSnapshotResponse struct {
@@ -8270,14 +8270,16 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\"\x14\n" +
-	"\x12ClearStormResponse\"\xaa\x01\n" +
+	"\x12ClearStormResponse\"\xe8\x01\n" +
 	"\x12CreateTokenRequest\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12+\n" +
 	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12\x12\n" +
-	"\x04name\x18\x05 \x01(\tR\x04name\"\\\n" +
+	"\x04name\x18\x05 \x01(\tR\x04name\x12\x17\n" +
+	"\x06groups\x18\xdc\x01 \x03(\tR\x06groups\x12#\n" +
+	"\fenvironments\x18\xdd\x01 \x03(\tR\fenvironments\"\\\n" +
 	"\x13CreateTokenResponse\x12-\n" +
 	"\x05token\x18\x01 \x01(\v2\x17.forestall.v1.JoinTokenR\x05token\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\"5\n" +
@@ -8292,15 +8294,13 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x13RevokeTokenResponse\"\x15\n" +
 	"\x13SaveSnapshotRequest\"*\n" +
 	"\x14SaveSnapshotResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\xab\x01\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"m\n" +
 	"\x14StageSnapshotRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04part\x18\x02 \x01(\x05R\x04part\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tR\trequestId\x12\x17\n" +
-	"\x06groups\x18\xdc\x01 \x03(\tR\x06groups\x12#\n" +
-	"\fenvironments\x18\xdd\x01 \x03(\tR\fenvironments\"\x17\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\"\x17\n" +
 	"\x15StageSnapshotResponse\"\xb2\x01\n" +
 	"\x16RestoreSnapshotRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
