@@ -308,7 +308,8 @@ type StandbyRule struct {
 	// Tier is one of hot (running), warm (stopped or frozen, with data) and cold (capacity
 	// reserved). Default: hot.
 	Tier Tier `json:"tier,omitempty"`
-	// Size is reserved. Setting it is an error, because no driver has instance sizes.
+	// Size is the name of a host size of the environment's provider. Default: the cheapest
+	// size that meets the minimum.
 	Size string `json:"size,omitempty"`
 	// Count is the number of standbys. Default: 1.
 	Count int `json:"count,omitempty"`
@@ -318,6 +319,15 @@ type StandbyRule struct {
 	// HourlyCost is the cost of one standby per hour. Default: the environment's
 	// hourly_cost.
 	HourlyCost Money `json:"hourly_cost,omitempty"`
+	// Optimize lets Forestall choose the cheapest number, tier and size of permanent
+	// standbys that meets the minimum. Count and tier still apply while the rule's condition
+	// holds. Default: false.
+	Optimize bool `json:"optimize,omitempty"`
+	// MaxCount is the most standbys that the optimiser may choose. Default: instances + 1.
+	MaxCount int `json:"max_count,omitempty"`
+	// RequestsPerSecond is the request rate that one of this rule's standbys can serve.
+	// Default: that of the host size, or else the highest rate measured.
+	RequestsPerSecond int `json:"requests_per_second,omitempty"`
 }
 
 // StandbyWhen is the condition that triggers a StandbyRule.
@@ -334,11 +344,12 @@ type StandbyWhen struct {
 // StandbyMinimum is the service level required of the destination of a predictive
 // move.
 type StandbyMinimum struct {
-	// RequestsPerSecond is reserved. Setting it is an error, because a standby's capacity
-	// is not measured.
+	// RequestsPerSecond is the request rate that the group must be able to serve from its
+	// standbys. Default: no minimum.
 	RequestsPerSecond int `json:"requests_per_second,omitempty"`
 	// Availability is the percentage of probes that must have passed since the standby
-	// became ready. It requires declared probes.
+	// became ready. It requires declared probes. With optimize, it is instead the group's
+	// availability target, such as 99.99.
 	Availability float64 `json:"availability,omitempty"`
 }
 

@@ -161,6 +161,16 @@ type Environment struct {
 	Capacity int `json:"capacity"`
 	// HourlyCost is the cost of one resource per hour. Default: 0.
 	HourlyCost Money `json:"hourly_cost,omitempty"`
+	// WarmHourlyCost is the cost of one warm standby per hour. Default: hourly_cost.
+	WarmHourlyCost Money `json:"warm_hourly_cost,omitempty"`
+	// ColdHourlyCost is the cost of one cold standby per hour. Default: hourly_cost.
+	ColdHourlyCost Money `json:"cold_hourly_cost,omitempty"`
+	// SpendLimit is the maximum hourly cost of the provider's hosts plus the standbys on
+	// other nodes. Default: unlimited.
+	SpendLimit Money `json:"spend_limit,omitempty"`
+	// Provider creates hosts when they are needed and destroys them afterwards. Only an
+	// admin may change it.
+	Provider *HostProvider `json:"provider,omitempty"`
 	// Index is the revision of the last change. The server sets it; omit it from files.
 	Index uint64 `json:"index"`
 }

@@ -171,13 +171,8 @@ func (s GroupSpec) Validate() error {
 		if r.When.Kind != "" {
 			oneOf(f, at("when.kind"), r.When.Kind, VM, Database, Network, Service)
 		}
-		if r.Size != "" {
-			f.add(at("size"), r.Size, "remove this field: driver "+s.Driver+" does not support instance sizes")
-		}
-		if r.Minimum.RequestsPerSecond != 0 {
-			f.add(at("minimum.requests_per_second"), r.Minimum.RequestsPerSecond, "remove this field: it is not supported, because a standby's capacity is not measured")
-		}
-		if r.Minimum.Availability > 0 && len(s.Probes) == 0 {
+		s.validateCapacity(f, r, at)
+		if r.Minimum.Availability > 0 && !r.Optimize && len(s.Probes) == 0 {
 			f.add(at("minimum.availability"), r.Minimum.Availability, "declare probes or remove this field; availability is measured by probes")
 		}
 		if r.Minimum.Availability < 0 || r.Minimum.Availability > 100 {
@@ -389,6 +384,7 @@ func (e Environment) Validate() error {
 		}
 	}
 	f.within("capacity", e.Capacity, 0, 1_000_000)
+	e.validateCapacity(f)
 	if e.HourlyCost < 0 {
 		f.add("hourly_cost", e.HourlyCost, "use 0 or more")
 	}

@@ -25,14 +25,18 @@ const (
 )
 
 type Environment struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	FailureDomain []string               `protobuf:"bytes,2,rep,name=failure_domain,json=failureDomain,proto3" json:"failure_domain,omitempty"` // from largest to smallest
-	Capacity      int32                  `protobuf:"varint,3,opt,name=capacity,proto3" json:"capacity,omitempty"`
-	HourlyCost    float64                `protobuf:"fixed64,4,opt,name=hourly_cost,json=hourlyCost,proto3" json:"hourly_cost,omitempty"`
-	Index         uint64                 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"` // etag
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	FailureDomain  []string               `protobuf:"bytes,2,rep,name=failure_domain,json=failureDomain,proto3" json:"failure_domain,omitempty"` // from largest to smallest
+	Capacity       int32                  `protobuf:"varint,3,opt,name=capacity,proto3" json:"capacity,omitempty"`
+	HourlyCost     float64                `protobuf:"fixed64,4,opt,name=hourly_cost,json=hourlyCost,proto3" json:"hourly_cost,omitempty"`
+	Index          uint64                 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"` // etag
+	WarmHourlyCost float64                `protobuf:"fixed64,20,opt,name=warm_hourly_cost,json=warmHourlyCost,proto3" json:"warm_hourly_cost,omitempty"`
+	ColdHourlyCost float64                `protobuf:"fixed64,21,opt,name=cold_hourly_cost,json=coldHourlyCost,proto3" json:"cold_hourly_cost,omitempty"`
+	SpendLimit     float64                `protobuf:"fixed64,22,opt,name=spend_limit,json=spendLimit,proto3" json:"spend_limit,omitempty"`
+	Provider       *HostProvider          `protobuf:"bytes,23,opt,name=provider,proto3" json:"provider,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Environment) Reset() {
@@ -100,6 +104,398 @@ func (x *Environment) GetIndex() uint64 {
 	return 0
 }
 
+func (x *Environment) GetWarmHourlyCost() float64 {
+	if x != nil {
+		return x.WarmHourlyCost
+	}
+	return 0
+}
+
+func (x *Environment) GetColdHourlyCost() float64 {
+	if x != nil {
+		return x.ColdHourlyCost
+	}
+	return 0
+}
+
+func (x *Environment) GetSpendLimit() float64 {
+	if x != nil {
+		return x.SpendLimit
+	}
+	return 0
+}
+
+func (x *Environment) GetProvider() *HostProvider {
+	if x != nil {
+		return x.Provider
+	}
+	return nil
+}
+
+// HostProvider creates and destroys the hosts of an environment.
+type HostProvider struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Type          string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"` // libvirt, ec2 or exec
+	Sizes         []*HostSize            `protobuf:"bytes,2,rep,name=sizes,proto3" json:"sizes,omitempty"`
+	MaxHosts      int32                  `protobuf:"varint,3,opt,name=max_hosts,json=maxHosts,proto3" json:"max_hosts,omitempty"`
+	JoinTimeout   *durationpb.Duration   `protobuf:"bytes,4,opt,name=join_timeout,json=joinTimeout,proto3" json:"join_timeout,omitempty"`
+	IdleTimeout   *durationpb.Duration   `protobuf:"bytes,5,opt,name=idle_timeout,json=idleTimeout,proto3" json:"idle_timeout,omitempty"`
+	Servers       []string               `protobuf:"bytes,6,rep,name=servers,proto3" json:"servers,omitempty"`
+	Setup         string                 `protobuf:"bytes,7,opt,name=setup,proto3" json:"setup,omitempty"`
+	Command       []string               `protobuf:"bytes,8,rep,name=command,proto3" json:"command,omitempty"`
+	Libvirt       *LibvirtProvider       `protobuf:"bytes,9,opt,name=libvirt,proto3" json:"libvirt,omitempty"`
+	Ec2           *EC2Provider           `protobuf:"bytes,10,opt,name=ec2,proto3" json:"ec2,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostProvider) Reset() {
+	*x = HostProvider{}
+	mi := &file_forestall_v1_types_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostProvider) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostProvider) ProtoMessage() {}
+
+func (x *HostProvider) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostProvider.ProtoReflect.Descriptor instead.
+func (*HostProvider) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *HostProvider) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *HostProvider) GetSizes() []*HostSize {
+	if x != nil {
+		return x.Sizes
+	}
+	return nil
+}
+
+func (x *HostProvider) GetMaxHosts() int32 {
+	if x != nil {
+		return x.MaxHosts
+	}
+	return 0
+}
+
+func (x *HostProvider) GetJoinTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.JoinTimeout
+	}
+	return nil
+}
+
+func (x *HostProvider) GetIdleTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.IdleTimeout
+	}
+	return nil
+}
+
+func (x *HostProvider) GetServers() []string {
+	if x != nil {
+		return x.Servers
+	}
+	return nil
+}
+
+func (x *HostProvider) GetSetup() string {
+	if x != nil {
+		return x.Setup
+	}
+	return ""
+}
+
+func (x *HostProvider) GetCommand() []string {
+	if x != nil {
+		return x.Command
+	}
+	return nil
+}
+
+func (x *HostProvider) GetLibvirt() *LibvirtProvider {
+	if x != nil {
+		return x.Libvirt
+	}
+	return nil
+}
+
+func (x *HostProvider) GetEc2() *EC2Provider {
+	if x != nil {
+		return x.Ec2
+	}
+	return nil
+}
+
+// HostSize is a kind of host that a provider can create.
+type HostSize struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Name              string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	HourlyCost        float64                `protobuf:"fixed64,2,opt,name=hourly_cost,json=hourlyCost,proto3" json:"hourly_cost,omitempty"`
+	StoppedHourlyCost float64                `protobuf:"fixed64,3,opt,name=stopped_hourly_cost,json=stoppedHourlyCost,proto3" json:"stopped_hourly_cost,omitempty"`
+	Slots             int32                  `protobuf:"varint,4,opt,name=slots,proto3" json:"slots,omitempty"`
+	RequestsPerSecond int32                  `protobuf:"varint,5,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
+	Cpus              int32                  `protobuf:"varint,6,opt,name=cpus,proto3" json:"cpus,omitempty"`
+	Memory            int64                  `protobuf:"varint,7,opt,name=memory,proto3" json:"memory,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *HostSize) Reset() {
+	*x = HostSize{}
+	mi := &file_forestall_v1_types_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostSize) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostSize) ProtoMessage() {}
+
+func (x *HostSize) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostSize.ProtoReflect.Descriptor instead.
+func (*HostSize) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *HostSize) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HostSize) GetHourlyCost() float64 {
+	if x != nil {
+		return x.HourlyCost
+	}
+	return 0
+}
+
+func (x *HostSize) GetStoppedHourlyCost() float64 {
+	if x != nil {
+		return x.StoppedHourlyCost
+	}
+	return 0
+}
+
+func (x *HostSize) GetSlots() int32 {
+	if x != nil {
+		return x.Slots
+	}
+	return 0
+}
+
+func (x *HostSize) GetRequestsPerSecond() int32 {
+	if x != nil {
+		return x.RequestsPerSecond
+	}
+	return 0
+}
+
+func (x *HostSize) GetCpus() int32 {
+	if x != nil {
+		return x.Cpus
+	}
+	return 0
+}
+
+func (x *HostSize) GetMemory() int64 {
+	if x != nil {
+		return x.Memory
+	}
+	return 0
+}
+
+// LibvirtProvider creates hosts as copies of a libvirt domain.
+type LibvirtProvider struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Uri           string                 `protobuf:"bytes,1,opt,name=uri,proto3" json:"uri,omitempty"`
+	Template      string                 `protobuf:"bytes,2,opt,name=template,proto3" json:"template,omitempty"`
+	Pool          string                 `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LibvirtProvider) Reset() {
+	*x = LibvirtProvider{}
+	mi := &file_forestall_v1_types_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LibvirtProvider) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LibvirtProvider) ProtoMessage() {}
+
+func (x *LibvirtProvider) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LibvirtProvider.ProtoReflect.Descriptor instead.
+func (*LibvirtProvider) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *LibvirtProvider) GetUri() string {
+	if x != nil {
+		return x.Uri
+	}
+	return ""
+}
+
+func (x *LibvirtProvider) GetTemplate() string {
+	if x != nil {
+		return x.Template
+	}
+	return ""
+}
+
+func (x *LibvirtProvider) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+// EC2Provider creates hosts as Amazon EC2 instances.
+type EC2Provider struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Region          string                 `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
+	Image           string                 `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`
+	Subnet          string                 `protobuf:"bytes,3,opt,name=subnet,proto3" json:"subnet,omitempty"`
+	SecurityGroups  []string               `protobuf:"bytes,4,rep,name=security_groups,json=securityGroups,proto3" json:"security_groups,omitempty"`
+	InstanceProfile string                 `protobuf:"bytes,5,opt,name=instance_profile,json=instanceProfile,proto3" json:"instance_profile,omitempty"`
+	KeyName         string                 `protobuf:"bytes,6,opt,name=key_name,json=keyName,proto3" json:"key_name,omitempty"`
+	Endpoint        string                 `protobuf:"bytes,7,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *EC2Provider) Reset() {
+	*x = EC2Provider{}
+	mi := &file_forestall_v1_types_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EC2Provider) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EC2Provider) ProtoMessage() {}
+
+func (x *EC2Provider) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EC2Provider.ProtoReflect.Descriptor instead.
+func (*EC2Provider) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *EC2Provider) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *EC2Provider) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *EC2Provider) GetSubnet() string {
+	if x != nil {
+		return x.Subnet
+	}
+	return ""
+}
+
+func (x *EC2Provider) GetSecurityGroups() []string {
+	if x != nil {
+		return x.SecurityGroups
+	}
+	return nil
+}
+
+func (x *EC2Provider) GetInstanceProfile() string {
+	if x != nil {
+		return x.InstanceProfile
+	}
+	return ""
+}
+
+func (x *EC2Provider) GetKeyName() string {
+	if x != nil {
+		return x.KeyName
+	}
+	return ""
+}
+
+func (x *EC2Provider) GetEndpoint() string {
+	if x != nil {
+		return x.Endpoint
+	}
+	return ""
+}
+
 type Node struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Id          string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -130,7 +526,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_forestall_v1_types_proto_msgTypes[1]
+	mi := &file_forestall_v1_types_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -142,7 +538,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[1]
+	mi := &file_forestall_v1_types_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -155,7 +551,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{1}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Node) GetId() string {
@@ -318,7 +714,7 @@ type GroupSpec struct {
 
 func (x *GroupSpec) Reset() {
 	*x = GroupSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[2]
+	mi := &file_forestall_v1_types_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -330,7 +726,7 @@ func (x *GroupSpec) String() string {
 func (*GroupSpec) ProtoMessage() {}
 
 func (x *GroupSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[2]
+	mi := &file_forestall_v1_types_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -343,7 +739,7 @@ func (x *GroupSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupSpec.ProtoReflect.Descriptor instead.
 func (*GroupSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{2}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GroupSpec) GetSchema() string {
@@ -492,7 +888,7 @@ type MonitoringSpec struct {
 
 func (x *MonitoringSpec) Reset() {
 	*x = MonitoringSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[3]
+	mi := &file_forestall_v1_types_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -504,7 +900,7 @@ func (x *MonitoringSpec) String() string {
 func (*MonitoringSpec) ProtoMessage() {}
 
 func (x *MonitoringSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[3]
+	mi := &file_forestall_v1_types_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -517,7 +913,7 @@ func (x *MonitoringSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MonitoringSpec.ProtoReflect.Descriptor instead.
 func (*MonitoringSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{3}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *MonitoringSpec) GetPrometheus() string {
@@ -564,7 +960,7 @@ type MonitoringSignal struct {
 
 func (x *MonitoringSignal) Reset() {
 	*x = MonitoringSignal{}
-	mi := &file_forestall_v1_types_proto_msgTypes[4]
+	mi := &file_forestall_v1_types_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -576,7 +972,7 @@ func (x *MonitoringSignal) String() string {
 func (*MonitoringSignal) ProtoMessage() {}
 
 func (x *MonitoringSignal) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[4]
+	mi := &file_forestall_v1_types_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -589,7 +985,7 @@ func (x *MonitoringSignal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MonitoringSignal.ProtoReflect.Descriptor instead.
 func (*MonitoringSignal) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{4}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MonitoringSignal) GetName() string {
@@ -660,7 +1056,7 @@ type MonitoringAlert struct {
 
 func (x *MonitoringAlert) Reset() {
 	*x = MonitoringAlert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[5]
+	mi := &file_forestall_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -672,7 +1068,7 @@ func (x *MonitoringAlert) String() string {
 func (*MonitoringAlert) ProtoMessage() {}
 
 func (x *MonitoringAlert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[5]
+	mi := &file_forestall_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -685,7 +1081,7 @@ func (x *MonitoringAlert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MonitoringAlert.ProtoReflect.Descriptor instead.
 func (*MonitoringAlert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{5}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MonitoringAlert) GetName() string {
@@ -732,7 +1128,7 @@ type UnitMove struct {
 
 func (x *UnitMove) Reset() {
 	*x = UnitMove{}
-	mi := &file_forestall_v1_types_proto_msgTypes[6]
+	mi := &file_forestall_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -744,7 +1140,7 @@ func (x *UnitMove) String() string {
 func (*UnitMove) ProtoMessage() {}
 
 func (x *UnitMove) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[6]
+	mi := &file_forestall_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -757,7 +1153,7 @@ func (x *UnitMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnitMove.ProtoReflect.Descriptor instead.
 func (*UnitMove) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{6}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UnitMove) GetTo() string {
@@ -833,7 +1229,7 @@ type ProcessSpec struct {
 
 func (x *ProcessSpec) Reset() {
 	*x = ProcessSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[7]
+	mi := &file_forestall_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -845,7 +1241,7 @@ func (x *ProcessSpec) String() string {
 func (*ProcessSpec) ProtoMessage() {}
 
 func (x *ProcessSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[7]
+	mi := &file_forestall_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -858,7 +1254,7 @@ func (x *ProcessSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessSpec.ProtoReflect.Descriptor instead.
 func (*ProcessSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{7}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ProcessSpec) GetCommand() []string {
@@ -993,7 +1389,7 @@ type PostgresSpec struct {
 
 func (x *PostgresSpec) Reset() {
 	*x = PostgresSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[8]
+	mi := &file_forestall_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1005,7 +1401,7 @@ func (x *PostgresSpec) String() string {
 func (*PostgresSpec) ProtoMessage() {}
 
 func (x *PostgresSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[8]
+	mi := &file_forestall_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1018,7 +1414,7 @@ func (x *PostgresSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PostgresSpec.ProtoReflect.Descriptor instead.
 func (*PostgresSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PostgresSpec) GetBinDir() string {
@@ -1201,7 +1597,7 @@ type AdoptSpec struct {
 
 func (x *AdoptSpec) Reset() {
 	*x = AdoptSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[9]
+	mi := &file_forestall_v1_types_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1609,7 @@ func (x *AdoptSpec) String() string {
 func (*AdoptSpec) ProtoMessage() {}
 
 func (x *AdoptSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[9]
+	mi := &file_forestall_v1_types_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1226,7 +1622,7 @@ func (x *AdoptSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptSpec.ProtoReflect.Descriptor instead.
 func (*AdoptSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AdoptSpec) GetNode() string {
@@ -1269,7 +1665,7 @@ type RedisSpec struct {
 
 func (x *RedisSpec) Reset() {
 	*x = RedisSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[10]
+	mi := &file_forestall_v1_types_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1677,7 @@ func (x *RedisSpec) String() string {
 func (*RedisSpec) ProtoMessage() {}
 
 func (x *RedisSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[10]
+	mi := &file_forestall_v1_types_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1690,7 @@ func (x *RedisSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisSpec.ProtoReflect.Descriptor instead.
 func (*RedisSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RedisSpec) GetServer() string {
@@ -1382,7 +1778,7 @@ type RedisUser struct {
 
 func (x *RedisUser) Reset() {
 	*x = RedisUser{}
-	mi := &file_forestall_v1_types_proto_msgTypes[11]
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1394,7 +1790,7 @@ func (x *RedisUser) String() string {
 func (*RedisUser) ProtoMessage() {}
 
 func (x *RedisUser) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[11]
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1407,7 +1803,7 @@ func (x *RedisUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisUser.ProtoReflect.Descriptor instead.
 func (*RedisUser) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RedisUser) GetName() string {
@@ -1442,7 +1838,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_forestall_v1_types_proto_msgTypes[12]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1850,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[12]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1863,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Limits) GetMemory() int64 {
@@ -1504,7 +1900,7 @@ type HTTPCheck struct {
 
 func (x *HTTPCheck) Reset() {
 	*x = HTTPCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1516,7 +1912,7 @@ func (x *HTTPCheck) String() string {
 func (*HTTPCheck) ProtoMessage() {}
 
 func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1529,7 +1925,7 @@ func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPCheck.ProtoReflect.Descriptor instead.
 func (*HTTPCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HTTPCheck) GetMethod() string {
@@ -1580,7 +1976,7 @@ type MetricsSpec struct {
 
 func (x *MetricsSpec) Reset() {
 	*x = MetricsSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[14]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1592,7 +1988,7 @@ func (x *MetricsSpec) String() string {
 func (*MetricsSpec) ProtoMessage() {}
 
 func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[14]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1605,7 +2001,7 @@ func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsSpec.ProtoReflect.Descriptor instead.
 func (*MetricsSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MetricsSpec) GetPath() string {
@@ -1653,7 +2049,7 @@ type MetricLimit struct {
 
 func (x *MetricLimit) Reset() {
 	*x = MetricLimit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1665,7 +2061,7 @@ func (x *MetricLimit) String() string {
 func (*MetricLimit) ProtoMessage() {}
 
 func (x *MetricLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1678,7 +2074,7 @@ func (x *MetricLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricLimit.ProtoReflect.Descriptor instead.
 func (*MetricLimit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MetricLimit) GetMetric() string {
@@ -1712,7 +2108,7 @@ type ProbeSpec struct {
 
 func (x *ProbeSpec) Reset() {
 	*x = ProbeSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1724,7 +2120,7 @@ func (x *ProbeSpec) String() string {
 func (*ProbeSpec) ProtoMessage() {}
 
 func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1737,7 +2133,7 @@ func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeSpec.ProtoReflect.Descriptor instead.
 func (*ProbeSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ProbeSpec) GetName() string {
@@ -1829,7 +2225,7 @@ type ListenSpec struct {
 
 func (x *ListenSpec) Reset() {
 	*x = ListenSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +2237,7 @@ func (x *ListenSpec) String() string {
 func (*ListenSpec) ProtoMessage() {}
 
 func (x *ListenSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +2250,7 @@ func (x *ListenSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListenSpec.ProtoReflect.Descriptor instead.
 func (*ListenSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListenSpec) GetAddress() string {
@@ -1977,21 +2373,24 @@ func (x *ListenSpec) GetBackendCaFile() string {
 }
 
 type StandbyRule struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	When          *StandbyWhen           `protobuf:"bytes,1,opt,name=when,proto3" json:"when,omitempty"`
-	Environment   string                 `protobuf:"bytes,2,opt,name=environment,proto3" json:"environment,omitempty"`
-	Tier          string                 `protobuf:"bytes,3,opt,name=tier,proto3" json:"tier,omitempty"`
-	Size          string                 `protobuf:"bytes,4,opt,name=size,proto3" json:"size,omitempty"`
-	Count         int32                  `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
-	Minimum       *StandbyMinimum        `protobuf:"bytes,6,opt,name=minimum,proto3" json:"minimum,omitempty"`
-	HourlyCost    float64                `protobuf:"fixed64,7,opt,name=hourly_cost,json=hourlyCost,proto3" json:"hourly_cost,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	When              *StandbyWhen           `protobuf:"bytes,1,opt,name=when,proto3" json:"when,omitempty"`
+	Environment       string                 `protobuf:"bytes,2,opt,name=environment,proto3" json:"environment,omitempty"`
+	Tier              string                 `protobuf:"bytes,3,opt,name=tier,proto3" json:"tier,omitempty"`
+	Size              string                 `protobuf:"bytes,4,opt,name=size,proto3" json:"size,omitempty"`
+	Count             int32                  `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
+	Minimum           *StandbyMinimum        `protobuf:"bytes,6,opt,name=minimum,proto3" json:"minimum,omitempty"`
+	HourlyCost        float64                `protobuf:"fixed64,7,opt,name=hourly_cost,json=hourlyCost,proto3" json:"hourly_cost,omitempty"`
+	Optimize          bool                   `protobuf:"varint,20,opt,name=optimize,proto3" json:"optimize,omitempty"`
+	MaxCount          int32                  `protobuf:"varint,21,opt,name=max_count,json=maxCount,proto3" json:"max_count,omitempty"`
+	RequestsPerSecond int32                  `protobuf:"varint,22,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *StandbyRule) Reset() {
 	*x = StandbyRule{}
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2003,7 +2402,7 @@ func (x *StandbyRule) String() string {
 func (*StandbyRule) ProtoMessage() {}
 
 func (x *StandbyRule) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2016,7 +2415,7 @@ func (x *StandbyRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyRule.ProtoReflect.Descriptor instead.
 func (*StandbyRule) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StandbyRule) GetWhen() *StandbyWhen {
@@ -2068,6 +2467,27 @@ func (x *StandbyRule) GetHourlyCost() float64 {
 	return 0
 }
 
+func (x *StandbyRule) GetOptimize() bool {
+	if x != nil {
+		return x.Optimize
+	}
+	return false
+}
+
+func (x *StandbyRule) GetMaxCount() int32 {
+	if x != nil {
+		return x.MaxCount
+	}
+	return 0
+}
+
+func (x *StandbyRule) GetRequestsPerSecond() int32 {
+	if x != nil {
+		return x.RequestsPerSecond
+	}
+	return 0
+}
+
 type StandbyWhen struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Score         int32                  `protobuf:"varint,1,opt,name=score,proto3" json:"score,omitempty"`
@@ -2079,7 +2499,7 @@ type StandbyWhen struct {
 
 func (x *StandbyWhen) Reset() {
 	*x = StandbyWhen{}
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2091,7 +2511,7 @@ func (x *StandbyWhen) String() string {
 func (*StandbyWhen) ProtoMessage() {}
 
 func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2524,7 @@ func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWhen.ProtoReflect.Descriptor instead.
 func (*StandbyWhen) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StandbyWhen) GetScore() int32 {
@@ -2138,7 +2558,7 @@ type StandbyMinimum struct {
 
 func (x *StandbyMinimum) Reset() {
 	*x = StandbyMinimum{}
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2150,7 +2570,7 @@ func (x *StandbyMinimum) String() string {
 func (*StandbyMinimum) ProtoMessage() {}
 
 func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2163,7 +2583,7 @@ func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyMinimum.ProtoReflect.Descriptor instead.
 func (*StandbyMinimum) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StandbyMinimum) GetRequestsPerSecond() int32 {
@@ -2211,7 +2631,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2223,7 +2643,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2236,7 +2656,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Policy) GetPrediction() string {
@@ -2410,7 +2830,7 @@ type Suspicion struct {
 
 func (x *Suspicion) Reset() {
 	*x = Suspicion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2422,7 +2842,7 @@ func (x *Suspicion) String() string {
 func (*Suspicion) ProtoMessage() {}
 
 func (x *Suspicion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2435,7 +2855,7 @@ func (x *Suspicion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicion.ProtoReflect.Descriptor instead.
 func (*Suspicion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Suspicion) GetK() int32 {
@@ -2464,7 +2884,7 @@ type OnFailure struct {
 
 func (x *OnFailure) Reset() {
 	*x = OnFailure{}
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2476,7 +2896,7 @@ func (x *OnFailure) String() string {
 func (*OnFailure) ProtoMessage() {}
 
 func (x *OnFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2489,7 +2909,7 @@ func (x *OnFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OnFailure.ProtoReflect.Descriptor instead.
 func (*OnFailure) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *OnFailure) GetAction() string {
@@ -2531,7 +2951,7 @@ type Canary struct {
 
 func (x *Canary) Reset() {
 	*x = Canary{}
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2543,7 +2963,7 @@ func (x *Canary) String() string {
 func (*Canary) ProtoMessage() {}
 
 func (x *Canary) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2556,7 +2976,7 @@ func (x *Canary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Canary.ProtoReflect.Descriptor instead.
 func (*Canary) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Canary) GetWeight() int32 {
@@ -2592,7 +3012,7 @@ type Ramp struct {
 
 func (x *Ramp) Reset() {
 	*x = Ramp{}
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2604,7 +3024,7 @@ func (x *Ramp) String() string {
 func (*Ramp) ProtoMessage() {}
 
 func (x *Ramp) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2617,7 +3037,7 @@ func (x *Ramp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ramp.ProtoReflect.Descriptor instead.
 func (*Ramp) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Ramp) GetSteps() []int32 {
@@ -2658,7 +3078,7 @@ type FailbackPolicy struct {
 
 func (x *FailbackPolicy) Reset() {
 	*x = FailbackPolicy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2670,7 +3090,7 @@ func (x *FailbackPolicy) String() string {
 func (*FailbackPolicy) ProtoMessage() {}
 
 func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2683,7 +3103,7 @@ func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailbackPolicy.ProtoReflect.Descriptor instead.
 func (*FailbackPolicy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FailbackPolicy) GetMode() string {
@@ -2711,7 +3131,7 @@ type Benefit struct {
 
 func (x *Benefit) Reset() {
 	*x = Benefit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2723,7 +3143,7 @@ func (x *Benefit) String() string {
 func (*Benefit) ProtoMessage() {}
 
 func (x *Benefit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2736,7 +3156,7 @@ func (x *Benefit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Benefit.ProtoReflect.Descriptor instead.
 func (*Benefit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Benefit) GetOutageCost() float64 {
@@ -2771,7 +3191,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2783,7 +3203,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2796,7 +3216,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Window) GetDays() []string {
@@ -2860,7 +3280,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2872,7 +3292,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2885,7 +3305,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Group) GetSpec() *GroupSpec {
@@ -3089,7 +3509,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3101,7 +3521,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3114,7 +3534,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Recovery) GetCause() string {
@@ -3150,7 +3570,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3162,7 +3582,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3175,7 +3595,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Found) GetResource() *Resource {
@@ -3214,7 +3634,7 @@ type SyncState struct {
 
 func (x *SyncState) Reset() {
 	*x = SyncState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3226,7 +3646,7 @@ func (x *SyncState) String() string {
 func (*SyncState) ProtoMessage() {}
 
 func (x *SyncState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3239,7 +3659,7 @@ func (x *SyncState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncState.ProtoReflect.Descriptor instead.
 func (*SyncState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SyncState) GetWriter() string {
@@ -3297,7 +3717,7 @@ type ControlLoss struct {
 
 func (x *ControlLoss) Reset() {
 	*x = ControlLoss{}
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3309,7 +3729,7 @@ func (x *ControlLoss) String() string {
 func (*ControlLoss) ProtoMessage() {}
 
 func (x *ControlLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3322,7 +3742,7 @@ func (x *ControlLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlLoss.ProtoReflect.Descriptor instead.
 func (*ControlLoss) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ControlLoss) GetEpoch() uint64 {
@@ -3386,7 +3806,7 @@ type Resource struct {
 
 func (x *Resource) Reset() {
 	*x = Resource{}
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3398,7 +3818,7 @@ func (x *Resource) String() string {
 func (*Resource) ProtoMessage() {}
 
 func (x *Resource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3411,7 +3831,7 @@ func (x *Resource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resource.ProtoReflect.Descriptor instead.
 func (*Resource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Resource) GetId() string {
@@ -3625,7 +4045,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3637,7 +4057,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3650,7 +4070,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Evidence) GetResource() string {
@@ -3764,7 +4184,7 @@ type Forecast struct {
 
 func (x *Forecast) Reset() {
 	*x = Forecast{}
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3776,7 +4196,7 @@ func (x *Forecast) String() string {
 func (*Forecast) ProtoMessage() {}
 
 func (x *Forecast) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3789,7 +4209,7 @@ func (x *Forecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
 func (*Forecast) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Forecast) GetMedian() *durationpb.Duration {
@@ -3848,7 +4268,7 @@ type FailureScore struct {
 
 func (x *FailureScore) Reset() {
 	*x = FailureScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3860,7 +4280,7 @@ func (x *FailureScore) String() string {
 func (*FailureScore) ProtoMessage() {}
 
 func (x *FailureScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3873,7 +4293,7 @@ func (x *FailureScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureScore.ProtoReflect.Descriptor instead.
 func (*FailureScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FailureScore) GetResource() string {
@@ -3972,7 +4392,7 @@ type NodeRisk struct {
 
 func (x *NodeRisk) Reset() {
 	*x = NodeRisk{}
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3984,7 +4404,7 @@ func (x *NodeRisk) String() string {
 func (*NodeRisk) ProtoMessage() {}
 
 func (x *NodeRisk) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3997,7 +4417,7 @@ func (x *NodeRisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRisk.ProtoReflect.Descriptor instead.
 func (*NodeRisk) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *NodeRisk) GetPercent() float64 {
@@ -4027,7 +4447,7 @@ type WatchedSeries struct {
 
 func (x *WatchedSeries) Reset() {
 	*x = WatchedSeries{}
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4039,7 +4459,7 @@ func (x *WatchedSeries) String() string {
 func (*WatchedSeries) ProtoMessage() {}
 
 func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4052,7 +4472,7 @@ func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedSeries.ProtoReflect.Descriptor instead.
 func (*WatchedSeries) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *WatchedSeries) GetResource() string {
@@ -4094,7 +4514,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4106,7 +4526,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4119,7 +4539,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *HostReport) GetRisk() *NodeRisk {
@@ -4149,7 +4569,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4161,7 +4581,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4174,7 +4594,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -4224,7 +4644,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4236,7 +4656,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4249,7 +4669,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -4303,7 +4723,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4315,7 +4735,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4328,7 +4748,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Observed) GetResource() string {
@@ -4451,7 +4871,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4463,7 +4883,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4476,7 +4896,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -4540,7 +4960,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4552,7 +4972,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4565,7 +4985,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DataState) GetRole() string {
@@ -4649,7 +5069,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4661,7 +5081,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4674,7 +5094,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -4702,7 +5122,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4714,7 +5134,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4727,7 +5147,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -4791,7 +5211,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4803,7 +5223,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4816,7 +5236,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Operation) GetId() string {
@@ -5093,7 +5513,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5105,7 +5525,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5118,7 +5538,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -5159,7 +5579,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5171,7 +5591,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5184,7 +5604,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -5256,7 +5676,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5268,7 +5688,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5281,7 +5701,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *StepRecord) GetName() string {
@@ -5331,7 +5751,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5343,7 +5763,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5356,7 +5776,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -5417,7 +5837,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5429,7 +5849,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5442,7 +5862,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Decision) GetId() string {
@@ -5612,7 +6032,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5624,7 +6044,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5637,7 +6057,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Guard) GetName() string {
@@ -5691,7 +6111,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5703,7 +6123,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5716,7 +6136,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Hold) GetMode() string {
@@ -5787,7 +6207,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5799,7 +6219,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5812,7 +6232,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -5866,7 +6286,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5878,7 +6298,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5891,7 +6311,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Model) GetVersion() string {
@@ -6006,7 +6426,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6018,7 +6438,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6031,7 +6451,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -6074,7 +6494,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6086,7 +6506,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6099,7 +6519,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -6183,7 +6603,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6195,7 +6615,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6208,7 +6628,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Alarm) GetId() string {
@@ -6285,7 +6705,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6297,7 +6717,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6310,7 +6730,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Alert) GetName() string {
@@ -6389,7 +6809,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6401,7 +6821,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6414,7 +6834,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Route) GetGroup() string {
@@ -6466,7 +6886,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6478,7 +6898,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6491,7 +6911,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -6551,7 +6971,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6563,7 +6983,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6576,7 +6996,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -6640,7 +7060,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6652,7 +7072,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6665,7 +7085,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -6707,7 +7127,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6719,7 +7139,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6732,7 +7152,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -6819,7 +7239,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6831,7 +7251,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6844,7 +7264,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -6895,7 +7315,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6907,7 +7327,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6920,7 +7340,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -6954,7 +7374,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6966,7 +7386,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6979,7 +7399,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -7008,7 +7428,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7020,7 +7440,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7033,7 +7453,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -7063,7 +7483,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7075,7 +7495,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7088,7 +7508,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -7139,7 +7559,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7151,7 +7571,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7164,7 +7584,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -7269,7 +7689,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7281,7 +7701,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7294,7 +7714,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Server) GetId() string {
@@ -7379,7 +7799,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7391,7 +7811,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7404,7 +7824,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *JoinToken) GetId() string {
@@ -7497,7 +7917,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7509,7 +7929,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7522,7 +7942,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Grant) GetName() string {
@@ -7566,7 +7986,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7578,7 +7998,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7591,7 +8011,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Protection) GetState() string {
@@ -7637,7 +8057,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7649,7 +8069,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7662,7 +8082,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Replication) GetRole() string {
@@ -7719,7 +8139,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7731,7 +8151,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7744,7 +8164,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -7780,7 +8200,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7792,7 +8212,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7805,7 +8225,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *PendingChange) GetField() string {
@@ -7844,7 +8264,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7856,7 +8276,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7869,7 +8289,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SpecChange) GetField() string {
@@ -7910,7 +8330,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7922,7 +8342,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7935,7 +8355,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -7957,7 +8377,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7969,7 +8389,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7982,7 +8402,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -8010,14 +8430,52 @@ var File_forestall_v1_types_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
-	"\x18forestall/v1/types.proto\x12\fforestall.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x97\x01\n" +
+	"\x18forestall/v1/types.proto\x12\fforestall.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
 	"\vEnvironment\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12%\n" +
 	"\x0efailure_domain\x18\x02 \x03(\tR\rfailureDomain\x12\x1a\n" +
 	"\bcapacity\x18\x03 \x01(\x05R\bcapacity\x12\x1f\n" +
 	"\vhourly_cost\x18\x04 \x01(\x01R\n" +
 	"hourlyCost\x12\x14\n" +
-	"\x05index\x18\x05 \x01(\x04R\x05index\"\xfb\x04\n" +
+	"\x05index\x18\x05 \x01(\x04R\x05index\x12(\n" +
+	"\x10warm_hourly_cost\x18\x14 \x01(\x01R\x0ewarmHourlyCost\x12(\n" +
+	"\x10cold_hourly_cost\x18\x15 \x01(\x01R\x0ecoldHourlyCost\x12\x1f\n" +
+	"\vspend_limit\x18\x16 \x01(\x01R\n" +
+	"spendLimit\x126\n" +
+	"\bprovider\x18\x17 \x01(\v2\x1a.forestall.v1.HostProviderR\bprovider\"\x99\x03\n" +
+	"\fHostProvider\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x12,\n" +
+	"\x05sizes\x18\x02 \x03(\v2\x16.forestall.v1.HostSizeR\x05sizes\x12\x1b\n" +
+	"\tmax_hosts\x18\x03 \x01(\x05R\bmaxHosts\x12<\n" +
+	"\fjoin_timeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vjoinTimeout\x12<\n" +
+	"\fidle_timeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vidleTimeout\x12\x18\n" +
+	"\aservers\x18\x06 \x03(\tR\aservers\x12\x14\n" +
+	"\x05setup\x18\a \x01(\tR\x05setup\x12\x18\n" +
+	"\acommand\x18\b \x03(\tR\acommand\x127\n" +
+	"\alibvirt\x18\t \x01(\v2\x1d.forestall.v1.LibvirtProviderR\alibvirt\x12+\n" +
+	"\x03ec2\x18\n" +
+	" \x01(\v2\x19.forestall.v1.EC2ProviderR\x03ec2\"\xe1\x01\n" +
+	"\bHostSize\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
+	"\vhourly_cost\x18\x02 \x01(\x01R\n" +
+	"hourlyCost\x12.\n" +
+	"\x13stopped_hourly_cost\x18\x03 \x01(\x01R\x11stoppedHourlyCost\x12\x14\n" +
+	"\x05slots\x18\x04 \x01(\x05R\x05slots\x12.\n" +
+	"\x13requests_per_second\x18\x05 \x01(\x05R\x11requestsPerSecond\x12\x12\n" +
+	"\x04cpus\x18\x06 \x01(\x05R\x04cpus\x12\x16\n" +
+	"\x06memory\x18\a \x01(\x03R\x06memory\"S\n" +
+	"\x0fLibvirtProvider\x12\x10\n" +
+	"\x03uri\x18\x01 \x01(\tR\x03uri\x12\x1a\n" +
+	"\btemplate\x18\x02 \x01(\tR\btemplate\x12\x12\n" +
+	"\x04pool\x18\x03 \x01(\tR\x04pool\"\xde\x01\n" +
+	"\vEC2Provider\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\tR\x06region\x12\x14\n" +
+	"\x05image\x18\x02 \x01(\tR\x05image\x12\x16\n" +
+	"\x06subnet\x18\x03 \x01(\tR\x06subnet\x12'\n" +
+	"\x0fsecurity_groups\x18\x04 \x03(\tR\x0esecurityGroups\x12)\n" +
+	"\x10instance_profile\x18\x05 \x01(\tR\x0finstanceProfile\x12\x19\n" +
+	"\bkey_name\x18\x06 \x01(\tR\akeyName\x12\x1a\n" +
+	"\bendpoint\x18\a \x01(\tR\bendpoint\"\xfb\x04\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x18\n" +
@@ -8241,7 +8699,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bkey_file\x18\xdd\x01 \x01(\tR\akeyFile\x12 \n" +
 	"\vbackend_tls\x18\xde\x01 \x01(\tR\n" +
 	"backendTls\x12'\n" +
-	"\x0fbackend_ca_file\x18\xdf\x01 \x01(\tR\rbackendCaFile\"\xf5\x01\n" +
+	"\x0fbackend_ca_file\x18\xdf\x01 \x01(\tR\rbackendCaFile\"\xde\x02\n" +
 	"\vStandbyRule\x12-\n" +
 	"\x04when\x18\x01 \x01(\v2\x19.forestall.v1.StandbyWhenR\x04when\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x12\n" +
@@ -8250,7 +8708,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05count\x18\x05 \x01(\x05R\x05count\x126\n" +
 	"\aminimum\x18\x06 \x01(\v2\x1c.forestall.v1.StandbyMinimumR\aminimum\x12\x1f\n" +
 	"\vhourly_cost\x18\a \x01(\x01R\n" +
-	"hourlyCost\"O\n" +
+	"hourlyCost\x12\x1a\n" +
+	"\boptimize\x18\x14 \x01(\bR\boptimize\x12\x1b\n" +
+	"\tmax_count\x18\x15 \x01(\x05R\bmaxCount\x12.\n" +
+	"\x13requests_per_second\x18\x16 \x01(\x05R\x11requestsPerSecond\"O\n" +
 	"\vStandbyWhen\x12\x14\n" +
 	"\x05score\x18\x01 \x01(\x05R\x05score\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -8835,280 +9296,290 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 95)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
-	(*Node)(nil),                  // 1: forestall.v1.Node
-	(*GroupSpec)(nil),             // 2: forestall.v1.GroupSpec
-	(*MonitoringSpec)(nil),        // 3: forestall.v1.MonitoringSpec
-	(*MonitoringSignal)(nil),      // 4: forestall.v1.MonitoringSignal
-	(*MonitoringAlert)(nil),       // 5: forestall.v1.MonitoringAlert
-	(*UnitMove)(nil),              // 6: forestall.v1.UnitMove
-	(*ProcessSpec)(nil),           // 7: forestall.v1.ProcessSpec
-	(*PostgresSpec)(nil),          // 8: forestall.v1.PostgresSpec
-	(*AdoptSpec)(nil),             // 9: forestall.v1.AdoptSpec
-	(*RedisSpec)(nil),             // 10: forestall.v1.RedisSpec
-	(*RedisUser)(nil),             // 11: forestall.v1.RedisUser
-	(*Limits)(nil),                // 12: forestall.v1.Limits
-	(*HTTPCheck)(nil),             // 13: forestall.v1.HTTPCheck
-	(*MetricsSpec)(nil),           // 14: forestall.v1.MetricsSpec
-	(*MetricLimit)(nil),           // 15: forestall.v1.MetricLimit
-	(*ProbeSpec)(nil),             // 16: forestall.v1.ProbeSpec
-	(*ListenSpec)(nil),            // 17: forestall.v1.ListenSpec
-	(*StandbyRule)(nil),           // 18: forestall.v1.StandbyRule
-	(*StandbyWhen)(nil),           // 19: forestall.v1.StandbyWhen
-	(*StandbyMinimum)(nil),        // 20: forestall.v1.StandbyMinimum
-	(*Policy)(nil),                // 21: forestall.v1.Policy
-	(*Suspicion)(nil),             // 22: forestall.v1.Suspicion
-	(*OnFailure)(nil),             // 23: forestall.v1.OnFailure
-	(*Canary)(nil),                // 24: forestall.v1.Canary
-	(*Ramp)(nil),                  // 25: forestall.v1.Ramp
-	(*FailbackPolicy)(nil),        // 26: forestall.v1.FailbackPolicy
-	(*Benefit)(nil),               // 27: forestall.v1.Benefit
-	(*Window)(nil),                // 28: forestall.v1.Window
-	(*Group)(nil),                 // 29: forestall.v1.Group
-	(*Recovery)(nil),              // 30: forestall.v1.Recovery
-	(*Found)(nil),                 // 31: forestall.v1.Found
-	(*SyncState)(nil),             // 32: forestall.v1.SyncState
-	(*ControlLoss)(nil),           // 33: forestall.v1.ControlLoss
-	(*Resource)(nil),              // 34: forestall.v1.Resource
-	(*Evidence)(nil),              // 35: forestall.v1.Evidence
-	(*Forecast)(nil),              // 36: forestall.v1.Forecast
-	(*FailureScore)(nil),          // 37: forestall.v1.FailureScore
-	(*NodeRisk)(nil),              // 38: forestall.v1.NodeRisk
-	(*WatchedSeries)(nil),         // 39: forestall.v1.WatchedSeries
-	(*HostReport)(nil),            // 40: forestall.v1.HostReport
-	(*ShadowScore)(nil),           // 41: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 42: forestall.v1.Contribution
-	(*Observed)(nil),              // 43: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 44: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 45: forestall.v1.DataState
-	(*Synchrony)(nil),             // 46: forestall.v1.Synchrony
-	(*Position)(nil),              // 47: forestall.v1.Position
-	(*Operation)(nil),             // 48: forestall.v1.Operation
-	(*ManualFailover)(nil),        // 49: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 50: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 51: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 52: forestall.v1.Outcome
-	(*Decision)(nil),              // 53: forestall.v1.Decision
-	(*Guard)(nil),                 // 54: forestall.v1.Guard
-	(*Hold)(nil),                  // 55: forestall.v1.Hold
-	(*Storm)(nil),                 // 56: forestall.v1.Storm
-	(*Model)(nil),                 // 57: forestall.v1.Model
-	(*Promotion)(nil),             // 58: forestall.v1.Promotion
-	(*Tally)(nil),                 // 59: forestall.v1.Tally
-	(*Alarm)(nil),                 // 60: forestall.v1.Alarm
-	(*Alert)(nil),                 // 61: forestall.v1.Alert
-	(*Route)(nil),                 // 62: forestall.v1.Route
-	(*Endpoint)(nil),              // 63: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 64: forestall.v1.RouterStatus
-	(*RouteFault)(nil),            // 65: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 66: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 67: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 68: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 69: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 70: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 71: forestall.v1.LostWeight
-	(*Event)(nil),                 // 72: forestall.v1.Event
-	(*Server)(nil),                // 73: forestall.v1.Server
-	(*JoinToken)(nil),             // 74: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 75: forestall.v1.Grant
-	(*Protection)(nil),            // 76: forestall.v1.Protection
-	(*Replication)(nil),           // 77: forestall.v1.Replication
-	(*ConfigState)(nil),           // 78: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 79: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 80: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 81: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 82: forestall.v1.RoleBinding
-	nil,                           // 83: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 84: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 85: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 86: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 87: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 88: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 89: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 90: forestall.v1.Operation.WeightsEntry
-	(*timestamppb.Timestamp)(nil), // 91: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 92: google.protobuf.Duration
-	(*structpb.Struct)(nil),       // 93: google.protobuf.Struct
+	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
+	(*HostSize)(nil),              // 2: forestall.v1.HostSize
+	(*LibvirtProvider)(nil),       // 3: forestall.v1.LibvirtProvider
+	(*EC2Provider)(nil),           // 4: forestall.v1.EC2Provider
+	(*Node)(nil),                  // 5: forestall.v1.Node
+	(*GroupSpec)(nil),             // 6: forestall.v1.GroupSpec
+	(*MonitoringSpec)(nil),        // 7: forestall.v1.MonitoringSpec
+	(*MonitoringSignal)(nil),      // 8: forestall.v1.MonitoringSignal
+	(*MonitoringAlert)(nil),       // 9: forestall.v1.MonitoringAlert
+	(*UnitMove)(nil),              // 10: forestall.v1.UnitMove
+	(*ProcessSpec)(nil),           // 11: forestall.v1.ProcessSpec
+	(*PostgresSpec)(nil),          // 12: forestall.v1.PostgresSpec
+	(*AdoptSpec)(nil),             // 13: forestall.v1.AdoptSpec
+	(*RedisSpec)(nil),             // 14: forestall.v1.RedisSpec
+	(*RedisUser)(nil),             // 15: forestall.v1.RedisUser
+	(*Limits)(nil),                // 16: forestall.v1.Limits
+	(*HTTPCheck)(nil),             // 17: forestall.v1.HTTPCheck
+	(*MetricsSpec)(nil),           // 18: forestall.v1.MetricsSpec
+	(*MetricLimit)(nil),           // 19: forestall.v1.MetricLimit
+	(*ProbeSpec)(nil),             // 20: forestall.v1.ProbeSpec
+	(*ListenSpec)(nil),            // 21: forestall.v1.ListenSpec
+	(*StandbyRule)(nil),           // 22: forestall.v1.StandbyRule
+	(*StandbyWhen)(nil),           // 23: forestall.v1.StandbyWhen
+	(*StandbyMinimum)(nil),        // 24: forestall.v1.StandbyMinimum
+	(*Policy)(nil),                // 25: forestall.v1.Policy
+	(*Suspicion)(nil),             // 26: forestall.v1.Suspicion
+	(*OnFailure)(nil),             // 27: forestall.v1.OnFailure
+	(*Canary)(nil),                // 28: forestall.v1.Canary
+	(*Ramp)(nil),                  // 29: forestall.v1.Ramp
+	(*FailbackPolicy)(nil),        // 30: forestall.v1.FailbackPolicy
+	(*Benefit)(nil),               // 31: forestall.v1.Benefit
+	(*Window)(nil),                // 32: forestall.v1.Window
+	(*Group)(nil),                 // 33: forestall.v1.Group
+	(*Recovery)(nil),              // 34: forestall.v1.Recovery
+	(*Found)(nil),                 // 35: forestall.v1.Found
+	(*SyncState)(nil),             // 36: forestall.v1.SyncState
+	(*ControlLoss)(nil),           // 37: forestall.v1.ControlLoss
+	(*Resource)(nil),              // 38: forestall.v1.Resource
+	(*Evidence)(nil),              // 39: forestall.v1.Evidence
+	(*Forecast)(nil),              // 40: forestall.v1.Forecast
+	(*FailureScore)(nil),          // 41: forestall.v1.FailureScore
+	(*NodeRisk)(nil),              // 42: forestall.v1.NodeRisk
+	(*WatchedSeries)(nil),         // 43: forestall.v1.WatchedSeries
+	(*HostReport)(nil),            // 44: forestall.v1.HostReport
+	(*ShadowScore)(nil),           // 45: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 46: forestall.v1.Contribution
+	(*Observed)(nil),              // 47: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 48: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 49: forestall.v1.DataState
+	(*Synchrony)(nil),             // 50: forestall.v1.Synchrony
+	(*Position)(nil),              // 51: forestall.v1.Position
+	(*Operation)(nil),             // 52: forestall.v1.Operation
+	(*ManualFailover)(nil),        // 53: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 54: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 55: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 56: forestall.v1.Outcome
+	(*Decision)(nil),              // 57: forestall.v1.Decision
+	(*Guard)(nil),                 // 58: forestall.v1.Guard
+	(*Hold)(nil),                  // 59: forestall.v1.Hold
+	(*Storm)(nil),                 // 60: forestall.v1.Storm
+	(*Model)(nil),                 // 61: forestall.v1.Model
+	(*Promotion)(nil),             // 62: forestall.v1.Promotion
+	(*Tally)(nil),                 // 63: forestall.v1.Tally
+	(*Alarm)(nil),                 // 64: forestall.v1.Alarm
+	(*Alert)(nil),                 // 65: forestall.v1.Alert
+	(*Route)(nil),                 // 66: forestall.v1.Route
+	(*Endpoint)(nil),              // 67: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 68: forestall.v1.RouterStatus
+	(*RouteFault)(nil),            // 69: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 70: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 71: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 72: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 73: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 74: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 75: forestall.v1.LostWeight
+	(*Event)(nil),                 // 76: forestall.v1.Event
+	(*Server)(nil),                // 77: forestall.v1.Server
+	(*JoinToken)(nil),             // 78: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 79: forestall.v1.Grant
+	(*Protection)(nil),            // 80: forestall.v1.Protection
+	(*Replication)(nil),           // 81: forestall.v1.Replication
+	(*ConfigState)(nil),           // 82: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 83: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 84: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 85: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 86: forestall.v1.RoleBinding
+	nil,                           // 87: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 88: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 89: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 90: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 91: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 92: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 93: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 94: forestall.v1.Operation.WeightsEntry
+	(*durationpb.Duration)(nil),   // 95: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 96: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 97: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
-	91,  // 0: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	91,  // 1: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	65,  // 2: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	38,  // 3: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	92,  // 4: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
-	7,   // 5: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
-	14,  // 6: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
-	3,   // 7: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
-	16,  // 8: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
-	17,  // 9: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	18,  // 10: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	21,  // 11: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
-	8,   // 12: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
-	10,  // 13: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	4,   // 14: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
-	5,   // 15: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	83,  // 16: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	92,  // 17: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	92,  // 18: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	84,  // 19: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	92,  // 20: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	85,  // 21: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	12,  // 22: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	92,  // 23: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	13,  // 24: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	13,  // 25: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	13,  // 26: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	86,  // 27: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	92,  // 28: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	92,  // 29: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	9,   // 30: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	9,   // 31: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	87,  // 32: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	92,  // 33: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	11,  // 34: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	92,  // 35: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	15,  // 36: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	13,  // 37: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	92,  // 38: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	92,  // 39: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	88,  // 40: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	92,  // 41: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	92,  // 42: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	92,  // 43: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	19,  // 44: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	20,  // 45: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	89,  // 46: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	92,  // 47: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	22,  // 48: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	92,  // 49: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	92,  // 50: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	23,  // 51: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	24,  // 52: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	25,  // 53: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	92,  // 54: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	92,  // 55: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	26,  // 56: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	92,  // 57: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	27,  // 58: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	28,  // 59: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	28,  // 60: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	92,  // 61: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	92,  // 62: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	92,  // 63: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	92,  // 64: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	92,  // 65: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	2,   // 66: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	91,  // 67: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	91,  // 68: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	91,  // 69: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	62,  // 70: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	91,  // 71: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	34,  // 72: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	37,  // 73: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	65,  // 74: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	32,  // 75: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	33,  // 76: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	6,   // 77: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	71,  // 78: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	70,  // 79: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	30,  // 80: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	76,  // 81: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	91,  // 82: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	31,  // 83: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	34,  // 84: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	46,  // 85: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	46,  // 86: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	91,  // 87: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	91,  // 88: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	91,  // 89: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	91,  // 90: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	91,  // 91: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	91,  // 92: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	77,  // 93: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	78,  // 94: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	36,  // 95: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	91,  // 96: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	92,  // 97: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	92,  // 98: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	92,  // 99: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	92,  // 100: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	92,  // 101: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	92,  // 102: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	91,  // 103: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	42,  // 104: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	36,  // 105: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	92,  // 106: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	41,  // 107: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	42,  // 108: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	38,  // 109: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	39,  // 110: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	91,  // 111: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	45,  // 112: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	44,  // 113: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	78,  // 114: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	91,  // 115: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	47,  // 116: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	47,  // 117: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	92,  // 118: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	46,  // 119: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	91,  // 120: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	51,  // 121: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	62,  // 122: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	91,  // 123: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	91,  // 124: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	52,  // 125: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	90,  // 126: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	47,  // 127: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	49,  // 128: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	50,  // 129: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	92,  // 130: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	92,  // 131: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	28,  // 132: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	91,  // 133: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	91,  // 134: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	92,  // 135: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	91,  // 136: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	91,  // 137: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	54,  // 138: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	93,  // 139: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	52,  // 140: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	91,  // 141: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	91,  // 142: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	91,  // 143: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	91,  // 144: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	91,  // 145: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	58,  // 146: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	59,  // 147: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	59,  // 148: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	91,  // 149: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	52,  // 150: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	91,  // 151: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	91,  // 152: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	17,  // 153: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	63,  // 154: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	91,  // 155: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	66,  // 156: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	67,  // 157: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	92,  // 158: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	69,  // 159: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	91,  // 160: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	93,  // 161: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	92,  // 162: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	91,  // 163: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	91,  // 164: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	75,  // 165: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	81,  // 166: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	91,  // 167: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	92,  // 168: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	79,  // 169: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	82,  // 170: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	171, // [171:171] is the sub-list for method output_type
-	171, // [171:171] is the sub-list for method input_type
-	171, // [171:171] is the sub-list for extension type_name
-	171, // [171:171] is the sub-list for extension extendee
-	0,   // [0:171] is the sub-list for field type_name
+	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
+	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
+	95,  // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	95,  // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
+	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
+	96,  // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	96,  // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	69,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	42,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
+	95,  // 10: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	11,  // 11: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
+	18,  // 12: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
+	7,   // 13: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
+	20,  // 14: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
+	21,  // 15: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
+	22,  // 16: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	25,  // 17: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	12,  // 18: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
+	14,  // 19: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
+	8,   // 20: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
+	9,   // 21: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
+	87,  // 22: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	95,  // 23: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	95,  // 24: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	88,  // 25: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	95,  // 26: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	89,  // 27: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	16,  // 28: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	95,  // 29: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	17,  // 30: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	17,  // 31: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	17,  // 32: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	90,  // 33: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	95,  // 34: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	95,  // 35: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	13,  // 36: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	13,  // 37: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	91,  // 38: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	95,  // 39: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	15,  // 40: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	95,  // 41: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	19,  // 42: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	17,  // 43: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	95,  // 44: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	95,  // 45: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	92,  // 46: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	95,  // 47: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	95,  // 48: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	95,  // 49: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	23,  // 50: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	24,  // 51: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	93,  // 52: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	95,  // 53: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	26,  // 54: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	95,  // 55: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	95,  // 56: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	27,  // 57: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	28,  // 58: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	29,  // 59: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	95,  // 60: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	95,  // 61: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	30,  // 62: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	95,  // 63: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	31,  // 64: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	32,  // 65: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	32,  // 66: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	95,  // 67: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	95,  // 68: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	95,  // 69: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	95,  // 70: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	95,  // 71: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	6,   // 72: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	96,  // 73: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	96,  // 74: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	96,  // 75: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	66,  // 76: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	96,  // 77: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	38,  // 78: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	41,  // 79: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	69,  // 80: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	36,  // 81: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	37,  // 82: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	10,  // 83: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	75,  // 84: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	74,  // 85: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	34,  // 86: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	80,  // 87: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	96,  // 88: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	35,  // 89: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	38,  // 90: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	50,  // 91: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	50,  // 92: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	96,  // 93: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	96,  // 94: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	96,  // 95: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	96,  // 96: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	96,  // 97: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	96,  // 98: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	81,  // 99: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	82,  // 100: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	40,  // 101: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	96,  // 102: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	95,  // 103: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	95,  // 104: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	95,  // 105: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	95,  // 106: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	95,  // 107: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	95,  // 108: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	96,  // 109: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	46,  // 110: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	40,  // 111: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	95,  // 112: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	45,  // 113: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	46,  // 114: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	42,  // 115: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	43,  // 116: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	96,  // 117: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	49,  // 118: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	48,  // 119: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	82,  // 120: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	96,  // 121: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	51,  // 122: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	51,  // 123: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	95,  // 124: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	50,  // 125: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	96,  // 126: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	55,  // 127: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	66,  // 128: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	96,  // 129: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	96,  // 130: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	56,  // 131: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	94,  // 132: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	51,  // 133: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	53,  // 134: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	54,  // 135: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	95,  // 136: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	95,  // 137: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	32,  // 138: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	96,  // 139: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	96,  // 140: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	95,  // 141: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	96,  // 142: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	96,  // 143: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	58,  // 144: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	97,  // 145: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	56,  // 146: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	96,  // 147: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	96,  // 148: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	96,  // 149: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	96,  // 150: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	96,  // 151: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	62,  // 152: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	63,  // 153: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	63,  // 154: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	96,  // 155: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	56,  // 156: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	96,  // 157: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	96,  // 158: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	21,  // 159: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	67,  // 160: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	96,  // 161: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	70,  // 162: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	71,  // 163: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	95,  // 164: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	73,  // 165: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	96,  // 166: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	97,  // 167: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	95,  // 168: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	96,  // 169: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	96,  // 170: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	79,  // 171: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	85,  // 172: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	96,  // 173: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	95,  // 174: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	83,  // 175: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	86,  // 176: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	177, // [177:177] is the sub-list for method output_type
+	177, // [177:177] is the sub-list for method input_type
+	177, // [177:177] is the sub-list for extension type_name
+	177, // [177:177] is the sub-list for extension extendee
+	0,   // [0:177] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -9116,15 +9587,15 @@ func file_forestall_v1_types_proto_init() {
 	if File_forestall_v1_types_proto != nil {
 		return
 	}
-	file_forestall_v1_types_proto_msgTypes[1].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[73].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[77].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   91,
+			NumMessages:   95,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -168,6 +168,11 @@ var rules = map[string]rule{
 	forestallpb.Security_GetServerKeys_FullMethodName:     {need: serverOnly},
 	forestallpb.Security_CopyAuditLog_FullMethodName:      {need: serverOnly},
 
+	forestallpb.Cost_GetCost_FullMethodName:     {need: Viewer, where: leader},
+	forestallpb.Cost_PlanCost_FullMethodName:    {need: Viewer, where: leader},
+	forestallpb.Cost_CreateHost_FullMethodName:  {need: Operator, where: leader, write: true},
+	forestallpb.Cost_DestroyHost_FullMethodName: {need: Admin, where: leader, write: true},
+
 	forestallpb.Enrollment_Enroll_FullMethodName: {need: anybody, where: leader, write: true},
 
 	forestallpb.AgentLink_Connect_FullMethodName: {need: agentOnly},

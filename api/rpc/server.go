@@ -70,6 +70,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	if b, ok := cfg.Backend.(MonitoringBackend); ok {
 		forestallpb.RegisterMonitoringServer(s, b.Monitoring())
 	}
+	if b, ok := cfg.Backend.(CostBackend); ok {
+		forestallpb.RegisterCostServer(s, costService{backend: b})
+	}
 	forestallpb.RegisterEnrollmentServer(s, enrollment{backend: cfg.Backend})
 	forestallpb.RegisterAgentLinkServer(s, agentLink{backend: cfg.Backend})
 	grpc_health_v1.RegisterHealthServer(s, h)

@@ -18,6 +18,10 @@ const anyone = "*"
 // a package that no row matches is refused too.
 var table = []row{
 	{
+		from: "bench/cost", may: []string{".", "scoring/cost"},
+		why: "runs the optimiser over a simulated year",
+	},
+	{
 		from: "bench/...", may: []string{".", "bench/db", "test/faults", "test/history", "test/smoke/cluster", "api/...", "internal/..."}, third: []string{anyone},
 		why: "measures the built programs from outside",
 	},
@@ -259,6 +263,23 @@ var table = []row{
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},
 		why:   "database-specific telemetry, kept out of the agent",
+	},
+	{
+		from: "server/internal/capacity",
+		may:  []string{".", "server/fsm", "server/scheduler", "scoring/cost", "api/convert", "api/forestallpb", "internal/..."},
+		why:  "runs the optimiser and the providers beside the reconcile loop, and reaches the planner only through the state",
+	},
+	{
+		from:  "internal/provider/...",
+		may:   []string{".", "internal/..."},
+		third: []string{"github.com/digitalocean/go-libvirt", "libvirt.org/go/libvirtxml"},
+		why:   "host providers make no decisions; the AWS SDK stays in its own program",
+	},
+	{
+		from:  "cmd/provider-ec2",
+		may:   []string{".", "internal/provider", "internal/version"},
+		third: []string{"github.com/aws"},
+		why:   "keeps the AWS SDK out of the server and the agent",
 	},
 	{
 		from:  "server/internal/*",

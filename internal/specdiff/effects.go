@@ -75,7 +75,7 @@ var fields = map[Effect]string{
 
 		standbys.when.score standbys.when.kind standbys.when.always standbys.size
 		standbys.count standbys.minimum.requests_per_second standbys.minimum.availability
-		standbys.hourly_cost
+		standbys.hourly_cost standbys.optimize standbys.max_count standbys.requests_per_second
 
 		policy.prediction policy.autonomy policy.autonomy_for policy.horizon
 		policy.preprovision policy.activate policy.clear policy.suspicion policy.hold_down

@@ -241,6 +241,14 @@ func (t *tx) command(c Command) error {
 		return t.putModel(c)
 	case RecordAlarm:
 		return t.recordAlarm(c)
+	case PutHost:
+		return t.putHost(c)
+	case PutUsage:
+		t.putUsage(c.Usage)
+		return nil
+	case PutLedger:
+		t.putLedger(c.Ledger)
+		return nil
 	case NoteRefusal:
 		return fmt.Errorf("%w: %s", forestall.ErrRefused, c.Message)
 	case PutSecurity:

@@ -87,6 +87,7 @@ func (t *tx) turnBack(to time.Time) {
 			t.alarms.put(a.ID, a)
 		}
 	}
+	t.turnBackHosts(to)
 	t.emit(EventClockTurnedBack, warning, forestall.Event{}, nil,
 		"cluster time was set back by %s because a leader's clock was ahead; future timestamps were reset to now, and holds that expired early must be set again. Compare the clocks: forestall server list", ahead.Round(time.Second))
 }

@@ -319,6 +319,12 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_EndAlert{EndAlert: &wire.EndAlert{Name: c.Name, Group: string(c.Group), Subject: c.Subject}}
 	case PutModel:
 		w.Body = &wire.Command_PutModel{PutModel: &wire.PutModel{Model: text(c.Model)}}
+	case PutHost:
+		w.Body = &wire.Command_PutHost{PutHost: &wire.PutHost{Host: text(c.Host), Forget: c.Forget}}
+	case PutUsage:
+		w.Body = &wire.Command_PutUsage{PutUsage: &wire.PutUsage{Usage: text(c.Usage)}}
+	case PutLedger:
+		w.Body = &wire.Command_PutLedger{PutLedger: &wire.PutLedger{Ledger: text(c.Ledger)}}
 	case RecordAlarm:
 		w.Body = &wire.Command_RecordAlarm{RecordAlarm: &wire.RecordAlarm{Alarm: text(c.Alarm)}}
 	case NoteFollower:
@@ -535,6 +541,15 @@ func decodeCommand(w *wire.Command) (Command, error) {
 	case *wire.Command_PutModel:
 		m, err := record[forestall.Model](b.PutModel.Model)
 		return decoded(PutModel{m}, err, checkStanding(m.Standing))
+	case *wire.Command_PutHost:
+		h, err := record[Host](b.PutHost.Host)
+		return decoded(PutHost{h, b.PutHost.Forget}, err, checkHostState(h.State))
+	case *wire.Command_PutUsage:
+		u, err := record[Usage](b.PutUsage.Usage)
+		return decoded(PutUsage{u}, err)
+	case *wire.Command_PutLedger:
+		l, err := record[Ledger](b.PutLedger.Ledger)
+		return decoded(PutLedger{l}, err)
 	case *wire.Command_RecordAlarm:
 		a, err := record[forestall.Alarm](b.RecordAlarm.Alarm)
 		return decoded(RecordAlarm{a}, err, checkOutcome(a.Outcome))

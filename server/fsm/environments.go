@@ -25,6 +25,9 @@ func (t *tx) putEnvironment(c PutEnvironment) error {
 	if used := t.countResources(func(r forestall.Resource) bool { return r.Environment == e.ID }); e.Capacity > 0 && used > e.Capacity {
 		return no("environment %s has %d resources, which exceeds capacity %d", e.ID, used, e.Capacity)
 	}
+	if err := t.checkProviderChange(e); err != nil {
+		return err
+	}
 	e.Index = t.index
 	t.environments.put(string(e.ID), e)
 	t.emit(EventEnvironmentChanged, info, forestall.Event{}, e, "environment %s: capacity %d, cost %s per hour", e.ID, e.Capacity, e.HourlyCost)
@@ -46,6 +49,10 @@ func (t *tx) deleteEnvironment(c DeleteEnvironment) error {
 			return no("environment %s is used by group %s; change or delete the group first", c.ID, g.Spec.ID)
 		}
 	}
+	if err := t.checkProviderChange(forestall.Environment{ID: c.ID}); err != nil {
+		return err
+	}
+	t.ledgers.del(string(c.ID))
 	t.environments.del(string(c.ID))
 	t.storms.del(string(c.ID))
 	t.dropHolds(forestall.ScopeEnvironment, string(c.ID))

@@ -93,6 +93,10 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 		bad("home", string(spec.Home), "use an existing environment"+t.suggest())
 	}
 	for i, rule := range spec.Standbys {
+		env, _ := t.Environment(rule.Environment)
+		if _, ok := env.Provider.Size(rule.Size); !ok && rule.Size != "" && t.Has(Capacity) {
+			bad(fmt.Sprintf("standbys[%d].size", i), rule.Size, "use a name from provider.sizes of environment "+string(rule.Environment)+", or remove this field")
+		}
 		if _, ok := t.Environment(rule.Environment); !ok {
 			bad(fmt.Sprintf("standbys[%d].environment", i), string(rule.Environment), "use an existing environment"+t.suggest())
 		}
@@ -235,6 +239,7 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	}
 	unit := t.Units()[c.ID]
 	t.groups.del(string(c.ID))
+	t.usages.del(string(c.ID))
 	t.regroup(unit)
 	t.dropHolds(forestall.ScopeGroup, string(c.ID))
 	if len(left) > 0 {

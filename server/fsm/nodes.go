@@ -15,6 +15,12 @@ func (t *tx) putNode(c PutNode) error {
 	if _, ok := t.Environment(n.Environment); !ok {
 		return badField("environment", string(n.Environment), "use an existing environment")
 	}
+	if h, ok := t.Host(n.ID); ok {
+		if h.Released() {
+			return no("host %s is being destroyed", n.ID)
+		}
+		n.Slots = h.Size.SlotCount()
+	}
 	if n.Slots <= 0 {
 		return badField("slots", fmt.Sprint(n.Slots), "use 1 or more")
 	}
@@ -66,6 +72,7 @@ func (t *tx) deleteNode(c DeleteNode) error {
 		}
 	}
 	for _, r := range left {
+		t.keepHost(r)
 		t.unroute(r)
 		t.delResource(r)
 		t.dropHolds(forestall.ScopeResource, string(r.ID))

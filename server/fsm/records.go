@@ -244,6 +244,9 @@ func (t *tx) useToken(c UseToken) error {
 	case tok.Role != c.Role:
 		return denied("issued for role " + tok.Role + ", not " + c.Role)
 	}
+	if err := t.checkHostToken(c); err != nil {
+		return err
+	}
 	tok.UsedBy, tok.Index = c.By, t.index
 	t.tokens.put(tok.ID, tok)
 	t.emitToken(EventTokenUsed, tok, "join token %s used by %s", tok.ID, c.By)

@@ -120,6 +120,7 @@ func (t *tx) recover(cause string) {
 		n.Recovery, n.Index = forestall.Awaited, t.index
 		t.nodes.put(string(n.ID), n)
 	}
+	t.distrustHosts()
 	t.emit(EventClusterRecovered, critical, forestall.Event{}, nil, "%s; workloads keep running, but each group's operations are blocked until you accept its running state: forestall group accept", cause)
 }
 
@@ -200,6 +201,7 @@ func (t *tx) overlay(old State) error {
 	if !shared { // these servers do not know what became of the cluster since
 		t.cluster.Known = old.now
 	}
+	t.overlayCapacity(old)
 	for e := range old.Environments() {
 		e.Index = t.index
 		t.environments.put(string(e.ID), e)

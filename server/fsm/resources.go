@@ -79,6 +79,8 @@ func (t *tx) mayPlace(g forestall.Group, o forestall.Operation, r forestall.Reso
 		}
 	}
 	switch {
+	case t.Parked(n.ID):
+		return no("guard host-ready: host %s is not running", n.ID)
 	case onNode > n.Slots:
 		return no("guard slots: node %s would have %d resources; the limit is %d", n.ID, onNode, n.Slots)
 	case env.Capacity > 0 && inEnv > env.Capacity:
@@ -94,6 +96,9 @@ func (t *tx) mayPlace(g forestall.Group, o forestall.Operation, r forestall.Reso
 	}
 	if storm, ok := t.storms.get(string(r.Environment)); ok && o.Predictive {
 		return no("guard storm: %s is in storm mode (%s)", r.Environment, storm.Reason)
+	}
+	if err := t.withinEnvironmentLimit(g, r, env); err != nil {
+		return err
 	}
 	return t.affordable(g, r)
 }
@@ -128,7 +133,8 @@ func (t *tx) affordable(g forestall.Group, r forestall.Resource) error {
 
 func (t *tx) hourly(g forestall.Group, r forestall.Resource) forestall.Money {
 	env, _ := t.Environment(r.Environment)
-	return g.Spec.StandbyCost(env)
+	h, _ := t.Host(r.Node)
+	return g.Spec.StandbyPrice(env, r.Tier, h.Size.Name)
 }
 
 // removeResource ends T15.
@@ -160,6 +166,7 @@ func (t *tx) removeResource(c RemoveResource) error {
 }
 
 func (t *tx) dropResource(r forestall.Resource, why string) {
+	t.keepHost(r)
 	t.delResource(r)
 	t.dropHolds(forestall.ScopeResource, string(r.ID))
 	t.emitResource(EventResourceRemoved, info, r, "resource %s of group %s removed: %s", r.ID, r.Group, why)

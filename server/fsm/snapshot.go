@@ -158,6 +158,11 @@ func (s State) records() iter.Seq2[*wire.SnapshotRecord, error] {
 				return &wire.SnapshotRecord{Record: &wire.SnapshotRecord_Alarm{Alarm: b}}
 			})
 		}
+		for _, v := range s.capacityRecords() {
+			more = more && put(v, func(b []byte) *wire.SnapshotRecord {
+				return &wire.SnapshotRecord{Record: &wire.SnapshotRecord_Capacity{Capacity: b}}
+			})
+		}
 	}
 }
 
@@ -386,6 +391,9 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 		v, err := record[forestall.Alarm](b.Alarm)
 		s.alarms.put(v.ID, v)
 		return "\x0f" + v.ID, errors.Join(err, checkOutcome(v.Outcome))
+	case *wire.SnapshotRecord_Capacity:
+		key, err := s.restoreCapacity(b.Capacity)
+		return "\x0f\xff" + key, err
 	default:
 		return "", fmt.Errorf("%w: unknown record type", ErrTooNew)
 	}

@@ -38,6 +38,9 @@ type State struct {
 	parts        table[StageSnapshot] // of a file that is being brought back
 	models       table[forestall.Model]
 	alarms       table[forestall.Alarm]
+	hosts        table[Host]
+	ledgers      table[Ledger]
+	usages       table[Usage]
 	security     table[SecurityRecord]
 
 	// Second orders, rebuilt by Restore and so in no snapshot.
@@ -82,6 +85,7 @@ type anyTable interface {
 func (s *State) tables() []anyTable {
 	return []anyTable{
 		&s.environments, &s.nodes, &s.groups, &s.resources, &s.operations, &s.decisions, &s.holds, &s.storms, &s.tokens, &s.security, &s.seen, &s.alerts, &s.parts, &s.models, &s.alarms,
+		&s.hosts, &s.ledgers, &s.usages,
 		&s.resourcesOf, &s.operationsOf, &s.decisionsOf, &s.unended, &s.seenOrder,
 	}
 }

@@ -201,6 +201,9 @@ type Command struct {
 	//	*Command_NoteFollower
 	//	*Command_PutModel
 	//	*Command_RecordAlarm
+	//	*Command_PutHost
+	//	*Command_PutUsage
+	//	*Command_PutLedger
 	Body          isCommand_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -655,6 +658,33 @@ func (x *Command) GetRecordAlarm() *RecordAlarm {
 	return nil
 }
 
+func (x *Command) GetPutHost() *PutHost {
+	if x != nil {
+		if x, ok := x.Body.(*Command_PutHost); ok {
+			return x.PutHost
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetPutUsage() *PutUsage {
+	if x != nil {
+		if x, ok := x.Body.(*Command_PutUsage); ok {
+			return x.PutUsage
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetPutLedger() *PutLedger {
+	if x != nil {
+		if x, ok := x.Body.(*Command_PutLedger); ok {
+			return x.PutLedger
+		}
+	}
+	return nil
+}
+
 type isCommand_Body interface {
 	isCommand_Body()
 }
@@ -839,6 +869,18 @@ type Command_RecordAlarm struct {
 	RecordAlarm *RecordAlarm `protobuf:"bytes,68,opt,name=record_alarm,json=recordAlarm,proto3,oneof"`
 }
 
+type Command_PutHost struct {
+	PutHost *PutHost `protobuf:"bytes,200,opt,name=put_host,json=putHost,proto3,oneof"`
+}
+
+type Command_PutUsage struct {
+	PutUsage *PutUsage `protobuf:"bytes,201,opt,name=put_usage,json=putUsage,proto3,oneof"`
+}
+
+type Command_PutLedger struct {
+	PutLedger *PutLedger `protobuf:"bytes,202,opt,name=put_ledger,json=putLedger,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Body() {}
 
 func (*Command_PutEnvironment) isCommand_Body() {}
@@ -928,6 +970,12 @@ func (*Command_NoteFollower) isCommand_Body() {}
 func (*Command_PutModel) isCommand_Body() {}
 
 func (*Command_RecordAlarm) isCommand_Body() {}
+
+func (*Command_PutHost) isCommand_Body() {}
+
+func (*Command_PutUsage) isCommand_Body() {}
+
+func (*Command_PutLedger) isCommand_Body() {}
 
 type InitCluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3730,6 +3778,146 @@ func (x *PutSecurity) GetChange() []byte {
 	return nil
 }
 
+type PutHost struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Host          []byte                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"` // JSON
+	Forget        bool                   `protobuf:"varint,2,opt,name=forget,proto3" json:"forget,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutHost) Reset() {
+	*x = PutHost{}
+	mi := &file_wire_wire_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutHost) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutHost) ProtoMessage() {}
+
+func (x *PutHost) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wire_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutHost.ProtoReflect.Descriptor instead.
+func (*PutHost) Descriptor() ([]byte, []int) {
+	return file_wire_wire_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *PutHost) GetHost() []byte {
+	if x != nil {
+		return x.Host
+	}
+	return nil
+}
+
+func (x *PutHost) GetForget() bool {
+	if x != nil {
+		return x.Forget
+	}
+	return false
+}
+
+type PutUsage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Usage         []byte                 `protobuf:"bytes,1,opt,name=usage,proto3" json:"usage,omitempty"` // JSON
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutUsage) Reset() {
+	*x = PutUsage{}
+	mi := &file_wire_wire_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutUsage) ProtoMessage() {}
+
+func (x *PutUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wire_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutUsage.ProtoReflect.Descriptor instead.
+func (*PutUsage) Descriptor() ([]byte, []int) {
+	return file_wire_wire_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *PutUsage) GetUsage() []byte {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
+type PutLedger struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ledger        []byte                 `protobuf:"bytes,1,opt,name=ledger,proto3" json:"ledger,omitempty"` // JSON
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutLedger) Reset() {
+	*x = PutLedger{}
+	mi := &file_wire_wire_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutLedger) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutLedger) ProtoMessage() {}
+
+func (x *PutLedger) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wire_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutLedger.ProtoReflect.Descriptor instead.
+func (*PutLedger) Descriptor() ([]byte, []int) {
+	return file_wire_wire_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *PutLedger) GetLedger() []byte {
+	if x != nil {
+		return x.Ledger
+	}
+	return nil
+}
+
 // SnapshotHeader is the first record of a snapshot.
 type SnapshotHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3748,7 +3936,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_wire_wire_proto_msgTypes[52]
+	mi := &file_wire_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3760,7 +3948,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[52]
+	mi := &file_wire_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3773,7 +3961,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SnapshotHeader) GetIndex() uint64 {
@@ -3860,6 +4048,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Part
 	//	*SnapshotRecord_Model
 	//	*SnapshotRecord_Alarm
+	//	*SnapshotRecord_Capacity
 	//	*SnapshotRecord_Security
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
@@ -3868,7 +4057,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_wire_proto_msgTypes[53]
+	mi := &file_wire_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3880,7 +4069,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[53]
+	mi := &file_wire_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3893,7 +4082,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -4038,6 +4227,15 @@ func (x *SnapshotRecord) GetAlarm() []byte {
 	return nil
 }
 
+func (x *SnapshotRecord) GetCapacity() []byte {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Capacity); ok {
+			return x.Capacity
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetSecurity() []byte {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_Security); ok {
@@ -4111,6 +4309,10 @@ type SnapshotRecord_Alarm struct {
 	Alarm []byte `protobuf:"bytes,15,opt,name=alarm,proto3,oneof"` // a model's prediction
 }
 
+type SnapshotRecord_Capacity struct {
+	Capacity []byte `protobuf:"bytes,30,opt,name=capacity,proto3,oneof"` // a host, ledger or usage record; sorted directly after alarms
+}
+
 type SnapshotRecord_Security struct {
 	Security []byte `protobuf:"bytes,220,opt,name=security,proto3,oneof"` // stored directly after the tokens
 }
@@ -4145,6 +4347,8 @@ func (*SnapshotRecord_Model) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Alarm) isSnapshotRecord_Record() {}
 
+func (*SnapshotRecord_Capacity) isSnapshotRecord_Record() {}
+
 func (*SnapshotRecord_Security) isSnapshotRecord_Record() {}
 
 // NumberedDecision is a decision with its sequence number.
@@ -4158,7 +4362,7 @@ type NumberedDecision struct {
 
 func (x *NumberedDecision) Reset() {
 	*x = NumberedDecision{}
-	mi := &file_wire_wire_proto_msgTypes[54]
+	mi := &file_wire_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4170,7 +4374,7 @@ func (x *NumberedDecision) String() string {
 func (*NumberedDecision) ProtoMessage() {}
 
 func (x *NumberedDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[54]
+	mi := &file_wire_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4183,7 +4387,7 @@ func (x *NumberedDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberedDecision.ProtoReflect.Descriptor instead.
 func (*NumberedDecision) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *NumberedDecision) GetSequence() uint64 {
@@ -4215,7 +4419,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_wire_wire_proto_msgTypes[55]
+	mi := &file_wire_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4227,7 +4431,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[55]
+	mi := &file_wire_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4240,7 +4444,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Answer) GetRequest() string {
@@ -4298,7 +4502,7 @@ type Field struct {
 
 func (x *Field) Reset() {
 	*x = Field{}
-	mi := &file_wire_wire_proto_msgTypes[56]
+	mi := &file_wire_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4310,7 +4514,7 @@ func (x *Field) String() string {
 func (*Field) ProtoMessage() {}
 
 func (x *Field) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[56]
+	mi := &file_wire_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4323,7 +4527,7 @@ func (x *Field) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Field.ProtoReflect.Descriptor instead.
 func (*Field) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Field) GetField() string {
@@ -4365,7 +4569,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xca\x18\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\x81\x1a\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -4423,7 +4627,11 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\faccept_group\x18A \x01(\v2\x1e.forestall.wire.v1.AcceptGroupH\x00R\vacceptGroup\x12F\n" +
 	"\rnote_follower\x18B \x01(\v2\x1f.forestall.wire.v1.NoteFollowerH\x00R\fnoteFollower\x12:\n" +
 	"\tput_model\x18C \x01(\v2\x1b.forestall.wire.v1.PutModelH\x00R\bputModel\x12C\n" +
-	"\frecord_alarm\x18D \x01(\v2\x1e.forestall.wire.v1.RecordAlarmH\x00R\vrecordAlarmB\x06\n" +
+	"\frecord_alarm\x18D \x01(\v2\x1e.forestall.wire.v1.RecordAlarmH\x00R\vrecordAlarm\x128\n" +
+	"\bput_host\x18\xc8\x01 \x01(\v2\x1a.forestall.wire.v1.PutHostH\x00R\aputHost\x12;\n" +
+	"\tput_usage\x18\xc9\x01 \x01(\v2\x1b.forestall.wire.v1.PutUsageH\x00R\bputUsage\x12>\n" +
+	"\n" +
+	"put_ledger\x18\xca\x01 \x01(\v2\x1c.forestall.wire.v1.PutLedgerH\x00R\tputLedgerB\x06\n" +
 	"\x04bodyJ\x04\b\x02\x10\n" +
 	"\"U\n" +
 	"\vInitCluster\x12\x0e\n" +
@@ -4612,7 +4820,14 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\vRecordAlarm\x12\x14\n" +
 	"\x05alarm\x18\x01 \x01(\fR\x05alarm\"%\n" +
 	"\vPutSecurity\x12\x16\n" +
-	"\x06change\x18\x01 \x01(\fR\x06change\"\xae\x02\n" +
+	"\x06change\x18\x01 \x01(\fR\x06change\"5\n" +
+	"\aPutHost\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\fR\x04host\x12\x16\n" +
+	"\x06forget\x18\x02 \x01(\bR\x06forget\" \n" +
+	"\bPutUsage\x12\x14\n" +
+	"\x05usage\x18\x01 \x01(\fR\x05usage\"#\n" +
+	"\tPutLedger\x12\x16\n" +
+	"\x06ledger\x18\x01 \x01(\fR\x06ledger\"\xae\x02\n" +
 	"\x0eSnapshotHeader\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12,\n" +
 	"\x03now\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x03now\x12\x1d\n" +
@@ -4626,7 +4841,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x05rules\x18\n" +
 	" \x01(\rR\x05rules\x12\x12\n" +
 	"\x04lift\x18\a \x01(\x04R\x04lift\x120\n" +
-	"\x05known\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05known\"\xc4\x04\n" +
+	"\x05known\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05known\"\xe2\x04\n" +
 	"\x0eSnapshotRecord\x12;\n" +
 	"\x06header\x18\x01 \x01(\v2!.forestall.wire.v1.SnapshotHeaderH\x00R\x06header\x12\"\n" +
 	"\venvironment\x18\x02 \x01(\fH\x00R\venvironment\x12\x14\n" +
@@ -4643,7 +4858,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x05alert\x18\f \x01(\fH\x00R\x05alert\x126\n" +
 	"\x04part\x18\r \x01(\v2 .forestall.wire.v1.StageSnapshotH\x00R\x04part\x12\x16\n" +
 	"\x05model\x18\x0e \x01(\fH\x00R\x05model\x12\x16\n" +
-	"\x05alarm\x18\x0f \x01(\fH\x00R\x05alarm\x12\x1d\n" +
+	"\x05alarm\x18\x0f \x01(\fH\x00R\x05alarm\x12\x1c\n" +
+	"\bcapacity\x18\x1e \x01(\fH\x00R\bcapacity\x12\x1d\n" +
 	"\bsecurity\x18\xdc\x01 \x01(\fH\x00R\bsecurityB\b\n" +
 	"\x06record\"J\n" +
 	"\x10NumberedDecision\x12\x1a\n" +
@@ -4674,7 +4890,7 @@ func file_wire_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wire_proto_rawDescData
 }
 
-var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
+var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_wire_wire_proto_goTypes = []any{
 	(*Entry)(nil),                 // 0: forestall.wire.v1.Entry
 	(*Request)(nil),               // 1: forestall.wire.v1.Request
@@ -4728,15 +4944,18 @@ var file_wire_wire_proto_goTypes = []any{
 	(*PutModel)(nil),              // 49: forestall.wire.v1.PutModel
 	(*RecordAlarm)(nil),           // 50: forestall.wire.v1.RecordAlarm
 	(*PutSecurity)(nil),           // 51: forestall.wire.v1.PutSecurity
-	(*SnapshotHeader)(nil),        // 52: forestall.wire.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 53: forestall.wire.v1.SnapshotRecord
-	(*NumberedDecision)(nil),      // 54: forestall.wire.v1.NumberedDecision
-	(*Answer)(nil),                // 55: forestall.wire.v1.Answer
-	(*Field)(nil),                 // 56: forestall.wire.v1.Field
-	(*timestamppb.Timestamp)(nil), // 57: google.protobuf.Timestamp
+	(*PutHost)(nil),               // 52: forestall.wire.v1.PutHost
+	(*PutUsage)(nil),              // 53: forestall.wire.v1.PutUsage
+	(*PutLedger)(nil),             // 54: forestall.wire.v1.PutLedger
+	(*SnapshotHeader)(nil),        // 55: forestall.wire.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 56: forestall.wire.v1.SnapshotRecord
+	(*NumberedDecision)(nil),      // 57: forestall.wire.v1.NumberedDecision
+	(*Answer)(nil),                // 58: forestall.wire.v1.Answer
+	(*Field)(nil),                 // 59: forestall.wire.v1.Field
+	(*timestamppb.Timestamp)(nil), // 60: google.protobuf.Timestamp
 }
 var file_wire_wire_proto_depIdxs = []int32{
-	57, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
+	60, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
 	1,  // 1: forestall.wire.v1.Entry.requests:type_name -> forestall.wire.v1.Request
 	2,  // 2: forestall.wire.v1.Request.commands:type_name -> forestall.wire.v1.Command
 	3,  // 3: forestall.wire.v1.Command.init_cluster:type_name -> forestall.wire.v1.InitCluster
@@ -4784,28 +5003,31 @@ var file_wire_wire_proto_depIdxs = []int32{
 	34, // 45: forestall.wire.v1.Command.note_follower:type_name -> forestall.wire.v1.NoteFollower
 	49, // 46: forestall.wire.v1.Command.put_model:type_name -> forestall.wire.v1.PutModel
 	50, // 47: forestall.wire.v1.Command.record_alarm:type_name -> forestall.wire.v1.RecordAlarm
-	57, // 48: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
-	57, // 49: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
-	14, // 50: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
-	15, // 51: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
-	12, // 52: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
-	14, // 53: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
-	14, // 54: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
-	13, // 55: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
-	14, // 56: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
-	12, // 57: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
-	57, // 58: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
-	57, // 59: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
-	52, // 60: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
-	54, // 61: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
-	55, // 62: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
-	44, // 63: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
-	56, // 64: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
-	65, // [65:65] is the sub-list for method output_type
-	65, // [65:65] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	52, // 48: forestall.wire.v1.Command.put_host:type_name -> forestall.wire.v1.PutHost
+	53, // 49: forestall.wire.v1.Command.put_usage:type_name -> forestall.wire.v1.PutUsage
+	54, // 50: forestall.wire.v1.Command.put_ledger:type_name -> forestall.wire.v1.PutLedger
+	60, // 51: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
+	60, // 52: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
+	14, // 53: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
+	15, // 54: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
+	12, // 55: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
+	14, // 56: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
+	14, // 57: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
+	13, // 58: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
+	14, // 59: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
+	12, // 60: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
+	60, // 61: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
+	60, // 62: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
+	55, // 63: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
+	57, // 64: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
+	58, // 65: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
+	44, // 66: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
+	59, // 67: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
+	68, // [68:68] is the sub-list for method output_type
+	68, // [68:68] is the sub-list for method input_type
+	68, // [68:68] is the sub-list for extension type_name
+	68, // [68:68] is the sub-list for extension extendee
+	0,  // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_wire_wire_proto_init() }
@@ -4859,8 +5081,11 @@ func file_wire_wire_proto_init() {
 		(*Command_NoteFollower)(nil),
 		(*Command_PutModel)(nil),
 		(*Command_RecordAlarm)(nil),
+		(*Command_PutHost)(nil),
+		(*Command_PutUsage)(nil),
+		(*Command_PutLedger)(nil),
 	}
-	file_wire_wire_proto_msgTypes[53].OneofWrappers = []any{
+	file_wire_wire_proto_msgTypes[56].OneofWrappers = []any{
 		(*SnapshotRecord_Header)(nil),
 		(*SnapshotRecord_Environment)(nil),
 		(*SnapshotRecord_Node)(nil),
@@ -4876,6 +5101,7 @@ func file_wire_wire_proto_init() {
 		(*SnapshotRecord_Part)(nil),
 		(*SnapshotRecord_Model)(nil),
 		(*SnapshotRecord_Alarm)(nil),
+		(*SnapshotRecord_Capacity)(nil),
 		(*SnapshotRecord_Security)(nil),
 	}
 	type x struct{}
@@ -4884,7 +5110,7 @@ func file_wire_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wire_proto_rawDesc), len(file_wire_wire_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   57,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
