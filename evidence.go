@@ -34,6 +34,9 @@ type Evidence struct {
 	// Signals holds the inputs of learned models, in the order of detect.Signals. It is
 	// nil if they are unavailable.
 	Signals []float32 `json:"signals,omitempty"`
+	// History summarizes the recent course of the signal for the scoring model; see
+	// detect.Course. It is nil if the signal is calm or has no course.
+	History []float32 `json:"history,omitempty"`
 	At      time.Time `json:"at"`  // time of observation, in UTC
 	TTL     Duration  `json:"ttl"` // the evidence expires at At + TTL
 }

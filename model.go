@@ -58,6 +58,9 @@ type Alarm struct {
 	Reason   string     `json:"reason"`       // human-readable explanation
 	Outcome  *Outcome   `json:"outcome,omitempty"`
 	Index    uint64     `json:"index"`
+	// Examples holds inputs of the scoring model from before the outcome, for training;
+	// see package scoring/consolidate.
+	Examples []byte `json:"examples,omitempty"`
 }
 
 // Tally summarizes the outcomes of one model's alarms.

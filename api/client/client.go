@@ -46,6 +46,8 @@ type Client struct {
 	Enrollment forestallpb.EnrollmentClient
 	// Console has the calls for sign-in, API tokens, summaries and history.
 	Console forestallpb.ConsoleClient
+	// Scoring has the calls that train and select the scoring model.
+	Scoring forestallpb.ScoringClient
 	// Cost has the calls for spend, what-if plans and hosts.
 	Cost forestallpb.CostClient
 	// Monitoring has the calls for external alerts, scrape targets and installation checks.
@@ -95,6 +97,7 @@ func Dial(cfg Config) (*Client, error) {
 		Agent:              forestallpb.NewAgentLinkClient(conn),
 		Enrollment:         forestallpb.NewEnrollmentClient(conn),
 		Console:            forestallpb.NewConsoleClient(conn),
+		Scoring:            forestallpb.NewScoringClient(conn),
 		Cost:               forestallpb.NewCostClient(conn),
 		Monitoring:         forestallpb.NewMonitoringClient(conn),
 		conn:               conn,

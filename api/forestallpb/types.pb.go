@@ -4039,6 +4039,7 @@ type Evidence struct {
 	At            *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=at,proto3" json:"at,omitempty"`
 	Ttl           *durationpb.Duration   `protobuf:"bytes,13,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	Signals       []float32              `protobuf:"fixed32,60,rep,packed,name=signals,proto3" json:"signals,omitempty"` // inputs of learned models; empty during warm-up
+	History       []float32              `protobuf:"fixed32,61,rep,packed,name=history,proto3" json:"history,omitempty"` // recent course of the signal, as input of the scoring model
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4167,6 +4168,13 @@ func (x *Evidence) GetTtl() *durationpb.Duration {
 func (x *Evidence) GetSignals() []float32 {
 	if x != nil {
 		return x.Signals
+	}
+	return nil
+}
+
+func (x *Evidence) GetHistory() []float32 {
+	if x != nil {
+		return x.History
 	}
 	return nil
 }
@@ -6597,6 +6605,7 @@ type Alarm struct {
 	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	Outcome       *Outcome               `protobuf:"bytes,7,opt,name=outcome,proto3" json:"outcome,omitempty"` // absent: not known yet
 	Index         uint64                 `protobuf:"varint,8,opt,name=index,proto3" json:"index,omitempty"`
+	Examples      []byte                 `protobuf:"bytes,9,opt,name=examples,proto3" json:"examples,omitempty"` // inputs of the scoring model as JSON, kept for training
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6685,6 +6694,13 @@ func (x *Alarm) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *Alarm) GetExamples() []byte {
+	if x != nil {
+		return x.Examples
+	}
+	return nil
 }
 
 // Alert is a condition that needs an operator's attention. See docs/troubleshooting.md.
@@ -8865,7 +8881,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bartifact\x18F \x01(\tR\bartifact\x12;\n" +
 	"\vreplication\x18Z \x01(\v2\x19.forestall.v1.ReplicationR\vreplication\x12#\n" +
 	"\rconfig_status\x18[ \x01(\tR\fconfigStatus\x121\n" +
-	"\x06config\x18\\ \x01(\v2\x19.forestall.v1.ConfigStateR\x06config\"\x9a\x03\n" +
+	"\x06config\x18\\ \x01(\v2\x19.forestall.v1.ConfigStateR\x06config\"\xb4\x03\n" +
 	"\bEvidence\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12\x18\n" +
@@ -8881,7 +8897,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bto_limit\x18\v \x01(\v2\x16.forestall.v1.ForecastR\atoLimit\x12*\n" +
 	"\x02at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12+\n" +
 	"\x03ttl\x18\r \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x18\n" +
-	"\asignals\x18< \x03(\x02R\asignals\"\xf6\x01\n" +
+	"\asignals\x18< \x03(\x02R\asignals\x12\x18\n" +
+	"\ahistory\x18= \x03(\x02R\ahistory\"\xf6\x01\n" +
 	"\bForecast\x121\n" +
 	"\x06median\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06median\x12/\n" +
 	"\x05lower\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lower\x12/\n" +
@@ -9121,7 +9138,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05least\x18\x06 \x01(\x01R\x05least\x12\x12\n" +
 	"\x04most\x18\a \x01(\x01R\x04most\x12\x1a\n" +
 	"\bfailures\x18\b \x01(\x05R\bfailures\x12\x1a\n" +
-	"\bforetold\x18\t \x01(\x05R\bforetold\"\xe4\x01\n" +
+	"\bforetold\x18\t \x01(\x05R\bforetold\"\x80\x02\n" +
 	"\x05Alarm\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x1a\n" +
@@ -9130,7 +9147,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x02by\x18\x05 \x03(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12/\n" +
 	"\aoutcome\x18\a \x01(\v2\x15.forestall.v1.OutcomeR\aoutcome\x12\x14\n" +
-	"\x05index\x18\b \x01(\x04R\x05index\"\x8f\x02\n" +
+	"\x05index\x18\b \x01(\x04R\x05index\x12\x1a\n" +
+	"\bexamples\x18\t \x01(\fR\bexamples\"\x8f\x02\n" +
 	"\x05Alert\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +

@@ -135,6 +135,7 @@ func New(cfg Config) (*Handler, error) {
 	if err := errors.Join(
 		forestallpb.RegisterControlPlaneHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterConsoleHandler(context.Background(), gateway, conn),
+		forestallpb.RegisterScoringHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterCostHandler(context.Background(), gateway, conn),
 	); err != nil {
 		return nil, fmt.Errorf("register REST routes: %w", errors.Join(err, conn.Close()))

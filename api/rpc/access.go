@@ -112,6 +112,8 @@ var rules = map[string]rule{
 	forestallpb.ControlPlane_GetModel_FullMethodName:           {need: Viewer, where: unlessStale},
 	forestallpb.ControlPlane_AddModel_FullMethodName:           {need: Operator, where: leader, write: true},
 	forestallpb.ControlPlane_PromoteModel_FullMethodName:       {need: Approver, where: leader, write: true},
+	forestallpb.Scoring_TrainModel_FullMethodName:              {need: Operator, where: leader, write: true},
+	forestallpb.Scoring_UseModel_FullMethodName:                {need: Approver, where: leader, write: true},
 	forestallpb.ControlPlane_DemoteModel_FullMethodName:        {need: Operator, where: leader, write: true},
 	forestallpb.ControlPlane_ListResources_FullMethodName:      {need: Viewer, where: unlessStale},
 	forestallpb.ControlPlane_GetResource_FullMethodName:        {need: Viewer, where: unlessStale},

@@ -73,6 +73,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	if b, ok := cfg.Backend.(CostBackend); ok {
 		forestallpb.RegisterCostServer(s, costService{backend: b})
 	}
+	if b, ok := cfg.Backend.(ScoringBackend); ok {
+		forestallpb.RegisterScoringServer(s, scoring{backend: b})
+	}
 	forestallpb.RegisterEnrollmentServer(s, enrollment{backend: cfg.Backend})
 	forestallpb.RegisterAgentLinkServer(s, agentLink{backend: cfg.Backend})
 	grpc_health_v1.RegisterHealthServer(s, h)

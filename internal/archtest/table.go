@@ -241,6 +241,17 @@ var table = []row{
 		why:   "examples represent users' programs, which do not import Forestall",
 	},
 	{
+		from:  "test/faultlab/...",
+		may:   []string{".", "agent/...", "drivers/...", "probes/...", "scoring/...", "sim/backtest", "test/...", "internal/..."},
+		third: []string{anyone},
+		why:   "records with the agent's collectors and probes, and replays with the product's scoring",
+	},
+	{
+		from: "internal/recording",
+		may:  []string{".", "agent/collect", "probes"},
+		why:  "the file format that agents write and backtests read",
+	},
+	{
 		from:  "test/fakeapi",
 		may:   []string{".", "api/...", "internal/conf", "server/fsm", "server/fsm/wire", "server/operation"},
 		third: []string{anyone},

@@ -34,6 +34,9 @@ func (t *tx) putModel(c PutModel) error {
 		t.models.put(m.Version, m)
 		t.emit(EventModelAdded, info, about, shown(m), "model %s added: %s, %s", m.Version, m.Standing, m.Origin)
 		return nil
+	case m.Standing == forestall.Acts && t.cluster.Rules >= ScoringModels && !t.automatic():
+		t.useModel(old, m.Reason)
+		return nil
 	case m.Standing == old.Standing:
 		return nil
 	case old.Standing == forestall.Acts:
@@ -55,6 +58,20 @@ func (t *tx) putModel(c PutModel) error {
 	}
 	t.demote(old, m.Reason)
 	return nil
+}
+
+// useModel makes m compute the Failure Score and puts all other models in shadow mode.
+func (t *tx) useModel(m forestall.Model, reason string) {
+	for _, other := range t.models.list("") {
+		if other.Standing != forestall.InShadow && other.Version != m.Version {
+			t.demote(other, "replaced by "+m.Version)
+		}
+	}
+	if m.Standing != forestall.Acts {
+		m.Standing, m.Merit = forestall.Acts, nil
+		t.stand(m, reason)
+		t.emit(EventModelPromoted, warning, forestall.Event{}, shown(m), "%s now computes the Failure Score: %s", m.Version, reason)
+	}
 }
 
 // mayPromote: a person decides, and only about a model that was right more often here
@@ -113,6 +130,7 @@ func (t *tx) recordAlarm(c RecordAlarm) error {
 	}
 	a.Index = t.index
 	t.alarms.put(a.ID, a)
+	a.Examples = nil // events omit the training data
 	about := forestall.Event{Group: a.Group, Resource: a.Resource}
 	if !known {
 		t.forgetAlarm()

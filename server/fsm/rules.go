@@ -51,6 +51,10 @@ const (
 	// Monitoring enables the monitoring section of group specs.
 	Monitoring Rules = 5
 
+	// ScoringModels enables selecting the model that computes the Failure Score, and
+	// storing training examples with predictions.
+	ScoringModels Rules = 5
+
 	// Newest is the highest cluster feature version that this release supports.
 	Newest = Availability
 )
@@ -77,7 +81,12 @@ func since(c Command) Rules {
 		return Recovery
 	case NoteFollower:
 		return Followers
-	case PutModel, RecordAlarm:
+	case PutModel:
+		return Models
+	case RecordAlarm:
+		if c.Alarm.Examples != nil {
+			return ScoringModels
+		}
 		return Models
 	case RecordDecision:
 		if c.Decision.Outcome != nil {

@@ -47,6 +47,9 @@ type Score struct {
 	Why       string               `json:"why"`       // description of the largest contributions
 	Confident int                  `json:"confident"` // confidence in permille
 	Inputs    Inputs               `json:"inputs,omitzero"`
+	// AnomalyOnly is true if the score rests mainly on anomalies. They justify a standby,
+	// but not a move.
+	AnomalyOnly bool `json:"anomaly_only,omitempty"`
 }
 
 // Inputs holds the values from which a score was computed. They do not affect
