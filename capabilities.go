@@ -25,6 +25,14 @@ type Capabilities struct {
 	Adoption bool `json:"adoption,omitempty"`
 	// Rollouts is true if two releases can serve side by side.
 	Rollouts bool `json:"rollouts,omitempty"`
+	// FixedMembers is true if the spec lists the group's resources, which already exist.
+	// The planner adopts them and never creates others. See GroupSpec.Members.
+	FixedMembers bool `json:"fixed_members,omitempty"`
+	// Unmanaged is true if the driver never starts or stops a resource.
+	Unmanaged bool `json:"unmanaged,omitempty"`
+	// RoleCommands is true if activation has effects outside the route, so that a resource
+	// must be deactivated when traffic leaves it.
+	RoleCommands bool `json:"-"`
 
 	// Sync is the group's synchronous replication policy.
 	Sync SyncPolicy `json:"-"`
@@ -75,6 +83,18 @@ var driverTable = []driverEntry{
 		Capabilities: Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true},
 		defaults:     func(s GroupSpec) GroupSpec { s.Redis = s.Redis.withDefaults(); return s },
 		validate:     GroupSpec.validateRedis,
+	},
+	{
+		Capabilities: Capabilities{Driver: "external", Kinds: []Kind{Service, Database, Network, VM}, Adoption: true, FixedMembers: true, Unmanaged: true},
+		defaults:     GroupSpec.withListedInstances,
+		validate:     GroupSpec.validateExternal,
+		configure:    GroupSpec.listedCapabilities,
+	},
+	{
+		Capabilities: Capabilities{Driver: "systemd", Kinds: []Kind{Service, Database}, Fenceable: true, Adoption: true, FixedMembers: true},
+		defaults:     GroupSpec.withListedInstances,
+		validate:     GroupSpec.validateSystemd,
+		configure:    GroupSpec.listedCapabilities,
 	},
 }
 

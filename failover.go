@@ -29,6 +29,9 @@ const DefaultProbeName = "built_in"
 // resource, to detect the loss of its host. A database is also always probed from its
 // own node, and a TCP probe does not count for it, because a hung database passes one.
 func (s GroupSpec) EffectiveProbes() []ProbeSpec {
+	if device, polled := s.Polling(); polled { // no declared probe checks its interfaces
+		return append(slices.Clip(s.Probes), device.probe())
+	}
 	p := ProbeSpec{Name: DefaultProbeName, Type: "tcp", Interval: Duration(time.Second), Timeout: Duration(time.Second), Vantage: "all"}
 	database := s.Postgres != nil || s.Redis != nil
 	if database {

@@ -48,7 +48,7 @@ type GroupSpec struct {
 	// Workload selects the scoring model, together with the kind. Default: the driver's
 	// name.
 	Workload string `json:"workload,omitempty"`
-	// Driver is the driver that runs the workload: process, postgres or redis. Required.
+	// Driver is the driver that runs the workload: external, systemd, process, postgres or redis. Required.
 	Driver string `json:"driver"`
 	// WriterPolicy is either single (one fenced primary) or multi (several active
 	// instances). Default: single.
@@ -70,6 +70,10 @@ type GroupSpec struct {
 	Postgres *PostgresSpec `json:"postgres,omitempty"`
 	// Redis configures the redis driver.
 	Redis *RedisSpec `json:"redis,omitempty"`
+	// External configures the external driver.
+	External *ExternalSpec `json:"external,omitempty"`
+	// Systemd configures the systemd driver.
+	Systemd *SystemdSpec `json:"systemd,omitempty"`
 	// Metrics selects the workload's own Prometheus metrics that feed the Failure Score.
 	Metrics MetricsSpec `json:"metrics,omitzero"`
 	// Monitoring adds PromQL queries, OTLP metrics and Alertmanager alerts to the Failure

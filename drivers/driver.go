@@ -41,6 +41,9 @@ type Ref struct {
 	// Progress reports progress. A method may call it any number of times from its own
 	// goroutine.
 	Progress func(percent int, message string)
+	// Role is the role that the task is for. In Provision, an active role means that a
+	// listed member is being adopted and already has the traffic.
+	Role forestall.Role
 	// Restarting is set during a rolling restart. Fence must then preserve data that
 	// the resource holds only in memory, or fail and leave it running.
 	Restarting bool

@@ -707,6 +707,8 @@ type GroupSpec struct {
 	Policy        *Policy                `protobuf:"bytes,15,opt,name=policy,proto3" json:"policy,omitempty"`
 	Postgres      *PostgresSpec          `protobuf:"bytes,20,opt,name=postgres,proto3" json:"postgres,omitempty"`
 	Redis         *RedisSpec             `protobuf:"bytes,21,opt,name=redis,proto3" json:"redis,omitempty"`
+	External      *ExternalSpec          `protobuf:"bytes,30,opt,name=external,proto3" json:"external,omitempty"`
+	Systemd       *SystemdSpec           `protobuf:"bytes,31,opt,name=systemd,proto3" json:"systemd,omitempty"`
 	DependsOn     []string               `protobuf:"bytes,25,rep,name=depends_on,json=dependsOn,proto3" json:"depends_on,omitempty"` // groups that must run in the same environment and move first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -864,6 +866,20 @@ func (x *GroupSpec) GetPostgres() *PostgresSpec {
 func (x *GroupSpec) GetRedis() *RedisSpec {
 	if x != nil {
 		return x.Redis
+	}
+	return nil
+}
+
+func (x *GroupSpec) GetExternal() *ExternalSpec {
+	if x != nil {
+		return x.External
+	}
+	return nil
+}
+
+func (x *GroupSpec) GetSystemd() *SystemdSpec {
+	if x != nil {
+		return x.Systemd
 	}
 	return nil
 }
@@ -1763,6 +1779,423 @@ func (x *RedisSpec) GetUsers() []*RedisUser {
 	return nil
 }
 
+// ExternalSpec lists existing endpoints, which Forestall never starts or stops.
+type ExternalSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Endpoints     []*ExternalEndpoint    `protobuf:"bytes,1,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
+	Activate      []string               `protobuf:"bytes,2,rep,name=activate,proto3" json:"activate,omitempty"`     // command that runs before an endpoint receives traffic
+	Deactivate    []string               `protobuf:"bytes,3,rep,name=deactivate,proto3" json:"deactivate,omitempty"` // command that runs when traffic leaves an endpoint
+	OsUser        string                 `protobuf:"bytes,4,opt,name=os_user,json=osUser,proto3" json:"os_user,omitempty"`
+	Snmp          *SNMPSpec              `protobuf:"bytes,5,opt,name=snmp,proto3" json:"snmp,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExternalSpec) Reset() {
+	*x = ExternalSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExternalSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExternalSpec) ProtoMessage() {}
+
+func (x *ExternalSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExternalSpec.ProtoReflect.Descriptor instead.
+func (*ExternalSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ExternalSpec) GetEndpoints() []*ExternalEndpoint {
+	if x != nil {
+		return x.Endpoints
+	}
+	return nil
+}
+
+func (x *ExternalSpec) GetActivate() []string {
+	if x != nil {
+		return x.Activate
+	}
+	return nil
+}
+
+func (x *ExternalSpec) GetDeactivate() []string {
+	if x != nil {
+		return x.Deactivate
+	}
+	return nil
+}
+
+func (x *ExternalSpec) GetOsUser() string {
+	if x != nil {
+		return x.OsUser
+	}
+	return ""
+}
+
+func (x *ExternalSpec) GetSnmp() *SNMPSpec {
+	if x != nil {
+		return x.Snmp
+	}
+	return nil
+}
+
+// ExternalEndpoint is a service, device or link.
+type ExternalEndpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Standby       bool                   `protobuf:"varint,3,opt,name=standby,proto3" json:"standby,omitempty"`
+	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"` // node that watches the endpoint
+	PidFile       string                 `protobuf:"bytes,5,opt,name=pid_file,json=pidFile,proto3" json:"pid_file,omitempty"`
+	Log           string                 `protobuf:"bytes,6,opt,name=log,proto3" json:"log,omitempty"`
+	DataDir       string                 `protobuf:"bytes,7,opt,name=data_dir,json=dataDir,proto3" json:"data_dir,omitempty"`
+	Interfaces    []string               `protobuf:"bytes,8,rep,name=interfaces,proto3" json:"interfaces,omitempty"` // by ifName or ifDescr
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExternalEndpoint) Reset() {
+	*x = ExternalEndpoint{}
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExternalEndpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExternalEndpoint) ProtoMessage() {}
+
+func (x *ExternalEndpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExternalEndpoint.ProtoReflect.Descriptor instead.
+func (*ExternalEndpoint) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ExternalEndpoint) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ExternalEndpoint) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ExternalEndpoint) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
+func (x *ExternalEndpoint) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ExternalEndpoint) GetPidFile() string {
+	if x != nil {
+		return x.PidFile
+	}
+	return ""
+}
+
+func (x *ExternalEndpoint) GetLog() string {
+	if x != nil {
+		return x.Log
+	}
+	return ""
+}
+
+func (x *ExternalEndpoint) GetDataDir() string {
+	if x != nil {
+		return x.DataDir
+	}
+	return ""
+}
+
+func (x *ExternalEndpoint) GetInterfaces() []string {
+	if x != nil {
+		return x.Interfaces
+	}
+	return nil
+}
+
+// SNMPSpec configures how agents poll network devices.
+type SNMPSpec struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	CommunityFile   string                 `protobuf:"bytes,1,opt,name=community_file,json=communityFile,proto3" json:"community_file,omitempty"`
+	User            string                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"` // selects SNMPv3
+	AuthFile        string                 `protobuf:"bytes,3,opt,name=auth_file,json=authFile,proto3" json:"auth_file,omitempty"`
+	AuthProtocol    string                 `protobuf:"bytes,4,opt,name=auth_protocol,json=authProtocol,proto3" json:"auth_protocol,omitempty"`
+	PrivacyFile     string                 `protobuf:"bytes,5,opt,name=privacy_file,json=privacyFile,proto3" json:"privacy_file,omitempty"`
+	PrivacyProtocol string                 `protobuf:"bytes,6,opt,name=privacy_protocol,json=privacyProtocol,proto3" json:"privacy_protocol,omitempty"`
+	Port            int32                  `protobuf:"varint,7,opt,name=port,proto3" json:"port,omitempty"`
+	Interval        *durationpb.Duration   `protobuf:"bytes,8,opt,name=interval,proto3" json:"interval,omitempty"`
+	MaxLoss         float64                `protobuf:"fixed64,9,opt,name=max_loss,json=maxLoss,proto3" json:"max_loss,omitempty"`                      // percent
+	MaxTemperature  int32                  `protobuf:"varint,10,opt,name=max_temperature,json=maxTemperature,proto3" json:"max_temperature,omitempty"` // degrees Celsius
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *SNMPSpec) Reset() {
+	*x = SNMPSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SNMPSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SNMPSpec) ProtoMessage() {}
+
+func (x *SNMPSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SNMPSpec.ProtoReflect.Descriptor instead.
+func (*SNMPSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *SNMPSpec) GetCommunityFile() string {
+	if x != nil {
+		return x.CommunityFile
+	}
+	return ""
+}
+
+func (x *SNMPSpec) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *SNMPSpec) GetAuthFile() string {
+	if x != nil {
+		return x.AuthFile
+	}
+	return ""
+}
+
+func (x *SNMPSpec) GetAuthProtocol() string {
+	if x != nil {
+		return x.AuthProtocol
+	}
+	return ""
+}
+
+func (x *SNMPSpec) GetPrivacyFile() string {
+	if x != nil {
+		return x.PrivacyFile
+	}
+	return ""
+}
+
+func (x *SNMPSpec) GetPrivacyProtocol() string {
+	if x != nil {
+		return x.PrivacyProtocol
+	}
+	return ""
+}
+
+func (x *SNMPSpec) GetPort() int32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *SNMPSpec) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *SNMPSpec) GetMaxLoss() float64 {
+	if x != nil {
+		return x.MaxLoss
+	}
+	return 0
+}
+
+func (x *SNMPSpec) GetMaxTemperature() int32 {
+	if x != nil {
+		return x.MaxTemperature
+	}
+	return 0
+}
+
+// SystemdSpec lists installed service units.
+type SystemdSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Units         []*SystemdUnit         `protobuf:"bytes,1,rep,name=units,proto3" json:"units,omitempty"`
+	StandbyTier   string                 `protobuf:"bytes,2,opt,name=standby_tier,json=standbyTier,proto3" json:"standby_tier,omitempty"` // warm or hot
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SystemdSpec) Reset() {
+	*x = SystemdSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SystemdSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SystemdSpec) ProtoMessage() {}
+
+func (x *SystemdSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SystemdSpec.ProtoReflect.Descriptor instead.
+func (*SystemdSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *SystemdSpec) GetUnits() []*SystemdUnit {
+	if x != nil {
+		return x.Units
+	}
+	return nil
+}
+
+func (x *SystemdSpec) GetStandbyTier() string {
+	if x != nil {
+		return x.StandbyTier
+	}
+	return ""
+}
+
+// SystemdUnit is a service unit on one node.
+type SystemdUnit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Port          int32                  `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
+	Standby       bool                   `protobuf:"varint,4,opt,name=standby,proto3" json:"standby,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SystemdUnit) Reset() {
+	*x = SystemdUnit{}
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SystemdUnit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SystemdUnit) ProtoMessage() {}
+
+func (x *SystemdUnit) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SystemdUnit.ProtoReflect.Descriptor instead.
+func (*SystemdUnit) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *SystemdUnit) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SystemdUnit) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *SystemdUnit) GetPort() int32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *SystemdUnit) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
 // RedisUser is a Redis ACL user.
 type RedisUser struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1778,7 +2211,7 @@ type RedisUser struct {
 
 func (x *RedisUser) Reset() {
 	*x = RedisUser{}
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1790,7 +2223,7 @@ func (x *RedisUser) String() string {
 func (*RedisUser) ProtoMessage() {}
 
 func (x *RedisUser) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1803,7 +2236,7 @@ func (x *RedisUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisUser.ProtoReflect.Descriptor instead.
 func (*RedisUser) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RedisUser) GetName() string {
@@ -1838,7 +2271,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1850,7 +2283,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +2296,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Limits) GetMemory() int64 {
@@ -1900,7 +2333,7 @@ type HTTPCheck struct {
 
 func (x *HTTPCheck) Reset() {
 	*x = HTTPCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1912,7 +2345,7 @@ func (x *HTTPCheck) String() string {
 func (*HTTPCheck) ProtoMessage() {}
 
 func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1925,7 +2358,7 @@ func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPCheck.ProtoReflect.Descriptor instead.
 func (*HTTPCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *HTTPCheck) GetMethod() string {
@@ -1976,7 +2409,7 @@ type MetricsSpec struct {
 
 func (x *MetricsSpec) Reset() {
 	*x = MetricsSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2421,7 @@ func (x *MetricsSpec) String() string {
 func (*MetricsSpec) ProtoMessage() {}
 
 func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2434,7 @@ func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsSpec.ProtoReflect.Descriptor instead.
 func (*MetricsSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MetricsSpec) GetPath() string {
@@ -2049,7 +2482,7 @@ type MetricLimit struct {
 
 func (x *MetricLimit) Reset() {
 	*x = MetricLimit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2061,7 +2494,7 @@ func (x *MetricLimit) String() string {
 func (*MetricLimit) ProtoMessage() {}
 
 func (x *MetricLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2074,7 +2507,7 @@ func (x *MetricLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricLimit.ProtoReflect.Descriptor instead.
 func (*MetricLimit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MetricLimit) GetMetric() string {
@@ -2108,7 +2541,7 @@ type ProbeSpec struct {
 
 func (x *ProbeSpec) Reset() {
 	*x = ProbeSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2120,7 +2553,7 @@ func (x *ProbeSpec) String() string {
 func (*ProbeSpec) ProtoMessage() {}
 
 func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2133,7 +2566,7 @@ func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeSpec.ProtoReflect.Descriptor instead.
 func (*ProbeSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ProbeSpec) GetName() string {
@@ -2225,7 +2658,7 @@ type ListenSpec struct {
 
 func (x *ListenSpec) Reset() {
 	*x = ListenSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2237,7 +2670,7 @@ func (x *ListenSpec) String() string {
 func (*ListenSpec) ProtoMessage() {}
 
 func (x *ListenSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2250,7 +2683,7 @@ func (x *ListenSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListenSpec.ProtoReflect.Descriptor instead.
 func (*ListenSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListenSpec) GetAddress() string {
@@ -2390,7 +2823,7 @@ type StandbyRule struct {
 
 func (x *StandbyRule) Reset() {
 	*x = StandbyRule{}
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2402,7 +2835,7 @@ func (x *StandbyRule) String() string {
 func (*StandbyRule) ProtoMessage() {}
 
 func (x *StandbyRule) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2415,7 +2848,7 @@ func (x *StandbyRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyRule.ProtoReflect.Descriptor instead.
 func (*StandbyRule) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StandbyRule) GetWhen() *StandbyWhen {
@@ -2499,7 +2932,7 @@ type StandbyWhen struct {
 
 func (x *StandbyWhen) Reset() {
 	*x = StandbyWhen{}
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2511,7 +2944,7 @@ func (x *StandbyWhen) String() string {
 func (*StandbyWhen) ProtoMessage() {}
 
 func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2524,7 +2957,7 @@ func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWhen.ProtoReflect.Descriptor instead.
 func (*StandbyWhen) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StandbyWhen) GetScore() int32 {
@@ -2558,7 +2991,7 @@ type StandbyMinimum struct {
 
 func (x *StandbyMinimum) Reset() {
 	*x = StandbyMinimum{}
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2570,7 +3003,7 @@ func (x *StandbyMinimum) String() string {
 func (*StandbyMinimum) ProtoMessage() {}
 
 func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2583,7 +3016,7 @@ func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyMinimum.ProtoReflect.Descriptor instead.
 func (*StandbyMinimum) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StandbyMinimum) GetRequestsPerSecond() int32 {
@@ -2631,7 +3064,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2643,7 +3076,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2656,7 +3089,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Policy) GetPrediction() string {
@@ -2830,7 +3263,7 @@ type Suspicion struct {
 
 func (x *Suspicion) Reset() {
 	*x = Suspicion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2842,7 +3275,7 @@ func (x *Suspicion) String() string {
 func (*Suspicion) ProtoMessage() {}
 
 func (x *Suspicion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2855,7 +3288,7 @@ func (x *Suspicion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicion.ProtoReflect.Descriptor instead.
 func (*Suspicion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Suspicion) GetK() int32 {
@@ -2884,7 +3317,7 @@ type OnFailure struct {
 
 func (x *OnFailure) Reset() {
 	*x = OnFailure{}
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2896,7 +3329,7 @@ func (x *OnFailure) String() string {
 func (*OnFailure) ProtoMessage() {}
 
 func (x *OnFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2909,7 +3342,7 @@ func (x *OnFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OnFailure.ProtoReflect.Descriptor instead.
 func (*OnFailure) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *OnFailure) GetAction() string {
@@ -2951,7 +3384,7 @@ type Canary struct {
 
 func (x *Canary) Reset() {
 	*x = Canary{}
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2963,7 +3396,7 @@ func (x *Canary) String() string {
 func (*Canary) ProtoMessage() {}
 
 func (x *Canary) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2976,7 +3409,7 @@ func (x *Canary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Canary.ProtoReflect.Descriptor instead.
 func (*Canary) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Canary) GetWeight() int32 {
@@ -3012,7 +3445,7 @@ type Ramp struct {
 
 func (x *Ramp) Reset() {
 	*x = Ramp{}
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3024,7 +3457,7 @@ func (x *Ramp) String() string {
 func (*Ramp) ProtoMessage() {}
 
 func (x *Ramp) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3037,7 +3470,7 @@ func (x *Ramp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ramp.ProtoReflect.Descriptor instead.
 func (*Ramp) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Ramp) GetSteps() []int32 {
@@ -3078,7 +3511,7 @@ type FailbackPolicy struct {
 
 func (x *FailbackPolicy) Reset() {
 	*x = FailbackPolicy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3090,7 +3523,7 @@ func (x *FailbackPolicy) String() string {
 func (*FailbackPolicy) ProtoMessage() {}
 
 func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3103,7 +3536,7 @@ func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailbackPolicy.ProtoReflect.Descriptor instead.
 func (*FailbackPolicy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *FailbackPolicy) GetMode() string {
@@ -3131,7 +3564,7 @@ type Benefit struct {
 
 func (x *Benefit) Reset() {
 	*x = Benefit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3143,7 +3576,7 @@ func (x *Benefit) String() string {
 func (*Benefit) ProtoMessage() {}
 
 func (x *Benefit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3156,7 +3589,7 @@ func (x *Benefit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Benefit.ProtoReflect.Descriptor instead.
 func (*Benefit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Benefit) GetOutageCost() float64 {
@@ -3191,7 +3624,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3203,7 +3636,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3216,7 +3649,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Window) GetDays() []string {
@@ -3280,7 +3713,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3292,7 +3725,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3305,7 +3738,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Group) GetSpec() *GroupSpec {
@@ -3509,7 +3942,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3521,7 +3954,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3534,7 +3967,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Recovery) GetCause() string {
@@ -3570,7 +4003,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3582,7 +4015,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3595,7 +4028,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Found) GetResource() *Resource {
@@ -3634,7 +4067,7 @@ type SyncState struct {
 
 func (x *SyncState) Reset() {
 	*x = SyncState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3646,7 +4079,7 @@ func (x *SyncState) String() string {
 func (*SyncState) ProtoMessage() {}
 
 func (x *SyncState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3659,7 +4092,7 @@ func (x *SyncState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncState.ProtoReflect.Descriptor instead.
 func (*SyncState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SyncState) GetWriter() string {
@@ -3717,7 +4150,7 @@ type ControlLoss struct {
 
 func (x *ControlLoss) Reset() {
 	*x = ControlLoss{}
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3729,7 +4162,7 @@ func (x *ControlLoss) String() string {
 func (*ControlLoss) ProtoMessage() {}
 
 func (x *ControlLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3742,7 +4175,7 @@ func (x *ControlLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlLoss.ProtoReflect.Descriptor instead.
 func (*ControlLoss) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ControlLoss) GetEpoch() uint64 {
@@ -3806,7 +4239,7 @@ type Resource struct {
 
 func (x *Resource) Reset() {
 	*x = Resource{}
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3818,7 +4251,7 @@ func (x *Resource) String() string {
 func (*Resource) ProtoMessage() {}
 
 func (x *Resource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3831,7 +4264,7 @@ func (x *Resource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resource.ProtoReflect.Descriptor instead.
 func (*Resource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Resource) GetId() string {
@@ -4046,7 +4479,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4058,7 +4491,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4071,7 +4504,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Evidence) GetResource() string {
@@ -4192,7 +4625,7 @@ type Forecast struct {
 
 func (x *Forecast) Reset() {
 	*x = Forecast{}
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4204,7 +4637,7 @@ func (x *Forecast) String() string {
 func (*Forecast) ProtoMessage() {}
 
 func (x *Forecast) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4217,7 +4650,7 @@ func (x *Forecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
 func (*Forecast) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Forecast) GetMedian() *durationpb.Duration {
@@ -4276,7 +4709,7 @@ type FailureScore struct {
 
 func (x *FailureScore) Reset() {
 	*x = FailureScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4288,7 +4721,7 @@ func (x *FailureScore) String() string {
 func (*FailureScore) ProtoMessage() {}
 
 func (x *FailureScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4301,7 +4734,7 @@ func (x *FailureScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureScore.ProtoReflect.Descriptor instead.
 func (*FailureScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *FailureScore) GetResource() string {
@@ -4400,7 +4833,7 @@ type NodeRisk struct {
 
 func (x *NodeRisk) Reset() {
 	*x = NodeRisk{}
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4412,7 +4845,7 @@ func (x *NodeRisk) String() string {
 func (*NodeRisk) ProtoMessage() {}
 
 func (x *NodeRisk) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4425,7 +4858,7 @@ func (x *NodeRisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRisk.ProtoReflect.Descriptor instead.
 func (*NodeRisk) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *NodeRisk) GetPercent() float64 {
@@ -4455,7 +4888,7 @@ type WatchedSeries struct {
 
 func (x *WatchedSeries) Reset() {
 	*x = WatchedSeries{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4467,7 +4900,7 @@ func (x *WatchedSeries) String() string {
 func (*WatchedSeries) ProtoMessage() {}
 
 func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4480,7 +4913,7 @@ func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedSeries.ProtoReflect.Descriptor instead.
 func (*WatchedSeries) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *WatchedSeries) GetResource() string {
@@ -4522,7 +4955,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4534,7 +4967,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4547,7 +4980,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *HostReport) GetRisk() *NodeRisk {
@@ -4577,7 +5010,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4589,7 +5022,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4602,7 +5035,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -4652,7 +5085,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4664,7 +5097,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4677,7 +5110,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -4731,7 +5164,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4743,7 +5176,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4756,7 +5189,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Observed) GetResource() string {
@@ -4879,7 +5312,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4891,7 +5324,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4904,7 +5337,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -4968,7 +5401,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4980,7 +5413,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4993,7 +5426,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *DataState) GetRole() string {
@@ -5077,7 +5510,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5089,7 +5522,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5102,7 +5535,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -5130,7 +5563,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5142,7 +5575,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5155,7 +5588,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -5219,7 +5652,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5231,7 +5664,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5244,7 +5677,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Operation) GetId() string {
@@ -5521,7 +5954,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5533,7 +5966,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5546,7 +5979,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -5587,7 +6020,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5599,7 +6032,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5612,7 +6045,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -5684,7 +6117,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5696,7 +6129,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5709,7 +6142,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *StepRecord) GetName() string {
@@ -5759,7 +6192,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5771,7 +6204,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5784,7 +6217,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -5845,7 +6278,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +6290,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +6303,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Decision) GetId() string {
@@ -6040,7 +6473,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6052,7 +6485,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6065,7 +6498,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Guard) GetName() string {
@@ -6119,7 +6552,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6131,7 +6564,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6144,7 +6577,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Hold) GetMode() string {
@@ -6215,7 +6648,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6227,7 +6660,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6240,7 +6673,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -6294,7 +6727,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6306,7 +6739,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6319,7 +6752,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Model) GetVersion() string {
@@ -6434,7 +6867,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6446,7 +6879,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6459,7 +6892,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -6502,7 +6935,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6514,7 +6947,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6527,7 +6960,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -6612,7 +7045,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6624,7 +7057,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6637,7 +7070,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Alarm) GetId() string {
@@ -6721,7 +7154,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6733,7 +7166,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6746,7 +7179,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Alert) GetName() string {
@@ -6825,7 +7258,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6837,7 +7270,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6850,7 +7283,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Route) GetGroup() string {
@@ -6902,7 +7335,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6914,7 +7347,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6927,7 +7360,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -6987,7 +7420,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6999,7 +7432,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7012,7 +7445,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -7076,7 +7509,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7088,7 +7521,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7101,7 +7534,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -7143,7 +7576,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7155,7 +7588,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7168,7 +7601,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -7255,7 +7688,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7267,7 +7700,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7280,7 +7713,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -7331,7 +7764,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7343,7 +7776,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7356,7 +7789,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -7390,7 +7823,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7402,7 +7835,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7415,7 +7848,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -7444,7 +7877,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7456,7 +7889,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7469,7 +7902,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -7499,7 +7932,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7511,7 +7944,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7524,7 +7957,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -7575,7 +8008,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7587,7 +8020,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7600,7 +8033,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -7705,7 +8138,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7717,7 +8150,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7730,7 +8163,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Server) GetId() string {
@@ -7815,7 +8248,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7827,7 +8260,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7840,7 +8273,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *JoinToken) GetId() string {
@@ -7933,7 +8366,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7945,7 +8378,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7958,7 +8391,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Grant) GetName() string {
@@ -8002,7 +8435,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8014,7 +8447,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8027,7 +8460,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Protection) GetState() string {
@@ -8073,7 +8506,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8085,7 +8518,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8098,7 +8531,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Replication) GetRole() string {
@@ -8155,7 +8588,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8167,7 +8600,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8180,7 +8613,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -8216,7 +8649,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8228,7 +8661,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8241,7 +8674,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *PendingChange) GetField() string {
@@ -8280,7 +8713,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8292,7 +8725,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8305,7 +8738,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SpecChange) GetField() string {
@@ -8346,7 +8779,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8358,7 +8791,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8371,7 +8804,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -8393,7 +8826,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8405,7 +8838,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8418,7 +8851,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -8518,7 +8951,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\brecovery\x18\x1e \x01(\tR\brecovery\x12*\n" +
 	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04riskB\f\n" +
 	"\n" +
-	"_connected\"\x8a\x06\n" +
+	"_connected\"\xf7\x06\n" +
 	"\tGroupSpec\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -8540,7 +8973,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bstandbys\x18\x0e \x03(\v2\x19.forestall.v1.StandbyRuleR\bstandbys\x12,\n" +
 	"\x06policy\x18\x0f \x01(\v2\x14.forestall.v1.PolicyR\x06policy\x126\n" +
 	"\bpostgres\x18\x14 \x01(\v2\x1a.forestall.v1.PostgresSpecR\bpostgres\x12-\n" +
-	"\x05redis\x18\x15 \x01(\v2\x17.forestall.v1.RedisSpecR\x05redis\x12\x1d\n" +
+	"\x05redis\x18\x15 \x01(\v2\x17.forestall.v1.RedisSpecR\x05redis\x126\n" +
+	"\bexternal\x18\x1e \x01(\v2\x1a.forestall.v1.ExternalSpecR\bexternal\x123\n" +
+	"\asystemd\x18\x1f \x01(\v2\x19.forestall.v1.SystemdSpecR\asystemd\x12\x1d\n" +
 	"\n" +
 	"depends_on\x18\x19 \x03(\tR\tdependsOn\"\xc4\x01\n" +
 	"\x0eMonitoringSpec\x12\x1e\n" +
@@ -8656,7 +9091,46 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	" \x03(\v2\x17.forestall.v1.RedisUserR\x05users\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Z\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcd\x01\n" +
+	"\fExternalSpec\x12<\n" +
+	"\tendpoints\x18\x01 \x03(\v2\x1e.forestall.v1.ExternalEndpointR\tendpoints\x12\x1a\n" +
+	"\bactivate\x18\x02 \x03(\tR\bactivate\x12\x1e\n" +
+	"\n" +
+	"deactivate\x18\x03 \x03(\tR\n" +
+	"deactivate\x12\x17\n" +
+	"\aos_user\x18\x04 \x01(\tR\x06osUser\x12*\n" +
+	"\x04snmp\x18\x05 \x01(\v2\x16.forestall.v1.SNMPSpecR\x04snmp\"\xd6\x01\n" +
+	"\x10ExternalEndpoint\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
+	"\astandby\x18\x03 \x01(\bR\astandby\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\tR\x04node\x12\x19\n" +
+	"\bpid_file\x18\x05 \x01(\tR\apidFile\x12\x10\n" +
+	"\x03log\x18\x06 \x01(\tR\x03log\x12\x19\n" +
+	"\bdata_dir\x18\a \x01(\tR\adataDir\x12\x1e\n" +
+	"\n" +
+	"interfaces\x18\b \x03(\tR\n" +
+	"interfaces\"\xe4\x02\n" +
+	"\bSNMPSpec\x12%\n" +
+	"\x0ecommunity_file\x18\x01 \x01(\tR\rcommunityFile\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12\x1b\n" +
+	"\tauth_file\x18\x03 \x01(\tR\bauthFile\x12#\n" +
+	"\rauth_protocol\x18\x04 \x01(\tR\fauthProtocol\x12!\n" +
+	"\fprivacy_file\x18\x05 \x01(\tR\vprivacyFile\x12)\n" +
+	"\x10privacy_protocol\x18\x06 \x01(\tR\x0fprivacyProtocol\x12\x12\n" +
+	"\x04port\x18\a \x01(\x05R\x04port\x125\n" +
+	"\binterval\x18\b \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x19\n" +
+	"\bmax_loss\x18\t \x01(\x01R\amaxLoss\x12'\n" +
+	"\x0fmax_temperature\x18\n" +
+	" \x01(\x05R\x0emaxTemperature\"a\n" +
+	"\vSystemdSpec\x12/\n" +
+	"\x05units\x18\x01 \x03(\v2\x19.forestall.v1.SystemdUnitR\x05units\x12!\n" +
+	"\fstandby_tier\x18\x02 \x01(\tR\vstandbyTier\"c\n" +
+	"\vSystemdUnit\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
+	"\x04port\x18\x03 \x01(\x05R\x04port\x12\x18\n" +
+	"\astandby\x18\x04 \x01(\bR\astandby\"Z\n" +
 	"\tRedisUser\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
 	"\rpassword_file\x18\x02 \x01(\tR\fpasswordFile\x12\x14\n" +
@@ -9314,7 +9788,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 95)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -9331,273 +9805,284 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*PostgresSpec)(nil),          // 12: forestall.v1.PostgresSpec
 	(*AdoptSpec)(nil),             // 13: forestall.v1.AdoptSpec
 	(*RedisSpec)(nil),             // 14: forestall.v1.RedisSpec
-	(*RedisUser)(nil),             // 15: forestall.v1.RedisUser
-	(*Limits)(nil),                // 16: forestall.v1.Limits
-	(*HTTPCheck)(nil),             // 17: forestall.v1.HTTPCheck
-	(*MetricsSpec)(nil),           // 18: forestall.v1.MetricsSpec
-	(*MetricLimit)(nil),           // 19: forestall.v1.MetricLimit
-	(*ProbeSpec)(nil),             // 20: forestall.v1.ProbeSpec
-	(*ListenSpec)(nil),            // 21: forestall.v1.ListenSpec
-	(*StandbyRule)(nil),           // 22: forestall.v1.StandbyRule
-	(*StandbyWhen)(nil),           // 23: forestall.v1.StandbyWhen
-	(*StandbyMinimum)(nil),        // 24: forestall.v1.StandbyMinimum
-	(*Policy)(nil),                // 25: forestall.v1.Policy
-	(*Suspicion)(nil),             // 26: forestall.v1.Suspicion
-	(*OnFailure)(nil),             // 27: forestall.v1.OnFailure
-	(*Canary)(nil),                // 28: forestall.v1.Canary
-	(*Ramp)(nil),                  // 29: forestall.v1.Ramp
-	(*FailbackPolicy)(nil),        // 30: forestall.v1.FailbackPolicy
-	(*Benefit)(nil),               // 31: forestall.v1.Benefit
-	(*Window)(nil),                // 32: forestall.v1.Window
-	(*Group)(nil),                 // 33: forestall.v1.Group
-	(*Recovery)(nil),              // 34: forestall.v1.Recovery
-	(*Found)(nil),                 // 35: forestall.v1.Found
-	(*SyncState)(nil),             // 36: forestall.v1.SyncState
-	(*ControlLoss)(nil),           // 37: forestall.v1.ControlLoss
-	(*Resource)(nil),              // 38: forestall.v1.Resource
-	(*Evidence)(nil),              // 39: forestall.v1.Evidence
-	(*Forecast)(nil),              // 40: forestall.v1.Forecast
-	(*FailureScore)(nil),          // 41: forestall.v1.FailureScore
-	(*NodeRisk)(nil),              // 42: forestall.v1.NodeRisk
-	(*WatchedSeries)(nil),         // 43: forestall.v1.WatchedSeries
-	(*HostReport)(nil),            // 44: forestall.v1.HostReport
-	(*ShadowScore)(nil),           // 45: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 46: forestall.v1.Contribution
-	(*Observed)(nil),              // 47: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 48: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 49: forestall.v1.DataState
-	(*Synchrony)(nil),             // 50: forestall.v1.Synchrony
-	(*Position)(nil),              // 51: forestall.v1.Position
-	(*Operation)(nil),             // 52: forestall.v1.Operation
-	(*ManualFailover)(nil),        // 53: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 54: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 55: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 56: forestall.v1.Outcome
-	(*Decision)(nil),              // 57: forestall.v1.Decision
-	(*Guard)(nil),                 // 58: forestall.v1.Guard
-	(*Hold)(nil),                  // 59: forestall.v1.Hold
-	(*Storm)(nil),                 // 60: forestall.v1.Storm
-	(*Model)(nil),                 // 61: forestall.v1.Model
-	(*Promotion)(nil),             // 62: forestall.v1.Promotion
-	(*Tally)(nil),                 // 63: forestall.v1.Tally
-	(*Alarm)(nil),                 // 64: forestall.v1.Alarm
-	(*Alert)(nil),                 // 65: forestall.v1.Alert
-	(*Route)(nil),                 // 66: forestall.v1.Route
-	(*Endpoint)(nil),              // 67: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 68: forestall.v1.RouterStatus
-	(*RouteFault)(nil),            // 69: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 70: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 71: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 72: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 73: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 74: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 75: forestall.v1.LostWeight
-	(*Event)(nil),                 // 76: forestall.v1.Event
-	(*Server)(nil),                // 77: forestall.v1.Server
-	(*JoinToken)(nil),             // 78: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 79: forestall.v1.Grant
-	(*Protection)(nil),            // 80: forestall.v1.Protection
-	(*Replication)(nil),           // 81: forestall.v1.Replication
-	(*ConfigState)(nil),           // 82: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 83: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 84: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 85: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 86: forestall.v1.RoleBinding
-	nil,                           // 87: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 88: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 89: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 90: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 91: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 92: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 93: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 94: forestall.v1.Operation.WeightsEntry
-	(*durationpb.Duration)(nil),   // 95: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 96: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 97: google.protobuf.Struct
+	(*ExternalSpec)(nil),          // 15: forestall.v1.ExternalSpec
+	(*ExternalEndpoint)(nil),      // 16: forestall.v1.ExternalEndpoint
+	(*SNMPSpec)(nil),              // 17: forestall.v1.SNMPSpec
+	(*SystemdSpec)(nil),           // 18: forestall.v1.SystemdSpec
+	(*SystemdUnit)(nil),           // 19: forestall.v1.SystemdUnit
+	(*RedisUser)(nil),             // 20: forestall.v1.RedisUser
+	(*Limits)(nil),                // 21: forestall.v1.Limits
+	(*HTTPCheck)(nil),             // 22: forestall.v1.HTTPCheck
+	(*MetricsSpec)(nil),           // 23: forestall.v1.MetricsSpec
+	(*MetricLimit)(nil),           // 24: forestall.v1.MetricLimit
+	(*ProbeSpec)(nil),             // 25: forestall.v1.ProbeSpec
+	(*ListenSpec)(nil),            // 26: forestall.v1.ListenSpec
+	(*StandbyRule)(nil),           // 27: forestall.v1.StandbyRule
+	(*StandbyWhen)(nil),           // 28: forestall.v1.StandbyWhen
+	(*StandbyMinimum)(nil),        // 29: forestall.v1.StandbyMinimum
+	(*Policy)(nil),                // 30: forestall.v1.Policy
+	(*Suspicion)(nil),             // 31: forestall.v1.Suspicion
+	(*OnFailure)(nil),             // 32: forestall.v1.OnFailure
+	(*Canary)(nil),                // 33: forestall.v1.Canary
+	(*Ramp)(nil),                  // 34: forestall.v1.Ramp
+	(*FailbackPolicy)(nil),        // 35: forestall.v1.FailbackPolicy
+	(*Benefit)(nil),               // 36: forestall.v1.Benefit
+	(*Window)(nil),                // 37: forestall.v1.Window
+	(*Group)(nil),                 // 38: forestall.v1.Group
+	(*Recovery)(nil),              // 39: forestall.v1.Recovery
+	(*Found)(nil),                 // 40: forestall.v1.Found
+	(*SyncState)(nil),             // 41: forestall.v1.SyncState
+	(*ControlLoss)(nil),           // 42: forestall.v1.ControlLoss
+	(*Resource)(nil),              // 43: forestall.v1.Resource
+	(*Evidence)(nil),              // 44: forestall.v1.Evidence
+	(*Forecast)(nil),              // 45: forestall.v1.Forecast
+	(*FailureScore)(nil),          // 46: forestall.v1.FailureScore
+	(*NodeRisk)(nil),              // 47: forestall.v1.NodeRisk
+	(*WatchedSeries)(nil),         // 48: forestall.v1.WatchedSeries
+	(*HostReport)(nil),            // 49: forestall.v1.HostReport
+	(*ShadowScore)(nil),           // 50: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 51: forestall.v1.Contribution
+	(*Observed)(nil),              // 52: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 53: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 54: forestall.v1.DataState
+	(*Synchrony)(nil),             // 55: forestall.v1.Synchrony
+	(*Position)(nil),              // 56: forestall.v1.Position
+	(*Operation)(nil),             // 57: forestall.v1.Operation
+	(*ManualFailover)(nil),        // 58: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 59: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 60: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 61: forestall.v1.Outcome
+	(*Decision)(nil),              // 62: forestall.v1.Decision
+	(*Guard)(nil),                 // 63: forestall.v1.Guard
+	(*Hold)(nil),                  // 64: forestall.v1.Hold
+	(*Storm)(nil),                 // 65: forestall.v1.Storm
+	(*Model)(nil),                 // 66: forestall.v1.Model
+	(*Promotion)(nil),             // 67: forestall.v1.Promotion
+	(*Tally)(nil),                 // 68: forestall.v1.Tally
+	(*Alarm)(nil),                 // 69: forestall.v1.Alarm
+	(*Alert)(nil),                 // 70: forestall.v1.Alert
+	(*Route)(nil),                 // 71: forestall.v1.Route
+	(*Endpoint)(nil),              // 72: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 73: forestall.v1.RouterStatus
+	(*RouteFault)(nil),            // 74: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 75: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 76: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 77: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 78: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 79: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 80: forestall.v1.LostWeight
+	(*Event)(nil),                 // 81: forestall.v1.Event
+	(*Server)(nil),                // 82: forestall.v1.Server
+	(*JoinToken)(nil),             // 83: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 84: forestall.v1.Grant
+	(*Protection)(nil),            // 85: forestall.v1.Protection
+	(*Replication)(nil),           // 86: forestall.v1.Replication
+	(*ConfigState)(nil),           // 87: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 88: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 89: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 90: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 91: forestall.v1.RoleBinding
+	nil,                           // 92: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 93: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 94: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 95: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 96: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 97: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 98: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 99: forestall.v1.Operation.WeightsEntry
+	(*durationpb.Duration)(nil),   // 100: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 101: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 102: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	95,  // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	95,  // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	100, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	100, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	96,  // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	96,  // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	69,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	42,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	95,  // 10: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	101, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	101, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	74,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	47,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
+	100, // 10: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	11,  // 11: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
-	18,  // 12: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
+	23,  // 12: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	7,   // 13: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
-	20,  // 14: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
-	21,  // 15: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	22,  // 16: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	25,  // 17: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	25,  // 14: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
+	26,  // 15: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
+	27,  // 16: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	30,  // 17: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
 	12,  // 18: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
 	14,  // 19: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	8,   // 20: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
-	9,   // 21: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	87,  // 22: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	95,  // 23: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	95,  // 24: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	88,  // 25: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	95,  // 26: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	89,  // 27: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	16,  // 28: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	95,  // 29: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	17,  // 30: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	17,  // 31: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	17,  // 32: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	90,  // 33: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	95,  // 34: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	95,  // 35: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	13,  // 36: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	13,  // 37: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	91,  // 38: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	95,  // 39: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	15,  // 40: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	95,  // 41: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	19,  // 42: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	17,  // 43: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	95,  // 44: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	95,  // 45: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	92,  // 46: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	95,  // 47: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	95,  // 48: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	95,  // 49: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	23,  // 50: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	24,  // 51: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	93,  // 52: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	95,  // 53: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	26,  // 54: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	95,  // 55: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	95,  // 56: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	27,  // 57: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	28,  // 58: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	29,  // 59: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	95,  // 60: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	95,  // 61: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	30,  // 62: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	95,  // 63: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	31,  // 64: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	32,  // 65: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	32,  // 66: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	95,  // 67: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	95,  // 68: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	95,  // 69: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	95,  // 70: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	95,  // 71: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	6,   // 72: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	96,  // 73: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	96,  // 74: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	96,  // 75: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	66,  // 76: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	96,  // 77: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	38,  // 78: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	41,  // 79: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	69,  // 80: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	36,  // 81: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	37,  // 82: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	10,  // 83: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	75,  // 84: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	74,  // 85: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	34,  // 86: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	80,  // 87: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	96,  // 88: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	35,  // 89: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	38,  // 90: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	50,  // 91: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	50,  // 92: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	96,  // 93: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	96,  // 94: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	96,  // 95: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	96,  // 96: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	96,  // 97: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	96,  // 98: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	81,  // 99: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	82,  // 100: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	40,  // 101: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	96,  // 102: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	95,  // 103: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	95,  // 104: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	95,  // 105: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	95,  // 106: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	95,  // 107: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	95,  // 108: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	96,  // 109: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	46,  // 110: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	40,  // 111: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	95,  // 112: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	45,  // 113: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	46,  // 114: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	42,  // 115: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	43,  // 116: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	96,  // 117: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	49,  // 118: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	48,  // 119: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	82,  // 120: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	96,  // 121: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	51,  // 122: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	51,  // 123: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	95,  // 124: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	50,  // 125: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	96,  // 126: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	55,  // 127: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	66,  // 128: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	96,  // 129: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	96,  // 130: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	56,  // 131: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	94,  // 132: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	51,  // 133: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	53,  // 134: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	54,  // 135: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	95,  // 136: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	95,  // 137: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	32,  // 138: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	96,  // 139: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	96,  // 140: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	95,  // 141: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	96,  // 142: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	96,  // 143: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	58,  // 144: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	97,  // 145: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	56,  // 146: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	96,  // 147: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	96,  // 148: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	96,  // 149: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	96,  // 150: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	96,  // 151: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	62,  // 152: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	63,  // 153: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	63,  // 154: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	96,  // 155: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	56,  // 156: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	96,  // 157: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	96,  // 158: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	21,  // 159: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	67,  // 160: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	96,  // 161: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	70,  // 162: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	71,  // 163: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	95,  // 164: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	73,  // 165: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	96,  // 166: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	97,  // 167: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	95,  // 168: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	96,  // 169: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	96,  // 170: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	79,  // 171: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	85,  // 172: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	96,  // 173: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	95,  // 174: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	83,  // 175: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	86,  // 176: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	177, // [177:177] is the sub-list for method output_type
-	177, // [177:177] is the sub-list for method input_type
-	177, // [177:177] is the sub-list for extension type_name
-	177, // [177:177] is the sub-list for extension extendee
-	0,   // [0:177] is the sub-list for field type_name
+	15,  // 20: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
+	18,  // 21: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
+	8,   // 22: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
+	9,   // 23: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
+	92,  // 24: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	100, // 25: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	100, // 26: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	93,  // 27: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	100, // 28: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	94,  // 29: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	21,  // 30: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	100, // 31: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	22,  // 32: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	22,  // 33: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	22,  // 34: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	95,  // 35: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	100, // 36: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	100, // 37: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	13,  // 38: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	13,  // 39: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	96,  // 40: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	100, // 41: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	20,  // 42: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	16,  // 43: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
+	17,  // 44: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
+	100, // 45: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	19,  // 46: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
+	100, // 47: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	24,  // 48: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	22,  // 49: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	100, // 50: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	100, // 51: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	97,  // 52: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	100, // 53: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	100, // 54: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	100, // 55: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	28,  // 56: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	29,  // 57: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	98,  // 58: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	100, // 59: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	31,  // 60: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	100, // 61: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	100, // 62: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	32,  // 63: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	33,  // 64: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	34,  // 65: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	100, // 66: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	100, // 67: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	35,  // 68: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	100, // 69: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	36,  // 70: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	37,  // 71: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	37,  // 72: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	100, // 73: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	100, // 74: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	100, // 75: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	100, // 76: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	100, // 77: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	6,   // 78: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	101, // 79: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	101, // 80: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	101, // 81: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	71,  // 82: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	101, // 83: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	43,  // 84: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	46,  // 85: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	74,  // 86: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	41,  // 87: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	42,  // 88: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	10,  // 89: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	80,  // 90: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	79,  // 91: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	39,  // 92: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	85,  // 93: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	101, // 94: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	40,  // 95: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	43,  // 96: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	55,  // 97: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	55,  // 98: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	101, // 99: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	101, // 100: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	101, // 101: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	101, // 102: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	101, // 103: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	101, // 104: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	86,  // 105: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	87,  // 106: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	45,  // 107: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	101, // 108: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	100, // 109: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	100, // 110: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	100, // 111: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	100, // 112: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	100, // 113: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	100, // 114: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	101, // 115: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	51,  // 116: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	45,  // 117: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	100, // 118: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	50,  // 119: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	51,  // 120: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	47,  // 121: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	48,  // 122: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	101, // 123: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	54,  // 124: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	53,  // 125: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	87,  // 126: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	101, // 127: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	56,  // 128: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	56,  // 129: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	100, // 130: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	55,  // 131: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	101, // 132: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	60,  // 133: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	71,  // 134: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	101, // 135: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	101, // 136: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	61,  // 137: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	99,  // 138: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	56,  // 139: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	58,  // 140: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	59,  // 141: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	100, // 142: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	100, // 143: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	37,  // 144: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	101, // 145: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	101, // 146: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	100, // 147: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	101, // 148: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	101, // 149: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	63,  // 150: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	102, // 151: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	61,  // 152: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	101, // 153: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	101, // 154: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	101, // 155: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	101, // 156: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	101, // 157: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	67,  // 158: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	68,  // 159: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	68,  // 160: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	101, // 161: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	61,  // 162: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	101, // 163: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	101, // 164: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	26,  // 165: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	72,  // 166: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	101, // 167: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	75,  // 168: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	76,  // 169: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	100, // 170: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	78,  // 171: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	101, // 172: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	102, // 173: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	100, // 174: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	101, // 175: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	101, // 176: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	84,  // 177: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	90,  // 178: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	101, // 179: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	100, // 180: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	88,  // 181: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	91,  // 182: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	183, // [183:183] is the sub-list for method output_type
+	183, // [183:183] is the sub-list for method input_type
+	183, // [183:183] is the sub-list for extension type_name
+	183, // [183:183] is the sub-list for extension extendee
+	0,   // [0:183] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -9606,14 +10091,14 @@ func file_forestall_v1_types_proto_init() {
 		return
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[77].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[82].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   95,
+			NumMessages:   100,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

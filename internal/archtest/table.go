@@ -101,6 +101,23 @@ var table = []row{
 		why:   "runs the group's probes for readiness and drills; cmd/agent supplies the implementations",
 	},
 	{
+		from:  "drivers/internal/*",
+		may:   []string{".", "drivers", "probes", "internal/..."},
+		third: []string{anyone},
+		why:   "code shared by the drivers that adopt existing services and devices",
+	},
+	{
+		from: "drivers/external",
+		may:  []string{".", "drivers", "drivers/owned", "drivers/internal/*", "probes", "internal/..."},
+		why:  "runs the group's probes for readiness and drills; cmd/agent supplies the implementations",
+	},
+	{
+		from:  "drivers/systemd",
+		may:   []string{".", "drivers", "drivers/owned", "drivers/internal/*", "probes", "internal/..."},
+		third: []string{anyone},
+		why:   "runs the group's probes for readiness and drills; cmd/agent supplies the implementations",
+	},
+	{
 		from:  "drivers/*",
 		may:   []string{".", "drivers", "drivers/owned", "internal/..."},
 		third: []string{anyone},

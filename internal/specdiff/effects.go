@@ -60,6 +60,9 @@ var fields = map[Effect]string{
 
 		redis.max_lag redis.stop_grace redis.require_sync
 
+		external.endpoints external.activate external.deactivate external.os_user external.snmp
+		systemd.units systemd.standby_tier
+
 		metrics.path metrics.requests metrics.errors metrics.latency
 		metrics.limits.metric metrics.limits.limit
 

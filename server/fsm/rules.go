@@ -55,6 +55,9 @@ const (
 	// storing training examples with predictions.
 	ScoringModels Rules = 5
 
+	// ListedMembers enables groups whose spec lists existing endpoints or units.
+	ListedMembers Rules = 5
+
 	// Newest is the highest cluster feature version that this release supports.
 	Newest = Availability
 )
@@ -113,6 +116,9 @@ func since(c Command) Rules {
 			return People
 		}
 	case PutGroup:
+		if c.Spec.Members() != nil {
+			return ListedMembers
+		}
 		if c.Spec.Monitoring != nil {
 			return Monitoring
 		}
