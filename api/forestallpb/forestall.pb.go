@@ -155,6 +155,7 @@ type GetStatusResponse struct {
 	ProtectionStates []*GroupsInState `protobuf:"bytes,90,rep,name=protection_states,json=protectionStates,proto3" json:"protection_states,omitempty"`
 	// Groups by Group.config_status. Only the leader reports it.
 	ConfigStates  []*GroupsInState `protobuf:"bytes,91,rep,name=config_states,json=configStates,proto3" json:"config_states,omitempty"`
+	Federation    []string         `protobuf:"bytes,230,rep,name=federation,proto3" json:"federation,omitempty"` // summary and warnings; empty if the cluster is not federated
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -353,6 +354,13 @@ func (x *GetStatusResponse) GetProtectionStates() []*GroupsInState {
 func (x *GetStatusResponse) GetConfigStates() []*GroupsInState {
 	if x != nil {
 		return x.ConfigStates
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetFederation() []string {
+	if x != nil {
+		return x.Federation
 	}
 	return nil
 }
@@ -6137,8 +6145,9 @@ type Hello struct {
 	Environment   string     `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
 	Address       string     `protobuf:"bytes,12,opt,name=address,proto3" json:"address,omitempty"`
 	Slots         int32      `protobuf:"varint,13,opt,name=slots,proto3" json:"slots,omitempty"`
-	Complete      bool       `protobuf:"varint,14,opt,name=complete,proto3" json:"complete,omitempty"` // false if the inventory is incomplete because the guardian did not respond
-	Deltas        bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`     // true if the agent accepts assignment deltas
+	Complete      bool       `protobuf:"varint,14,opt,name=complete,proto3" json:"complete,omitempty"`    // false if the inventory is incomplete because the guardian did not respond
+	Deltas        bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`        // true if the agent accepts assignment deltas
+	Federates     bool       `protobuf:"varint,230,opt,name=federates,proto3" json:"federates,omitempty"` // the agent accepts ConnectResponse.cross_site
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6253,6 +6262,13 @@ func (x *Hello) GetComplete() bool {
 func (x *Hello) GetDeltas() bool {
 	if x != nil {
 		return x.Deltas
+	}
+	return false
+}
+
+func (x *Hello) GetFederates() bool {
+	if x != nil {
+		return x.Federates
 	}
 	return false
 }
@@ -6558,6 +6574,7 @@ type ConnectResponse struct {
 	//	*ConnectResponse_Task
 	//	*ConnectResponse_Ack
 	//	*ConnectResponse_Redirect
+	//	*ConnectResponse_CrossSite
 	Item          isConnectResponse_Item `protobuf_oneof:"item"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6636,6 +6653,15 @@ func (x *ConnectResponse) GetRedirect() *Redirect {
 	return nil
 }
 
+func (x *ConnectResponse) GetCrossSite() *Assignment {
+	if x != nil {
+		if x, ok := x.Item.(*ConnectResponse_CrossSite); ok {
+			return x.CrossSite
+		}
+	}
+	return nil
+}
+
 type isConnectResponse_Item interface {
 	isConnectResponse_Item()
 }
@@ -6656,6 +6682,10 @@ type ConnectResponse_Redirect struct {
 	Redirect *Redirect `protobuf:"bytes,4,opt,name=redirect,proto3,oneof"`
 }
 
+type ConnectResponse_CrossSite struct {
+	CrossSite *Assignment `protobuf:"bytes,230,opt,name=cross_site,json=crossSite,proto3,oneof"` // replaces the part of the assignment for its cross_site groups
+}
+
 func (*ConnectResponse_Assignment) isConnectResponse_Item() {}
 
 func (*ConnectResponse_Task) isConnectResponse_Item() {}
@@ -6663,6 +6693,8 @@ func (*ConnectResponse_Task) isConnectResponse_Item() {}
 func (*ConnectResponse_Ack) isConnectResponse_Item() {}
 
 func (*ConnectResponse_Redirect) isConnectResponse_Item() {}
+
+func (*ConnectResponse_CrossSite) isConnectResponse_Item() {}
 
 // Assignment lists everything that a node must monitor and route. It replaces the
 // previous assignment. The agent stores it on disk for use while the servers are down.
@@ -6679,9 +6711,12 @@ type Assignment struct {
 	Servers     []string               `protobuf:"bytes,11,rep,name=servers,proto3" json:"servers,omitempty"`   // host:port of all current servers
 	// If changed_groups is not empty, the message is a delta. It replaces only the entries
 	// of these groups in the previous assignment of the same stream.
-	ChangedGroups []string `protobuf:"bytes,60,rep,name=changed_groups,json=changedGroups,proto3" json:"changed_groups,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ChangedGroups      []string `protobuf:"bytes,60,rep,name=changed_groups,json=changedGroups,proto3" json:"changed_groups,omitempty"`
+	CrossSite          []string `protobuf:"bytes,230,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"`                             // groups that the federation log manages
+	FederationCa       []byte   `protobuf:"bytes,231,opt,name=federation_ca,json=federationCa,proto3" json:"federation_ca,omitempty"`                    // PEM trust bundles of all datacenters
+	FederationRevision uint64   `protobuf:"varint,232,opt,name=federation_revision,json=federationRevision,proto3" json:"federation_revision,omitempty"` // stored by the agent: revision of the cross-site part
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Assignment) Reset() {
@@ -6782,6 +6817,27 @@ func (x *Assignment) GetChangedGroups() []string {
 		return x.ChangedGroups
 	}
 	return nil
+}
+
+func (x *Assignment) GetCrossSite() []string {
+	if x != nil {
+		return x.CrossSite
+	}
+	return nil
+}
+
+func (x *Assignment) GetFederationCa() []byte {
+	if x != nil {
+		return x.FederationCa
+	}
+	return nil
+}
+
+func (x *Assignment) GetFederationRevision() uint64 {
+	if x != nil {
+		return x.FederationRevision
+	}
+	return 0
 }
 
 // Member is a node with a resource of a group.
@@ -7333,8 +7389,9 @@ type RenewRequest struct {
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Resource      string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Revision      uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"` // revision of the latest response that the writer has applied
-	Holds         bool                   `protobuf:"varint,10,opt,name=holds,proto3" json:"holds,omitempty"`      // the resource already holds a lease for this epoch
+	Revision      uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`                      // revision of the latest response that the writer has applied
+	Holds         bool                   `protobuf:"varint,10,opt,name=holds,proto3" json:"holds,omitempty"`                           // the resource already holds a lease for this epoch
+	CrossSite     bool                   `protobuf:"varint,230,opt,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"` // the agent knows the group as a cross-site group
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7400,6 +7457,13 @@ func (x *RenewRequest) GetRevision() uint64 {
 func (x *RenewRequest) GetHolds() bool {
 	if x != nil {
 		return x.Holds
+	}
+	return false
+}
+
+func (x *RenewRequest) GetCrossSite() bool {
+	if x != nil {
+		return x.CrossSite
 	}
 	return false
 }
@@ -7945,7 +8009,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\n" +
 	"\x1cforestall/v1/forestall.proto\x12\fforestall.v1\x1a\x18forestall/v1/types.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"4\n" +
 	"\x10GetStatusRequest\x12 \n" +
-	"\vconsistency\x18\x01 \x01(\tR\vconsistency\"\xb0\a\n" +
+	"\vconsistency\x18\x01 \x01(\tR\vconsistency\"\xd1\a\n" +
 	"\x11GetStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -7974,7 +8038,10 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\vrules_known\x18\x1f \x01(\rR\n" +
 	"rulesKnown\x12H\n" +
 	"\x11protection_states\x18Z \x03(\v2\x1b.forestall.v1.GroupsInStateR\x10protectionStates\x12@\n" +
-	"\rconfig_states\x18[ \x03(\v2\x1b.forestall.v1.GroupsInStateR\fconfigStatesB\x12\n" +
+	"\rconfig_states\x18[ \x03(\v2\x1b.forestall.v1.GroupsInStateR\fconfigStates\x12\x1f\n" +
+	"\n" +
+	"federation\x18\xe6\x01 \x03(\tR\n" +
+	"federationB\x12\n" +
 	"\x10_nodes_connected\"S\n" +
 	"\rGroupsInState\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
@@ -8395,7 +8462,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2\x13.forestall.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06report\x18\x02 \x01(\v2\x14.forestall.v1.ReportH\x00R\x06report\x12.\n" +
 	"\x04task\x18\x03 \x01(\v2\x18.forestall.v1.TaskUpdateH\x00R\x04taskB\x06\n" +
-	"\x04item\"\xb1\x03\n" +
+	"\x04item\"\xd0\x03\n" +
 	"\x05Hello\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x1f\n" +
@@ -8410,7 +8477,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aaddress\x18\f \x01(\tR\aaddress\x12\x14\n" +
 	"\x05slots\x18\r \x01(\x05R\x05slots\x12\x1a\n" +
 	"\bcomplete\x18\x0e \x01(\bR\bcomplete\x12\x16\n" +
-	"\x06deltas\x18< \x01(\bR\x06deltas\x1a9\n" +
+	"\x06deltas\x18< \x01(\bR\x06deltas\x12\x1d\n" +
+	"\tfederates\x18\xe6\x01 \x01(\bR\tfederates\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"i\n" +
@@ -8443,15 +8511,17 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\bprogress\x18\b \x01(\x05R\bprogress\x122\n" +
 	"\bposition\x18\t \x01(\v2\x16.forestall.v1.PositionR\bposition\x12\x18\n" +
 	"\arefused\x18\n" +
-	" \x01(\bR\arefused\"\xe2\x01\n" +
+	" \x01(\bR\arefused\"\x9e\x02\n" +
 	"\x0fConnectResponse\x12:\n" +
 	"\n" +
 	"assignment\x18\x01 \x01(\v2\x18.forestall.v1.AssignmentH\x00R\n" +
 	"assignment\x12(\n" +
 	"\x04task\x18\x02 \x01(\v2\x12.forestall.v1.TaskH\x00R\x04task\x12+\n" +
 	"\x03ack\x18\x03 \x01(\v2\x17.forestall.v1.ReportAckH\x00R\x03ack\x124\n" +
-	"\bredirect\x18\x04 \x01(\v2\x16.forestall.v1.RedirectH\x00R\bredirectB\x06\n" +
-	"\x04item\"\x8a\x03\n" +
+	"\bredirect\x18\x04 \x01(\v2\x16.forestall.v1.RedirectH\x00R\bredirect\x12:\n" +
+	"\n" +
+	"cross_site\x18\xe6\x01 \x01(\v2\x18.forestall.v1.AssignmentH\x00R\tcrossSiteB\x06\n" +
+	"\x04item\"\x82\x04\n" +
 	"\n" +
 	"Assignment\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12<\n" +
@@ -8464,7 +8534,11 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x04keep\x18\n" +
 	" \x03(\tR\x04keep\x12\x18\n" +
 	"\aservers\x18\v \x03(\tR\aservers\x12%\n" +
-	"\x0echanged_groups\x18< \x03(\tR\rchangedGroups\"X\n" +
+	"\x0echanged_groups\x18< \x03(\tR\rchangedGroups\x12\x1e\n" +
+	"\n" +
+	"cross_site\x18\xe6\x01 \x03(\tR\tcrossSite\x12$\n" +
+	"\rfederation_ca\x18\xe7\x01 \x01(\fR\ffederationCa\x120\n" +
+	"\x13federation_revision\x18\xe8\x01 \x01(\x04R\x12federationRevision\"X\n" +
 	"\x06Member\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
@@ -8512,14 +8586,16 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\"$\n" +
 	"\bRedirect\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\"\x88\x01\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xa8\x01\n" +
 	"\fRenewRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1a\n" +
 	"\bresource\x18\x02 \x01(\tR\bresource\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x04R\brevision\x12\x14\n" +
 	"\x05holds\x18\n" +
-	" \x01(\bR\x05holds\"\x84\x02\n" +
+	" \x01(\bR\x05holds\x12\x1e\n" +
+	"\n" +
+	"cross_site\x18\xe6\x01 \x01(\bR\tcrossSite\"\x84\x02\n" +
 	"\rRenewResponse\x12\x18\n" +
 	"\agranted\x18\x01 \x01(\bR\agranted\x12+\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x16\n" +
@@ -8901,130 +8977,131 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	106, // 90: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
 	107, // 91: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
 	110, // 92: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	105, // 93: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	155, // 94: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	149, // 95: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	104, // 96: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	136, // 97: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	149, // 98: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	154, // 99: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	156, // 100: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	109, // 101: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	108, // 102: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	123, // 103: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	149, // 104: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	104, // 105: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	149, // 106: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	149, // 107: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	1,   // 108: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	4,   // 109: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	6,   // 110: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	8,   // 111: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	10,  // 112: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	12,  // 113: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	14,  // 114: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	16,  // 115: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	18,  // 116: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	20,  // 117: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	22,  // 118: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	24,  // 119: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	26,  // 120: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	28,  // 121: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	30,  // 122: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	32,  // 123: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	34,  // 124: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	36,  // 125: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	38,  // 126: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	40,  // 127: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	42,  // 128: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	44,  // 129: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	46,  // 130: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	48,  // 131: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	50,  // 132: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	52,  // 133: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	54,  // 134: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	56,  // 135: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	58,  // 136: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	60,  // 137: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	62,  // 138: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	64,  // 139: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	66,  // 140: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	68,  // 141: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	70,  // 142: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	72,  // 143: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	74,  // 144: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	76,  // 145: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	91,  // 146: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	78,  // 147: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	80,  // 148: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	82,  // 149: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	86,  // 150: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	89,  // 151: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	93,  // 152: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	95,  // 153: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	97,  // 154: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	111, // 155: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	113, // 156: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	115, // 157: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	119, // 158: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	117, // 159: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	2,   // 160: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	5,   // 161: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	7,   // 162: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	9,   // 163: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	11,  // 164: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	13,  // 165: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	15,  // 166: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	17,  // 167: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	19,  // 168: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	21,  // 169: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	23,  // 170: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	25,  // 171: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	27,  // 172: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	29,  // 173: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	31,  // 174: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	33,  // 175: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	35,  // 176: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	37,  // 177: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	39,  // 178: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	41,  // 179: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	43,  // 180: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	45,  // 181: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	47,  // 182: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	49,  // 183: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	51,  // 184: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	53,  // 185: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	55,  // 186: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	57,  // 187: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	59,  // 188: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	61,  // 189: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	63,  // 190: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	65,  // 191: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	67,  // 192: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	69,  // 193: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	71,  // 194: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	73,  // 195: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	75,  // 196: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	77,  // 197: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	92,  // 198: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	79,  // 199: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	81,  // 200: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	83,  // 201: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	87,  // 202: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	90,  // 203: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	94,  // 204: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	96,  // 205: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	102, // 206: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	112, // 207: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	114, // 208: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	116, // 209: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	120, // 210: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	118, // 211: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	160, // [160:212] is the sub-list for method output_type
-	108, // [108:160] is the sub-list for method input_type
-	108, // [108:108] is the sub-list for extension type_name
-	108, // [108:108] is the sub-list for extension extendee
-	0,   // [0:108] is the sub-list for field type_name
+	103, // 93: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	105, // 94: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	155, // 95: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	149, // 96: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	104, // 97: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	136, // 98: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	149, // 99: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	154, // 100: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	156, // 101: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	109, // 102: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	108, // 103: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	123, // 104: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	149, // 105: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	104, // 106: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	149, // 107: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	149, // 108: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	1,   // 109: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	4,   // 110: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	6,   // 111: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	8,   // 112: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	10,  // 113: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	12,  // 114: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	14,  // 115: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	16,  // 116: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	18,  // 117: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	20,  // 118: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	22,  // 119: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	24,  // 120: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	26,  // 121: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	28,  // 122: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	30,  // 123: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	32,  // 124: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	34,  // 125: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	36,  // 126: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	38,  // 127: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	40,  // 128: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	42,  // 129: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	44,  // 130: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	46,  // 131: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	48,  // 132: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	50,  // 133: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	52,  // 134: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	54,  // 135: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	56,  // 136: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	58,  // 137: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	60,  // 138: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	62,  // 139: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	64,  // 140: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	66,  // 141: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	68,  // 142: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	70,  // 143: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	72,  // 144: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	74,  // 145: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	76,  // 146: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	91,  // 147: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	78,  // 148: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	80,  // 149: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	82,  // 150: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	86,  // 151: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	89,  // 152: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	93,  // 153: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	95,  // 154: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	97,  // 155: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	111, // 156: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	113, // 157: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	115, // 158: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	119, // 159: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	117, // 160: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	2,   // 161: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	5,   // 162: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	7,   // 163: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	9,   // 164: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	11,  // 165: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	13,  // 166: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	15,  // 167: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	17,  // 168: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	19,  // 169: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	21,  // 170: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	23,  // 171: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	25,  // 172: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	27,  // 173: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	29,  // 174: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	31,  // 175: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	33,  // 176: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	35,  // 177: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	37,  // 178: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	39,  // 179: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	41,  // 180: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	43,  // 181: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	45,  // 182: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	47,  // 183: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	49,  // 184: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	51,  // 185: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	53,  // 186: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	55,  // 187: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	57,  // 188: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	59,  // 189: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	61,  // 190: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	63,  // 191: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	65,  // 192: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	67,  // 193: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	69,  // 194: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	71,  // 195: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	73,  // 196: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	75,  // 197: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	77,  // 198: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	92,  // 199: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	79,  // 200: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	81,  // 201: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	83,  // 202: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	87,  // 203: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	90,  // 204: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	94,  // 205: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	96,  // 206: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	102, // 207: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	112, // 208: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	114, // 209: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	116, // 210: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	120, // 211: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	118, // 212: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	161, // [161:213] is the sub-list for method output_type
+	109, // [109:161] is the sub-list for method input_type
+	109, // [109:109] is the sub-list for extension type_name
+	109, // [109:109] is the sub-list for extension extendee
+	0,   // [0:109] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }
@@ -9049,6 +9126,7 @@ func file_forestall_v1_forestall_proto_init() {
 		(*ConnectResponse_Task)(nil),
 		(*ConnectResponse_Ack)(nil),
 		(*ConnectResponse_Redirect)(nil),
+		(*ConnectResponse_CrossSite)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -249,6 +249,12 @@ func (t *tx) command(c Command) error {
 	case PutLedger:
 		t.putLedger(c.Ledger)
 		return nil
+	case PutFederation:
+		return t.putFederation(c)
+	case ExportGroups:
+		return t.exportGroups(c)
+	case ImportGroups:
+		return t.importGroups(c)
 	case NoteRefusal:
 		return fmt.Errorf("%w: %s", forestall.ErrRefused, c.Message)
 	case PutSecurity:

@@ -354,6 +354,12 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_WaiveNode{WaiveNode: &wire.WaiveNode{Node: string(c.Node), Reason: c.Reason}}
 	case AcceptGroup:
 		w.Body = &wire.Command_AcceptGroup{AcceptGroup: &wire.AcceptGroup{Group: string(c.Group), Reason: c.Reason}}
+	case PutFederation:
+		w.Body = &wire.Command_PutFederation{PutFederation: text(c)}
+	case ExportGroups:
+		w.Body = &wire.Command_ExportGroups{ExportGroups: text(c)}
+	case ImportGroups:
+		w.Body = &wire.Command_ImportGroups{ImportGroups: text(c)}
 	case NoteRefusal:
 		w.MaySkip = true
 		w.Body = &wire.Command_NoteRefusal{NoteRefusal: &wire.NoteRefusal{Message: c.Message}}
@@ -587,6 +593,15 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return WaiveNode{forestall.NodeID(b.WaiveNode.Node), b.WaiveNode.Reason}, nil
 	case *wire.Command_AcceptGroup:
 		return AcceptGroup{forestall.GroupID(b.AcceptGroup.Group), b.AcceptGroup.Reason}, nil
+	case *wire.Command_PutFederation:
+		c, err := record[PutFederation](b.PutFederation)
+		return decoded(c, err)
+	case *wire.Command_ExportGroups:
+		c, err := record[ExportGroups](b.ExportGroups)
+		return decoded(c, err)
+	case *wire.Command_ImportGroups:
+		c, err := record[ImportGroups](b.ImportGroups)
+		return decoded(c, err)
 	case *wire.Command_NoteRefusal:
 		return NoteRefusal{b.NoteRefusal.Message}, nil
 	case *wire.Command_PutSecurity:

@@ -33,6 +33,9 @@ func (t *tx) putGroup(c PutGroup) error {
 		}
 	}
 	if !known {
+		if err := t.reserved(spec.ID); err != nil {
+			return err
+		}
 		t.cluster.EpochFloor++
 		g.Epoch, g.CreatedAt = t.cluster.EpochFloor, t.now
 		g.Route = forestall.Route{Group: spec.ID, Epoch: g.Epoch}

@@ -67,7 +67,7 @@ func loosened(g forestall.Group, spec forestall.GroupSpec) forestall.ControlLoss
 func (s State) Members(r forestall.Resource) []forestall.Resource {
 	var all []forestall.Resource
 	for _, m := range s.ResourcesOf(r.Group) {
-		if m.Node != r.Node {
+		if m.Node != r.Node && s.grants(r, m) {
 			all = append(all, m)
 		}
 	}
@@ -134,7 +134,7 @@ func (s State) Withholds(r forestall.Resource, m forestall.ResourceID) error {
 	switch {
 	case m == "":
 		return no("guard proof: %s may keep writing without servers until another member of %s stops giving it peer lease grants", r.ID, r.Group)
-	case !ok || res.Group != r.Group || res.Node == r.Node:
+	case !ok || res.Group != r.Group || res.Node == r.Node || !s.grants(r, res):
 		return no("guard proof: %s is not among the members of %s from which %s needs a peer lease grant", m, r.Group, r.ID)
 	case res.Joined > g.ControlLoss.Confirmed:
 		return no("guard proof: %s joined %s after the writer last confirmed its member list", m, r.Group)

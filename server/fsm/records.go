@@ -208,7 +208,7 @@ func (t *tx) putToken(c PutToken) error {
 		return badField("id", tok.ID, "use another name; this one is reserved for the cluster's initial admin")
 	case len(tok.Hash) != sha256.Size:
 		return badField("hash", fmt.Sprintf("%d bytes", len(tok.Hash)), "send the SHA-256 of the secret")
-	case tok.Role != "agent" && tok.Role != "server" && !person:
+	case tok.Role != "agent" && tok.Role != "server" && tok.Role != RoleDatacenter && !person:
 		return badField("role", tok.Role, "use agent, server, or one of the user roles "+strings.Join(forestall.Accesses, ", "))
 	case !tok.ExpiresAt.After(t.now):
 		return badField("expires_at", tok.ExpiresAt.UTC().Format(time.RFC3339), "use a future time; the cluster time is "+t.now.Format(time.RFC3339))

@@ -193,6 +193,9 @@ func (t *tx) restoreSnapshot(c RestoreSnapshot) error {
 }
 
 func (t *tx) overlay(old State) error {
+	if err := t.overlayFederation(old); err != nil {
+		return err
+	}
 	shared := false
 	for n := range old.Nodes() {
 		now, ok := t.Node(n.ID)

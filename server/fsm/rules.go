@@ -82,6 +82,8 @@ func since(c Command) Rules {
 	switch c := c.(type) {
 	case StageSnapshot, RestoreSnapshot, NoteHoldings, WaiveNode, AcceptGroup:
 		return Recovery
+	case PutFederation, ExportGroups, ImportGroups:
+		return Federated
 	case NoteFollower:
 		return Followers
 	case PutModel:

@@ -82,7 +82,9 @@ func (s State) records() iter.Seq2[*wire.SnapshotRecord, error] {
 			Index: s.index, Now: stamp(s.now), ClusterId: s.cluster.ID, LeaseTtlNs: int64(s.cluster.LeaseTTL),
 			EpochFloor: s.cluster.EpochFloor, Sequence: s.seq, Rules: uint32(s.cluster.Rules), Lift: s.cluster.Lift, Known: stamp(s.cluster.Known),
 		}
-		more := yield(&wire.SnapshotRecord{Record: &wire.SnapshotRecord_Header{Header: header}}, nil)
+		var err error
+		header.Federation, err = s.encodeFederation()
+		more := yield(&wire.SnapshotRecord{Record: &wire.SnapshotRecord_Header{Header: header}}, err)
 		put := func(v any, wrap func([]byte) *wire.SnapshotRecord) bool {
 			b, err := json.Marshal(v)
 			return yield(wrap(b), err)
@@ -330,7 +332,7 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 		known, err1 := moment(h.Known)
 		s.cluster = Cluster{ID: h.ClusterId, LeaseTTL: time.Duration(h.LeaseTtlNs), EpochFloor: h.EpochFloor, Rules: Rules(h.Rules), Lift: h.Lift, Known: known}
 		s.now, err = moment(h.Now)
-		return "\x01", errors.Join(err, err1, s.cluster.Rules.known())
+		return "\x01", errors.Join(err, err1, s.cluster.Rules.known(), s.restoreFederation(h.Federation))
 	case *wire.SnapshotRecord_Environment:
 		v, err := record[forestall.Environment](b.Environment)
 		s.environments.put(string(v.ID), v)

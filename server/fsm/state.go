@@ -38,6 +38,7 @@ type State struct {
 	parts        table[StageSnapshot] // of a file that is being brought back
 	models       table[forestall.Model]
 	alarms       table[forestall.Alarm]
+	federation   table[Federation] // at most one record
 	hosts        table[Host]
 	ledgers      table[Ledger]
 	usages       table[Usage]
@@ -86,7 +87,7 @@ func (s *State) tables() []anyTable {
 	return []anyTable{
 		&s.environments, &s.nodes, &s.groups, &s.resources, &s.operations, &s.decisions, &s.holds, &s.storms, &s.tokens, &s.security, &s.seen, &s.alerts, &s.parts, &s.models, &s.alarms,
 		&s.hosts, &s.ledgers, &s.usages,
-		&s.resourcesOf, &s.operationsOf, &s.decisionsOf, &s.unended, &s.seenOrder,
+		&s.resourcesOf, &s.operationsOf, &s.decisionsOf, &s.unended, &s.seenOrder, &s.federation,
 	}
 }
 

@@ -201,6 +201,9 @@ type Command struct {
 	//	*Command_NoteFollower
 	//	*Command_PutModel
 	//	*Command_RecordAlarm
+	//	*Command_PutFederation
+	//	*Command_ExportGroups
+	//	*Command_ImportGroups
 	//	*Command_PutHost
 	//	*Command_PutUsage
 	//	*Command_PutLedger
@@ -658,6 +661,33 @@ func (x *Command) GetRecordAlarm() *RecordAlarm {
 	return nil
 }
 
+func (x *Command) GetPutFederation() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_PutFederation); ok {
+			return x.PutFederation
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetExportGroups() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_ExportGroups); ok {
+			return x.ExportGroups
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetImportGroups() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_ImportGroups); ok {
+			return x.ImportGroups
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPutHost() *PutHost {
 	if x != nil {
 		if x, ok := x.Body.(*Command_PutHost); ok {
@@ -869,6 +899,18 @@ type Command_RecordAlarm struct {
 	RecordAlarm *RecordAlarm `protobuf:"bytes,68,opt,name=record_alarm,json=recordAlarm,proto3,oneof"`
 }
 
+type Command_PutFederation struct {
+	PutFederation []byte `protobuf:"bytes,230,opt,name=put_federation,json=putFederation,proto3,oneof"` // JSON
+}
+
+type Command_ExportGroups struct {
+	ExportGroups []byte `protobuf:"bytes,231,opt,name=export_groups,json=exportGroups,proto3,oneof"` // JSON
+}
+
+type Command_ImportGroups struct {
+	ImportGroups []byte `protobuf:"bytes,232,opt,name=import_groups,json=importGroups,proto3,oneof"` // JSON
+}
+
 type Command_PutHost struct {
 	PutHost *PutHost `protobuf:"bytes,200,opt,name=put_host,json=putHost,proto3,oneof"`
 }
@@ -970,6 +1012,12 @@ func (*Command_NoteFollower) isCommand_Body() {}
 func (*Command_PutModel) isCommand_Body() {}
 
 func (*Command_RecordAlarm) isCommand_Body() {}
+
+func (*Command_PutFederation) isCommand_Body() {}
+
+func (*Command_ExportGroups) isCommand_Body() {}
+
+func (*Command_ImportGroups) isCommand_Body() {}
 
 func (*Command_PutHost) isCommand_Body() {}
 
@@ -3926,10 +3974,11 @@ type SnapshotHeader struct {
 	ClusterId     string                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	LeaseTtlNs    int64                  `protobuf:"varint,4,opt,name=lease_ttl_ns,json=leaseTtlNs,proto3" json:"lease_ttl_ns,omitempty"`
 	EpochFloor    uint64                 `protobuf:"varint,5,opt,name=epoch_floor,json=epochFloor,proto3" json:"epoch_floor,omitempty"`
-	Sequence      uint64                 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"` // next sequence number for a decision or stored response
-	Rules         uint32                 `protobuf:"varint,10,opt,name=rules,proto3" json:"rules,omitempty"`      // cluster feature version; 1 if absent
-	Lift          uint64                 `protobuf:"varint,7,opt,name=lift,proto3" json:"lift,omitempty"`         // offset of revisions from Raft log indexes
-	Known         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=known,proto3" json:"known,omitempty"`        // time of the state that was restored; absent if there was no restore
+	Sequence      uint64                 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`      // next sequence number for a decision or stored response
+	Rules         uint32                 `protobuf:"varint,10,opt,name=rules,proto3" json:"rules,omitempty"`           // cluster feature version; 1 if absent
+	Lift          uint64                 `protobuf:"varint,7,opt,name=lift,proto3" json:"lift,omitempty"`              // offset of revisions from Raft log indexes
+	Known         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=known,proto3" json:"known,omitempty"`             // time of the state that was restored; absent if there was no restore
+	Federation    []byte                 `protobuf:"bytes,230,opt,name=federation,proto3" json:"federation,omitempty"` // JSON; absent if the cluster was never federated
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4023,6 +4072,13 @@ func (x *SnapshotHeader) GetLift() uint64 {
 func (x *SnapshotHeader) GetKnown() *timestamppb.Timestamp {
 	if x != nil {
 		return x.Known
+	}
+	return nil
+}
+
+func (x *SnapshotHeader) GetFederation() []byte {
+	if x != nil {
+		return x.Federation
 	}
 	return nil
 }
@@ -4569,7 +4625,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\x81\x1a\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xfb\x1a\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -4627,7 +4683,10 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\faccept_group\x18A \x01(\v2\x1e.forestall.wire.v1.AcceptGroupH\x00R\vacceptGroup\x12F\n" +
 	"\rnote_follower\x18B \x01(\v2\x1f.forestall.wire.v1.NoteFollowerH\x00R\fnoteFollower\x12:\n" +
 	"\tput_model\x18C \x01(\v2\x1b.forestall.wire.v1.PutModelH\x00R\bputModel\x12C\n" +
-	"\frecord_alarm\x18D \x01(\v2\x1e.forestall.wire.v1.RecordAlarmH\x00R\vrecordAlarm\x128\n" +
+	"\frecord_alarm\x18D \x01(\v2\x1e.forestall.wire.v1.RecordAlarmH\x00R\vrecordAlarm\x12(\n" +
+	"\x0eput_federation\x18\xe6\x01 \x01(\fH\x00R\rputFederation\x12&\n" +
+	"\rexport_groups\x18\xe7\x01 \x01(\fH\x00R\fexportGroups\x12&\n" +
+	"\rimport_groups\x18\xe8\x01 \x01(\fH\x00R\fimportGroups\x128\n" +
 	"\bput_host\x18\xc8\x01 \x01(\v2\x1a.forestall.wire.v1.PutHostH\x00R\aputHost\x12;\n" +
 	"\tput_usage\x18\xc9\x01 \x01(\v2\x1b.forestall.wire.v1.PutUsageH\x00R\bputUsage\x12>\n" +
 	"\n" +
@@ -4827,7 +4886,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\bPutUsage\x12\x14\n" +
 	"\x05usage\x18\x01 \x01(\fR\x05usage\"#\n" +
 	"\tPutLedger\x12\x16\n" +
-	"\x06ledger\x18\x01 \x01(\fR\x06ledger\"\xae\x02\n" +
+	"\x06ledger\x18\x01 \x01(\fR\x06ledger\"\xcf\x02\n" +
 	"\x0eSnapshotHeader\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12,\n" +
 	"\x03now\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x03now\x12\x1d\n" +
@@ -4841,7 +4900,10 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x05rules\x18\n" +
 	" \x01(\rR\x05rules\x12\x12\n" +
 	"\x04lift\x18\a \x01(\x04R\x04lift\x120\n" +
-	"\x05known\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05known\"\xe2\x04\n" +
+	"\x05known\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05known\x12\x1f\n" +
+	"\n" +
+	"federation\x18\xe6\x01 \x01(\fR\n" +
+	"federation\"\xe2\x04\n" +
 	"\x0eSnapshotRecord\x12;\n" +
 	"\x06header\x18\x01 \x01(\v2!.forestall.wire.v1.SnapshotHeaderH\x00R\x06header\x12\"\n" +
 	"\venvironment\x18\x02 \x01(\fH\x00R\venvironment\x12\x14\n" +
@@ -5081,6 +5143,9 @@ func file_wire_wire_proto_init() {
 		(*Command_NoteFollower)(nil),
 		(*Command_PutModel)(nil),
 		(*Command_RecordAlarm)(nil),
+		(*Command_PutFederation)(nil),
+		(*Command_ExportGroups)(nil),
+		(*Command_ImportGroups)(nil),
 		(*Command_PutHost)(nil),
 		(*Command_PutUsage)(nil),
 		(*Command_PutLedger)(nil),

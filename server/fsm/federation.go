@@ -1,0 +1,201 @@
+package fsm
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// Federated enables federation.
+const Federated Rules = 5
+
+// RoleDatacenter is the role of a join token for another cluster or a witness.
+const RoleDatacenter = "datacenter"
+
+// Federation describes a federation (docs/adr/0309). The federation log, which holds the
+// cross-site groups, has the authoritative record. Each member's own log has a copy of
+// the member list, together with the rights that it grants.
+type Federation struct {
+	ID string `json:"id"` // random; empty if the cluster is not federated
+	// Generation counts recoveries of the federation log, from 1. Seed is the server with
+	// which this generation began.
+	Generation  uint64       `json:"generation"`
+	Seed        string       `json:"seed"`
+	Datacenters []Datacenter `json:"datacenters,omitempty"`
+
+	// Log is true in the federation log. Automatic is true there if a majority of its
+	// voters survives the loss of any one site.
+	Log       bool `json:"log,omitempty"`
+	Automatic bool `json:"automatic,omitempty"`
+
+	// Access is the highest role of each other datacenter's users in this one.
+	Access map[string]string `json:"access,omitempty"`
+	// Environments lists the local environments that cross-site groups may use.
+	Environments []forestall.EnvironmentID `json:"environments,omitempty"`
+	// Shared lists the names that are reserved for cross-site groups, as of revision
+	// Synced of the federation log.
+	Shared []forestall.GroupID `json:"shared,omitempty"`
+	Synced uint64              `json:"synced,omitempty"`
+
+	// Outgoing holds exported groups until the other log has imported them. Received is
+	// the Transfer.Index of the last import from each log, and Arrived is the revision
+	// at which each group was imported.
+	Outgoing []Transfer                   `json:"outgoing,omitempty"`
+	Received map[string]uint64            `json:"received,omitempty"`
+	Arrived  map[forestall.GroupID]uint64 `json:"arrived,omitempty"`
+
+	Index uint64 `json:"index"` // increases with each change
+}
+
+// Datacenter is a member of a federation. Its name is that of its cluster.
+type Datacenter struct {
+	Name    string   `json:"name"`
+	CA      string   `json:"ca"` // PEM trust bundle
+	Servers []string `json:"servers,omitempty"`
+	Witness bool     `json:"witness,omitempty"`
+	Leaving bool     `json:"leaving,omitempty"`
+	// Trusts holds the digest of each member's bundle, as this datacenter has stored it.
+	Trusts     map[string]string `json:"trusts,omitempty"`
+	Evacuation *Evacuation       `json:"evacuation,omitempty"`
+}
+
+// Evacuation is an operator's request to move all groups out of a datacenter.
+type Evacuation struct {
+	By     string    `json:"by"`
+	Reason string    `json:"reason"`
+	Since  time.Time `json:"since"`
+}
+
+// Datacenter returns the named member, or nil. The pointer refers into f.
+func (f Federation) Datacenter(name string) *Datacenter {
+	if i := slices.IndexFunc(f.Datacenters, func(d Datacenter) bool { return d.Name == name }); i >= 0 {
+		return &f.Datacenters[i]
+	}
+	return nil
+}
+
+// Clone returns a copy of f whose own lists and maps can be modified.
+func (f Federation) Clone() Federation {
+	f.Datacenters, f.Environments = slices.Clone(f.Datacenters), slices.Clone(f.Environments)
+	f.Shared, f.Outgoing = slices.Clone(f.Shared), slices.Clone(f.Outgoing)
+	f.Access, f.Received, f.Arrived = maps.Collect(maps.All(f.Access)), maps.Collect(maps.All(f.Received)), maps.Collect(maps.All(f.Arrived))
+	return f
+}
+
+// PutFederation replaces the federation record, provided that its Index is still current.
+// A record without an ID ends the membership.
+type PutFederation struct {
+	Federation Federation `json:"federation"`
+	// EpochFloor raises Cluster.EpochFloor. Agents store one highest epoch per group name,
+	// whichever log issued it.
+	EpochFloor uint64 `json:"epoch_floor,omitempty"`
+	Message    string `json:"message,omitempty"` // for the event log; empty for bookkeeping
+}
+
+func (PutFederation) command() {}
+
+const federationKey = "federation"
+
+// Federation returns the federation record, or the zero value. It must not be modified.
+func (s State) Federation() Federation {
+	f, _ := s.federation.get(federationKey)
+	return f
+}
+
+// SharedGroups returns the names of the groups that the federation log manages on this
+// cluster's nodes.
+func (s State) SharedGroups() []forestall.GroupID { return s.Federation().Shared }
+
+// Shares reports whether id is one of SharedGroups.
+func (s State) Shares(id forestall.GroupID) bool { return slices.Contains(s.SharedGroups(), id) }
+
+// DatacenterOf returns the datacenter of an environment in the federation log, where it
+// is the first element of the failure domain. In other logs it returns "".
+func (s State) DatacenterOf(id forestall.EnvironmentID) string {
+	if !s.Federation().Log {
+		return ""
+	}
+	if e, _ := s.Environment(id); len(e.FailureDomain) > 0 {
+		return e.FailureDomain[0]
+	}
+	return ""
+}
+
+// grants reports whether writer needs a peer lease grant from the site of m. Without a
+// witness, a WAN failure stops the federation log. The writer then needs only its own
+// site, so the other site cannot make its lease expire.
+func (s State) grants(writer, m forestall.Resource) bool {
+	return s.Federation().Automatic || s.DatacenterOf(writer.Environment) == s.DatacenterOf(m.Environment)
+}
+
+func (t *tx) putFederation(c PutFederation) error {
+	old, f := t.Federation(), c.Federation
+	if f.Index != old.Index {
+		return fmt.Errorf("the federation record has changed: %w", forestall.ErrConflict)
+	}
+	for _, id := range f.Shared {
+		if _, ok := t.Group(id); ok {
+			return no("group %s exists in this datacenter, so a cross-site group cannot use its name", id)
+		}
+	}
+	if f.Automatic && !old.Automatic {
+		// Remote members count only after the writer has confirmed a list that has them.
+		for _, r := range t.resources.list("") {
+			r.Joined = t.index
+			t.putResource(r)
+		}
+	}
+	t.cluster.EpochFloor = max(t.cluster.EpochFloor, c.EpochFloor)
+	t.storeFederation(f)
+	if c.Message != "" {
+		t.emit(EventClusterChanged, info, forestall.Event{}, nil, "%s", c.Message)
+	}
+	return nil
+}
+
+func (t *tx) storeFederation(f Federation) {
+	f.Index++
+	t.federation.put(federationKey, f)
+}
+
+// reserved rejects a new group whose name belongs to a group of the other log.
+func (t *tx) reserved(id forestall.GroupID) error {
+	if t.Shares(id) || slices.Contains(t.Federation().InTransit(), id) {
+		return fmt.Errorf("group %s is a cross-site group, or is being transferred; apply it again in a few seconds: %w", id, forestall.ErrBusy)
+	}
+	return nil
+}
+
+// overlayFederation restores the membership from a snapshot, unless the cluster has a
+// newer record. A group that became a cross-site group since must not come back.
+func (t *tx) overlayFederation(old State) error {
+	if f := old.Federation(); f.ID != "" && t.Federation().Index == 0 {
+		t.storeFederation(f)
+	}
+	for g := range old.Groups() {
+		if t.Shares(g.Spec.ID) {
+			return no("guard spec: %s has become a cross-site group since the snapshot; use a newer snapshot", g.Spec.ID)
+		}
+	}
+	return nil
+}
+
+func (s State) encodeFederation() ([]byte, error) {
+	if s.Federation().Index == 0 {
+		return nil, nil
+	}
+	return json.Marshal(s.Federation())
+}
+
+func (s *State) restoreFederation(b []byte) error {
+	if len(b) == 0 {
+		return nil
+	}
+	f, err := record[Federation](b)
+	s.federation.put(federationKey, f)
+	return err
+}
