@@ -37,7 +37,7 @@ func TestDurations(t *testing.T) {
 			t.Errorf("%q is %v (%v), want %v", in, got, err, want)
 		}
 	}
-	for _, in := range []string{"", "10", "d", "1.5d", "ten seconds", "99999999999d", "9999999d"} {
+	for _, in := range []string{"", "10", "d", "1 5d", "10M", "ten seconds", "99999999999d", "9999999d"} {
 		if got, err := ParseDuration(in); err == nil {
 			t.Errorf("%q is taken for %v", in, got)
 		}

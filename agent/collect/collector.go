@@ -5,6 +5,7 @@ import (
 	"iter"
 	"log/slog"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -35,6 +36,12 @@ type Target struct {
 	Dir      string // optional data directory, whose disk usage is sampled
 	Log      string // optional log file, whose error lines are counted
 	Address  string // host:port from which metrics or database statistics are read
+	// Remote marks a resource on another host. Its metrics are read even without PIDs.
+	Remote bool
+	// Extra holds samples from other sources. They replace collected ones of the same name.
+	Extra []Sample
+	// Missing lists the series that other sources cannot supply, for Collector.Watched.
+	Missing []forestall.WatchedSeries
 }
 
 // Collector samples the host and its resources. It is not safe for concurrent use.
@@ -57,9 +64,19 @@ type resource struct {
 	log       *logTail
 	scraper   *scraper
 	database  dbstats.Source
-	failing   map[string]bool // what of it cannot be read; said once
+	runtimes  runtimes
+	warmUp    warmUp
+	failing   map[string]failure // by source
+	missing   []forestall.WatchedSeries
+	service   bool
 	samples   []Sample
 	seen      bool
+}
+
+// failure counts the consecutive failed reads of a source.
+type failure struct {
+	count int
+	err   error
 }
 
 // New returns a Collector. A source that cannot be opened is logged once, and its
@@ -110,6 +127,7 @@ func (c *Collector) Close() {
 
 func (r *resource) close() {
 	r.processes.close()
+	r.runtimes.close()
 	if r.log != nil {
 		r.log.close()
 	}
@@ -125,7 +143,18 @@ func (r *resource) close() {
 type sink struct {
 	samples []Sample
 	cause   forestall.CauseClass // of the next sample
+	doubt   float64              // of the next sample
 	dropped int
+}
+
+// find returns the sample of a series, or nil.
+func (s *sink) find(series string) *Sample {
+	for i := range s.samples {
+		if s.samples[i].Series == series {
+			return &s.samples[i]
+		}
+	}
+	return nil
 }
 
 // blame has the next sample bear a cause.
@@ -135,13 +164,16 @@ func (s *sink) blame(c forestall.CauseClass) *sink {
 }
 
 func (s *sink) add(series string, value, limit float64, unit string, role Role) {
-	cause := s.cause
-	s.cause = ""
-	if math.IsNaN(value) || math.IsInf(value, 0) || math.IsNaN(limit) || math.IsInf(limit, 0) {
+	s.put(Sample{Series: series, Value: value, Limit: limit, Unit: unit, Role: role, Cause: s.cause, Doubt: s.doubt})
+	s.cause, s.doubt = "", 0
+}
+
+func (s *sink) put(v Sample) {
+	if math.IsNaN(v.Value) || math.IsInf(v.Value, 0) || math.IsNaN(v.Limit) || math.IsInf(v.Limit, 0) {
 		s.dropped++
 		return
 	}
-	s.samples = append(s.samples, Sample{Series: series, Value: value, Limit: limit, Unit: unit, Role: role, Cause: cause})
+	s.samples = append(s.samples, v)
 }
 
 // Sample returns one batch for the host, followed by one for each target. It waits at
@@ -179,13 +211,13 @@ func (c *Collector) Sample(ctx context.Context, now time.Time, targets []Target)
 		t := &targets[i]
 		r := c.resources[t.Resource]
 		s.samples = r.samples[:0]
-		r.processes.sample(now, t.PIDs, c.buf, &s)
+		c.sampleProcesses(now, t, r, &s)
 		c.sampleDir(now, t, r, &s)
 		if r.log != nil {
 			r.log.sample(now, c.buf, &s)
 		}
 		r.samples = s.samples
-		c.batches = append(c.batches, Batch{Resource: t.Resource, At: now})
+		c.batches = append(c.batches, Batch{Resource: t.Resource, At: now, Remote: t.Remote})
 	}
 	scrapes.Wait()
 	taken := len(c.batches[0].Samples)
@@ -203,6 +235,12 @@ func (c *Collector) Sample(ctx context.Context, now time.Time, targets []Target)
 			}
 			r.samples = s.samples
 		}
+		s.samples = r.samples
+		for _, v := range targets[i].Extra {
+			s.samples = slices.DeleteFunc(s.samples, func(old Sample) bool { return old.Series == v.Series })
+			s.put(v)
+		}
+		r.samples = s.samples
 		c.batches[i+1].Samples = r.samples
 		taken += len(r.samples)
 	}
@@ -211,11 +249,26 @@ func (c *Collector) Sample(ctx context.Context, now time.Time, targets []Target)
 	return c.batches
 }
 
+func (c *Collector) sampleProcesses(now time.Time, t *Target, r *resource, s *sink) {
+	if !slices.ContainsFunc(t.PIDs, func(pid int) bool { return r.processes.known[pid] != nil }) {
+		r.warmUp.samples = 0 // started or restarted
+		clear(r.warmUp.series)
+	}
+	r.processes.sample(now, t.PIDs, c.buf, s)
+	memory := c.host.memory
+	if cgroup := s.find("memory.cgroup"); cgroup != nil {
+		memory = min(memory, cgroup.Limit)
+	}
+	r.runtimes.sample(now, t.PIDs, memory, c.buf, s)
+	r.warmUp.mark(s.samples)
+}
+
 // resource returns what is kept for t, made to fit what t says now.
 func (c *Collector) resource(t *Target) *resource {
 	r := c.resources[t.Resource]
 	if r == nil {
-		r = &resource{processes: newProcesses(c.cfg.Proc, c.cfg.Sys), failing: map[string]bool{}}
+		r = &resource{processes: newProcesses(c.cfg.Proc, c.cfg.Sys), failing: map[string]failure{}}
+		r.runtimes = runtimes{proc: c.cfg.Proc, known: map[int]*inspected{}}
 		c.resources[t.Resource] = r
 	}
 	if r.dir == nil || r.dir.root != t.Dir {
@@ -228,18 +281,22 @@ func (c *Collector) resource(t *Target) *resource {
 	if r.log == nil && t.Log != "" {
 		r.log = newLogTail(t.Log)
 	}
-	wanted := t.Spec.Metrics.Path != "" && t.Address != "" && len(t.PIDs) > 0
+	reachable := t.Address != "" && (len(t.PIDs) > 0 || t.Remote)
+	r.missing, r.service = t.Missing, reachable && t.Spec.Kind == forestall.Service
+	wanted := t.Spec.Metrics.Path != "" && reachable
 	if r.scraper != nil && (!wanted || !r.scraper.fits(t)) {
 		r.scraper.close()
 		r.scraper = nil
+		delete(r.failing, "metrics")
 	}
 	if r.scraper == nil && wanted {
 		r.scraper = newScraper(t.Spec, t.Address)
 	}
-	wanted = t.Address != "" && len(t.PIDs) > 0
+	wanted = reachable
 	if r.database != nil && (!wanted || !r.database.Matches(t.Spec, t.Address)) {
 		r.database.Close()
 		r.database = nil
+		delete(r.failing, "database")
 	}
 	if r.database == nil && wanted {
 		r.database = dbstats.New(t.Spec, t.Address)
@@ -256,8 +313,12 @@ func (c *Collector) read(r *resource, id forestall.ResourceID, what string, err 
 	}
 	c.scrapes.WithLabelValues(outcome).Inc()
 	c.mu.Lock()
-	was := r.failing[what]
-	r.failing[what] = err != nil
+	was := r.failing[what].count > 0
+	if err != nil {
+		r.failing[what] = failure{r.failing[what].count + 1, err}
+	} else {
+		delete(r.failing, what)
+	}
 	c.mu.Unlock()
 	switch {
 	case err != nil && !was:

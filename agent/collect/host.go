@@ -26,6 +26,8 @@ type host struct {
 	net     *file
 	psi     [3]*file // cpu, memory, io
 	kmsg    *kmsg
+	kernel  kernel
+	memory  float64 // total, in bytes
 
 	cpu    [8]uint64 // user nice system idle iowait irq softirq steal
 	cpuAt  time.Time
@@ -41,7 +43,7 @@ type diskCounters struct{ ios, readBytes, writeBytes, waitMs, busyMs counter }
 var pressure = [3]string{"cpu", "memory", "io"}
 
 func newHost(proc, sys, kmsgPath, dir string, log *slog.Logger) *host {
-	h := &host{sys: sys, dir: dir, disk: map[string]*diskCounters{}}
+	h := &host{sys: sys, dir: dir, kernel: kernel{proc: proc}, disk: map[string]*diskCounters{}}
 	open := func(name string) *file {
 		f, err := openFile(filepath.Join(proc, name))
 		if err != nil {
@@ -66,6 +68,7 @@ func (h *host) close() {
 		f.close()
 	}
 	h.kmsg.close()
+	h.kernel.close()
 }
 
 func (h *host) sample(now time.Time, buf []byte, s *sink) {
@@ -75,6 +78,7 @@ func (h *host) sample(now time.Time, buf []byte, s *sink) {
 		h.samplePressure(now, i, f.read(buf), s)
 	}
 	h.sampleSpace(s)
+	h.kernel.sample(buf, s)
 	h.sampleDisks(now, h.disks.read(buf), s)
 	h.sampleNet(now, h.net.read(buf), s)
 	if n, ok := h.kmsg.read(buf); ok {
@@ -114,6 +118,7 @@ func (h *host) sampleMemory(now time.Time, buf []byte, s *sink) {
 	total, ok1 := number(b, "MemTotal:")
 	free, ok2 := number(b, "MemAvailable:")
 	if ok1 && ok2 && free <= total {
+		h.memory = float64(total) * 1024
 		s.add("host.memory.used", float64(total-free)*1024, float64(total)*1024, "bytes", RoleUsage)
 	}
 	swap, ok1 := number(b, "SwapTotal:")

@@ -35,6 +35,12 @@ type Sample struct {
 	// Cause is the fixed cause class of anomalies in this series. If it is empty, the
 	// detectors determine the cause.
 	Cause forestall.CauseClass
+	// Doubt is the probability that the series' current growth is harmless, such as
+	// warm-up or garbage that has not been collected yet. It discounts the forecast.
+	Doubt float64
+	// Held marks a repeat of a slower source's last reading. It keeps the evidence fresh,
+	// but detectors do not learn from it again.
+	Held bool
 }
 
 // Batch holds the samples of one resource at one time. Resource is empty for the host.
@@ -42,4 +48,5 @@ type Batch struct {
 	Resource forestall.ResourceID
 	At       time.Time
 	Samples  []Sample
+	Remote   bool // the resource runs on another host
 }

@@ -6,11 +6,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
-	"math"
+	"maps"
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	dto "github.com/prometheus/client_model/go"
@@ -25,6 +27,7 @@ const (
 	scrapeTimeout  = 500 * time.Millisecond
 	maxScrapeBytes = 8 << 20
 	maxScrapeKept  = 1 << 20 // of the lines that are wanted
+	maxCounters    = 20_000  // above this, series that disappear are forgotten immediately
 )
 
 // scraper turns the workload's own metrics into what every service has:
@@ -35,34 +38,22 @@ type scraper struct {
 	client *http.Client
 	url    string
 	spec   forestall.MetricsSpec
-	want   map[string]struct{} // names of sample lines
+	want   map[string]bool // metrics to parse; true if the spec names them
 	kept   bytes.Buffer
 	buf    *bufio.Reader
 
-	requests, errors floatCounter
-	buckets          []bucket // of the last scrape, by bound
-	bucketsAt        time.Time
-	limit            float64 // seconds: the callers' time limit
-	names            map[string]string
-	families         map[string]*dto.MetricFamily // of the newest scrape; nil when it failed
-	at               time.Time
-}
+	requests, errors, latency query
+	heapUsed, heapMax         query
+	limits                    []query
+	limit                     float64 // caller_timeout in seconds
 
-type bucket struct{ bound, count float64 }
-
-type floatCounter struct {
-	last float64
-	at   time.Time
-}
-
-func (c *floatCounter) rate(v float64, at time.Time) (float64, bool) {
-	before := *c
-	c.last, c.at = v, at
-	seconds := at.Sub(before.at).Seconds()
-	if before.at.IsZero() || !(v >= before.last) || seconds <= 0 {
-		return 0, false
-	}
-	return (v - before.last) / seconds, true
+	families     map[string]*dto.MetricFamily // of the latest scrape; nil if it failed
+	declared     map[string]bool              // metrics with a TYPE line, which may have no series yet
+	at, previous time.Time
+	counters     map[string]counterState
+	pools        map[string]recentLow
+	heap         opaqueHeap
+	status       coverage
 }
 
 func newScraper(spec forestall.GroupSpec, address string) *scraper {
@@ -70,7 +61,8 @@ func newScraper(spec forestall.GroupSpec, address string) *scraper {
 	c := &scraper{
 		url:  "http://" + address + m.Path,
 		spec: m, limit: spec.CallerTimeout.D().Seconds(),
-		want: map[string]struct{}{}, names: map[string]string{},
+		want: map[string]bool{}, declared: map[string]bool{},
+		counters: map[string]counterState{}, pools: map[string]recentLow{},
 		buf: bufio.NewReaderSize(nil, 32<<10),
 		client: &http.Client{
 			Transport: &http.Transport{
@@ -83,23 +75,43 @@ func newScraper(spec forestall.GroupSpec, address string) *scraper {
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 	}
-	for _, name := range []string{m.Requests, m.Errors} {
-		c.want[name] = struct{}{}
+	counters := slices.Concat(requestCounters, withSuffix(requestHistograms, "_count"))
+	c.requests = newQuery("metrics.requests", m.Requests, withSuffix(counters, notMonitoring)...)
+	c.errors = newQuery("metrics.errors", m.Errors)
+	c.latency = newQuery("metrics.latency", m.Latency, withSuffix(requestHistograms, notMonitoring)...)
+	for i := range c.latency.selectors {
+		s := &c.latency.selectors[i]
+		s.Name = strings.TrimSuffix(s.Name, "_bucket")
 	}
-	for _, suffix := range []string{"", "_bucket", "_sum", "_count"} {
-		c.want[m.Latency+suffix] = struct{}{}
+	c.heapUsed, c.heapMax = newQuery("", "", jvmHeapUsed...), newQuery("", "", jvmHeapMax...)
+	for i, l := range m.Limits {
+		c.limits = append(c.limits, newQuery(fmt.Sprintf("metrics.limits[%d]", i), l.Metric))
 	}
-	for _, l := range m.Limits {
-		c.want[l.Metric] = struct{}{}
-		c.names[l.Metric] = "app." + seriesName(l.Metric)
+	for _, g := range standardGauges {
+		c.want[g.used], c.want[g.limit] = false, false
 	}
-	delete(c.want, "")
+	want := func(q query, suffixes ...string) {
+		for _, s := range q.selectors {
+			for _, suffix := range suffixes {
+				c.want[s.Name+suffix] = c.want[s.Name+suffix] || q.text != ""
+			}
+		}
+	}
+	want(c.latency, "", "_bucket", "_sum", "_count")
+	for _, q := range append([]query{c.requests, c.errors, c.heapUsed, c.heapMax}, c.limits...) {
+		want(q, "")
+	}
 	return c
 }
 
+var selectorWords = strings.NewReplacer("!=", "_not_", "!~", "_not_", "=~", "_", `"`, "", "'", "", "}", "", " ", "")
+
 // seriesName makes a metric's name one word of a series: a-z, 0-9 and _.
 func seriesName(metric string) string {
-	b := []byte(metric)
+	b := []byte(selectorWords.Replace(metric))
+	if len(b) > 160 { // the leader rejects long signal names
+		b = fmt.Appendf(b[:160], "_%x", crc32.ChecksumIEEE(b))
+	}
 	for i, c := range b {
 		switch {
 		case c >= 'A' && c <= 'Z':
@@ -153,6 +165,7 @@ var errTooLong = errors.New("the response exceeds 8 MiB, or the selected metrics
 func (c *scraper) parse(r io.Reader) (err error) {
 	c.families = nil
 	c.kept.Reset()
+	clear(c.declared)
 	all := io.LimitedReader{R: r, N: maxScrapeBytes}
 	c.buf.Reset(&all)
 	for {
@@ -163,12 +176,11 @@ func (c *scraper) parse(r io.Reader) (err error) {
 			}
 			text = nil
 		}
-		if len(text) > 0 && c.wanted(text) {
+		if text = bytes.TrimSpace(bytes.TrimPrefix(text, []byte("\ufeff"))); c.wanted(text) {
 			c.kept.Write(text)
-			if text[len(text)-1] != '\n' {
-				c.kept.WriteByte('\n') // the parser wants it
-			}
+			c.kept.WriteByte('\n')
 			if c.kept.Len() > maxScrapeKept {
+				c.shed()
 				return errTooLong
 			}
 		}
@@ -191,168 +203,30 @@ func (c *scraper) parse(r io.Reader) (err error) {
 	return nil
 }
 
-// wanted reports whether a line is of a wanted metric: its sample, or its TYPE.
+// wanted reports whether a line is a sample of a wanted metric. TYPE lines are recorded
+// but not parsed, so that the parts of a histogram can be selected like any other series.
 func (c *scraper) wanted(text []byte) bool {
-	if text[0] == '#' {
-		rest, ok := bytes.CutPrefix(text, []byte("# TYPE "))
-		if !ok {
-			return false
-		}
-		text = rest
-	}
-	end := bytes.IndexAny(text, "{ \t\n")
+	text, declaration := bytes.CutPrefix(text, []byte("# TYPE "))
+	end := bytes.IndexAny(text, "{ \t")
 	if end <= 0 {
 		return false
 	}
 	_, ok := c.want[string(text[:end])] // looked up without allocation
-	return ok
+	if ok && declaration {
+		c.declared[string(text[:end])] = true
+	}
+	return ok && !declaration
 }
 
-// report adds what the newest scrape says.
-func (c *scraper) report(s *sink) {
-	if c.families == nil {
-		return
-	}
-	if v, ok := sum(c.families[c.spec.Requests]); ok {
-		if rate, ok := c.requests.rate(v, c.at); ok {
-			s.add("app.requests", rate, 0, "per_second", RoleRequests)
+// shed stops reading the largest detected metrics, so that they cannot crowd out the
+// configured ones. Buckets go first.
+func (c *scraper) shed() {
+	for _, suffix := range []string{"_bucket", ""} {
+		before := len(c.want)
+		maps.DeleteFunc(c.want, func(name string, configured bool) bool { return !configured && strings.HasSuffix(name, suffix) })
+		if len(c.want) < before {
+			c.previous = time.Time{} // other counters take over, which must not count as new
+			return
 		}
 	}
-	if v, ok := sum(c.families[c.spec.Errors]); ok {
-		if rate, ok := c.errors.rate(v, c.at); ok {
-			s.add("app.errors", rate, 0, "per_second", RoleErrors)
-		}
-	}
-	if p99, ok := c.latency(c.families[c.spec.Latency]); ok {
-		s.add("app.latency_p99", p99, c.limit, "seconds", RoleLatency)
-	}
-	for _, l := range c.spec.Limits {
-		if v, ok := largest(c.families[l.Metric]); ok {
-			s.add(c.names[l.Metric], v, l.Limit, "count", RoleUsage)
-		}
-	}
-}
-
-// value is the number of a counter, gauge or untyped metric.
-func value(m *dto.Metric) (float64, bool) {
-	switch {
-	case m.Counter != nil:
-		return m.Counter.GetValue(), true
-	case m.Gauge != nil:
-		return m.Gauge.GetValue(), true
-	case m.Untyped != nil:
-		return m.Untyped.GetValue(), true
-	default:
-		return 0, false
-	}
-}
-
-// sum adds up all label sets of a family.
-func sum(f *dto.MetricFamily) (total float64, ok bool) {
-	for _, m := range f.GetMetric() {
-		if v, is := value(m); is {
-			total, ok = total+v, true
-		}
-	}
-	return total, ok
-}
-
-// largest is the label set with the highest value: the one nearest a limit.
-func largest(f *dto.MetricFamily) (top float64, ok bool) {
-	for _, m := range f.GetMetric() {
-		if v, is := value(m); is && (!ok || v > top) {
-			top, ok = v, true
-		}
-	}
-	return top, ok
-}
-
-// latency is the 99th percentile of what was observed since the last scrape;
-// false when nothing was.
-func (c *scraper) latency(f *dto.MetricFamily) (float64, bool) {
-	if f.GetType() == dto.MetricType_SUMMARY {
-		return summaryQuantile(f, 0.99)
-	}
-	now := merge(f)
-	before, at := c.buckets, c.bucketsAt
-	c.buckets, c.bucketsAt = now, c.at
-	if at.IsZero() || len(now) == 0 || len(now) != len(before) {
-		return 0, false
-	}
-	delta := make([]bucket, len(now))
-	for i := range now {
-		delta[i] = bucket{now[i].bound, now[i].count - before[i].count}
-		if now[i].bound != before[i].bound || !(delta[i].count >= 0) { // begun anew
-			return 0, false
-		}
-	}
-	return quantile(0.99, delta)
-}
-
-// merge adds up the cumulative buckets of all label sets, by bound.
-func merge(f *dto.MetricFamily) []bucket {
-	var out []bucket
-	for _, m := range f.GetMetric() {
-		for _, b := range m.GetHistogram().GetBucket() {
-			bound, count := b.GetUpperBound(), float64(b.GetCumulativeCount())
-			if math.IsNaN(bound) {
-				continue
-			}
-			i, found := slices.BinarySearchFunc(out, bound, func(b bucket, v float64) int {
-				switch {
-				case b.bound < v:
-					return -1
-				case b.bound > v:
-					return 1
-				}
-				return 0
-			})
-			if found {
-				out[i].count += count
-			} else {
-				out = slices.Insert(out, i, bucket{bound, count})
-			}
-		}
-	}
-	return out
-}
-
-// quantile interpolates within cumulative buckets as Prometheus'
-// histogram_quantile does: linearly, from 0 in the first; in the last, open one
-// it is the highest bound known.
-func quantile(q float64, cumulative []bucket) (float64, bool) {
-	n := len(cumulative)
-	total := cumulative[n-1].count
-	if !(total > 0) {
-		return 0, false
-	}
-	rank := q * total
-	i := 0
-	for i < n-1 && cumulative[i].count < rank {
-		i++
-	}
-	low, below := 0.0, 0.0
-	if i > 0 {
-		low, below = cumulative[i-1].bound, cumulative[i-1].count
-	}
-	high := cumulative[i].bound
-	if math.IsInf(high, 1) {
-		return low, i > 0
-	}
-	inside := cumulative[i].count - below
-	if inside <= 0 || high < low || i == 0 && high <= 0 {
-		return high, true
-	}
-	return low + (high-low)*(rank-below)/inside, true
-}
-
-func summaryQuantile(f *dto.MetricFamily, q float64) (worst float64, ok bool) {
-	for _, m := range f.GetMetric() {
-		for _, p := range m.GetSummary().GetQuantile() {
-			if v := p.GetValue(); p.GetQuantile() == q && !math.IsNaN(v) && (!ok || v > worst) {
-				worst, ok = v, true
-			}
-		}
-	}
-	return worst, ok
 }

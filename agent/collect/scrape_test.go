@@ -98,11 +98,11 @@ shop_Queue:depth{quantile="0.99"} 9
 	}
 }
 
-func TestARestartedWorkloadGivesNoRateForThatInterval(t *testing.T) {
+func TestCountersOfARestartedWorkloadCountFromZero(t *testing.T) {
 	c := newScraper(shop, "127.0.0.1:1")
 	defer c.close()
 	feed(t, c, page(1000, 10, [3]int{500, 900, 1000}, "1"), noon)
-	if got := feed(t, c, page(5, 0, [3]int{5, 5, 5}, "1"), noon.Add(time.Second)); len(got) != 1 {
+	if got := feed(t, c, page(5, 0, [3]int{5, 5, 5}, "1"), noon.Add(time.Second)); got["app.requests"] != 5 || got["app.errors"] != 0 {
 		t.Errorf("got %v", got)
 	}
 	got := feed(t, c, page(15, 0, [3]int{15, 15, 15}, "1"), noon.Add(2*time.Second))

@@ -56,6 +56,8 @@ type resource struct {
 	said   said      // of the load
 	at     time.Time // of the newest batch
 	pruned time.Time
+
+	countsErrors bool // the latest request rate came with an error rate
 }
 
 // series is the state of all detectors of one series.
@@ -189,7 +191,7 @@ func (p *Pipeline) Observe(b collect.Batch, spec forestall.GroupSpec) []forestal
 	w := writer{p: p, r: r, load: &r.load, t: t, at: b.At, horizon: spec.Policy.Horizon.D(), id: b.Resource, out: p.out[:0]}
 	w.errors()
 	w.all(r)
-	if host := p.resources[""]; host != nil && b.At.Sub(host.at).Abs() <= p.cfg.TTL {
+	if host := p.resources[""]; host != nil && !b.Remote && b.At.Sub(host.at).Abs() <= p.cfg.TTL {
 		w.prefix, w.at = host.prefix, host.at
 		w.all(host)
 	}
@@ -213,6 +215,7 @@ func (p *Pipeline) learnLoad(r *resource, t float64, samples []collect.Sample) {
 	if !known {
 		return
 	}
+	r.countsErrors = slices.ContainsFunc(samples, func(s collect.Sample) bool { return s.Role == collect.RoleErrors })
 	r.errors.Observe(t, errors, math.Max(requests, errors))
 	if r.load.Observe(t, math.Max(requests, errors)) {
 		for _, s := range r.order {
@@ -227,6 +230,10 @@ func (p *Pipeline) learn(r *resource, t float64, at time.Time, in *collect.Sampl
 	}
 	s := p.get(r, in.Series)
 	if s == nil || !s.at.IsZero() && !at.After(s.at) && s.at.Sub(at) < time.Minute {
+		return
+	}
+	if in.Held && !s.at.IsZero() {
+		s.at = at
 		return
 	}
 	s.sample, s.at, s.near = *in, at, false

@@ -47,6 +47,9 @@ func (w *writer) errors() {
 	}
 	e.Reason = w.r.said.reason
 	w.add(e)
+	if !w.r.countsErrors { // an unknown rate must not be shown as zero
+		return
+	}
 	share, least := w.r.errors.Share()
 	f := forestall.Evidence{Signal: "errors.rate", Measure: share, Unit: "ratio"}
 	// Half strength at one error in twenty: an SRE's page, not a blip.
@@ -150,6 +153,11 @@ func (w *writer) reach(s *series, signal string) {
 		}
 		e.Reason = text(nil, words(s.sample.Series), " ", of(v, limit, s.sample.Unit), ", +", speed(trend.Slope, s.sample.Unit), " for ", span(trend.Lasted), slows,
 			": limit in ", span(f.Median.D()), " (", span(f.Lower.D()), "..", span(f.Upper.D()), ")")
+	}
+	if doubt := s.sample.Doubt; ok && doubt > 0 && doubt <= 1 {
+		e.Value *= 1 - doubt
+		e.ToLimit.Probability = e.Value
+		e.Reason += "; may be temporary"
 	}
 	if e.Value > 0 {
 		if since, up := s.shift.Up(); up || s.sample.Unit == "count" {

@@ -1,0 +1,94 @@
+package collect
+
+import (
+	"bytes"
+	"os"
+	"regexp"
+	"strconv"
+)
+
+const (
+	v8Page    = 256 << 10
+	semiSpace = 16 << 20 // default size of each half of the young generation
+)
+
+var v8Flag = regexp.MustCompile(`--max[-_](old|semi)[-_]space[-_]size=(\d+)`)
+
+// v8 measures the heap of a Node.js process by its memory mappings. V8 aligns its
+// pages to 256 KiB, which sets them apart from buffers and other native memory.
+type v8 struct {
+	dir      string
+	limit    float64
+	explicit bool
+	size     float64
+	skip     int // samples until the mappings are read again
+	heap     opaqueHeap
+}
+
+func newV8(dir string, memory float64) *v8 {
+	v := &v8{dir: dir}
+	old, semi := min(max(memory/2, 256<<20), 2<<30), float64(semiSpace)
+	if memory >= 15<<30 {
+		old = 4 << 30
+	}
+	environ, _ := os.ReadFile(dir + "/environ") // the default applies if these are unreadable
+	cmdline, _ := os.ReadFile(dir + "/cmdline")
+	_, options, _ := bytes.Cut(append([]byte{0}, environ...), []byte("\x00NODE_OPTIONS="))
+	options, _, _ = bytes.Cut(options, []byte{0})
+	for _, m := range v8Flag.FindAllStringSubmatch(string(options)+" "+string(cmdline), -1) {
+		switch mib, _ := strconv.ParseFloat(m[2], 64); {
+		case mib == 0:
+		case m[1] == "old":
+			old, v.explicit = mib*(1<<20), true
+		default:
+			semi = mib * (1 << 20)
+		}
+	}
+	v.limit = old + 2*semi
+	return v
+}
+
+func (v *v8) source() string {
+	if v.explicit {
+		return "Node.js, --max-old-space-size plus the young generation"
+	}
+	return "Node.js, estimated default; set --max-old-space-size in NODE_OPTIONS for an exact limit"
+}
+
+func (v *v8) close() {}
+
+func (v *v8) sample(buf []byte, s *sink) {
+	if v.skip--; v.skip < 0 {
+		lines := 0
+		v.size = 0
+		eachMapping(v.dir, buf, func(text []byte) {
+			lines++
+			v.size += v8Mapping(text)
+		})
+		v.skip = lines / 2000 // bounds the cost of a large heap
+	}
+	// A process that survives well above the limit has a higher one than was found.
+	if v.size > 1.25*v.limit {
+		v.limit = 0
+	}
+	if v.size > 0 && v.limit > 0 {
+		v.heap.sample(v.size, v.limit, s)
+	}
+}
+
+// v8Mapping returns the size of a mapping if it belongs to V8's heap, and 0 otherwise.
+func v8Mapping(text []byte) float64 {
+	const mallocArena = 64 << 20 // alignment of glibc's per-thread arenas
+	addresses, anonymous := bytes.CutSuffix(bytes.TrimSpace(text), []byte(" rw-p 00000000 00:00 0"))
+	if !anonymous {
+		return 0
+	}
+	from, to, _ := bytes.Cut(addresses, []byte("-"))
+	start, err1 := strconv.ParseUint(string(from), 16, 64)
+	end, err2 := strconv.ParseUint(string(to), 16, 64)
+	// V8 chooses addresses below 2^46. The kernel places other mappings near the top.
+	if err1 != nil || err2 != nil || start%v8Page != 0 || start >= 1<<46 && (start%mallocArena == 0 || end%v8Page != 0) {
+		return 0
+	}
+	return float64(end - start)
+}

@@ -1,0 +1,28 @@
+package evidence
+
+import (
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/collect"
+)
+
+// HostForecasts returns the forecasts of the host's series that approach a limit,
+// whether or not the node has resources.
+func (p *Pipeline) HostForecasts(horizon time.Duration) []forestall.Evidence {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	host := p.resources[""]
+	if host == nil {
+		return nil
+	}
+	w := writer{p: p, r: host, load: &host.load, t: host.at.Sub(p.origin).Seconds(), at: host.at, horizon: horizon}
+	for _, s := range host.order {
+		if s.at.Equal(host.at) && s.sample.Role == collect.RoleUsage {
+			scratch := *s // leaves the reporting schedule of the resources unchanged
+			scratch.calm = time.Time{}
+			w.reach(&scratch, s.forecast)
+		}
+	}
+	return w.out
+}
