@@ -40,6 +40,10 @@ type Capabilities struct {
 	Adopt *AdoptSpec `json:"-"`
 	// AdoptReplicas lists the running replicas that the group takes over.
 	AdoptReplicas []AdoptSpec `json:"-"`
+	// Migration is set if resources are VMs, which move between nodes. It has no defaults.
+	Migration *MigrationSpec `json:"-"`
+	// SharedStorage is true if such a resource can restart on another node.
+	SharedStorage bool `json:"-"`
 }
 
 // SyncPolicy is a group's synchronous replication policy. The zero value means
@@ -95,6 +99,12 @@ var driverTable = []driverEntry{
 		defaults:     GroupSpec.withListedInstances,
 		validate:     GroupSpec.validateSystemd,
 		configure:    GroupSpec.listedCapabilities,
+	},
+	{
+		Capabilities: Capabilities{Driver: "libvirt", Kinds: []Kind{VM}, Adoption: true},
+		defaults:     func(s GroupSpec) GroupSpec { return s },
+		validate:     GroupSpec.validateLibvirt,
+		configure:    GroupSpec.libvirtCapabilities,
 	},
 }
 

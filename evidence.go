@@ -134,4 +134,6 @@ type Observed struct {
 	// Config reports whether the group spec is in effect. It is nil until the agent has checked.
 	Config *ConfigState `json:"config,omitempty"`
 	At     time.Time    `json:"at"`
+	// VM describes a virtual machine. Agents omit it if it equals Resource.VM.
+	VM VMInfo `json:"vm,omitzero"`
 }

@@ -42,13 +42,13 @@ type GroupSpec struct {
 	// ID is the group's name: up to 63 lowercase letters, digits, hyphens and dots.
 	// Required.
 	ID GroupID `json:"id"`
-	// Kind is the type of workload: service, database or network. It must suit the driver.
+	// Kind is the type of workload: service, database, vm or network. It must suit the driver.
 	// Required.
 	Kind Kind `json:"kind"`
 	// Workload selects the scoring model, together with the kind. Default: the driver's
 	// name.
 	Workload string `json:"workload,omitempty"`
-	// Driver is the driver that runs the workload: external, systemd, process, postgres or redis. Required.
+	// Driver is the driver that runs the workload: external, systemd, process, libvirt, postgres or redis. Required.
 	Driver string `json:"driver"`
 	// WriterPolicy is either single (one fenced primary) or multi (several active
 	// instances). Default: single.
@@ -70,6 +70,8 @@ type GroupSpec struct {
 	Postgres *PostgresSpec `json:"postgres,omitempty"`
 	// Redis configures the redis driver.
 	Redis *RedisSpec `json:"redis,omitempty"`
+	// Libvirt configures the libvirt driver.
+	Libvirt *LibvirtSpec `json:"libvirt,omitempty"`
 	// External configures the external driver.
 	External *ExternalSpec `json:"external,omitempty"`
 	// Systemd configures the systemd driver.
@@ -312,8 +314,9 @@ type StandbyRule struct {
 	// Tier is one of hot (running), warm (stopped or frozen, with data) and cold (capacity
 	// reserved). Default: hot.
 	Tier Tier `json:"tier,omitempty"`
-	// Size is the name of a host size of the environment's provider. Default: the cheapest
-	// size that meets the minimum.
+	// Size is the name of a host size of the environment's provider. With driver libvirt, it
+	// is a name from libvirt.sizes. Default: the cheapest host size that meets the minimum,
+	// or a VM's full size.
 	Size string `json:"size,omitempty"`
 	// Count is the number of standbys. Default: 1.
 	Count int `json:"count,omitempty"`

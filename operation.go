@@ -97,6 +97,8 @@ type Operation struct {
 	Baseline     ResourceID `json:"baseline,omitempty"`
 	BaselineNode NodeID     `json:"baseline_node,omitempty"`
 	Index        uint64     `json:"index"`
+	// SourceNode is the node that a VM leaves; see Relocates.
+	SourceNode NodeID `json:"source_node,omitempty"`
 }
 
 // RolloutSpec describes a new release and how traffic shifts to it.
@@ -214,6 +216,7 @@ type Task struct {
 	Glass   string   `json:"glass,omitempty"`
 	Ask     string   `json:"ask,omitempty"` // URL for VerbAsk
 	Timeout Duration `json:"timeout"`       // on timeout, the agent reports the resource's observed state
+	VM      VMTask   `json:"vm,omitzero"`
 }
 
 // TaskResult is the result of a task, or its progress while Done is false.
@@ -230,4 +233,5 @@ type TaskResult struct {
 	Position Position `json:"position,omitzero"`
 	Took     Duration `json:"took,omitempty"`
 	Progress int      `json:"progress,omitempty"` // percent
+	Presence Presence `json:"presence,omitempty"` // result of VerbSettle
 }

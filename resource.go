@@ -132,6 +132,8 @@ type Resource struct {
 	// the new one. It may lack all writes since then. The value is zero otherwise.
 	StaleSince time.Time `json:"stale_since,omitzero"`
 	Index      uint64    `json:"index"` // Raft index of the last change, used as the etag
+	// VM is set if the resource is a virtual machine.
+	VM VMInfo `json:"vm,omitzero"`
 }
 
 // State returns the display state of r.

@@ -301,7 +301,7 @@ func (p Policy) validate(f *faults) {
 	oneOf(f, "policy.prediction", p.Prediction, "on", "off")
 	levels := []Autonomy{Observe, Recommend, Approve, Auto}
 	oneOf(f, "policy.autonomy", p.Autonomy, levels...)
-	kinds := []OperationKind{PreProvision, Switchover, Failover, Failback, Deprovision, Redirect, Drill, Rollout, Restart}
+	kinds := []OperationKind{PreProvision, Switchover, Failover, Failback, Deprovision, Redirect, Drill, Rollout, Restart, Migrate}
 	for _, k := range slices.Sorted(maps.Keys(p.AutonomyFor)) {
 		oneOf(f, "policy.autonomy_for", k, kinds...)
 		oneOf(f, fmt.Sprintf("policy.autonomy_for.%s", k), p.AutonomyFor[k], levels...)

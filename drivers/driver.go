@@ -47,6 +47,8 @@ type Ref struct {
 	// Restarting is set during a rolling restart. Fence must then preserve data that
 	// the resource holds only in memory, or fail and leave it running.
 	Restarting bool
+	// VM holds the parameters of a task for a virtual machine.
+	VM forestall.VMTask
 }
 
 // Report calls Progress if it is set.
@@ -74,6 +76,7 @@ type Result struct {
 	// zero if unknown or if the resource holds no data.
 	Position forestall.Position
 	Message  string
+	Presence forestall.Presence // set by Migrator.Settle
 }
 
 // Description lists what a driver supports on this node.

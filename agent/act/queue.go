@@ -57,6 +57,8 @@ func Gives(running, next forestall.TaskVerb) bool {
 	switch {
 	case next == forestall.VerbFence:
 		return running != forestall.VerbFence
+	case running == forestall.VerbMigrate:
+		return next == forestall.VerbSettle
 	case running == forestall.VerbProvision:
 		return next == forestall.VerbActivate || next == forestall.VerbRestart || next == forestall.VerbWithhold || next == forestall.VerbDeprovision
 	}
@@ -93,5 +95,5 @@ func Result(got drivers.Result, err error) forestall.TaskResult {
 	if err != nil {
 		return forestall.TaskResult{Message: err.Error(), Address: got.Address, Empty: got.Empty, Refused: errors.Is(err, forestall.ErrRefused)}
 	}
-	return forestall.TaskResult{OK: true, Message: got.Message, Address: got.Address, Empty: got.Empty, Position: got.Position, Progress: 100}
+	return forestall.TaskResult{OK: true, Message: got.Message, Address: got.Address, Empty: got.Empty, Position: got.Position, Presence: got.Presence, Progress: 100}
 }

@@ -291,7 +291,7 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 	}
 	ref := drivers.Ref{
 		Task: t.ID, Node: r.cfg.Node, Group: t.Group, Resource: t.Resource, Epoch: t.Epoch, Spec: spec.WithDefaults(),
-		Dir: r.cfg.Dirs(t.Resource), Host: r.cfg.Host, Role: t.Role, Tier: t.Tier, Source: t.Source, From: t.From, How: t.How, MinPosition: t.MinPosition, Progress: r.progress(t.ID),
+		Dir: r.cfg.Dirs(t.Resource), Host: r.cfg.Host, Role: t.Role, Tier: t.Tier, Source: t.Source, From: t.From, How: t.How, MinPosition: t.MinPosition, VM: t.VM, Progress: r.progress(t.ID),
 	}
 	verb, err := r.verbOf(d, t)
 	if err == nil && !slices.Contains([]forestall.TaskVerb{forestall.VerbFence, forestall.VerbDeprovision, forestall.VerbRelease}, t.Verb) {
@@ -300,7 +300,7 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 	if err != nil {
 		return no(err)
 	}
-	if ref.Spec.WriterPolicy == forestall.Single {
+	if ref.Spec.Leased() {
 		verb = SingleWriter{Leases: r.cfg.Leases, Fence: d.Fence, Sleep: sleep}.Wrap(t, verb)
 	}
 	got, err := verb(vctx, ref)
@@ -370,6 +370,8 @@ func (r *Runner) verbOf(d drivers.Driver, t forestall.Task) (Verb, error) {
 		return func(context.Context, drivers.Ref) (drivers.Result, error) {
 			return drivers.Result{Message: "nothing to prepare"}, nil
 		}, nil
+	case forestall.VerbReceive, forestall.VerbMigrate, forestall.VerbSettle, forestall.VerbVacate:
+		return migrationVerb(d, t.Verb)
 	case forestall.VerbDrain:
 		return d.Drain, nil
 	case forestall.VerbFence:

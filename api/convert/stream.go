@@ -100,7 +100,7 @@ func fromShadow(s *forestallpb.ShadowScore) *forestall.ShadowScore {
 func Observed(o forestall.Observed) *forestallpb.Observed {
 	return &forestallpb.Observed{
 		Resource: string(o.Resource), Running: o.Running, Pids: int32(o.PIDs), Address: o.Address, Epoch: o.Epoch,
-		Ready: o.Ready, ReadyWhy: o.ReadyWhy, Version: o.Version, Data: data(o.Data), Glass: glass(o.Glass), Config: ConfigState(o.Config), Commits: o.Commits, Cpu: o.CPU, Cpus: o.CPUs, At: Time(o.At),
+		Ready: o.Ready, ReadyWhy: o.ReadyWhy, Version: o.Version, Data: data(o.Data), Glass: glass(o.Glass), Config: ConfigState(o.Config), Commits: o.Commits, Cpu: o.CPU, Cpus: o.CPUs, Vm: vmInfo(o.VM), At: Time(o.At),
 	}
 }
 
@@ -108,7 +108,7 @@ func Observed(o forestall.Observed) *forestallpb.Observed {
 func FromObserved(o *forestallpb.Observed) forestall.Observed {
 	return forestall.Observed{
 		Resource: forestall.ResourceID(o.GetResource()), Running: o.GetRunning(), PIDs: int(o.GetPids()), Address: o.GetAddress(),
-		Epoch: o.GetEpoch(), Ready: o.GetReady(), ReadyWhy: o.GetReadyWhy(), Version: o.GetVersion(), Data: fromData(o.GetData()), Glass: fromGlass(o.GetGlass()), Config: fromConfigState(o.GetConfig()), Commits: o.GetCommits(), CPU: o.GetCpu(), CPUs: o.GetCpus(), At: FromTime(o.GetAt()),
+		Epoch: o.GetEpoch(), Ready: o.GetReady(), ReadyWhy: o.GetReadyWhy(), Version: o.GetVersion(), Data: fromData(o.GetData()), Glass: fromGlass(o.GetGlass()), Config: fromConfigState(o.GetConfig()), Commits: o.GetCommits(), CPU: o.GetCpu(), CPUs: o.GetCpus(), VM: fromVMInfo(o.GetVm()), At: FromTime(o.GetAt()),
 	}
 }
 
@@ -224,7 +224,7 @@ func Task(t forestall.Task) *forestallpb.Task {
 	return &forestallpb.Task{
 		Id: string(t.ID), Node: string(t.Node), Verb: string(t.Verb), Group: string(t.Group), Resource: string(t.Resource), Epoch: t.Epoch,
 		Spec: t.Spec, Tier: string(t.Tier), Source: t.Source, Role: string(t.Role), Timeout: Duration(t.Timeout),
-		How: string(t.How), MinPosition: position(t.MinPosition), Sync: synchrony(t.Sync), Glass: t.Glass, From: t.From, Ask: t.Ask,
+		How: string(t.How), MinPosition: position(t.MinPosition), Sync: synchrony(t.Sync), Glass: t.Glass, From: t.From, Ask: t.Ask, Vm: vmTask(t.VM),
 	}
 }
 
@@ -235,7 +235,7 @@ func FromTask(t *forestallpb.Task) forestall.Task {
 		Group: forestall.GroupID(t.GetGroup()), Resource: forestall.ResourceID(t.GetResource()), Epoch: t.GetEpoch(),
 		Spec: json.RawMessage(t.GetSpec()), Tier: forestall.Tier(t.GetTier()), Source: t.GetSource(), Role: forestall.Role(t.GetRole()),
 		Timeout: FromDuration(t.GetTimeout()), How: forestall.How(t.GetHow()), MinPosition: fromPosition(t.GetMinPosition()),
-		Sync: fromSynchrony(t.GetSync()), Glass: t.GetGlass(), From: t.GetFrom(), Ask: t.GetAsk(),
+		Sync: fromSynchrony(t.GetSync()), Glass: t.GetGlass(), From: t.GetFrom(), Ask: t.GetAsk(), VM: fromVMTask(t.GetVm()),
 	}
 }
 
@@ -243,7 +243,7 @@ func FromTask(t *forestallpb.Task) forestall.Task {
 func TaskUpdate(r forestall.TaskResult) *forestallpb.TaskUpdate {
 	return &forestallpb.TaskUpdate{
 		Id: string(r.ID), Done: r.Done, Ok: r.OK, Message: r.Message, Address: r.Address, Empty: r.Empty, Took: Duration(r.Took), Progress: int32(r.Progress),
-		Position: position(r.Position), Refused: r.Refused,
+		Position: position(r.Position), Refused: r.Refused, Presence: string(r.Presence),
 	}
 }
 
@@ -252,7 +252,7 @@ func FromTaskUpdate(r *forestallpb.TaskUpdate) forestall.TaskResult {
 	return forestall.TaskResult{
 		ID: forestall.TaskID(r.GetId()), Done: r.GetDone(), OK: r.GetOk(), Message: r.GetMessage(), Address: r.GetAddress(),
 		Empty: r.GetEmpty(), Took: FromDuration(r.GetTook()), Progress: int(r.GetProgress()), Position: fromPosition(r.GetPosition()),
-		Refused: r.GetRefused(),
+		Refused: r.GetRefused(), Presence: forestall.Presence(r.GetPresence()),
 	}
 }
 
@@ -309,7 +309,7 @@ func Resource(r forestall.Resource) *forestallpb.Resource {
 		Health: string(r.Health), Phase: string(r.Phase), Tier: string(r.Tier), Address: r.Address, Epoch: r.Epoch, Claim: string(r.Claim),
 		ReadyAt: Time(r.ReadyAt), HealthSince: Time(r.HealthSince), PhaseSince: Time(r.PhaseSince), HoldDownUntil: Time(r.HoldDownUntil),
 		Flaps: int32(r.Flaps), Restarts: int32(r.Restarts), Reason: r.Reason, Index: r.Index, State: string(r.State()),
-		Fenceable: r.Fenceable, Joined: r.Joined, StaleSince: Time(r.StaleSince), Artifact: r.Artifact,
+		Fenceable: r.Fenceable, Joined: r.Joined, StaleSince: Time(r.StaleSince), Artifact: r.Artifact, Vm: vmInfo(r.VM),
 	}
 }
 
@@ -322,6 +322,6 @@ func FromResource(r *forestallpb.Resource) forestall.Resource {
 		Claim: forestall.OperationID(r.GetClaim()), ReadyAt: FromTime(r.GetReadyAt()), HealthSince: FromTime(r.GetHealthSince()),
 		PhaseSince: FromTime(r.GetPhaseSince()), HoldDownUntil: FromTime(r.GetHoldDownUntil()), Flaps: int(r.GetFlaps()),
 		Restarts: int(r.GetRestarts()), Reason: r.GetReason(), Index: r.GetIndex(), Fenceable: r.GetFenceable(), Joined: r.GetJoined(),
-		StaleSince: FromTime(r.GetStaleSince()), Artifact: r.GetArtifact(),
+		StaleSince: FromTime(r.GetStaleSince()), Artifact: r.GetArtifact(), VM: fromVMInfo(r.GetVm()),
 	}
 }

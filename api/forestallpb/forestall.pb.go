@@ -1261,6 +1261,7 @@ type StartOperationRequest struct {
 	PoweredOff    string       `protobuf:"bytes,21,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
 	Rollout       *RolloutSpec `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"` // parameters of a rollout
 	Undo          bool         `protobuf:"varint,71,opt,name=undo,proto3" json:"undo,omitempty"`      // for a rollout: return to the retained previous instance, or to destination
+	Node          string       `protobuf:"bytes,180,opt,name=node,proto3" json:"node,omitempty"`      // destination of a VM in a migration or failover; defaults to the best node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1391,6 +1392,13 @@ func (x *StartOperationRequest) GetUndo() bool {
 		return x.Undo
 	}
 	return false
+}
+
+func (x *StartOperationRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
 }
 
 type StartOperationResponse struct {
@@ -6462,6 +6470,7 @@ type TaskUpdate struct {
 	Progress      int32                  `protobuf:"varint,8,opt,name=progress,proto3" json:"progress,omitempty"`
 	Position      *Position              `protobuf:"bytes,9,opt,name=position,proto3" json:"position,omitempty"`
 	Refused       bool                   `protobuf:"varint,10,opt,name=refused,proto3" json:"refused,omitempty"`
+	Presence      string                 `protobuf:"bytes,180,opt,name=presence,proto3" json:"presence,omitempty"` // state of a VM after a migration: running, halted or absent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6564,6 +6573,13 @@ func (x *TaskUpdate) GetRefused() bool {
 		return x.Refused
 	}
 	return false
+}
+
+func (x *TaskUpdate) GetPresence() string {
+	if x != nil {
+		return x.Presence
+	}
+	return ""
 }
 
 type ConnectResponse struct {
@@ -6988,6 +7004,7 @@ type Task struct {
 	Glass         string                 `protobuf:"bytes,15,opt,name=glass,proto3" json:"glass,omitempty"` // ID of the break-glass promotion that this task resolves
 	From          string                 `protobuf:"bytes,16,opt,name=from,proto3" json:"from,omitempty"`   // a standby to copy from
 	Ask           string                 `protobuf:"bytes,17,opt,name=ask,proto3" json:"ask,omitempty"`     // URL
+	Vm            *VMTask                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7139,6 +7156,13 @@ func (x *Task) GetAsk() string {
 		return x.Ask
 	}
 	return ""
+}
+
+func (x *Task) GetVm() *VMTask {
+	if x != nil {
+		return x.Vm
+	}
+	return nil
 }
 
 type ReportAck struct {
@@ -8107,7 +8131,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\vdisposition\x18\x05 \x01(\x0e2\x19.forestall.v1.DispositionR\vdisposition\"\x82\x01\n" +
 	"\x13DeleteGroupResponse\x124\n" +
 	"\tresources\x18\x01 \x03(\v2\x16.forestall.v1.ResourceR\tresources\x125\n" +
-	"\toperation\x18\x02 \x01(\v2\x17.forestall.v1.OperationR\toperation\"\xab\x04\n" +
+	"\toperation\x18\x02 \x01(\v2\x17.forestall.v1.OperationR\toperation\"\xc0\x04\n" +
 	"\x15StartOperationRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -8125,7 +8149,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\vpowered_off\x18\x15 \x01(\tR\n" +
 	"poweredOff\x123\n" +
 	"\arollout\x18F \x01(\v2\x19.forestall.v1.RolloutSpecR\arollout\x12\x12\n" +
-	"\x04undo\x18G \x01(\bR\x04undo\x1a:\n" +
+	"\x04undo\x18G \x01(\bR\x04undo\x12\x13\n" +
+	"\x04node\x18\xb4\x01 \x01(\tR\x04node\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"\x9d\x01\n" +
@@ -8498,7 +8523,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\adropped\x18\a \x01(\x04R\adropped\x12,\n" +
 	"\x04host\x18x \x01(\v2\x18.forestall.v1.HostReportR\x04host\x12\"\n" +
 	"\fkeys_version\x18\xdc\x01 \x01(\x04R\vkeysVersion\x12&\n" +
-	"\x0eroot_workloads\x18\xdd\x01 \x01(\bR\rrootWorkloads\"\xa3\x02\n" +
+	"\x0eroot_workloads\x18\xdd\x01 \x01(\bR\rrootWorkloads\"\xc0\x02\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -8511,7 +8536,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\bprogress\x18\b \x01(\x05R\bprogress\x122\n" +
 	"\bposition\x18\t \x01(\v2\x16.forestall.v1.PositionR\bposition\x12\x18\n" +
 	"\arefused\x18\n" +
-	" \x01(\bR\arefused\"\x9e\x02\n" +
+	" \x01(\bR\arefused\x12\x1b\n" +
+	"\bpresence\x18\xb4\x01 \x01(\tR\bpresence\"\x9e\x02\n" +
 	"\x0fConnectResponse\x12:\n" +
 	"\n" +
 	"assignment\x18\x01 \x01(\v2\x18.forestall.v1.AssignmentH\x00R\n" +
@@ -8547,7 +8573,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x10AssignedResource\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x10\n" +
-	"\x03own\x18\x03 \x01(\bR\x03own\"\xc5\x03\n" +
+	"\x03own\x18\x03 \x01(\bR\x03own\"\xec\x03\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
@@ -8566,7 +8592,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x04sync\x18\x0e \x01(\v2\x17.forestall.v1.SynchronyR\x04sync\x12\x14\n" +
 	"\x05glass\x18\x0f \x01(\tR\x05glass\x12\x12\n" +
 	"\x04from\x18\x10 \x01(\tR\x04from\x12\x10\n" +
-	"\x03ask\x18\x11 \x01(\tR\x03ask\"\xb8\x01\n" +
+	"\x03ask\x18\x11 \x01(\tR\x03ask\x12%\n" +
+	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMTaskR\x02vm\"\xb8\x01\n" +
 	"\tReportAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x123\n" +
@@ -8882,6 +8909,7 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*Position)(nil),                   // 154: forestall.v1.Position
 	(*Route)(nil),                      // 155: forestall.v1.Route
 	(*Synchrony)(nil),                  // 156: forestall.v1.Synchrony
+	(*VMTask)(nil),                     // 157: forestall.v1.VMTask
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	124, // 0: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
@@ -8986,122 +9014,123 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	149, // 99: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
 	154, // 100: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
 	156, // 101: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	109, // 102: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	108, // 103: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	123, // 104: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	149, // 105: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	104, // 106: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	149, // 107: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	149, // 108: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	1,   // 109: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	4,   // 110: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	6,   // 111: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	8,   // 112: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	10,  // 113: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	12,  // 114: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	14,  // 115: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	16,  // 116: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	18,  // 117: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	20,  // 118: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	22,  // 119: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	24,  // 120: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	26,  // 121: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	28,  // 122: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	30,  // 123: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	32,  // 124: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	34,  // 125: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	36,  // 126: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	38,  // 127: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	40,  // 128: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	42,  // 129: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	44,  // 130: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	46,  // 131: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	48,  // 132: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	50,  // 133: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	52,  // 134: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	54,  // 135: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	56,  // 136: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	58,  // 137: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	60,  // 138: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	62,  // 139: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	64,  // 140: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	66,  // 141: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	68,  // 142: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	70,  // 143: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	72,  // 144: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	74,  // 145: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	76,  // 146: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	91,  // 147: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	78,  // 148: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	80,  // 149: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	82,  // 150: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	86,  // 151: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	89,  // 152: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	93,  // 153: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	95,  // 154: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	97,  // 155: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	111, // 156: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	113, // 157: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	115, // 158: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	119, // 159: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	117, // 160: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	2,   // 161: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	5,   // 162: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	7,   // 163: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	9,   // 164: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	11,  // 165: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	13,  // 166: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	15,  // 167: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	17,  // 168: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	19,  // 169: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	21,  // 170: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	23,  // 171: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	25,  // 172: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	27,  // 173: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	29,  // 174: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	31,  // 175: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	33,  // 176: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	35,  // 177: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	37,  // 178: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	39,  // 179: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	41,  // 180: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	43,  // 181: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	45,  // 182: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	47,  // 183: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	49,  // 184: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	51,  // 185: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	53,  // 186: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	55,  // 187: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	57,  // 188: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	59,  // 189: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	61,  // 190: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	63,  // 191: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	65,  // 192: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	67,  // 193: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	69,  // 194: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	71,  // 195: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	73,  // 196: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	75,  // 197: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	77,  // 198: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	92,  // 199: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	79,  // 200: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	81,  // 201: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	83,  // 202: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	87,  // 203: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	90,  // 204: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	94,  // 205: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	96,  // 206: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	102, // 207: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	112, // 208: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	114, // 209: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	116, // 210: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	120, // 211: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	118, // 212: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	161, // [161:213] is the sub-list for method output_type
-	109, // [109:161] is the sub-list for method input_type
-	109, // [109:109] is the sub-list for extension type_name
-	109, // [109:109] is the sub-list for extension extendee
-	0,   // [0:109] is the sub-list for field type_name
+	157, // 102: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	109, // 103: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	108, // 104: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	123, // 105: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	149, // 106: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	104, // 107: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	149, // 108: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	149, // 109: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	1,   // 110: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	4,   // 111: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	6,   // 112: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	8,   // 113: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	10,  // 114: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	12,  // 115: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	14,  // 116: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	16,  // 117: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	18,  // 118: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	20,  // 119: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	22,  // 120: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	24,  // 121: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	26,  // 122: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	28,  // 123: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	30,  // 124: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	32,  // 125: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	34,  // 126: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	36,  // 127: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	38,  // 128: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	40,  // 129: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	42,  // 130: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	44,  // 131: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	46,  // 132: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	48,  // 133: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	50,  // 134: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	52,  // 135: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	54,  // 136: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	56,  // 137: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	58,  // 138: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	60,  // 139: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	62,  // 140: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	64,  // 141: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	66,  // 142: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	68,  // 143: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	70,  // 144: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	72,  // 145: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	74,  // 146: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	76,  // 147: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	91,  // 148: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	78,  // 149: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	80,  // 150: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	82,  // 151: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	86,  // 152: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	89,  // 153: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	93,  // 154: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	95,  // 155: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	97,  // 156: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	111, // 157: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	113, // 158: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	115, // 159: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	119, // 160: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	117, // 161: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	2,   // 162: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	5,   // 163: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	7,   // 164: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	9,   // 165: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	11,  // 166: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	13,  // 167: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	15,  // 168: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	17,  // 169: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	19,  // 170: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	21,  // 171: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	23,  // 172: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	25,  // 173: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	27,  // 174: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	29,  // 175: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	31,  // 176: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	33,  // 177: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	35,  // 178: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	37,  // 179: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	39,  // 180: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	41,  // 181: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	43,  // 182: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	45,  // 183: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	47,  // 184: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	49,  // 185: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	51,  // 186: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	53,  // 187: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	55,  // 188: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	57,  // 189: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	59,  // 190: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	61,  // 191: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	63,  // 192: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	65,  // 193: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	67,  // 194: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	69,  // 195: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	71,  // 196: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	73,  // 197: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	75,  // 198: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	77,  // 199: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	92,  // 200: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	79,  // 201: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	81,  // 202: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	83,  // 203: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	87,  // 204: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	90,  // 205: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	94,  // 206: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	96,  // 207: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	102, // 208: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	112, // 209: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	114, // 210: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	116, // 211: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	120, // 212: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	118, // 213: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	162, // [162:214] is the sub-list for method output_type
+	110, // [110:162] is the sub-list for method input_type
+	110, // [110:110] is the sub-list for extension type_name
+	110, // [110:110] is the sub-list for extension extendee
+	0,   // [0:110] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }

@@ -710,6 +710,7 @@ type GroupSpec struct {
 	External      *ExternalSpec          `protobuf:"bytes,30,opt,name=external,proto3" json:"external,omitempty"`
 	Systemd       *SystemdSpec           `protobuf:"bytes,31,opt,name=systemd,proto3" json:"systemd,omitempty"`
 	DependsOn     []string               `protobuf:"bytes,25,rep,name=depends_on,json=dependsOn,proto3" json:"depends_on,omitempty"` // groups that must run in the same environment and move first
+	Libvirt       *LibvirtSpec           `protobuf:"bytes,180,opt,name=libvirt,proto3" json:"libvirt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -887,6 +888,13 @@ func (x *GroupSpec) GetSystemd() *SystemdSpec {
 func (x *GroupSpec) GetDependsOn() []string {
 	if x != nil {
 		return x.DependsOn
+	}
+	return nil
+}
+
+func (x *GroupSpec) GetLibvirt() *LibvirtSpec {
+	if x != nil {
+		return x.Libvirt
 	}
 	return nil
 }
@@ -4233,6 +4241,7 @@ type Resource struct {
 	ConfigStatus string `protobuf:"bytes,91,opt,name=config_status,json=configStatus,proto3" json:"config_status,omitempty"`
 	// The changes that are pending a restart, or the reload error.
 	Config        *ConfigState `protobuf:"bytes,92,opt,name=config,proto3" json:"config,omitempty"`
+	Vm            *VMInfo      `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"` // set for a virtual machine
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4452,6 +4461,13 @@ func (x *Resource) GetConfigStatus() string {
 func (x *Resource) GetConfig() *ConfigState {
 	if x != nil {
 		return x.Config
+	}
+	return nil
+}
+
+func (x *Resource) GetVm() *VMInfo {
+	if x != nil {
+		return x.Vm
 	}
 	return nil
 }
@@ -5158,6 +5174,7 @@ type Observed struct {
 	Cpu           float64                `protobuf:"fixed64,40,opt,name=cpu,proto3" json:"cpu,omitempty"`        // cores in use
 	Cpus          float64                `protobuf:"fixed64,41,opt,name=cpus,proto3" json:"cpus,omitempty"`      // cores available; 0 if unknown
 	Config        *ConfigState           `protobuf:"bytes,90,opt,name=config,proto3" json:"config,omitempty"`    // How the running resource differs from its group spec.
+	Vm            *VMInfo                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`           // set if it differs from that of the resource
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5293,6 +5310,13 @@ func (x *Observed) GetCpus() float64 {
 func (x *Observed) GetConfig() *ConfigState {
 	if x != nil {
 		return x.Config
+	}
+	return nil
+}
+
+func (x *Observed) GetVm() *VMInfo {
+	if x != nil {
+		return x.Vm
 	}
 	return nil
 }
@@ -5646,6 +5670,7 @@ type Operation struct {
 	Rollout       *RolloutSpec    `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"`
 	Baseline      string          `protobuf:"bytes,71,opt,name=baseline,proto3" json:"baseline,omitempty"`                             // a rollout's fresh instance of the old release, if any
 	BaselineNode  string          `protobuf:"bytes,72,opt,name=baseline_node,json=baselineNode,proto3" json:"baseline_node,omitempty"` // node of the baseline instance
+	SourceNode    string          `protobuf:"bytes,180,opt,name=source_node,json=sourceNode,proto3" json:"source_node,omitempty"`      // node that a VM leaves
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5935,6 +5960,13 @@ func (x *Operation) GetBaseline() string {
 func (x *Operation) GetBaselineNode() string {
 	if x != nil {
 		return x.BaselineNode
+	}
+	return ""
+}
+
+func (x *Operation) GetSourceNode() string {
+	if x != nil {
+		return x.SourceNode
 	}
 	return ""
 }
@@ -8875,6 +8907,564 @@ func (x *RoleBinding) GetEnvironments() []string {
 	return nil
 }
 
+// LibvirtSpec configures the libvirt driver.
+type LibvirtSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Uri           string                 `protobuf:"bytes,1,opt,name=uri,proto3" json:"uri,omitempty"`
+	Storage       string                 `protobuf:"bytes,2,opt,name=storage,proto3" json:"storage,omitempty"`
+	Port          int32                  `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
+	Adopt         *LibvirtAdopt          `protobuf:"bytes,4,opt,name=adopt,proto3" json:"adopt,omitempty"`
+	Image         string                 `protobuf:"bytes,5,opt,name=image,proto3" json:"image,omitempty"`
+	Template      string                 `protobuf:"bytes,6,opt,name=template,proto3" json:"template,omitempty"`
+	Pool          string                 `protobuf:"bytes,7,opt,name=pool,proto3" json:"pool,omitempty"`
+	Disk          int64                  `protobuf:"varint,8,opt,name=disk,proto3" json:"disk,omitempty"`
+	Cpus          int32                  `protobuf:"varint,9,opt,name=cpus,proto3" json:"cpus,omitempty"`
+	Memory        int64                  `protobuf:"varint,10,opt,name=memory,proto3" json:"memory,omitempty"`
+	Sizes         map[string]*VMSize     `protobuf:"bytes,11,rep,name=sizes,proto3" json:"sizes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Warm          string                 `protobuf:"bytes,12,opt,name=warm,proto3" json:"warm,omitempty"`
+	UserData      string                 `protobuf:"bytes,13,opt,name=user_data,json=userData,proto3" json:"user_data,omitempty"`
+	NetworkConfig string                 `protobuf:"bytes,14,opt,name=network_config,json=networkConfig,proto3" json:"network_config,omitempty"`
+	Addresses     []string               `protobuf:"bytes,15,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	GuestNode     string                 `protobuf:"bytes,16,opt,name=guest_node,json=guestNode,proto3" json:"guest_node,omitempty"`
+	StopGrace     *durationpb.Duration   `protobuf:"bytes,17,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
+	Migration     *MigrationSpec         `protobuf:"bytes,18,opt,name=migration,proto3" json:"migration,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LibvirtSpec) Reset() {
+	*x = LibvirtSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LibvirtSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LibvirtSpec) ProtoMessage() {}
+
+func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
+func (*LibvirtSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+}
+
+func (x *LibvirtSpec) GetUri() string {
+	if x != nil {
+		return x.Uri
+	}
+	return ""
+}
+
+func (x *LibvirtSpec) GetStorage() string {
+	if x != nil {
+		return x.Storage
+	}
+	return ""
+}
+
+func (x *LibvirtSpec) GetPort() int32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *LibvirtSpec) GetAdopt() *LibvirtAdopt {
+	if x != nil {
+		return x.Adopt
+	}
+	return nil
+}
+
+func (x *LibvirtSpec) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *LibvirtSpec) GetTemplate() string {
+	if x != nil {
+		return x.Template
+	}
+	return ""
+}
+
+func (x *LibvirtSpec) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *LibvirtSpec) GetDisk() int64 {
+	if x != nil {
+		return x.Disk
+	}
+	return 0
+}
+
+func (x *LibvirtSpec) GetCpus() int32 {
+	if x != nil {
+		return x.Cpus
+	}
+	return 0
+}
+
+func (x *LibvirtSpec) GetMemory() int64 {
+	if x != nil {
+		return x.Memory
+	}
+	return 0
+}
+
+func (x *LibvirtSpec) GetSizes() map[string]*VMSize {
+	if x != nil {
+		return x.Sizes
+	}
+	return nil
+}
+
+func (x *LibvirtSpec) GetWarm() string {
+	if x != nil {
+		return x.Warm
+	}
+	return ""
+}
+
+func (x *LibvirtSpec) GetUserData() string {
+	if x != nil {
+		return x.UserData
+	}
+	return ""
+}
+
+func (x *LibvirtSpec) GetNetworkConfig() string {
+	if x != nil {
+		return x.NetworkConfig
+	}
+	return ""
+}
+
+func (x *LibvirtSpec) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *LibvirtSpec) GetGuestNode() string {
+	if x != nil {
+		return x.GuestNode
+	}
+	return ""
+}
+
+func (x *LibvirtSpec) GetStopGrace() *durationpb.Duration {
+	if x != nil {
+		return x.StopGrace
+	}
+	return nil
+}
+
+func (x *LibvirtSpec) GetMigration() *MigrationSpec {
+	if x != nil {
+		return x.Migration
+	}
+	return nil
+}
+
+// LibvirtAdopt identifies a running domain.
+type LibvirtAdopt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
+	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LibvirtAdopt) Reset() {
+	*x = LibvirtAdopt{}
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LibvirtAdopt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LibvirtAdopt) ProtoMessage() {}
+
+func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
+func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+}
+
+func (x *LibvirtAdopt) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *LibvirtAdopt) GetDomain() string {
+	if x != nil {
+		return x.Domain
+	}
+	return ""
+}
+
+func (x *LibvirtAdopt) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+// VMSize is the size of a standby VM.
+type VMSize struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cpus          int32                  `protobuf:"varint,1,opt,name=cpus,proto3" json:"cpus,omitempty"`
+	Memory        int64                  `protobuf:"varint,2,opt,name=memory,proto3" json:"memory,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VMSize) Reset() {
+	*x = VMSize{}
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VMSize) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VMSize) ProtoMessage() {}
+
+func (x *VMSize) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
+func (*VMSize) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+}
+
+func (x *VMSize) GetCpus() int32 {
+	if x != nil {
+		return x.Cpus
+	}
+	return 0
+}
+
+func (x *VMSize) GetMemory() int64 {
+	if x != nil {
+		return x.Memory
+	}
+	return 0
+}
+
+// MigrationSpec configures how VMs move between hypervisors.
+type MigrationSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Uri           string                 `protobuf:"bytes,1,opt,name=uri,proto3" json:"uri,omitempty"`
+	Environments  []string               `protobuf:"bytes,2,rep,name=environments,proto3" json:"environments,omitempty"`
+	Concurrency   int32                  `protobuf:"varint,3,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
+	Timeout       *durationpb.Duration   `protobuf:"bytes,4,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	MaxDowntime   *durationpb.Duration   `protobuf:"bytes,5,opt,name=max_downtime,json=maxDowntime,proto3" json:"max_downtime,omitempty"`
+	Bandwidth     int64                  `protobuf:"varint,6,opt,name=bandwidth,proto3" json:"bandwidth,omitempty"`
+	AutoConverge  bool                   `protobuf:"varint,7,opt,name=auto_converge,json=autoConverge,proto3" json:"auto_converge,omitempty"`
+	Tls           bool                   `protobuf:"varint,8,opt,name=tls,proto3" json:"tls,omitempty"`
+	Unsafe        bool                   `protobuf:"varint,9,opt,name=unsafe,proto3" json:"unsafe,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MigrationSpec) Reset() {
+	*x = MigrationSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MigrationSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MigrationSpec) ProtoMessage() {}
+
+func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
+func (*MigrationSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+}
+
+func (x *MigrationSpec) GetUri() string {
+	if x != nil {
+		return x.Uri
+	}
+	return ""
+}
+
+func (x *MigrationSpec) GetEnvironments() []string {
+	if x != nil {
+		return x.Environments
+	}
+	return nil
+}
+
+func (x *MigrationSpec) GetConcurrency() int32 {
+	if x != nil {
+		return x.Concurrency
+	}
+	return 0
+}
+
+func (x *MigrationSpec) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
+func (x *MigrationSpec) GetMaxDowntime() *durationpb.Duration {
+	if x != nil {
+		return x.MaxDowntime
+	}
+	return nil
+}
+
+func (x *MigrationSpec) GetBandwidth() int64 {
+	if x != nil {
+		return x.Bandwidth
+	}
+	return 0
+}
+
+func (x *MigrationSpec) GetAutoConverge() bool {
+	if x != nil {
+		return x.AutoConverge
+	}
+	return false
+}
+
+func (x *MigrationSpec) GetTls() bool {
+	if x != nil {
+		return x.Tls
+	}
+	return false
+}
+
+func (x *MigrationSpec) GetUnsafe() bool {
+	if x != nil {
+		return x.Unsafe
+	}
+	return false
+}
+
+// VMInfo describes a resource that is a virtual machine.
+type VMInfo struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Domain        string                 `protobuf:"bytes,1,opt,name=domain,proto3" json:"domain,omitempty"`
+	Cpus          int32                  `protobuf:"varint,2,opt,name=cpus,proto3" json:"cpus,omitempty"`
+	Memory        int64                  `protobuf:"varint,3,opt,name=memory,proto3" json:"memory,omitempty"`
+	Definition    string                 `protobuf:"bytes,4,opt,name=definition,proto3" json:"definition,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VMInfo) Reset() {
+	*x = VMInfo{}
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VMInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VMInfo) ProtoMessage() {}
+
+func (x *VMInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
+func (*VMInfo) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *VMInfo) GetDomain() string {
+	if x != nil {
+		return x.Domain
+	}
+	return ""
+}
+
+func (x *VMInfo) GetCpus() int32 {
+	if x != nil {
+		return x.Cpus
+	}
+	return 0
+}
+
+func (x *VMInfo) GetMemory() int64 {
+	if x != nil {
+		return x.Memory
+	}
+	return 0
+}
+
+func (x *VMInfo) GetDefinition() string {
+	if x != nil {
+		return x.Definition
+	}
+	return ""
+}
+
+// VMTask holds the parameters of a task for a VM.
+type VMTask struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Definition    string                 `protobuf:"bytes,1,opt,name=definition,proto3" json:"definition,omitempty"`
+	Adopt         bool                   `protobuf:"varint,2,opt,name=adopt,proto3" json:"adopt,omitempty"`
+	Ip            string                 `protobuf:"bytes,3,opt,name=ip,proto3" json:"ip,omitempty"`
+	Size          string                 `protobuf:"bytes,4,opt,name=size,proto3" json:"size,omitempty"`
+	Node          string                 `protobuf:"bytes,5,opt,name=node,proto3" json:"node,omitempty"`
+	Host          string                 `protobuf:"bytes,6,opt,name=host,proto3" json:"host,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VMTask) Reset() {
+	*x = VMTask{}
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VMTask) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VMTask) ProtoMessage() {}
+
+func (x *VMTask) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
+func (*VMTask) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *VMTask) GetDefinition() string {
+	if x != nil {
+		return x.Definition
+	}
+	return ""
+}
+
+func (x *VMTask) GetAdopt() bool {
+	if x != nil {
+		return x.Adopt
+	}
+	return false
+}
+
+func (x *VMTask) GetIp() string {
+	if x != nil {
+		return x.Ip
+	}
+	return ""
+}
+
+func (x *VMTask) GetSize() string {
+	if x != nil {
+		return x.Size
+	}
+	return ""
+}
+
+func (x *VMTask) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *VMTask) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
 var File_forestall_v1_types_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_types_proto_rawDesc = "" +
@@ -8951,7 +9541,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\brecovery\x18\x1e \x01(\tR\brecovery\x12*\n" +
 	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04riskB\f\n" +
 	"\n" +
-	"_connected\"\xf7\x06\n" +
+	"_connected\"\xad\a\n" +
 	"\tGroupSpec\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -8977,7 +9567,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bexternal\x18\x1e \x01(\v2\x1a.forestall.v1.ExternalSpecR\bexternal\x123\n" +
 	"\asystemd\x18\x1f \x01(\v2\x19.forestall.v1.SystemdSpecR\asystemd\x12\x1d\n" +
 	"\n" +
-	"depends_on\x18\x19 \x03(\tR\tdependsOn\"\xc4\x01\n" +
+	"depends_on\x18\x19 \x03(\tR\tdependsOn\x124\n" +
+	"\alibvirt\x18\xb4\x01 \x01(\v2\x19.forestall.v1.LibvirtSpecR\alibvirt\"\xc4\x01\n" +
 	"\x0eMonitoringSpec\x12\x1e\n" +
 	"\n" +
 	"prometheus\x18\x01 \x01(\tR\n" +
@@ -9324,7 +9915,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vControlLoss\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
-	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\"\x93\a\n" +
+	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\"\xba\a\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
@@ -9355,7 +9946,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bartifact\x18F \x01(\tR\bartifact\x12;\n" +
 	"\vreplication\x18Z \x01(\v2\x19.forestall.v1.ReplicationR\vreplication\x12#\n" +
 	"\rconfig_status\x18[ \x01(\tR\fconfigStatus\x121\n" +
-	"\x06config\x18\\ \x01(\v2\x19.forestall.v1.ConfigStateR\x06config\"\xb4\x03\n" +
+	"\x06config\x18\\ \x01(\v2\x19.forestall.v1.ConfigStateR\x06config\x12%\n" +
+	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMInfoR\x02vm\"\xb4\x03\n" +
 	"\bEvidence\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12\x18\n" +
@@ -9418,7 +10010,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xce\x03\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xf5\x03\n" +
 	"\bObserved\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\tR\arunning\x12\x12\n" +
@@ -9435,7 +10027,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\acommits\x18\f \x01(\bR\acommits\x12\x10\n" +
 	"\x03cpu\x18( \x01(\x01R\x03cpu\x12\x12\n" +
 	"\x04cpus\x18) \x01(\x01R\x04cpus\x121\n" +
-	"\x06config\x18Z \x01(\v2\x19.forestall.v1.ConfigStateR\x06config\"\xa3\x01\n" +
+	"\x06config\x18Z \x01(\v2\x19.forestall.v1.ConfigStateR\x06config\x12%\n" +
+	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMInfoR\x02vm\"\xa3\x01\n" +
 	"\vBrokenGlass\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bresource\x18\x02 \x01(\tR\bresource\x12\x14\n" +
@@ -9460,7 +10053,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\amembers\x18\x02 \x03(\tR\amembers\">\n" +
 	"\bPosition\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\rR\btimeline\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xa2\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xc4\n" +
 	"\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -9505,7 +10098,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06manual\x18- \x01(\v2\x1c.forestall.v1.ManualFailoverR\x06manual\x123\n" +
 	"\arollout\x18F \x01(\v2\x19.forestall.v1.RolloutSpecR\arollout\x12\x1a\n" +
 	"\bbaseline\x18G \x01(\tR\bbaseline\x12#\n" +
-	"\rbaseline_node\x18H \x01(\tR\fbaselineNode\x1a:\n" +
+	"\rbaseline_node\x18H \x01(\tR\fbaselineNode\x12 \n" +
+	"\vsource_node\x18\xb4\x01 \x01(\tR\n" +
+	"sourceNode\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"s\n" +
@@ -9774,7 +10369,66 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vRoleBinding\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x16\n" +
 	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\"\n" +
-	"\fenvironments\x18\x03 \x03(\tR\fenvironmentsB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"\fenvironments\x18\x03 \x03(\tR\fenvironments\"\x9b\x05\n" +
+	"\vLibvirtSpec\x12\x10\n" +
+	"\x03uri\x18\x01 \x01(\tR\x03uri\x12\x18\n" +
+	"\astorage\x18\x02 \x01(\tR\astorage\x12\x12\n" +
+	"\x04port\x18\x03 \x01(\x05R\x04port\x120\n" +
+	"\x05adopt\x18\x04 \x01(\v2\x1a.forestall.v1.LibvirtAdoptR\x05adopt\x12\x14\n" +
+	"\x05image\x18\x05 \x01(\tR\x05image\x12\x1a\n" +
+	"\btemplate\x18\x06 \x01(\tR\btemplate\x12\x12\n" +
+	"\x04pool\x18\a \x01(\tR\x04pool\x12\x12\n" +
+	"\x04disk\x18\b \x01(\x03R\x04disk\x12\x12\n" +
+	"\x04cpus\x18\t \x01(\x05R\x04cpus\x12\x16\n" +
+	"\x06memory\x18\n" +
+	" \x01(\x03R\x06memory\x12:\n" +
+	"\x05sizes\x18\v \x03(\v2$.forestall.v1.LibvirtSpec.SizesEntryR\x05sizes\x12\x12\n" +
+	"\x04warm\x18\f \x01(\tR\x04warm\x12\x1b\n" +
+	"\tuser_data\x18\r \x01(\tR\buserData\x12%\n" +
+	"\x0enetwork_config\x18\x0e \x01(\tR\rnetworkConfig\x12\x1c\n" +
+	"\taddresses\x18\x0f \x03(\tR\taddresses\x12\x1d\n" +
+	"\n" +
+	"guest_node\x18\x10 \x01(\tR\tguestNode\x128\n" +
+	"\n" +
+	"stop_grace\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\tstopGrace\x129\n" +
+	"\tmigration\x18\x12 \x01(\v2\x1b.forestall.v1.MigrationSpecR\tmigration\x1aN\n" +
+	"\n" +
+	"SizesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
+	"\x05value\x18\x02 \x01(\v2\x14.forestall.v1.VMSizeR\x05value:\x028\x01\"T\n" +
+	"\fLibvirtAdopt\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
+	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"4\n" +
+	"\x06VMSize\x12\x12\n" +
+	"\x04cpus\x18\x01 \x01(\x05R\x04cpus\x12\x16\n" +
+	"\x06memory\x18\x02 \x01(\x03R\x06memory\"\xc7\x02\n" +
+	"\rMigrationSpec\x12\x10\n" +
+	"\x03uri\x18\x01 \x01(\tR\x03uri\x12\"\n" +
+	"\fenvironments\x18\x02 \x03(\tR\fenvironments\x12 \n" +
+	"\vconcurrency\x18\x03 \x01(\x05R\vconcurrency\x123\n" +
+	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12<\n" +
+	"\fmax_downtime\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vmaxDowntime\x12\x1c\n" +
+	"\tbandwidth\x18\x06 \x01(\x03R\tbandwidth\x12#\n" +
+	"\rauto_converge\x18\a \x01(\bR\fautoConverge\x12\x10\n" +
+	"\x03tls\x18\b \x01(\bR\x03tls\x12\x16\n" +
+	"\x06unsafe\x18\t \x01(\bR\x06unsafe\"l\n" +
+	"\x06VMInfo\x12\x16\n" +
+	"\x06domain\x18\x01 \x01(\tR\x06domain\x12\x12\n" +
+	"\x04cpus\x18\x02 \x01(\x05R\x04cpus\x12\x16\n" +
+	"\x06memory\x18\x03 \x01(\x03R\x06memory\x12\x1e\n" +
+	"\n" +
+	"definition\x18\x04 \x01(\tR\n" +
+	"definition\"\x8a\x01\n" +
+	"\x06VMTask\x12\x1e\n" +
+	"\n" +
+	"definition\x18\x01 \x01(\tR\n" +
+	"definition\x12\x14\n" +
+	"\x05adopt\x18\x02 \x01(\bR\x05adopt\x12\x0e\n" +
+	"\x02ip\x18\x03 \x01(\tR\x02ip\x12\x12\n" +
+	"\x04size\x18\x04 \x01(\tR\x04size\x12\x12\n" +
+	"\x04node\x18\x05 \x01(\tR\x04node\x12\x12\n" +
+	"\x04host\x18\x06 \x01(\tR\x04hostB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_types_proto_rawDescOnce sync.Once
@@ -9788,7 +10442,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -9882,30 +10536,37 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*SpecChange)(nil),            // 89: forestall.v1.SpecChange
 	(*AccessScope)(nil),           // 90: forestall.v1.AccessScope
 	(*RoleBinding)(nil),           // 91: forestall.v1.RoleBinding
-	nil,                           // 92: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 93: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 94: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 95: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 96: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 97: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 98: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 99: forestall.v1.Operation.WeightsEntry
-	(*durationpb.Duration)(nil),   // 100: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 101: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 102: google.protobuf.Struct
+	(*LibvirtSpec)(nil),           // 92: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 93: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 94: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 95: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 96: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 97: forestall.v1.VMTask
+	nil,                           // 98: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 99: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 100: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 101: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 102: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 103: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 104: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 105: forestall.v1.Operation.WeightsEntry
+	nil,                           // 106: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 107: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 108: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 109: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	100, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	100, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	107, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	107, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	101, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	101, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	108, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	108, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
 	74,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
 	47,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	100, // 10: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	107, // 10: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	11,  // 11: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	23,  // 12: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	7,   // 13: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
@@ -9917,172 +10578,182 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	14,  // 19: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
 	15,  // 20: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
 	18,  // 21: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	8,   // 22: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
-	9,   // 23: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	92,  // 24: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	100, // 25: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	100, // 26: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	93,  // 27: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	100, // 28: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	94,  // 29: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	21,  // 30: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	100, // 31: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	22,  // 32: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	22,  // 33: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	22,  // 34: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	95,  // 35: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	100, // 36: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	100, // 37: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	13,  // 38: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	13,  // 39: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	96,  // 40: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	100, // 41: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	20,  // 42: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	16,  // 43: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
-	17,  // 44: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	100, // 45: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
-	19,  // 46: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	100, // 47: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	24,  // 48: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	22,  // 49: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	100, // 50: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	100, // 51: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	97,  // 52: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	100, // 53: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	100, // 54: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	100, // 55: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	28,  // 56: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	29,  // 57: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	98,  // 58: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	100, // 59: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	31,  // 60: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	100, // 61: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	100, // 62: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	32,  // 63: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	33,  // 64: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	34,  // 65: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	100, // 66: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	100, // 67: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	35,  // 68: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	100, // 69: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	36,  // 70: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	37,  // 71: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	37,  // 72: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	100, // 73: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	100, // 74: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	100, // 75: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	100, // 76: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	100, // 77: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	6,   // 78: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	101, // 79: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	101, // 80: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	101, // 81: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	71,  // 82: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	101, // 83: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	43,  // 84: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	46,  // 85: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	74,  // 86: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	41,  // 87: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	42,  // 88: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	10,  // 89: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	80,  // 90: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	79,  // 91: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	39,  // 92: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	85,  // 93: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	101, // 94: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	40,  // 95: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	43,  // 96: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	55,  // 97: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	55,  // 98: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	101, // 99: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	101, // 100: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	101, // 101: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	101, // 102: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	101, // 103: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	101, // 104: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	86,  // 105: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	87,  // 106: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	45,  // 107: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	101, // 108: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	100, // 109: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	100, // 110: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	100, // 111: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	100, // 112: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	100, // 113: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	100, // 114: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	101, // 115: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	51,  // 116: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	45,  // 117: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	100, // 118: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	50,  // 119: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	51,  // 120: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	47,  // 121: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	48,  // 122: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	101, // 123: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	54,  // 124: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	53,  // 125: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	87,  // 126: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	101, // 127: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	56,  // 128: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	56,  // 129: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	100, // 130: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	55,  // 131: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	101, // 132: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	60,  // 133: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	71,  // 134: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	101, // 135: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	101, // 136: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	61,  // 137: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	99,  // 138: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	56,  // 139: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	58,  // 140: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	59,  // 141: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	100, // 142: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	100, // 143: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	37,  // 144: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	101, // 145: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	101, // 146: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	100, // 147: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	101, // 148: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	101, // 149: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	63,  // 150: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	102, // 151: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	61,  // 152: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	101, // 153: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	101, // 154: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	101, // 155: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	101, // 156: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	101, // 157: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	67,  // 158: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	68,  // 159: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	68,  // 160: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	101, // 161: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	61,  // 162: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	101, // 163: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	101, // 164: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	26,  // 165: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	72,  // 166: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	101, // 167: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	75,  // 168: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	76,  // 169: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	100, // 170: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	78,  // 171: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	101, // 172: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	102, // 173: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	100, // 174: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	101, // 175: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	101, // 176: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	84,  // 177: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	90,  // 178: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	101, // 179: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	100, // 180: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	88,  // 181: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	91,  // 182: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	183, // [183:183] is the sub-list for method output_type
-	183, // [183:183] is the sub-list for method input_type
-	183, // [183:183] is the sub-list for extension type_name
-	183, // [183:183] is the sub-list for extension extendee
-	0,   // [0:183] is the sub-list for field type_name
+	92,  // 22: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	8,   // 23: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
+	9,   // 24: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
+	98,  // 25: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	107, // 26: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	107, // 27: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	99,  // 28: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	107, // 29: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	100, // 30: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	21,  // 31: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	107, // 32: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	22,  // 33: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	22,  // 34: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	22,  // 35: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	101, // 36: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	107, // 37: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	107, // 38: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	13,  // 39: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	13,  // 40: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	102, // 41: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	107, // 42: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	20,  // 43: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	16,  // 44: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
+	17,  // 45: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
+	107, // 46: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	19,  // 47: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
+	107, // 48: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	24,  // 49: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	22,  // 50: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	107, // 51: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	107, // 52: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	103, // 53: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	107, // 54: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	107, // 55: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	107, // 56: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	28,  // 57: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	29,  // 58: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	104, // 59: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	107, // 60: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	31,  // 61: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	107, // 62: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	107, // 63: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	32,  // 64: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	33,  // 65: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	34,  // 66: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	107, // 67: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	107, // 68: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	35,  // 69: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	107, // 70: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	36,  // 71: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	37,  // 72: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	37,  // 73: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	107, // 74: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	107, // 75: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	107, // 76: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	107, // 77: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	107, // 78: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	6,   // 79: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	108, // 80: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	108, // 81: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	108, // 82: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	71,  // 83: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	108, // 84: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	43,  // 85: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	46,  // 86: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	74,  // 87: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	41,  // 88: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	42,  // 89: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	10,  // 90: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	80,  // 91: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	79,  // 92: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	39,  // 93: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	85,  // 94: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	108, // 95: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	40,  // 96: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	43,  // 97: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	55,  // 98: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	55,  // 99: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	108, // 100: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	108, // 101: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	108, // 102: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	108, // 103: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	108, // 104: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	108, // 105: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	86,  // 106: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	87,  // 107: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	96,  // 108: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	45,  // 109: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	108, // 110: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	107, // 111: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	107, // 112: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	107, // 113: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	107, // 114: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	107, // 115: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	107, // 116: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	108, // 117: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	51,  // 118: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	45,  // 119: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	107, // 120: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	50,  // 121: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	51,  // 122: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	47,  // 123: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	48,  // 124: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	108, // 125: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	54,  // 126: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	53,  // 127: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	87,  // 128: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	96,  // 129: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	108, // 130: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	56,  // 131: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	56,  // 132: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	107, // 133: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	55,  // 134: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	108, // 135: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	60,  // 136: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	71,  // 137: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	108, // 138: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	108, // 139: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	61,  // 140: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	105, // 141: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	56,  // 142: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	58,  // 143: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	59,  // 144: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	107, // 145: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	107, // 146: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	37,  // 147: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	108, // 148: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	108, // 149: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	107, // 150: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	108, // 151: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	108, // 152: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	63,  // 153: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	109, // 154: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	61,  // 155: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	108, // 156: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	108, // 157: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	108, // 158: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	108, // 159: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	108, // 160: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	67,  // 161: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	68,  // 162: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	68,  // 163: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	108, // 164: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	61,  // 165: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	108, // 166: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	108, // 167: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	26,  // 168: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	72,  // 169: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	108, // 170: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	75,  // 171: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	76,  // 172: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	107, // 173: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	78,  // 174: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	108, // 175: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	109, // 176: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	107, // 177: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	108, // 178: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	108, // 179: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	84,  // 180: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	90,  // 181: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	108, // 182: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	107, // 183: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	88,  // 184: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	91,  // 185: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	93,  // 186: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	106, // 187: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	107, // 188: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	95,  // 189: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	107, // 190: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	107, // 191: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	94,  // 192: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	193, // [193:193] is the sub-list for method output_type
+	193, // [193:193] is the sub-list for method input_type
+	193, // [193:193] is the sub-list for extension type_name
+	193, // [193:193] is the sub-list for extension extendee
+	0,   // [0:193] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -10098,7 +10769,7 @@ func file_forestall_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   100,
+			NumMessages:   107,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -29,10 +29,12 @@ const (
 // indexes and map keys. TestEveryFieldIsClassified fails if a field is missing.
 var fields = map[Effect]string{
 	Immutable: `
-		schema id driver writer_policy
+		schema id driver writer_policy libvirt.uri libvirt.port
 		postgres.os_user postgres.user redis.os_user`,
 
-	Replace: `home process.artifact standbys.environment standbys.tier`,
+	Replace: `home process.artifact standbys.environment standbys.tier
+		libvirt.image libvirt.template libvirt.pool libvirt.disk libvirt.cpus libvirt.memory
+		libvirt.sizes libvirt.warm libvirt.user_data libvirt.network_config libvirt.addresses`,
 
 	// Raising instances is live.
 	Restart: `
@@ -57,6 +59,8 @@ var fields = map[Effect]string{
 		postgres.long_transactions postgres.drain_for postgres.stop_grace
 		postgres.sync postgres.sync_policy postgres.veto
 		postgres.adopt postgres.adopt_replicas postgres.adopt_async
+
+		libvirt.storage libvirt.adopt libvirt.guest_node libvirt.stop_grace libvirt.migration
 
 		redis.max_lag redis.stop_grace redis.require_sync
 

@@ -210,6 +210,10 @@ func (t *tx) command(c Command) error {
 	case EndAlert:
 		t.endAlert(c)
 		return nil
+	case SetVM:
+		return t.setVM(c)
+	case Relocate:
+		return t.relocate(c)
 	case SetFenceable:
 		return t.setFenceable(c)
 	case NoteFollower:

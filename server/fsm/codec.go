@@ -194,7 +194,7 @@ func checkProof(p Proof) error {
 func checkOperation(o forestall.Operation) error {
 	return errors.Join(
 		word("kind of operation", o.Kind, forestall.PreProvision, forestall.Switchover, forestall.Failover, forestall.Failback,
-			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Rollout, forestall.Restart, forestall.RollingRestart),
+			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Rollout, forestall.Restart, forestall.RollingRestart, forestall.Migrate),
 		checkState(o.State), checkOutcome(o.Outcome))
 }
 
@@ -329,6 +329,10 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_RecordAlarm{RecordAlarm: &wire.RecordAlarm{Alarm: text(c.Alarm)}}
 	case NoteFollower:
 		w.Body = &wire.Command_NoteFollower{NoteFollower: &wire.NoteFollower{Resource: string(c.Resource)}}
+	case SetVM:
+		w.Body = &wire.Command_SetVm{SetVm: &wire.SetVM{Resource: string(c.Resource), Domain: c.VM.Domain, Cpus: int64(c.VM.CPUs), Memory: int64(c.VM.Memory), Definition: c.VM.Definition}}
+	case Relocate:
+		w.Body = &wire.Command_Relocate{Relocate: &wire.Relocate{Operation: string(c.Operation), Proof: string(c.Proof)}}
 	case SetFenceable:
 		w.Body = &wire.Command_SetFenceable{SetFenceable: &wire.SetFenceable{Resource: string(c.Resource), Fenceable: c.Fenceable}}
 	case OrderSync:
@@ -561,6 +565,11 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return decoded(RecordAlarm{a}, err, checkOutcome(a.Outcome))
 	case *wire.Command_NoteFollower:
 		return NoteFollower{forestall.ResourceID(b.NoteFollower.Resource)}, nil
+	case *wire.Command_SetVm:
+		v := b.SetVm
+		return SetVM{forestall.ResourceID(v.Resource), forestall.VMInfo{Domain: v.Domain, CPUs: int(v.Cpus), Memory: forestall.Bytes(v.Memory), Definition: v.Definition}}, nil
+	case *wire.Command_Relocate:
+		return Relocate{forestall.OperationID(b.Relocate.Operation), Proof(b.Relocate.Proof)}, nil
 	case *wire.Command_SetFenceable:
 		return SetFenceable{forestall.ResourceID(b.SetFenceable.Resource), b.SetFenceable.Fenceable}, nil
 	case *wire.Command_OrderSync:

@@ -20,10 +20,10 @@ func Preempts(policy forestall.WriterPolicy, old, next forestall.Operation) bool
 	single := policy != forestall.Multi
 	upkeep := old.Kind == forestall.PreProvision || old.Kind == forestall.Deprovision
 	switch {
-	case upkeep && old.NoReturn:
+	case upkeep && old.NoReturn, Migrating(old):
 		return false
 	case next.Manual != nil:
-		return single || !slices.Contains(hops, old.Kind) && old.Kind != forestall.RollingRestart || old.State == forestall.AwaitingApproval
+		return single || old.Relocates() || !slices.Contains(hops, old.Kind) && old.Kind != forestall.RollingRestart || old.State == forestall.AwaitingApproval
 	}
 	return single && upkeep && (next.Kind == forestall.Failover || next.Kind == forestall.Restart)
 }

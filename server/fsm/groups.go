@@ -97,7 +97,7 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 	}
 	for i, rule := range spec.Standbys {
 		env, _ := t.Environment(rule.Environment)
-		if _, ok := env.Provider.Size(rule.Size); !ok && rule.Size != "" && t.Has(Capacity) {
+		if _, ok := env.Provider.Size(rule.Size); !ok && spec.HostSize(rule) != "" && t.Has(Capacity) {
 			bad(fmt.Sprintf("standbys[%d].size", i), rule.Size, "use a name from provider.sizes of environment "+string(rule.Environment)+", or remove this field")
 		}
 		if _, ok := t.Environment(rule.Environment); !ok {

@@ -239,7 +239,7 @@ func (t *tx) checkProviderChange(e forestall.Environment) error {
 	}
 	for g := range t.Groups() {
 		for _, r := range g.Spec.Standbys {
-			if _, ok := e.Provider.Size(r.Size); !ok && r.Size != "" && r.Environment == e.ID {
+			if _, ok := e.Provider.Size(r.Size); !ok && g.Spec.HostSize(r) != "" && r.Environment == e.ID {
 				return no("size %s of environment %s is used by group %s; change the group first", r.Size, e.ID, g.Spec.ID)
 			}
 		}

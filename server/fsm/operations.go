@@ -10,7 +10,7 @@ import (
 )
 
 // hops move a group's work to another resource; each begins a cool-down.
-var hops = []forestall.OperationKind{forestall.Switchover, forestall.Failover, forestall.Failback, forestall.Rollout}
+var hops = []forestall.OperationKind{forestall.Switchover, forestall.Failover, forestall.Failback, forestall.Rollout, forestall.Migrate}
 
 func (t *tx) startOperation(c StartOperation) error {
 	o := c.Operation
@@ -66,9 +66,12 @@ func (t *tx) startOperation(c StartOperation) error {
 	}
 	o = t.begun(o, g)
 	var err error
-	if o.Manual != nil {
+	switch {
+	case o.Relocates() && t.Has(VirtualMachines):
+		err = t.claimForRelocation(g, &o)
+	case o.Manual != nil:
 		err = t.claimManual(g, &o, replaced)
-	} else {
+	default:
 		err = t.claimAll(g, o)
 	}
 	if err != nil {

@@ -73,6 +73,9 @@ func (r Rules) known() error {
 // since are the rules that a command, or a field of it, came with; 0: it was there
 // from the first on.
 func since(c Command) Rules {
+	if usesVMs(c) {
+		return VirtualMachines
+	}
 	if needsCapacity(c) {
 		return Capacity
 	}

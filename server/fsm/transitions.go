@@ -439,7 +439,7 @@ func (t *tx) ordered(row *rule, m *move) error {
 // mayStep refuses a further step of the planner's operation where a hold bars
 // it before the point of no return.
 func (t *tx) mayStep(o forestall.Operation) error {
-	if o.RequestedBy != ActorPlanner || o.NoReturn || o.State == forestall.Undoing {
+	if o.RequestedBy != ActorPlanner || o.NoReturn || o.State == forestall.Undoing || Migrating(o) {
 		return nil
 	}
 	return t.heldBack(func(e ModeEffect) bool { return e.RunningWait }, o.Group, o.Source, o.Destination)

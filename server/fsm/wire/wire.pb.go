@@ -201,6 +201,8 @@ type Command struct {
 	//	*Command_NoteFollower
 	//	*Command_PutModel
 	//	*Command_RecordAlarm
+	//	*Command_SetVm
+	//	*Command_Relocate
 	//	*Command_PutFederation
 	//	*Command_ExportGroups
 	//	*Command_ImportGroups
@@ -661,6 +663,24 @@ func (x *Command) GetRecordAlarm() *RecordAlarm {
 	return nil
 }
 
+func (x *Command) GetSetVm() *SetVM {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SetVm); ok {
+			return x.SetVm
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRelocate() *Relocate {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Relocate); ok {
+			return x.Relocate
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPutFederation() []byte {
 	if x != nil {
 		if x, ok := x.Body.(*Command_PutFederation); ok {
@@ -899,6 +919,14 @@ type Command_RecordAlarm struct {
 	RecordAlarm *RecordAlarm `protobuf:"bytes,68,opt,name=record_alarm,json=recordAlarm,proto3,oneof"`
 }
 
+type Command_SetVm struct {
+	SetVm *SetVM `protobuf:"bytes,180,opt,name=set_vm,json=setVm,proto3,oneof"`
+}
+
+type Command_Relocate struct {
+	Relocate *Relocate `protobuf:"bytes,181,opt,name=relocate,proto3,oneof"`
+}
+
 type Command_PutFederation struct {
 	PutFederation []byte `protobuf:"bytes,230,opt,name=put_federation,json=putFederation,proto3,oneof"` // JSON
 }
@@ -1012,6 +1040,10 @@ func (*Command_NoteFollower) isCommand_Body() {}
 func (*Command_PutModel) isCommand_Body() {}
 
 func (*Command_RecordAlarm) isCommand_Body() {}
+
+func (*Command_SetVm) isCommand_Body() {}
+
+func (*Command_Relocate) isCommand_Body() {}
 
 func (*Command_PutFederation) isCommand_Body() {}
 
@@ -4614,6 +4646,136 @@ func (x *Field) GetLine() int32 {
 	return 0
 }
 
+// SetVM records a VM's size and definition.
+type SetVM struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
+	Cpus          int64                  `protobuf:"varint,3,opt,name=cpus,proto3" json:"cpus,omitempty"`
+	Memory        int64                  `protobuf:"varint,4,opt,name=memory,proto3" json:"memory,omitempty"`
+	Definition    string                 `protobuf:"bytes,5,opt,name=definition,proto3" json:"definition,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetVM) Reset() {
+	*x = SetVM{}
+	mi := &file_wire_wire_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetVM) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetVM) ProtoMessage() {}
+
+func (x *SetVM) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wire_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetVM.ProtoReflect.Descriptor instead.
+func (*SetVM) Descriptor() ([]byte, []int) {
+	return file_wire_wire_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *SetVM) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *SetVM) GetDomain() string {
+	if x != nil {
+		return x.Domain
+	}
+	return ""
+}
+
+func (x *SetVM) GetCpus() int64 {
+	if x != nil {
+		return x.Cpus
+	}
+	return 0
+}
+
+func (x *SetVM) GetMemory() int64 {
+	if x != nil {
+		return x.Memory
+	}
+	return 0
+}
+
+func (x *SetVM) GetDefinition() string {
+	if x != nil {
+		return x.Definition
+	}
+	return ""
+}
+
+// Relocate moves a VM to the node of its operation.
+type Relocate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Operation     string                 `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
+	Proof         string                 `protobuf:"bytes,2,opt,name=proof,proto3" json:"proof,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Relocate) Reset() {
+	*x = Relocate{}
+	mi := &file_wire_wire_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Relocate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Relocate) ProtoMessage() {}
+
+func (x *Relocate) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wire_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Relocate.ProtoReflect.Descriptor instead.
+func (*Relocate) Descriptor() ([]byte, []int) {
+	return file_wire_wire_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *Relocate) GetOperation() string {
+	if x != nil {
+		return x.Operation
+	}
+	return ""
+}
+
+func (x *Relocate) GetProof() string {
+	if x != nil {
+		return x.Proof
+	}
+	return ""
+}
+
 var File_wire_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wire_proto_rawDesc = "" +
@@ -4625,7 +4787,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xfb\x1a\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xeb\x1b\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -4683,7 +4845,9 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\faccept_group\x18A \x01(\v2\x1e.forestall.wire.v1.AcceptGroupH\x00R\vacceptGroup\x12F\n" +
 	"\rnote_follower\x18B \x01(\v2\x1f.forestall.wire.v1.NoteFollowerH\x00R\fnoteFollower\x12:\n" +
 	"\tput_model\x18C \x01(\v2\x1b.forestall.wire.v1.PutModelH\x00R\bputModel\x12C\n" +
-	"\frecord_alarm\x18D \x01(\v2\x1e.forestall.wire.v1.RecordAlarmH\x00R\vrecordAlarm\x12(\n" +
+	"\frecord_alarm\x18D \x01(\v2\x1e.forestall.wire.v1.RecordAlarmH\x00R\vrecordAlarm\x122\n" +
+	"\x06set_vm\x18\xb4\x01 \x01(\v2\x18.forestall.wire.v1.SetVMH\x00R\x05setVm\x12:\n" +
+	"\brelocate\x18\xb5\x01 \x01(\v2\x1b.forestall.wire.v1.RelocateH\x00R\brelocate\x12(\n" +
 	"\x0eput_federation\x18\xe6\x01 \x01(\fH\x00R\rputFederation\x12&\n" +
 	"\rexport_groups\x18\xe7\x01 \x01(\fH\x00R\fexportGroups\x12&\n" +
 	"\rimport_groups\x18\xe8\x01 \x01(\fH\x00R\fimportGroups\x128\n" +
@@ -4938,7 +5102,18 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x16\n" +
 	"\x06remedy\x18\x03 \x01(\tR\x06remedy\x12\x12\n" +
-	"\x04line\x18\x04 \x01(\x05R\x04lineB0Z.github.com/forestall/forestall/server/fsm/wireb\x06proto3"
+	"\x04line\x18\x04 \x01(\x05R\x04line\"\x87\x01\n" +
+	"\x05SetVM\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
+	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x12\n" +
+	"\x04cpus\x18\x03 \x01(\x03R\x04cpus\x12\x16\n" +
+	"\x06memory\x18\x04 \x01(\x03R\x06memory\x12\x1e\n" +
+	"\n" +
+	"definition\x18\x05 \x01(\tR\n" +
+	"definition\">\n" +
+	"\bRelocate\x12\x1c\n" +
+	"\toperation\x18\x01 \x01(\tR\toperation\x12\x14\n" +
+	"\x05proof\x18\x02 \x01(\tR\x05proofB0Z.github.com/forestall/forestall/server/fsm/wireb\x06proto3"
 
 var (
 	file_wire_wire_proto_rawDescOnce sync.Once
@@ -4952,7 +5127,7 @@ func file_wire_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wire_proto_rawDescData
 }
 
-var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
 var file_wire_wire_proto_goTypes = []any{
 	(*Entry)(nil),                 // 0: forestall.wire.v1.Entry
 	(*Request)(nil),               // 1: forestall.wire.v1.Request
@@ -5014,10 +5189,12 @@ var file_wire_wire_proto_goTypes = []any{
 	(*NumberedDecision)(nil),      // 57: forestall.wire.v1.NumberedDecision
 	(*Answer)(nil),                // 58: forestall.wire.v1.Answer
 	(*Field)(nil),                 // 59: forestall.wire.v1.Field
-	(*timestamppb.Timestamp)(nil), // 60: google.protobuf.Timestamp
+	(*SetVM)(nil),                 // 60: forestall.wire.v1.SetVM
+	(*Relocate)(nil),              // 61: forestall.wire.v1.Relocate
+	(*timestamppb.Timestamp)(nil), // 62: google.protobuf.Timestamp
 }
 var file_wire_wire_proto_depIdxs = []int32{
-	60, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
+	62, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
 	1,  // 1: forestall.wire.v1.Entry.requests:type_name -> forestall.wire.v1.Request
 	2,  // 2: forestall.wire.v1.Request.commands:type_name -> forestall.wire.v1.Command
 	3,  // 3: forestall.wire.v1.Command.init_cluster:type_name -> forestall.wire.v1.InitCluster
@@ -5065,31 +5242,33 @@ var file_wire_wire_proto_depIdxs = []int32{
 	34, // 45: forestall.wire.v1.Command.note_follower:type_name -> forestall.wire.v1.NoteFollower
 	49, // 46: forestall.wire.v1.Command.put_model:type_name -> forestall.wire.v1.PutModel
 	50, // 47: forestall.wire.v1.Command.record_alarm:type_name -> forestall.wire.v1.RecordAlarm
-	52, // 48: forestall.wire.v1.Command.put_host:type_name -> forestall.wire.v1.PutHost
-	53, // 49: forestall.wire.v1.Command.put_usage:type_name -> forestall.wire.v1.PutUsage
-	54, // 50: forestall.wire.v1.Command.put_ledger:type_name -> forestall.wire.v1.PutLedger
-	60, // 51: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
-	60, // 52: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
-	14, // 53: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
-	15, // 54: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
-	12, // 55: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
-	14, // 56: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
-	14, // 57: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
-	13, // 58: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
-	14, // 59: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
-	12, // 60: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
-	60, // 61: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
-	60, // 62: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
-	55, // 63: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
-	57, // 64: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
-	58, // 65: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
-	44, // 66: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
-	59, // 67: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
-	68, // [68:68] is the sub-list for method output_type
-	68, // [68:68] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	60, // 48: forestall.wire.v1.Command.set_vm:type_name -> forestall.wire.v1.SetVM
+	61, // 49: forestall.wire.v1.Command.relocate:type_name -> forestall.wire.v1.Relocate
+	52, // 50: forestall.wire.v1.Command.put_host:type_name -> forestall.wire.v1.PutHost
+	53, // 51: forestall.wire.v1.Command.put_usage:type_name -> forestall.wire.v1.PutUsage
+	54, // 52: forestall.wire.v1.Command.put_ledger:type_name -> forestall.wire.v1.PutLedger
+	62, // 53: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
+	62, // 54: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
+	14, // 55: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
+	15, // 56: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
+	12, // 57: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
+	14, // 58: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
+	14, // 59: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
+	13, // 60: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
+	14, // 61: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
+	12, // 62: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
+	62, // 63: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
+	62, // 64: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
+	55, // 65: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
+	57, // 66: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
+	58, // 67: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
+	44, // 68: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
+	59, // 69: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
+	70, // [70:70] is the sub-list for method output_type
+	70, // [70:70] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_wire_wire_proto_init() }
@@ -5143,6 +5322,8 @@ func file_wire_wire_proto_init() {
 		(*Command_NoteFollower)(nil),
 		(*Command_PutModel)(nil),
 		(*Command_RecordAlarm)(nil),
+		(*Command_SetVm)(nil),
+		(*Command_Relocate)(nil),
 		(*Command_PutFederation)(nil),
 		(*Command_ExportGroups)(nil),
 		(*Command_ImportGroups)(nil),
@@ -5175,7 +5356,7 @@ func file_wire_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wire_proto_rawDesc), len(file_wire_wire_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   60,
+			NumMessages:   62,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,20 @@
+package drivers
+
+import "context"
+
+// Migrator is a Driver whose resources move between nodes and keep their identity.
+// ref.VM holds the parameters. The protocol is in docs/adr/0305-vm-migration.md.
+type Migrator interface {
+	// Receive checks that this node can run the resource and prepares for its arrival. It
+	// starts nothing. Activate later starts the resource if no migration has.
+	Receive(ctx context.Context, ref Ref) (Result, error)
+	// Migrate transfers the running resource to ref.VM.Node. After an error, the resource
+	// runs on at most one of the two nodes, and only Settle shows on which.
+	Migrate(ctx context.Context, ref Ref) (Result, error)
+	// Settle ends any transfer from or to this node and returns Result.Presence. On the
+	// destination, forestall.VMAbsent proves that the resource never ran there.
+	Settle(ctx context.Context, ref Ref) (Result, error)
+	// Vacate removes what remains on this node of a resource that is on another one. It
+	// never stops a running resource or removes shared storage.
+	Vacate(ctx context.Context, ref Ref) (Result, error)
+}

@@ -1,0 +1,140 @@
+package fsm
+
+import (
+	"fmt"
+
+	"github.com/forestall/forestall"
+)
+
+// VirtualMachines enables the libvirt driver and moving a resource between nodes.
+const VirtualMachines Rules = 5
+
+// EventResourceMoved reports that a VM is now on another node.
+const EventResourceMoved = "resource.moved"
+
+// MaxDefinition is the size limit of forestall.VMInfo.Definition, in bytes.
+const MaxDefinition = 256 << 10
+
+type (
+	// SetVM records a VM's size and definition, as its agent reported them.
+	SetVM struct {
+		Resource forestall.ResourceID
+		VM       forestall.VMInfo
+	}
+
+	// Relocate assigns the source of an operation to the operation's node. It is the point
+	// of no return. Proof shows that the VM cannot run on its former node (safety rule 1).
+	Relocate struct {
+		Operation forestall.OperationID
+		Proof     Proof
+	}
+)
+
+func (SetVM) command()    {}
+func (Relocate) command() {}
+
+func usesVMs(c Command) bool {
+	switch c := c.(type) {
+	case SetVM, Relocate:
+		return true
+	case StartOperation:
+		return c.Operation.Kind == forestall.Migrate
+	case RecordDecision:
+		return c.Decision.Operation == forestall.Migrate
+	case PutGroup:
+		return c.Spec.Libvirt != nil || c.Spec.Policy.AutonomyFor[forestall.Migrate] != ""
+	}
+	return false
+}
+
+// Migrating reports whether o may have begun to transfer its VM. Nothing may then pause
+// or replace o, because only o can determine where the VM runs.
+func Migrating(o forestall.Operation) bool { return o.Kind == forestall.Migrate && len(o.Steps) > 1 }
+
+func (t *tx) setVM(c SetVM) error {
+	r, ok := t.Resource(c.Resource)
+	switch {
+	case !ok:
+		return unknown("resource", c.Resource)
+	case len(c.VM.Definition) > MaxDefinition:
+		return no("the definition of %s has %d bytes; the limit is %d", r.ID, len(c.VM.Definition), MaxDefinition)
+	}
+	r.VM, r.Index = c.VM, t.index
+	t.putResource(r)
+	return nil
+}
+
+// claimForRelocation checks that the source of o can move to o.Node, and claims it.
+func (t *tx) claimForRelocation(g forestall.Group, o *forestall.Operation) error {
+	r, ok := t.Resource(o.Source)
+	n, known := t.Node(o.Node)
+	can, failover := g.Spec.Capabilities(), o.Kind == forestall.Failover
+	switch {
+	case !ok || r.Group != o.Group:
+		return unknown("resource of "+string(o.Group), o.Source)
+	case !known:
+		return unknown("node", o.Node)
+	case can.Migration == nil || r.VM.Definition == "":
+		return no("guard movable: %s is not a VM with a known definition", r.ID)
+	case failover && !can.SharedStorage:
+		return no("guard movable: the disks of %s exist only on %s", r.ID, r.Node)
+	case r.Node == o.Node:
+		return no("guard destination: %s is already on %s", r.ID, o.Node)
+	case r.Claim != "":
+		return no("guard claim: source %s is claimed by operation %s", r.ID, r.Claim)
+	case !carrying(failover)(r) && !(o.Manual != nil && r.Carries()):
+		return no("guard source: %s is %s, which does not allow a %s", r.ID, r.State(), o.Kind)
+	}
+	used := 1
+	for other := range t.Resources() {
+		if other.Node == n.ID {
+			used++
+		}
+	}
+	for _, other := range t.RunningOperations() {
+		if Arriving(other) && other.Node == n.ID {
+			used++
+		}
+	}
+	if used > n.Slots {
+		return no("guard slots: node %s would have %d resources; the limit is %d", n.ID, used, n.Slots)
+	}
+	o.SourceNode = r.Node
+	t.claim(r, o.ID)
+	return nil
+}
+
+// Arriving reports whether o reserves a slot on o.Node for a VM that is still elsewhere.
+func Arriving(o forestall.Operation) bool { return o.Relocates() && !o.NoReturn }
+
+func (t *tx) relocate(c Relocate) error {
+	o, ok := t.Operation(c.Operation)
+	if !ok {
+		return unknown("operation", c.Operation)
+	}
+	g, _ := t.Group(o.Group)
+	if _, err := t.running(g, o.ID); err != nil {
+		return fmt.Errorf("relocate %s: %w", o.Source, err)
+	}
+	r, exists := t.Resource(o.Source)
+	n, known := t.Node(o.Node)
+	switch {
+	case !exists || !Arriving(o) || r.Claim != o.ID:
+		return no("guard operation: %s is not moving a VM", o.ID)
+	case !known:
+		return unknown("node", o.Node)
+	case c.Proof != ProofSelfFence && c.Proof != ProofPower:
+		return no("guard proof: %s may still run on %s; its hypervisor must stop it, or be powered off", r.ID, r.Node)
+	}
+	if err := t.mayStep(o); err != nil {
+		return fmt.Errorf("relocate %s: %w", r.ID, err)
+	}
+	t.delResource(r)
+	r.Node, r.Environment, r.Index = n.ID, n.Environment, t.index
+	t.putResource(r)
+	// A migration may complete just before its cancellation takes effect.
+	o.State, o.NoReturn, o.Index = forestall.Running, true, t.index
+	t.putOperation(o)
+	t.emitResource(EventResourceMoved, info, r, "%s moved from %s to %s", r.ID, o.SourceNode, r.Node)
+	return nil
+}
