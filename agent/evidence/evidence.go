@@ -57,6 +57,8 @@ type resource struct {
 	at     time.Time // of the newest batch
 	pruned time.Time
 
+	errorCourse  detect.Course
+	probes       map[string]*flakiness
 	countsErrors bool // the latest request rate came with an error rate
 }
 
@@ -64,6 +66,7 @@ type resource struct {
 type series struct {
 	forecast, level string // signal names; no forecast without a trend
 	trend           *forecast.Series
+	course          detect.Course
 	normal          detect.Level
 	shift           detect.Shift
 	recent          float64   // average of about three samples
@@ -123,7 +126,7 @@ func (p *Pipeline) resource(id forestall.ResourceID, at time.Time) *resource {
 	}
 	r := p.resources[id]
 	if r == nil {
-		r = &resource{series: map[string]*series{}, pruned: at}
+		r = &resource{series: map[string]*series{}, probes: map[string]*flakiness{}, pruned: at}
 		if id == "" {
 			r.prefix = "host."
 		}
@@ -217,6 +220,7 @@ func (p *Pipeline) learnLoad(r *resource, t float64, samples []collect.Sample) {
 	}
 	r.countsErrors = slices.ContainsFunc(samples, func(s collect.Sample) bool { return s.Role == collect.RoleErrors })
 	r.errors.Observe(t, errors, math.Max(requests, errors))
+	r.errorCourse.Observe(t, max(0, errors)/max(requests, errors, fewRequests)/failedShare)
 	if r.load.Observe(t, math.Max(requests, errors)) {
 		for _, s := range r.order {
 			s.normal, s.shift = detect.Level{}, detect.Shift{}
@@ -248,6 +252,7 @@ func (p *Pipeline) learn(r *resource, t float64, at time.Time, in *collect.Sampl
 			s.trend, s.forecast = new(forecast.Series), r.signal(in.Series)+".forecast"
 		}
 		s.trend.Observe(at, in.Value)
+		s.observeCourse(t)
 	}
 	if s.recent += 0.3 * (in.Value - s.recent); s.normal.Unseen() {
 		s.recent = in.Value
@@ -291,6 +296,7 @@ func (p *Pipeline) ObserveProbe(id forestall.ResourceID, ps forestall.ProbeSpec,
 	if res.Verdict == probes.Fail {
 		r.drop(name) // what passes after it may be another life: how long it takes has no trend across that
 		w.add(forestall.Evidence{Signal: name, Value: 1, Measure: res.Took.Seconds(), Unit: "seconds", Reason: res.Reason})
+		w.intermittent(name, true)
 		return w.out
 	}
 	w.add(forestall.Evidence{Signal: name, Measure: res.Took.Seconds(), Unit: "seconds", Reason: res.Reason})
@@ -307,6 +313,7 @@ func (p *Pipeline) ObserveProbe(id forestall.ResourceID, ps forestall.ProbeSpec,
 		p.learn(r, w.t, at, &collect.Sample{Series: figure, Value: l.Value, Limit: l.Limit, Role: collect.RoleUsage}, spec.CallerTimeout.D())
 		forecast(figure)
 	}
+	w.intermittent(name, false)
 	if !res.Ends.IsZero() {
 		w.ends(name+".certificate.forecast", res.Ends)
 	}

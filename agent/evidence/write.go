@@ -57,6 +57,9 @@ func (w *writer) errors() {
 		f.Reason = text(nil, "errors ", percent(share), " of requests, at least ", percent(least))
 		f.Cause = w.cause(w.t - 5)
 	}
+	if least > 0 && w.r.errorCourse.Rising() {
+		f.History = w.r.errorCourse.History()
+	}
 	w.add(f)
 }
 
@@ -159,7 +162,7 @@ func (w *writer) reach(s *series, signal string) {
 		e.ToLimit.Probability = e.Value
 		e.Reason += "; may be temporary"
 	}
-	if e.Value > 0 {
+	if s.addHistory(&e); e.Value > 0 || e.History != nil {
 		if since, up := s.shift.Up(); up || s.sample.Unit == "count" {
 			e.Cause = w.explained(s, since)
 		}

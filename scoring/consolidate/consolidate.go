@@ -39,6 +39,12 @@ type Input struct {
 	Learned  []*Shadow
 	Promoted string
 	Now      time.Time
+	// Scorer computes the score; nil selects the baseline. Candidates are scoring models
+	// in shadow mode.
+	Scorer     *Scorer
+	Candidates []*Scorer
+	// Anomaly is the anomaly model whose prediction trained scorers take as input.
+	Anomaly *Shadow
 }
 
 // Peer sums up another member's evidence: the highest fresh value by signal.
@@ -60,6 +66,13 @@ type Report struct {
 	Learned map[string]float64
 	// Without is the score, in percent, without the learned model's contribution.
 	Without float64
+	// Probability is the score as a fraction, without rounding.
+	Probability float64
+	// AnomalyOnly is true if a host-caused score rests mainly on anomalies, which do not
+	// show that a move would help.
+	AnomalyOnly bool
+	// Terms holds the input of the scoring model, for training.
+	Terms []Term
 }
 
 // part is one signal that counts.
@@ -68,19 +81,21 @@ type part struct {
 	p      float64 // probability that it alone gives
 	cause  forestall.CauseClass
 	e      forestall.Evidence
+	input  Term
 }
 
 // Score is like [Consolidate], but returns only the score.
 func Score(in Input) forestall.FailureScore { return Consolidate(in).Score }
 
-// Consolidate computes a Failure Score. It weights each fresh evidence item and keeps
+// Consolidate computes a Failure Score. The scoring model turns each fresh evidence item
+// into a probability. Consolidate keeps
 // the strongest in each family of correlated signals, such as memory growth and heap
 // growth. It combines the families by noisy-OR, P = 1 - prod(1 - p), which adds their
 // hazards (Pearl 1988, section 4.3.2). Contributions divide the calibrated score in
 // proportion to hazard.
 func Consolidate(in Input) Report {
 	m := ModelFor(in.Kind, in.Workload)
-	r := Report{Score: forestall.FailureScore{Resource: in.Resource, Horizon: forestall.Duration(in.Horizon), Model: m.Version}}
+	r := Report{Score: forestall.FailureScore{Resource: in.Resource, Horizon: forestall.Duration(in.Horizon), Model: in.Scorer.Name()}}
 	evidence := slices.Clone(in.Evidence)
 	slices.SortFunc(evidence, func(a, b forestall.Evidence) int { // ties never depend on arrival
 		return cmp.Or(cmp.Compare(a.Signal, b.Signal), cmp.Compare(a.Vantage, b.Vantage), a.At.Compare(b.At))
@@ -100,14 +115,15 @@ func Consolidate(in Input) Report {
 			continue
 		}
 		class, family := classify(e.Signal)
-		if class != levels { // levels are sent only while they say something
+		regular := class != levels && !flaky(e.Signal)
+		if regular { // the others are sent only while they say something
 			expected++
 		}
 		if !e.Fresh(in.Now, Skew) {
 			continue
 		}
 		r.Fresh++
-		if class != levels {
+		if regular {
 			present++
 		}
 		if e.At.After(r.Score.At) {
@@ -126,13 +142,15 @@ func Consolidate(in Input) Report {
 			p.e.Reason = fmt.Sprintf("%s; passes from %d of %d probing nodes, which suggests a network problem", e.Reason, pass, pass+fail)
 		case class == probeFails && fail == 1:
 			p.p *= m.OneVantage
+		case flaky(e.Signal) && onePath(&e, evidence, in.Now):
+			p.cause = forestall.CausePath
 		case followsLoad(e, class) && p.cause == forestall.CauseHost && in.shared(e):
 			p.cause = forestall.CauseWorkload
 		}
 		if p.cause == forestall.CauseHost && (e.Hard || e.Value >= 0.2) {
 			r.Signals++
 		}
-		if p.p > 0 {
+		if p.p > 0 || e.History != nil {
 			parts = append(parts, p)
 		}
 	}
@@ -140,18 +158,53 @@ func Consolidate(in Input) Report {
 		r.Score.Confidence = float64(present) / float64(expected)
 	}
 	r.Score.ToFailure = nearest(parts)
-	parts = strongest(parts)
+	if anomaly, ok := anomalyPart(&in, evidence, parts); ok {
+		parts = append(parts, anomaly)
+	}
+	inputs := parts[:0]
+	for _, p := range parts {
+		if p.input = p.term(in.Horizon); p.input.Prior > 0 {
+			inputs, r.Terms = append(inputs, p), append(r.Terms, p.input)
+		}
+	}
+	parts = in.Scorer.weigh(&in, inputs)
 	m.sum(&r.Score, parts)
-	r.Without = r.Score.Percent
+	r.Without, r.Probability = r.Score.Percent, anyOf(parts, nil)
 	r.learned(in, evidence)
+	r.candidates(&in, inputs)
+	if in.Scorer != nil {
+		r.AnomalyOnly = r.Score.Cause == forestall.CauseHost && anomalyOnly(parts)
+		r.Score.ToFailure = cmp.Or(r.Score.ToFailure, roughDeadline(parts, in.Horizon))
+		return r
+	}
 	if r.Score.Shadow == nil || !r.Score.Shadow.Promoted {
 		return r
 	}
 	if learned, says := voice(r.Score, parts); says {
 		r.Score.Why = nil
 		m.sum(&r.Score, strongest(append(parts, learned)))
+		r.Probability = r.Score.Percent / 100
 	}
 	return r
+}
+
+// candidates runs the scoring models in shadow mode. The newest trained one is shown,
+// unless an anomaly model is promoted.
+func (r *Report) candidates(in *Input, inputs []part) {
+	for _, c := range in.Candidates {
+		if r.Learned == nil {
+			r.Learned = map[string]float64{}
+		}
+		parts := c.weigh(in, inputs)
+		percent := math.Round(anyOf(parts, nil)*100*perPercent) / perPercent
+		r.Learned[c.Name()] = percent
+		if c != nil && in.Promoted == "" {
+			r.Score.Shadow = &forestall.ShadowScore{Model: c.Version, Known: true, Percent: percent, Reason: "no sign of a failure"}
+			if percent > 0 {
+				r.Score.Shadow.Reason = parts[0].e.Reason
+			}
+		}
+	}
 }
 
 // learned asks each learned model. The one that has a say is shown, else the newest.
@@ -167,7 +220,7 @@ func (r *Report) learned(in Input, evidence []forestall.Evidence) {
 			}
 			r.Unusual, r.Learned[x.Model] = signals, x.Percent
 		}
-		x.Promoted = x.Model == in.Promoted
+		x.Promoted = x.Model == in.Promoted || in.Scorer != nil && l == in.Anomaly
 		if r.Score.Shadow == nil || !r.Score.Shadow.Promoted {
 			r.Score.Shadow = x
 		}

@@ -49,7 +49,7 @@ type Key struct {
 // on the benign lives of TestLives nothing ever followed), so that all of it
 // together stays far below any sensible activate threshold.
 var baseline = Model{
-	Version: "baseline/1",
+	Version: Baseline,
 	Weight: map[string]float64{
 		forecasts: 1, probeFails: 0.95, "process.gone": 1,
 		"errors.rate": 0.6, "latency.level": 0.15, "stall.level": 0.15, "log.errors": 0.15, levels: 0.05,
@@ -60,18 +60,6 @@ var baseline = Model{
 	Map:        calibrate.Default(),
 }
 
-// models is where a kind or a workload gets its own; the rest has baseline.
-var models = map[Key]Model{
-	{forestall.Service, ""}: baseline,
-}
-
-// ModelFor returns the model for a workload, falling back to its kind and then to the
-// default.
-func ModelFor(kind forestall.Kind, workload string) Model {
-	for _, k := range []Key{{kind, workload}, {kind, ""}} {
-		if m, ok := models[k]; ok {
-			return m
-		}
-	}
-	return baseline
-}
+// ModelFor returns the baseline model, which is the same for all kinds and workloads. A
+// [Scorer] adjusts it for each.
+func ModelFor(forestall.Kind, string) Model { return baseline }

@@ -18,6 +18,14 @@ import (
 type Shadow struct {
 	version string
 	expert  *Expert
+	part    int // one more than the index of the only fold to use; 0 uses all
+}
+
+// Shadow returns p as an anomaly model. fold is as for [Expert.Raw].
+func (p *Expert) Shadow(fold int) *Shadow { return &Shadow{expert: p, part: fold + 1} }
+
+func (s *Shadow) probability(signals []float32) float64 {
+	return s.expert.Probability(signals, s.part-1)
 }
 
 // Shadow selects the expert that fits agents' data: the metrics of a host and its
@@ -93,10 +101,10 @@ func Readable(signals []float32) bool {
 		!slices.ContainsFunc(signals, func(x float32) bool { return !(math.Abs(float64(x)) <= most) })
 }
 
-// score reads the newest fresh signals, and returns them; nil: there are none.
-func (s *Shadow) score(evidence []forestall.Evidence, now time.Time) (*forestall.ShadowScore, []float32) {
+// newest returns the latest fresh input of s, or nil.
+func (s *Shadow) newest(evidence []forestall.Evidence, now time.Time) *forestall.Evidence {
 	if s == nil || s.expert == nil {
-		return nil, nil
+		return nil
 	}
 	var newest *forestall.Evidence
 	for i := range evidence {
@@ -105,6 +113,12 @@ func (s *Shadow) score(evidence []forestall.Evidence, now time.Time) (*forestall
 			newest = e
 		}
 	}
+	return newest
+}
+
+// score returns the prediction and its input, or nil if there is no fresh input.
+func (s *Shadow) score(evidence []forestall.Evidence, now time.Time) (*forestall.ShadowScore, []float32) {
+	newest := s.newest(evidence, now)
 	if newest == nil {
 		return nil, nil
 	}
@@ -112,7 +126,7 @@ func (s *Shadow) score(evidence []forestall.Evidence, now time.Time) (*forestall
 	if len(newest.Signals) != detect.Width {
 		return out, nil
 	}
-	p := s.expert.Probability(newest.Signals, -1)
+	p := s.probability(newest.Signals)
 	if !finite(p) { // weights can be such that two of them make no number
 		out.Reason = "the model returned NaN for these signals"
 		return out, nil

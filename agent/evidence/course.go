@@ -1,0 +1,67 @@
+package evidence
+
+import (
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/scoring/detect"
+)
+
+// failedShare is the share of failed requests or probes at which a resource has failed.
+const failedShare = 0.5
+
+// fewRequests per second keep a single error from counting as a failure.
+const fewRequests = 4
+
+// longestGap is the most consecutive probe failures that count as intermittent. A longer
+// run is an outage, for which policy.on_failure applies.
+const longestGap = 3
+
+func (s *series) observeCourse(t float64) {
+	if s.sample.Doubt > 0.9 { // warm-up does not count as growth once it is over
+		s.course = detect.Course{}
+	}
+	s.course.Observe(t, max(-1, min(1, s.sample.Value/s.sample.Limit)))
+}
+
+// addHistory attaches the series' course to its forecast unless the series is calm or
+// already at its limit, or the collector doubts that its growth matters.
+func (s *series) addHistory(e *forestall.Evidence) {
+	if e.Value == 1 || s.sample.Doubt > 0 || e.Value < 0.01 && !s.course.Rising() {
+		return
+	}
+	e.History = s.course.History()
+	if e.Value < 0.01 {
+		e.Reason = text(nil, words(s.sample.Series), " ", of(e.Measure, e.Limit, e.Unit), ", up from an average of ", figure(s.course.Base()*e.Limit, e.Unit))
+	}
+}
+
+// flakiness tracks the intermittent failures of one probe.
+type flakiness struct {
+	course detect.Course
+	passed bool // at least once; earlier failures belong to the start-up
+	gap    int  // failures since the last pass
+}
+
+// intermittent adds a probe's verdict, and reports the share of failures if it is rising.
+func (w *writer) intermittent(probe string, failed bool) {
+	f := w.r.probes[probe]
+	if f == nil {
+		f = new(flakiness)
+		w.r.probes[probe] = f
+	}
+	if failed {
+		f.gap++
+		return
+	}
+	share := 0.0
+	if f.passed && f.gap <= longestGap {
+		share = float64(f.gap) / float64(f.gap+1)
+	}
+	f.passed, f.gap = true, 0
+	if f.course.Observe(w.t, share/failedShare); f.course.Rising() {
+		recent := f.course.Recent() * failedShare
+		w.add(forestall.Evidence{
+			Signal: probe + ".failures.forecast", Measure: recent, Limit: failedShare, Unit: "ratio", History: f.course.History(), Cause: w.cause(w.t - 5),
+			Reason: text(nil, words(probe), " fails intermittently: ", percent(recent), " of recent runs"),
+		})
+	}
+}
