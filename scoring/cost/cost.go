@@ -1,6 +1,9 @@
-// Package cost compares the expected benefit of a move with the cost of keeping a
-// standby. It is independent of currency and uses only integers, so that every server
-// computes the same result.
+// Package cost weighs standby capacity against risk, independently of currency.
+//
+// [Expected], [Keep] and [Worth] use only integers, so that every server reproduces a
+// planner decision. [Optimize] chooses the cheapest standbys that meet each group's
+// service level. It uses floating point, so its result is committed before the planner
+// reads it. All functions are pure.
 package cost
 
 import (

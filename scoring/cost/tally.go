@@ -1,0 +1,109 @@
+package cost
+
+import (
+	"cmp"
+	"slices"
+
+	"gonum.org/v1/gonum/mathext"
+
+	"github.com/forestall/forestall"
+)
+
+// objective ranks plans by its fields, in order. Adding a group never lowers any of them.
+type objective struct {
+	excess    int64 // by how much budgets are exceeded
+	shortfall int64
+	hourly    int64
+	claims    int64 // standbys and spare slots; guides the search where whole hosts hide a saving
+}
+
+func (a objective) less(b objective) bool {
+	return cmp.Or(a.excess-b.excess, a.shortfall-b.shortfall, a.hourly-b.hourly, a.claims-b.claims) < 0
+}
+
+// poolLoads[n] is the highest mean use, in billionths of a slot, at which a pool of n slots
+// is empty with probability poolEmpty. The use has a Poisson distribution.
+var poolLoads = func() (loads [64]int64) {
+	for n := 1; n < len(loads); n++ {
+		loads[n] = int64(1e9 * mathext.GammaIncRegInv(float64(n), poolEmpty))
+	}
+	return loads
+}()
+
+// pool is the demand on the running or the stopped spares of one offer.
+type pool struct {
+	reserved []int64 // by domain
+	draws    int64
+	slots    int64
+}
+
+func (p *pool) add(o *option, sign int64) {
+	p.reserved[o.domain] += sign * o.reserved
+	p.draws += sign * o.draws
+	last := int64(len(poolLoads) - 1)
+	rest, _ := slices.BinarySearch(poolLoads[:], p.draws%poolLoads[last])
+	p.slots = max(p.draws/poolLoads[last]*last+int64(rest), slices.Max(p.reserved))
+}
+
+// use is an amount of each thing that a Budget limits.
+type use struct{ hourly, hosts, slots int64 }
+
+func (u use) excess(b Budget) int64 {
+	return max(0, u.hourly-int64(b.Hourly)) + max(0, u.hosts-b.Hosts) + max(0, u.slots-b.Slots)
+}
+
+type offerTally struct {
+	use
+	running, stopped pool
+}
+
+// tally is the objective of a set of options, updated as they are added and removed.
+type tally struct {
+	objective
+	problem *Problem
+	offers  []offerTally
+	budgets []use
+}
+
+func newTally(p *Problem) *tally {
+	domains := 1
+	for i := range p.Groups {
+		domains = max(domains, p.Groups[i].Domain+1)
+	}
+	t := &tally{problem: p, offers: make([]offerTally, len(p.Offers)), budgets: make([]use, len(p.Budgets))}
+	for i := range t.offers {
+		t.offers[i].running.reserved, t.offers[i].stopped.reserved = make([]int64, domains), make([]int64, domains)
+	}
+	return t
+}
+
+func hostsFor(slots int64, size forestall.HostSize) int64 {
+	n := int64(size.SlotCount())
+	return (slots + n - 1) / n
+}
+
+// add includes o if sign is 1, and removes it if sign is -1.
+func (t *tally) add(o *option, sign int64) {
+	offer, at := &t.problem.Offers[o.Offer], &t.offers[o.Offer]
+	was := at.use
+	at.slots += sign * int64(o.Count)
+	t.shortfall += sign * o.shortfall
+	t.claims += sign * (4*int64(o.Count) + o.reserved + min(1, o.draws))
+	if o.Spare.Stopped() {
+		at.stopped.add(o, sign)
+	} else if o.Spare != OnDemand {
+		at.running.add(o, sign)
+	}
+	if offer.elastic() {
+		running, stopped := hostsFor(at.slots+at.running.slots, offer.Size), hostsFor(at.stopped.slots, offer.Size)
+		at.hosts, at.hourly = running+stopped, running*int64(offer.Size.HourlyCost)+stopped*int64(offer.Size.StoppedHourlyCost)
+	} else {
+		at.hourly += sign * int64(o.Hourly)
+		t.excess += max(0, at.slots-int64(offer.Free)) - max(0, was.slots-int64(offer.Free))
+	}
+	limit, sum := t.problem.Budgets[offer.Budget], &t.budgets[offer.Budget]
+	t.excess -= sum.excess(limit)
+	*sum = use{sum.hourly + at.hourly - was.hourly, sum.hosts + at.hosts - was.hosts, sum.slots + at.slots - was.slots}
+	t.excess += sum.excess(limit)
+	t.hourly += at.hourly - was.hourly
+}
