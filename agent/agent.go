@@ -275,7 +275,7 @@ func (a *Agent) newUplink() *uplink {
 		hello: func(ctx context.Context) *forestallpb.Hello {
 			h := &forestallpb.Hello{
 				Node: string(a.cfg.Node), Cluster: a.node.Cluster, InstanceId: a.node.InstanceID,
-				Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAt,
+				Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAt, Deltas: true,
 				Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots), //nolint:gosec // the configuration was checked
 			}
 			h.Holdings, h.Complete = a.holdings(ctx)

@@ -108,8 +108,23 @@ func keeping(m, last *forestallpb.Assignment) *forestallpb.Assignment {
 	if len(m.GetKeep()) == 0 {
 		return m
 	}
+	return merged(m, last, func(group string) bool { return slices.Contains(m.GetKeep(), group) })
+}
+
+// expanded returns the whole assignment that m describes. If m is a delta, last must be
+// the previous whole assignment of the same stream.
+func expanded(m, last *forestallpb.Assignment) *forestallpb.Assignment {
+	if len(m.GetChangedGroups()) == 0 {
+		return m
+	}
+	whole := merged(m, last, func(group string) bool { return !slices.Contains(m.GetChangedGroups(), group) })
+	whole.ChangedGroups = nil
+	return whole
+}
+
+// merged returns a copy of m with the entries of last whose group is kept.
+func merged(m, last *forestallpb.Assignment, kept func(group string) bool) *forestallpb.Assignment {
 	m = proto.CloneOf(m)
-	kept := func(group string) bool { return slices.Contains(m.GetKeep(), group) }
 	for _, r := range last.GetResources() {
 		if kept(r.GetResource().GetGroup()) {
 			m.Resources = append(m.Resources, r)

@@ -163,6 +163,7 @@ type session struct {
 	stream   forestallpb.AgentLink_ConnectClient
 	acks     chan *forestallpb.ReportAck
 	held     *forestallpb.Assignment // older than ours; from receive only
+	last     *forestallpb.Assignment // base of the next delta; from receive only
 	reported bool                    // from send only
 }
 
@@ -263,6 +264,8 @@ func (s *session) receive(ctx context.Context) error {
 				return ctx.Err()
 			}
 		case *forestallpb.ConnectResponse_Assignment:
+			m.Assignment = expanded(m.Assignment, s.last)
+			s.last = m.Assignment
 			// A leader that was deposed and does not know it yet may send an older
 			// one. It is taken only from who acknowledges in the newest term: after
 			// a restore of the cluster revisions may well be lower.

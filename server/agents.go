@@ -51,6 +51,7 @@ type order struct {
 	at     time.Time // last
 	heard  bool      // the agent spoke of it: it will speak again
 	wanted time.Time // when the leader asked for it last
+	group  forestall.GroupID
 }
 
 // session is one connected agent. out is bounded: an agent that does not read
@@ -67,6 +68,8 @@ type session struct {
 	peer    string                      // where other agents ask it, as it says
 	// keeps: it can be told to leave a group as it is, which earlier releases cannot.
 	keeps bool
+	// deltas is true if the agent accepts assignment deltas.
+	deltas bool
 }
 
 func newAgents(seen *evidence.Store, wake func(), servers func() []string, log *slog.Logger) *agents {
@@ -123,7 +126,7 @@ func (a *agents) serve(node forestall.NodeID, key string, s func() fsm.State, ad
 	if err := admit(hello); err != nil {
 		return err
 	}
-	me := &session{node: node, key: key, peer: hello.GetPeer(), keeps: hello.GetEnvironment() != "", out: make(chan *forestallpb.ConnectResponse, 256), gone: make(chan struct{}), sent: map[forestall.TaskID]*order{}}
+	me := &session{node: node, key: key, peer: hello.GetPeer(), keeps: hello.GetEnvironment() != "", deltas: hello.GetDeltas(), out: make(chan *forestallpb.ConnectResponse, 256), gone: make(chan struct{}), sent: map[forestall.TaskID]*order{}}
 	a.mu.Lock()
 	if a.term == 0 {
 		a.mu.Unlock()
@@ -235,20 +238,38 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 			a.seen.Report(me.node, now, evs, obs, routers)
 			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now)}}})
 			news := before.hear(s(), r.GetAssignment(), obs, routers)
+			if news {
+				a.seen.Hurry(operating(s(), me.node, routers)...)
+			}
 			if news || slices.ContainsFunc(evs, func(e forestall.Evidence) bool { return e.Hard }) {
 				a.wake()
 			}
 		case *forestallpb.ConnectRequest_Task:
 			res := convert.FromTaskUpdate(m.Task)
-			a.heard(me, res.ID)
+			group := a.heard(me, res.ID)
 			a.seen.TaskResult(me.node, res)
 			if res.Done {
+				a.seen.Hurry(group)
 				a.wake()
 			}
 		default:
 			return status.Error(codes.InvalidArgument, "hello must be sent only once, as the first message")
 		}
 	}
+}
+
+// operating returns the groups with a running operation that a node hosts or routes.
+func operating(s fsm.State, node forestall.NodeID, routers []forestall.RouterStatus) (groups []forestall.GroupID) {
+	for _, r := range s.ResourcesOn(node) {
+		groups = append(groups, r.Group)
+	}
+	for _, st := range routers {
+		groups = append(groups, st.Group)
+	}
+	return slices.DeleteFunc(groups, func(id forestall.GroupID) bool {
+		g, _ := s.Group(id)
+		return g.Operation == ""
+	})
 }
 
 // heard is what an agent's last report said of all that an operation can wait
@@ -329,6 +350,7 @@ func (a *agents) Order(s fsm.State, t forestall.Task, now time.Time) {
 		a.mu.Unlock()
 		return
 	}
+	me.sent[t.ID].group = t.Group
 	a.mu.Unlock()
 	if g, ok := s.Group(t.Group); ok {
 		r, _ := s.Resource(t.Resource)
@@ -354,13 +376,14 @@ func (s *session) due(id forestall.TaskID, now time.Time) bool {
 	return true
 }
 
-// heard notes that the agent spoke of a task.
-func (a *agents) heard(s *session, id forestall.TaskID) {
+// heard notes that the agent spoke of a task, and returns the task's group.
+func (a *agents) heard(s *session, id forestall.TaskID) (group forestall.GroupID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if o := s.sent[id]; o != nil {
-		o.heard = true
+		o.heard, group = true, o.group
 	}
+	return group
 }
 
 func specJSON(spec forestall.GroupSpec) json.RawMessage {

@@ -24,13 +24,11 @@ func (a *agents) Assign(s fsm.State) {
 		a.mu.Unlock()
 		return
 	}
+	everyone, connected := !slices.Equal(servers, a.named), a.assigned == 0
 	a.assigned, a.named = s.Index(), servers
-	sessions := make([]*session, 0, len(a.sessions))
-	for _, me := range a.sessions {
-		sessions = append(sessions, me)
-	}
 	a.mu.Unlock()
-	all := a.assigner.Assign(s)
+	changed, all := a.assigner.Update(s)
+	sessions := a.outdated(changed, all || everyone, connected)
 	var enc assignmentEncoder
 	for _, me := range sessions {
 		if _, err := speaksFor(s, me.node, me.key); err != nil { // the node was removed or replaced
@@ -40,18 +38,44 @@ func (a *agents) Assign(s fsm.State) {
 			a.mu.Unlock()
 			continue
 		}
-		next := all[me.node]
+		next := a.assigner.Of(me.node)
 		if len(next.Common.Keep) > 0 && !me.keeps {
 			continue // an older agent would drop the groups that it must keep
 		}
 		if next.Equal(me.last) && slices.Equal(servers, me.servers) {
 			continue
 		}
+		var m *forestallpb.Assignment
+		if me.deltas && me.last.Common != nil {
+			m = enc.encodeDelta(me.last, next, me.node)
+		}
+		if m == nil {
+			m = enc.encode(next, me.node)
+		}
 		me.last, me.servers = next, servers
-		m := enc.encode(next, me.node)
 		m.Servers, m.Revision = servers, s.Index()
 		a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Assignment{Assignment: m}})
 	}
+}
+
+// outdated returns the sessions of the changed nodes, or all sessions. If an agent has
+// just connected, it adds those that have no assignment yet.
+func (a *agents) outdated(changed []forestall.NodeID, all, connected bool) (sessions []*session) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if all || connected {
+		for _, me := range a.sessions {
+			if all || me.last.Common == nil {
+				sessions = append(sessions, me)
+			}
+		}
+	}
+	for _, node := range changed {
+		if me := a.sessions[node]; me != nil && !all {
+			sessions = append(sessions, me)
+		}
+	}
+	return sessions
 }
 
 // assignmentEncoder converts the assignments of one pass to messages. It converts
@@ -59,30 +83,43 @@ func (a *agents) Assign(s fsm.State) {
 type assignmentEncoder struct {
 	common *forestallpb.Assignment
 	specs  map[forestall.ResourceID][]byte
+	deltas map[*reconcile.CommonAssignment]commonDelta // by the older one
 }
 
 func (e *assignmentEncoder) encode(as reconcile.Assignment, node forestall.NodeID) *forestallpb.Assignment {
 	if e.common == nil {
-		e.common, e.specs = &forestallpb.Assignment{}, map[forestall.ResourceID][]byte{}
+		e.common = emptyAssignment(as.Common)
 		addGroups(e.common, as.Common.Groups)
-		for _, g := range as.Common.Keep {
-			e.common.Keep = append(e.common.Keep, string(g))
-		}
 	}
 	c := e.common
 	m := &forestallpb.Assignment{ // clipped, so that appending copies the shared lists
-		EvidenceTtl: durationpb.New(evidence.TTL), Keep: c.GetKeep(),
+		EvidenceTtl: c.GetEvidenceTtl(), Keep: c.GetKeep(),
 		Routes: slices.Clip(c.GetRoutes()), Adaptive: slices.Clip(c.GetAdaptive()), Leased: slices.Clip(c.GetLeased()), Members: slices.Clip(c.GetMembers()),
 	}
 	addGroups(m, as.Groups)
-	for _, assigned := range as.Resources {
+	e.addResources(m, as.Resources, node)
+	return m
+}
+
+func emptyAssignment(common *reconcile.CommonAssignment) *forestallpb.Assignment {
+	m := &forestallpb.Assignment{EvidenceTtl: durationpb.New(evidence.TTL)}
+	for _, g := range common.Keep {
+		m.Keep = append(m.Keep, string(g))
+	}
+	return m
+}
+
+func (e *assignmentEncoder) addResources(m *forestallpb.Assignment, resources []*reconcile.AssignedResource, node forestall.NodeID) {
+	if e.specs == nil {
+		e.specs = map[forestall.ResourceID][]byte{}
+	}
+	for _, assigned := range resources {
 		r := assigned.Resource
 		if e.specs[r.ID] == nil {
 			e.specs[r.ID] = specJSON(assigned.Spec.For(r))
 		}
 		m.Resources = append(m.Resources, &forestallpb.AssignedResource{Resource: convert.Resource(r), Spec: e.specs[r.ID], Own: r.Node == node})
 	}
-	return m
 }
 
 func addGroups(m *forestallpb.Assignment, groups []*reconcile.AssignedGroup) {

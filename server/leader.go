@@ -14,9 +14,9 @@ import (
 	"github.com/forestall/forestall/server/reconcile"
 )
 
-// tickEvery is the cadence of the leader loop when nothing wakes it: evidence
-// comes each second, hard faults and finished tasks wake it at once.
-const tickEvery = 250 * time.Millisecond
+// backgroundShare limits each periodic scan of the whole fleet to this fraction (1/n) of
+// one core.
+const backgroundShare = 50
 
 // leader is one term's work: evidence -> score -> plan -> commands -> tasks, and what
 // humans should know of it. It begins with leadership and ends with it; what it did
@@ -52,26 +52,46 @@ func (l *leader) run(ctx context.Context) error {
 	g.Go(func() error { return l.agree(ctx) })
 	g.Go(func() error { return l.survey(ctx) })
 	g.Go(func() error { return l.loop(ctx) })
+	g.Go(func() error { l.watchAlerts(ctx); return nil })
 	return g.Wait()
 }
 
+// loop runs reconcile passes. Hard faults and finished tasks wake it between ticks.
 func (l *leader) loop(ctx context.Context) error {
-	tick := time.NewTicker(tickEvery)
+	tick := time.NewTicker(reconcile.TickEvery)
 	defer tick.Stop()
-	for {
+	for ctx.Err() == nil {
 		if l.state().Cluster().Lift != l.lift {
 			return errRecovered
 		}
 		now := time.Now()
-		l.rounds.Step(ctx, now)
-		l.tell(now.UTC())
+		more := l.rounds.Pass(ctx, now)
 		l.metrics.round.Observe(time.Since(now).Seconds())
+		if more {
+			continue
+		}
 		select {
 		case <-ctx.Done():
-			return nil
 		case <-tick.C:
+			l.rounds.Tick()
 		case <-l.wake:
 		}
+	}
+	return nil
+}
+
+// watchAlerts updates alerts and gauges beside the reconcile loop, so that scanning the
+// fleet never delays a failover.
+func (l *leader) watchAlerts(ctx context.Context) {
+	for pause := reconcile.TickEvery; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		began := time.Now()
+		l.tell(began.UTC())
+		pause = min(max(reconcile.TickEvery, backgroundShare*time.Since(began)), 2*time.Second)
 	}
 }
 
@@ -80,6 +100,9 @@ func (l *leader) loop(ctx context.Context) error {
 func (l *leader) tell(now time.Time) {
 	s := l.state()
 	v := l.seen.View(s, now)
+	if v.Since.IsZero() { // the first pass has not run yet
+		v.Since = l.since
+	}
 	l.metrics.gauges(s, v)
 	var decisions []forestall.Decision
 	for g := range s.Groups() {

@@ -66,6 +66,7 @@ func (l *leader) survey(ctx context.Context) error {
 			return nil
 		case now := <-tick.C:
 			l.surveyed.latest.Store(new(s.pass(now.UTC())))
+			tick.Reset(min(max(surveyEvery, backgroundShare*time.Since(now)), 30*time.Second))
 		}
 	}
 }

@@ -47,23 +47,54 @@ type outcome struct {
 // ErrOutcomeUnknown it may have been applied or may still be. Check the state, or
 // retry with the same request ID.
 func (n *Node) Propose(ctx context.Context, req fsm.Request) (fsm.Result, error) {
+	p, err := n.enqueue(req)
+	if err != nil {
+		return fsm.Result{}, err
+	}
+	return p.wait(ctx)
+}
+
+// ProposeAll commits independent requests in as few log entries as possible. It returns
+// the error or rejection of each; see Propose.
+func (n *Node) ProposeAll(ctx context.Context, requests []fsm.Request) []error {
+	errs := make([]error, len(requests))
+	for from := 0; from < len(requests); from += maxEntryRequests {
+		queued := make([]*proposal, min(maxEntryRequests, len(requests)-from))
+		for i := range queued {
+			queued[i], errs[from+i] = n.enqueue(requests[from+i])
+		}
+		for i, p := range queued {
+			if p != nil {
+				res, err := p.wait(ctx)
+				errs[from+i] = errors.Join(err, res.Err)
+			}
+		}
+	}
+	return errs
+}
+
+func (n *Node) enqueue(req fsm.Request) (*proposal, error) {
 	if !n.Leading() {
-		return fsm.Result{}, fmt.Errorf("propose: %w", forestall.ErrNotLeader)
+		return nil, fmt.Errorf("propose: %w", forestall.ErrNotLeader)
 	}
 	alone, err := fsm.EncodeEntry(fsm.Entry{Requests: []fsm.Request{req}})
 	if err != nil {
-		return fsm.Result{}, fmt.Errorf("propose: %w", err)
+		return nil, fmt.Errorf("propose: %w", err)
 	}
 	if len(alone) > maxEntryBytes {
-		return fsm.Result{}, fmt.Errorf("propose: %d bytes exceeds the limit of %d: %w", len(alone), maxEntryBytes, forestall.ErrInvalid)
+		return nil, fmt.Errorf("propose: %d bytes exceeds the limit of %d: %w", len(alone), maxEntryBytes, forestall.ErrInvalid)
 	}
 	p := &proposal{req: req, size: len(alone), answer: make(chan outcome, 1)}
 	select {
 	case n.proposals <- p:
+		return p, nil
 	default:
 		n.metrics.refused.Inc()
-		return fsm.Result{}, fmt.Errorf("propose: %d requests are waiting: %w", proposalQueue, forestall.ErrUnavailable)
+		return nil, fmt.Errorf("propose: %d requests are waiting: %w", proposalQueue, forestall.ErrUnavailable)
 	}
+}
+
+func (p *proposal) wait(ctx context.Context) (fsm.Result, error) {
 	select {
 	case o := <-p.answer:
 		return o.result, o.err

@@ -53,6 +53,9 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 		if k.signal == signalGone && id == r.owner && e.Value == 0 && old.Value > 0 { // it runs again, by whomever
 			*r = reborn(r.owner, e.At)
 		}
+		if e.Hard || probing(e.Signal) && (e.Value >= 0.5) != (old.Value >= 0.5) {
+			s.urgent[s.groupOf[e.Resource]] = true
+		}
 		r.evidence[k] = e
 		if e.At.After(old.At) { // not the same verdict once more
 			r.count(e)
@@ -84,6 +87,9 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 			if was := r.observed.Data; was != nil && o.Data != nil && was.Received.Less(o.Data.Received) {
 				r.advancedAt = o.At
 			}
+			if o.Running != r.observed.Running || o.Ready != r.observed.Ready {
+				s.urgent[s.groupOf[o.Resource]] = true
+			}
 			r.observed = o
 			r.told(o.At)
 			if o.Ready {
@@ -94,10 +100,17 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 	for _, st := range routers {
 		s.noteClients(id, st, at)
 	}
-	for _, of := range s.routers { // a report has all routes that the node has
-		delete(of, id)
+	for i, g := range n.routes { // a report lists all routes of its node
+		if i < len(routers) && routers[i].Group == g {
+			continue
+		}
+		if delete(s.routers[g], id); len(s.routers[g]) == 0 {
+			delete(s.routers, g)
+		}
 	}
+	n.routes = n.routes[:0]
 	for _, st := range routers {
+		n.routes = append(n.routes, st.Group)
 		if s.routers[st.Group] == nil {
 			s.routers[st.Group] = map[forestall.NodeID]forestall.RouterStatus{}
 		}

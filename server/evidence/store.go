@@ -61,6 +61,9 @@ type Store struct {
 	mu        sync.Mutex // guards all below; never held across a callback or I/O
 	nodes     map[forestall.NodeID]*node
 	resources map[forestall.ResourceID]*resource
+	groups    map[forestall.GroupID]*group
+	groupOf   map[forestall.ResourceID]forestall.GroupID
+	urgent    map[forestall.GroupID]bool
 	routers   map[forestall.GroupID]map[forestall.NodeID]forestall.RouterStatus
 	tasks     map[forestall.TaskID]task
 	taskOrder []forestall.TaskID // oldest first
@@ -81,6 +84,7 @@ type node struct {
 	ended                  time.Time // of its last stream; zero while there is one
 	refusal                Refusal
 	fenceAgent, fenceError string
+	routes                 []forestall.GroupID // in its last report
 }
 
 type task struct {
@@ -169,6 +173,8 @@ func NewStore(reg prometheus.Registerer) (*Store, error) {
 func (s *Store) clear() {
 	s.nodes = map[forestall.NodeID]*node{}
 	s.resources = map[forestall.ResourceID]*resource{}
+	s.groups, s.groupOf = map[forestall.GroupID]*group{}, map[forestall.ResourceID]forestall.GroupID{}
+	s.urgent, s.former = map[forestall.GroupID]bool{}, map[string]forestall.ResourceID{}
 	s.routers = map[forestall.GroupID]map[forestall.NodeID]forestall.RouterStatus{}
 	s.tasks = map[forestall.TaskID]task{}
 	s.taskOrder = nil

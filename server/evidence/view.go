@@ -3,6 +3,7 @@ package evidence
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"maps"
 	"math"
 	"slices"
@@ -18,10 +19,8 @@ import (
 // confidence, because it was expected.
 const gone = time.Minute
 
-// Tick updates resource ownership from state, drops deleted resources and scores the
-// rest. The leader calls it on every reconcile pass. The k-of-m window keeps the last
-// score of each second that had fresh evidence.
-func (s *Store) Tick(state State, now time.Time) {
+// tick scores the existing groups, and drops those of the known ones that are not among them.
+func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []forestall.GroupID, now time.Time) {
 	type job struct {
 		in      consolidate.Input
 		group   forestall.GroupID
@@ -33,21 +32,20 @@ func (s *Store) Tick(state State, now time.Time) {
 		failed  time.Time        // since when it does; zero: it works
 	}
 	var jobs []job
-	known := map[forestall.ResourceID]bool{}
 	groups := map[forestall.GroupID]bool{}
 	s.mu.Lock()
 	learned, promoted := s.run(state.Models())
 	if s.ticked = now; s.since.IsZero() {
 		s.since = now
 	}
-	for g := range state.Groups() {
+	for g := range existing {
 		groups[g.Spec.ID] = true
 		spec := g.Spec.WithDefaults()
 		members := state.ResourcesOf(g.Spec.ID)
+		s.setMembers(g.Spec.ID, members)
 		first := len(jobs)
 		var peers []consolidate.Peer
 		for _, m := range members {
-			known[m.ID] = true
 			r := s.resources[m.ID]
 			if r == nil || r.owner != m.Node { // new, or placed anew: nothing carries over
 				r = &resource{owner: m.Node, evidence: map[key]forestall.Evidence{}, toldAt: now}
@@ -78,11 +76,11 @@ func (s *Store) Tick(state State, now time.Time) {
 			}
 		}
 	}
-	s.former = former(state)
-	maps.DeleteFunc(s.resources, func(id forestall.ResourceID, _ *resource) bool { return !known[id] })
-	maps.DeleteFunc(s.calls, func(id forestall.GroupID, _ *calls) bool { return !groups[id] })
-	maps.DeleteFunc(s.looks, func(id forestall.GroupID, _ looks) bool { return !groups[id] })
-	maps.DeleteFunc(s.routers, func(id forestall.GroupID, _ map[forestall.NodeID]forestall.RouterStatus) bool { return !groups[id] })
+	for _, id := range known {
+		if !groups[id] {
+			s.dropGroup(id)
+		}
+	}
 	s.mu.Unlock()
 
 	worst, shadow := map[forestall.GroupID]float64{}, map[[2]string]float64{}
@@ -137,14 +135,7 @@ func (s *Store) Tick(state State, now time.Time) {
 		}
 		c.observe(l, now)
 	}
-	s.metrics.score.Reset()
-	for g, p := range worst {
-		s.metrics.score.WithLabelValues(string(g)).Set(p)
-	}
-	s.metrics.shadow.Reset()
-	for of, p := range shadow {
-		s.metrics.shadow.WithLabelValues(of[:]...).Set(p)
-	}
+	s.publish(maps.Keys(groups), worst, shadow)
 }
 
 // inputs are what a report was made of, for the record.
@@ -239,27 +230,43 @@ func (s *Store) failing(r *resource, now time.Time) (failing, passing []forestal
 	return failing, passing, newest
 }
 
-// View returns a copy of the planner's inputs at now, converted to integers. Resources
-// without data have no entry.
-func (s *Store) View(state State, now time.Time) scheduler.View {
+func (s *Store) emptyView(resources int) scheduler.View {
+	v := scheduler.View{Scores: make(map[forestall.ResourceID]scheduler.Score, resources), Seen: make(map[forestall.ResourceID]scheduler.Seen, resources)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v := scheduler.View{
-		Scores:     map[forestall.ResourceID]scheduler.Score{},
-		Seen:       map[forestall.ResourceID]scheduler.Seen{},
-		Nodes:      map[forestall.NodeID]scheduler.NodeSeen{},
-		Activation: maps.Clone(s.activated),
-		Since:      s.since,
-	}
-	for n := range state.Nodes() {
+	v.Activation, v.Since = maps.Clone(s.activated), s.since
+	return v
+}
+
+// ViewNodes returns the Nodes of a View.
+func (s *Store) ViewNodes(nodes iter.Seq[forestall.Node], now time.Time) map[forestall.NodeID]scheduler.NodeSeen {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v := scheduler.View{Nodes: make(map[forestall.NodeID]scheduler.NodeSeen, len(s.nodes))}
+	for n := range nodes {
 		if x := s.nodes[n.ID]; x != nil {
 			connected, since := x.reporting(now)
 			// Who reports is alive, whatever gossip says: an agent may well have none.
 			v.Nodes[n.ID] = scheduler.NodeSeen{Alive: x.alive || connected, Connected: connected, Since: since, Fence: x.usableFence()}
 		}
 	}
-	avoided := s.avoided(now)
-	for id, r := range s.resources {
+	return v.Nodes
+}
+
+// viewGroup adds the resources of one group to v.
+func (s *Store) viewGroup(v *scheduler.View, group forestall.GroupID, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g := s.groups[group]
+	if g == nil {
+		return
+	}
+	avoided := s.avoided(group, now)
+	for _, id := range g.members {
+		r := s.resources[id]
+		if r == nil {
+			continue
+		}
 		if sc := r.report.Score; !sc.At.IsZero() {
 			v.Scores[id] = r.integers()
 		}
@@ -286,41 +293,23 @@ func (s *Store) View(state State, now time.Time) scheduler.View {
 			v.Seen[id] = seen
 		}
 	}
-	return v
 }
 
-// avoided is how much of its weight routers keep from each endpoint, permille.
-func (s *Store) avoided(now time.Time) map[forestall.ResourceID]int {
+// avoided returns the largest reduction of each endpoint's weight by a reporting router, in
+// permille.
+func (s *Store) avoided(group forestall.GroupID, now time.Time) map[forestall.ResourceID]int {
 	out := map[forestall.ResourceID]int{}
-	for _, nodes := range s.routers {
-		for node, st := range nodes {
-			if connected, _ := s.node(node).reporting(now); !connected {
-				continue // what it said last is not what is
+	for node, st := range s.routers[group] {
+		for _, e := range st.Endpoints {
+			if !(e.Lost <= 100) || e.Lost <= 0 { // implausible, or none
+				continue
 			}
-			for _, e := range st.Endpoints {
-				if !(e.Lost <= 100) || e.Lost <= 0 { // absurd, or none
-					continue
-				}
+			if connected, _ := s.node(node).reporting(now); connected {
 				out[e.Resource] = max(out[e.Resource], permille(e.Lost))
 			}
 		}
 	}
 	return out
-}
-
-// former are the resources that have no part in their group any more, by address.
-// One that somebody starts by other means still serves the standbys that were not told
-// yet of its successor, and they take themselves for ready.
-func former(state State) map[string]forestall.ResourceID {
-	old := map[string]forestall.ResourceID{}
-	for g := range state.Groups() {
-		for _, m := range state.ResourcesOf(g.Spec.ID) {
-			if m.Role == forestall.RoleNone && m.Address != "" {
-				old[m.Address] = m.ID
-			}
-		}
-	}
-	return old
 }
 
 // follows takes readiness from a standby that receives from a former member.

@@ -66,7 +66,7 @@ func (s State) Apply(index uint64, e Entry) (State, []Result, []forestall.Event)
 		t.turnBack(at)
 	}
 	t.sweepHolds()
-	t.settle(anyTable.accept)
+	t.accept()
 	results := make([]Result, len(e.Requests))
 	for i, r := range e.Requests {
 		results[i] = t.request(r)
@@ -102,7 +102,7 @@ func (t *tx) request(r Request) Result {
 	if r.ID != "" && len(r.ID) <= maxRequestID {
 		t.remember(r.ID, a)
 	}
-	t.settle(anyTable.accept)
+	t.accept()
 	return a.result()
 }
 

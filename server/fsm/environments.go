@@ -22,7 +22,7 @@ func (t *tx) putEnvironment(c PutEnvironment) error {
 	if err := same("environment", e.ID, c.IfIndex, old.Index); err != nil {
 		return err
 	}
-	if used := t.countResources(func(r forestall.Resource) bool { return r.Environment == e.ID }); e.Capacity > 0 && used > e.Capacity {
+	if used := t.ResourceCount(e.ID); e.Capacity > 0 && used > e.Capacity {
 		return no("environment %s has %d resources, which exceeds capacity %d", e.ID, used, e.Capacity)
 	}
 	if err := t.checkProviderChange(e); err != nil {

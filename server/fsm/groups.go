@@ -84,8 +84,6 @@ func listenOf(spec forestall.GroupSpec) forestall.ListenSpec {
 	return l
 }
 
-func (t *tx) putGroupRecord(g forestall.Group) { t.groups.put(string(g.Spec.ID), g) }
-
 // checkSpec finds what only the state can know to be wrong.
 func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 	var faults forestall.FieldErrors
@@ -110,7 +108,7 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 	if spec.Listen == nil {
 		return faults
 	}
-	for other := range t.Groups() {
+	for other := range t.groupsHaving(listensOn(spec.Listen.Address)) {
 		l := other.Spec.Listen
 		if other.Spec.ID == spec.ID || l == nil || !sameListener(spec.Listen.Address, l.Address) {
 			continue
@@ -241,6 +239,7 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 		t.delDecision(d)
 	}
 	unit := t.Units()[c.ID]
+	t.unindexGroup(c.ID)
 	t.groups.del(string(c.ID))
 	t.usages.del(string(c.ID))
 	t.regroup(unit)

@@ -31,7 +31,7 @@ func (t *tx) putNode(c PutNode) error {
 	if known && old.InstanceID != n.InstanceID {
 		return no("node %s is already registered with a different data directory; remove that node first, or use another name", n.ID)
 	}
-	used := t.countResources(func(r forestall.Resource) bool { return r.Node == n.ID })
+	used := t.UsedSlots(n.ID)
 	if used > n.Slots {
 		return no("node %s has %d resources, which exceeds %d slots", n.ID, used, n.Slots)
 	}
@@ -60,12 +60,7 @@ func (t *tx) deleteNode(c DeleteNode) error {
 	if !ok {
 		return unknown("node", c.ID)
 	}
-	var left []forestall.Resource
-	for r := range t.Resources() {
-		if r.Node == c.ID {
-			left = append(left, r)
-		}
-	}
+	left := t.ResourcesOn(c.ID)
 	for _, r := range left {
 		if err := t.forgettable(r, c.Gone); err != nil {
 			return fmt.Errorf("remove node %s: %w", c.ID, err)
@@ -121,14 +116,4 @@ func (t *tx) unroute(r forestall.Resource) {
 	g.Route.Version++
 	t.putGroupRecord(g)
 	t.emitRoute(g.Route, "")
-}
-
-func (t *tx) countResources(is func(forestall.Resource) bool) int {
-	n := 0
-	for r := range t.Resources() {
-		if is(r) {
-			n++
-		}
-	}
-	return n
 }

@@ -50,10 +50,8 @@ func (s State) Recovers(id forestall.GroupID) bool {
 // Recovering returns the groups that an operator has yet to accept after a recovery.
 func (s State) Recovering() []forestall.GroupID {
 	var out []forestall.GroupID
-	for g := range s.Groups() {
-		if g.Recovery != nil {
-			out = append(out, g.Spec.ID)
-		}
+	for g := range s.groupsHaving(inRecovery) {
+		out = append(out, g.Spec.ID)
 	}
 	return out
 }

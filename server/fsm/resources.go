@@ -69,15 +69,7 @@ func (t *tx) releaseOf(id forestall.ResourceID, g forestall.Group, o forestall.O
 // mayPlace checks the state after r is added.
 func (t *tx) mayPlace(g forestall.Group, o forestall.Operation, r forestall.Resource, n forestall.Node) error {
 	env, _ := t.Environment(r.Environment)
-	onNode, inEnv := 1, 1
-	for other := range t.Resources() {
-		if other.Node == r.Node {
-			onNode++
-		}
-		if other.Environment == r.Environment {
-			inEnv++
-		}
-	}
+	onNode, inEnv := t.UsedSlots(r.Node)+1, t.ResourceCount(r.Environment)+1
 	switch {
 	case t.Parked(n.ID):
 		return no("guard host-ready: host %s is not running", n.ID)

@@ -343,7 +343,7 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 		return "\x03" + string(v.ID), err
 	case *wire.SnapshotRecord_Group:
 		v, err := record[forestall.Group](b.Group)
-		s.groups.put(string(v.Spec.ID), v)
+		s.putGroupRecord(v)
 		return "\x04" + string(v.Spec.ID), errors.Join(err, checkGroup(v.Spec))
 	case *wire.SnapshotRecord_Resource:
 		v, err := record[forestall.Resource](b.Resource)

@@ -50,6 +50,8 @@ type State struct {
 	decisionsOf  table[forestall.DecisionID]  // group, number
 	unended      table[forestall.OperationID] // id, of operations that are not final
 	seenOrder    table[string]                // number -> request id
+	indexes
+	journal *journal
 }
 
 // Cluster holds the cluster-wide state.
@@ -87,6 +89,7 @@ func (s *State) tables() []anyTable {
 	return []anyTable{
 		&s.environments, &s.nodes, &s.groups, &s.resources, &s.operations, &s.decisions, &s.holds, &s.storms, &s.tokens, &s.security, &s.seen, &s.alerts, &s.parts, &s.models, &s.alarms,
 		&s.hosts, &s.ledgers, &s.usages,
+		&s.resourcesOn, &s.resourceCount, &s.groupsWith, &s.unlabelled,
 		&s.resourcesOf, &s.operationsOf, &s.decisionsOf, &s.unended, &s.seenOrder, &s.federation,
 	}
 }
@@ -197,7 +200,7 @@ func (s State) Holds() []forestall.Hold { return s.holds.list("") }
 // maintenance window open at now.
 func (s State) HoldsAt(now time.Time) []forestall.Hold {
 	all := s.Holds()
-	for g := range s.Groups() {
+	for g := range s.groupsHaving(hasMaintenance) {
 		if h, ok := windowed(g.Spec, now); ok {
 			all = append(all, h)
 		}
@@ -264,16 +267,19 @@ func follow[K ~string, T any](index table[K], values table[T], prefix string) it
 // The writers keep the second orders in step; nothing else writes these tables.
 
 func (s *State) putResource(r forestall.Resource) {
+	s.indexResource(r)
 	s.resources.put(string(r.ID), r)
 	s.resourcesOf.put(under(r.Group)+string(r.ID), r.ID)
 }
 
 func (s *State) delResource(r forestall.Resource) {
+	s.unindexResource(r.ID)
 	s.resources.del(string(r.ID))
 	s.resourcesOf.del(under(r.Group) + string(r.ID))
 }
 
 func (s *State) putOperation(o forestall.Operation) {
+	s.indexOutcome(o)
 	s.operations.put(string(o.ID), o)
 	s.operationsOf.put(operationKey(o), o.ID)
 	if o.State.Final() {
@@ -284,6 +290,7 @@ func (s *State) putOperation(o forestall.Operation) {
 }
 
 func (s *State) delOperation(o forestall.Operation) {
+	s.unlabelled.del(string(o.ID))
 	s.operations.del(string(o.ID))
 	s.operationsOf.del(operationKey(o))
 	s.unended.del(string(o.ID))

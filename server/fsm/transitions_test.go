@@ -55,7 +55,7 @@ func (sc scene) build() *tx {
 	t.environments.put("east", forestall.Environment{ID: "east"})
 	t.nodes.put("e1", forestall.Node{ID: "e1", Environment: "east", Slots: 9})
 	g := forestall.Group{Spec: spec("g", sc.writers), Epoch: 5, Operation: "op"}
-	t.groups.put("g", g)
+	t.putGroupRecord(g)
 	x := sc.from
 	x.ID, x.Group, x.Node, x.Environment, x.Claim = "x", "g", "e1", "east", "op"
 	x.Address, x.ReadyAt, x.Epoch, x.Tier = "10.0.0.1:1", noon, 4, forestall.Hot

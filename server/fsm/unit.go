@@ -21,14 +21,14 @@ var planned = []forestall.OperationKind{forestall.Switchover, forestall.Failback
 // the order in which they move. Independent groups are omitted.
 func (s State) Units() map[forestall.GroupID][]forestall.GroupID {
 	joined := map[forestall.GroupID][]forestall.GroupID{}
-	for g := range s.Groups() {
+	for g := range s.groupsHaving(hasDependencies) {
 		for _, on := range g.Spec.DependsOn {
 			joined[g.Spec.ID] = append(joined[g.Spec.ID], on)
 			joined[on] = append(joined[on], g.Spec.ID)
 		}
 	}
 	units := map[forestall.GroupID][]forestall.GroupID{}
-	for g := range s.Groups() {
+	for g := range s.groupsHaving(hasDependencies) {
 		if joined[g.Spec.ID] == nil || units[g.Spec.ID] != nil {
 			continue
 		}
@@ -126,7 +126,7 @@ func groupNames(ids []forestall.GroupID) string {
 
 // neededBy refuses to delete what another group depends on.
 func (t *tx) neededBy(id forestall.GroupID) error {
-	for g := range t.Groups() {
+	for g := range t.groupsHaving(hasDependencies) {
 		if slices.Contains(g.Spec.DependsOn, id) {
 			return no("delete group %s: guard unit: group %s depends on it; delete that first, or apply it without %s in depends_on", id, g.Spec.ID, id)
 		}

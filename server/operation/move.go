@@ -2,6 +2,7 @@ package operation
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -199,14 +200,31 @@ func (r run) blind(confirmed int) string {
 	return ""
 }
 
+// Routers yields the nodes that route a group, in order of ID.
+func Routers(s fsm.State, spec forestall.GroupSpec) iter.Seq[forestall.Node] {
+	if spec.Listen != nil && len(spec.Listen.Nodes) == 0 {
+		return s.Nodes()
+	}
+	return func(yield func(forestall.Node) bool) {
+		if spec.Listen == nil {
+			return
+		}
+		for _, id := range slices.Compact(slices.Sorted(slices.Values(spec.Listen.Nodes))) {
+			if n, ok := s.Node(id); ok && !yield(n) {
+				return
+			}
+		}
+	}
+}
+
 // applied counts the connected routers of the group that have its route, and
 // names one that has not.
 func (r run) applied() (confirmed int, behind string) {
 	if r.spec.Listen == nil {
 		return 0, ""
 	}
-	for n := range r.s.Nodes() {
-		if only := r.spec.Listen.Nodes; !r.v.Connected[n.ID] || len(only) > 0 && !slices.Contains(only, n.ID) {
+	for n := range Routers(r.s, r.spec) {
+		if !r.v.Connected[n.ID] {
 			continue
 		}
 		switch st, ok := r.v.Routers[n.ID]; {

@@ -17,7 +17,7 @@ func (r run) needsPowerOff(res forestall.Resource) bool {
 	if res.Fenceable != "" && r.spec.Policy.OnControlLoss != forestall.KeepWriting {
 		wait *= 3 // lease expiry is proof once the peers' grants have expired too
 	}
-	if r.reachable(res) {
+	if r.reachable(res) && r.spec.Capabilities().Fenceable {
 		wait += agentStopsWithin
 	}
 	next, _, _ := r.successor()

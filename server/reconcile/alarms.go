@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -23,7 +24,7 @@ type call struct {
 
 // models keeps what the alarms of each model came to, on the same terms for all of them,
 // and demotes one that does worse than what it was promoted over.
-func (l *Loop) models(ctx context.Context, view scheduler.View, now time.Time) {
+func (l *Loop) models(ctx context.Context, now time.Time) {
 	s := l.cfg.State()
 	if !s.Has(fsm.Models) {
 		return
@@ -53,12 +54,29 @@ func (l *Loop) models(ctx context.Context, view scheduler.View, now time.Time) {
 		commit(c)
 	}
 	var records []fsm.Command
-	for _, a := range l.alarms(s, alarms, scheduler.Sayings(s, view, now), now) {
+	for _, a := range l.alarms(s, alarms, l.notableSayings(), now) {
 		records = append(records, fsm.RecordAlarm{Alarm: a})
 	}
 	for some := range slices.Chunk(records, 64) {
 		commit(some...)
 	}
+}
+
+// notableSayings returns the predictions that are positive, or were recently.
+func (l *Loop) notableSayings() (notable []scheduler.Saying) {
+	for _, sayings := range l.sayings {
+		for i := range sayings {
+			say := &sayings[i]
+			for model, permille := range say.By {
+				if permille >= say.Policy.PreProvision*10 || l.calls[call{say.Resource.ID, model}] != 0 {
+					notable = append(notable, *say)
+					break
+				}
+			}
+		}
+	}
+	slices.SortFunc(notable, func(a, b scheduler.Saying) int { return cmp.Compare(a.Resource.ID, b.Resource.ID) })
+	return notable
 }
 
 // mostOpen alarms are followed at once; as many more that ended are kept.

@@ -112,12 +112,12 @@ func TestAModelThatDoesWorseIsDemoted(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := New(Config{State: func() fsm.State { return s }, Propose: commit, Seen: seen, Log: slog.New(slog.DiscardHandler)})
-	l.models(t.Context(), scheduler.View{}, noon)
+	l.models(t.Context(), noon)
 	if len(s.Models()) != 0 {
 		t.Error("servers of the release before would stop at a model in the log")
 	}
 	must("ann", fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
-	l.models(t.Context(), scheduler.View{}, noon)
+	l.models(t.Context(), noon)
 	if len(s.Models()) != 2 {
 		t.Fatalf("it knows %+v", s.Models())
 	}
@@ -131,7 +131,7 @@ func TestAModelThatDoesWorseIsDemoted(t *testing.T) {
 		for n := range []int{16, 4, 1}[i] {
 			must("ann", fsm.RecordAlarm{Alarm: forestall.Alarm{ID: fmt.Sprint(i, n), At: noon.Add(time.Duration(i) * time.Hour), By: []string{learned.Version}, Outcome: &forestall.Outcome{Label: c.label}}})
 		}
-		l.models(t.Context(), scheduler.View{}, noon)
+		l.models(t.Context(), noon)
 		if m, _ := s.Model(learned.Version); m.Standing != c.want {
 			t.Errorf("after part %d it is %+v", i, m)
 		}
@@ -140,7 +140,7 @@ func TestAModelThatDoesWorseIsDemoted(t *testing.T) {
 	must("ann", fsm.PutModel{Model: strange})
 	strange.Standing, strange.Merit = forestall.Promoted, learned.Merit
 	must("ann", fsm.PutModel{Model: strange})
-	l.models(t.Context(), scheduler.View{}, noon)
+	l.models(t.Context(), noon)
 	if m, _ := s.Model("learned/b"); m.Standing != forestall.InShadow || !strings.Contains(m.Reason, "cannot run the model") {
 		t.Errorf("what nobody can read is %+v", m)
 	}
@@ -173,7 +173,7 @@ func TestOnlyWhatCarriesWorkFailsUnforeseen(t *testing.T) {
 	seen.Tick(s, now)
 	seen.Report("e1", now, nil, []forestall.Observed{{Resource: "shop-1", Running: "no", At: now}, {Resource: "shop-2", Running: "no", At: now}}, nil)
 	l := New(Config{State: func() fsm.State { return s }, Propose: commit, Seen: seen, Log: slog.New(slog.DiscardHandler)})
-	l.assess(t.Context(), now)
+	l.assess(t.Context(), l.cfg.Seen.View(l.cfg.State(), now), l.cfg.State().GroupIDs(), now)
 	for r := range s.Resources() {
 		if r.Health != forestall.Broken {
 			t.Errorf("%s is %s", r.ID, r.Health)

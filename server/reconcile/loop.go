@@ -6,9 +6,11 @@ package reconcile
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -53,13 +55,19 @@ type Config struct {
 	Power    Power // nil if hosts cannot be powered off
 	Listener Listener
 	Log      *slog.Logger
+	// ProposeAll commits independent requests in order and returns the error or rejection of
+	// each. If it is nil, they are passed to Propose one at a time.
+	ProposeAll func(context.Context, []fsm.Request) []error
 }
 
 // Loop holds the in-memory state of one leadership. Everything durable is in the Raft
-// log. Except for Commit, its methods must be called from one goroutine.
+// log. Except for Commit and Decision, its methods must be called from one goroutine.
 type Loop struct {
 	cfg      Config
-	latest   map[forestall.GroupID]forestall.Decision // newest, recorded or not
+	schedule schedule
+	latest   sync.Map                                 // each group's newest forestall.Decision, recorded or not
+	sayings  map[forestall.GroupID][]scheduler.Saying // as of each group's last score
+	peersAt  time.Time                                // when peer addresses were last compared
 	recorded map[forestall.GroupID]forestall.Decision
 	refused  map[forestall.GroupID]refusal
 	trials   map[forestall.OperationID]*trial        // of rollouts that run
@@ -75,7 +83,8 @@ type Loop struct {
 // New returns the Loop for a new leadership.
 func New(cfg Config) *Loop {
 	return &Loop{
-		cfg: cfg, latest: map[forestall.GroupID]forestall.Decision{}, recorded: map[forestall.GroupID]forestall.Decision{},
+		schedule: schedule{watched: map[forestall.GroupID]bool{}, replanAt: map[forestall.GroupID]time.Time{}},
+		cfg:      cfg, sayings: map[forestall.GroupID][]scheduler.Saying{}, recorded: map[forestall.GroupID]forestall.Decision{},
 		refused: map[forestall.GroupID]refusal{}, trials: map[forestall.OperationID]*trial{},
 		calls: map[call]uint32{}, failed: map[forestall.ResourceID]string{},
 	}
@@ -94,64 +103,98 @@ func (r refusal) again(now time.Time) refusal {
 	return r
 }
 
-// Step runs one reconcile pass. Each stage reads the latest state, because the
-// previous stage may have changed it. A failed proposal is recomputed in the next
-// pass.
+// Step runs one reconcile pass over all groups. Tick and Pass do the same work
+// incrementally.
 func (l *Loop) Step(ctx context.Context, now time.Time) {
-	led := now.Sub(l.cfg.Since)
+	clear(l.schedule.replanAt)
+	l.peersAt = time.Time{}
+	l.reconcile(ctx, sorted(slices.AppendSeq(l.cfg.State().GroupIDs(), maps.Keys(l.sayings))), now) // with the deleted ones
+}
+
+// reconcile scores the given groups, and plans those that need it. Each stage reads the
+// latest state, because the previous stage may have changed it. A failed proposal is
+// recomputed in a later pass.
+func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now time.Time) {
+	planning := now.Sub(l.cfg.Since) >= evidence.TTL/2
 	l.clock, now = now, now.UTC()
 	l.cfg.Agents.Assign(l.cfg.State())
-	l.cfg.Seen.Tick(l.cfg.State(), now)
-	view := l.assess(ctx, now)
+	view, quiet := l.score(groups, now)
 	l.probed = view.Seen
-	if led >= evidence.TTL/2 {
-		l.plan(ctx, view, now)
+	if active := slices.DeleteFunc(slices.Clone(groups), func(id forestall.GroupID) bool { return quiet[id] && l.schedule.rests(id, now) }); len(active) > 0 {
+		view.Nodes = l.cfg.Seen.ViewNodes(l.cfg.State().Nodes(), now)
+		l.assess(ctx, view, active, now)
+		if planning {
+			l.plan(ctx, view, active, quiet, now)
+		}
 	}
-	l.fenceable(ctx, now)
-	l.synchronize(ctx, now)
-	l.clear(ctx, now)
-	l.told(ctx)
-	for _, op := range l.cfg.State().RunningOperations() {
-		l.advance(ctx, op.ID, now)
-	}
-	l.cfg.Agents.Assign(l.cfg.State())                             // the routes of this round, now
-	if second := now.Truncate(time.Second); second != l.labelled { // nobody waits for it
+	l.fenceable(ctx, groups, now)
+	l.synchronize(ctx, groups, now)
+	l.clear(ctx, groups, now)
+	l.told(ctx, groups)
+	l.advance(ctx, groups, now)
+	l.cfg.Agents.Assign(l.cfg.State()) // send this pass's routes at once
+	if second := now.Truncate(time.Second); second != l.labelled {
 		l.labelled = second
 		l.label(ctx, now)
-		l.models(ctx, view, now)
+		l.models(ctx, now)
 	}
+}
+
+// score rescores groups and returns their observations, and which of them are quiet.
+func (l *Loop) score(groups []forestall.GroupID, now time.Time) (scheduler.View, map[forestall.GroupID]bool) {
+	s := l.cfg.State()
+	l.cfg.Seen.TickGroups(s, groups, now)
+	view, quiet := l.cfg.Seen.ViewGroups(groups, now), make(map[forestall.GroupID]bool, len(groups))
+	for _, id := range groups {
+		if g, exists := s.Group(id); exists {
+			quiet[id], l.sayings[id] = scheduler.Quiet(s, view, g, now), l.sayings[id][:0]
+			continue
+		}
+		l.schedule.forget(id)
+		l.latest.Delete(id)
+		delete(l.sayings, id)
+		delete(l.recorded, id)
+		delete(l.refused, id)
+	}
+	for _, say := range scheduler.SayingsOf(s, view, groups, now) {
+		l.sayings[say.Resource.Group] = append(l.sayings[say.Resource.Group], say)
+	}
+	return view, quiet
 }
 
 // Decision returns the latest decision for a group, whether or not it was committed.
 func (l *Loop) Decision(g forestall.GroupID) (forestall.Decision, bool) {
-	d, ok := l.latest[g]
+	latest, _ := l.latest.Load(g)
+	d, ok := latest.(forestall.Decision)
 	return d, ok
 }
 
-// assess commits changes of health, and returns what it saw. A new leader has heard
-// nobody yet: View.Since keeps its ignorance from being taken for their silence.
-func (l *Loop) assess(ctx context.Context, now time.Time) scheduler.View {
+// assess commits changes of health.
+func (l *Loop) assess(ctx context.Context, view scheduler.View, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
-	view := l.cfg.Seen.View(s, now)
-	// One request each: one refused change must not hold back the others.
-	for _, c := range scheduler.Assess(s, view, now) {
-		if err := l.Commit(ctx, c); err != nil {
-			l.cfg.Log.Warn("change of health not committed", "reason", fmt.Sprintf("%T", c), "err", err)
-		} else if t, changed := c.(fsm.Transition); changed && t.Health == forestall.Broken {
-			if r, _ := s.Resource(t.Resource); r.Carries() { // of others nothing is foretold
-				l.failed[t.Resource] = t.Reason
+	var b batch
+	for _, c := range scheduler.AssessGroups(s, view, groups, now) {
+		b.add(func(err error) {
+			if err != nil {
+				l.cfg.Log.Warn("change of health not committed", "reason", fmt.Sprintf("%T", c), "err", err)
+			} else if t, changed := c.(fsm.Transition); changed && t.Health == forestall.Broken {
+				if r, _ := s.Resource(t.Resource); r.Carries() { // models predict only for active resources
+					l.failed[t.Resource] = t.Reason
+				}
 			}
-		}
+		}, c)
 	}
-	return view
+	l.flush(ctx, &b)
 }
 
-// plan records what changed and starts what was decided by what assess saw.
-func (l *Loop) plan(ctx context.Context, view scheduler.View, now time.Time) {
+// plan records the decisions that changed and starts their operations.
+func (l *Loop) plan(ctx context.Context, view scheduler.View, groups []forestall.GroupID, quiet map[forestall.GroupID]bool, now time.Time) {
 	s := l.cfg.State()
-	for draft := range scheduler.Drafts(s, view, now) {
+	var b batch
+	for draft := range scheduler.DraftsOf(s, view, groups, now) {
 		d := draft.Decision
-		l.latest[d.Group] = d
+		l.latest.Store(d.Group, d)
+		l.schedule.planned(d.Group, quiet[d.Group] && d.Operation == "", now)
 		prev, known := l.before(s, d.Group)
 		if known && !scheduler.Changed(prev, d) && d.Operation == "" {
 			prev.Waited++ // rule 11: written with the next that differs
@@ -165,7 +208,7 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, now time.Time) {
 		if d = draft.Sealed(); known && !scheduler.Changed(prev, d) && d.Operation == "" { // it has no canonical form
 			continue
 		}
-		l.latest[d.Group] = d
+		l.latest.Store(d.Group, d)
 		var commands []fsm.Command
 		if stored, ok := s.Decision(prev.ID); known && ok && stored.Waited < prev.Waited {
 			commands = append(commands, fsm.RecordDecision{Decision: prev})
@@ -176,17 +219,23 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, now time.Time) {
 			op.Step, op.StepSince = operation.FirstStep(op.Kind), now
 			commands = append(commands, fsm.StartOperation{Operation: op})
 		}
-		if err := l.Commit(ctx, commands...); err != nil {
-			l.refused[d.Group] = l.refused[d.Group].again(now)
-			l.cfg.Log.Warn("decision not committed", "group", d.Group, "operation", d.Operation, "reason", d.Reason, "err", err)
-			continue
-		}
-		delete(l.refused, d.Group)
-		l.recorded[d.Group] = d
-		l.advise(d)
-		l.cfg.Listener.Decided(d)
-		l.cfg.Log.Info("decided", "group", d.Group, "operation", d.Operation, "reason", d.Reason)
+		b.add(func(err error) { l.decidedWith(d, err, now) }, commands...)
 	}
+	l.flush(ctx, &b)
+}
+
+// decidedWith handles the result of committing d.
+func (l *Loop) decidedWith(d forestall.Decision, err error, now time.Time) {
+	if err != nil {
+		l.refused[d.Group] = l.refused[d.Group].again(now)
+		l.cfg.Log.Warn("decision not committed", "group", d.Group, "operation", d.Operation, "reason", d.Reason, "err", err)
+		return
+	}
+	delete(l.refused, d.Group)
+	l.recorded[d.Group] = d
+	l.advise(d)
+	l.cfg.Listener.Decided(d)
+	l.cfg.Log.Info("decided", "group", d.Group, "operation", d.Operation, "reason", d.Reason)
 }
 
 // before is the decision about a group that was recorded last.
@@ -210,17 +259,4 @@ func (l *Loop) operationID(d forestall.Decision) forestall.OperationID {
 			return id
 		}
 	}
-}
-
-// Commit proposes commands as one request on behalf of the leader. It is safe for
-// concurrent use.
-func (l *Loop) Commit(ctx context.Context, commands ...fsm.Command) error {
-	actor := fsm.ActorLeader
-	if len(commands) > 0 {
-		if _, decides := commands[0].(fsm.RecordDecision); decides {
-			actor = fsm.ActorPlanner
-		}
-	}
-	res, err := l.cfg.Propose(ctx, fsm.Request{Actor: actor, Commands: commands})
-	return errors.Join(err, res.Err)
 }

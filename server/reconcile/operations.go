@@ -10,15 +10,28 @@ import (
 	"github.com/forestall/forestall/server/operation"
 )
 
-// advance takes an operation one step on, as far as what is known allows.
-func (l *Loop) advance(ctx context.Context, id forestall.OperationID, now time.Time) {
-	// A step that needs no answer from outside leads on at once; the bound only
-	// keeps one operation from starving the others.
-	for range 8 {
-		s := l.cfg.State()
+// advance takes the operations of groups as far as the observations allow. A step that
+// waits for nothing leads to the next one at once, up to a limit that keeps the pass short.
+func (l *Loop) advance(ctx context.Context, groups []forestall.GroupID, now time.Time) {
+	var ids []forestall.OperationID
+	for g := range l.cfg.State().GroupsIn(groups) {
+		if g.Operation != "" {
+			ids = append(ids, g.Operation)
+		}
+	}
+	for round := 0; round < 8 && len(ids) > 0; round++ {
+		ids = l.advanceOnce(ctx, ids, now)
+	}
+}
+
+// advanceOnce runs one step of each operation, and returns those that moved on.
+func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now time.Time) (advanced []forestall.OperationID) {
+	s := l.cfg.State()
+	var b batch
+	for _, id := range ids {
 		op, ok := s.Operation(id)
 		if !ok || op.State.Final() {
-			return
+			continue
 		}
 		seen := l.view(s, op.Group, operation.TasksOf(s, op, now)...)
 		if op.Rollout != nil || operation.Planned(op.Kind) {
@@ -33,23 +46,31 @@ func (l *Loop) advance(ctx context.Context, id forestall.OperationID, now time.T
 		}
 		l.order(s, step.Tasks, now)
 		l.cfg.Seen.Waits(op.ID, step.Waiting)
-		if len(step.Commands) == 0 {
-			return
-		}
-		if err := l.Commit(ctx, step.Commands...); err != nil {
-			l.cfg.Log.Warn("operation did not advance", "operation", id, "reason", op.Step, "err", err)
-			return
-		}
-		after, ok := l.cfg.State().Operation(id)
-		if !ok || after.State.Final() { // a deleted group takes its operation along
-			l.cfg.Seen.Waits(id, "")
-		}
-		if action, id := fsm.RestartStep(op); action == "restart" && after.Step != op.Step {
-			l.cfg.Seen.Reborn(id, now) // discard the probe failures of the planned downtime
-		}
-		if ok && after.State.Final() {
-			l.finished(after)
-		}
+		b.add(func(err error) {
+			if err != nil {
+				l.cfg.Log.Warn("operation did not advance", "operation", id, "reason", op.Step, "err", err)
+				return
+			}
+			advanced = append(advanced, id)
+			l.stepped(op, now)
+		}, step.Commands...)
+	}
+	l.flush(ctx, &b)
+	return advanced
+}
+
+// stepped updates the leader's observations after a step of op was committed.
+func (l *Loop) stepped(op forestall.Operation, now time.Time) {
+	id := op.ID
+	after, ok := l.cfg.State().Operation(id)
+	if !ok || after.State.Final() { // a deleted group takes its operation along
+		l.cfg.Seen.Waits(id, "")
+	}
+	if action, id := fsm.RestartStep(op); action == "restart" && after.Step != op.Step {
+		l.cfg.Seen.Reborn(id, now) // discard the probe failures of the planned downtime
+	}
+	if ok && after.State.Final() {
+		l.finished(after)
 	}
 }
 
@@ -90,7 +111,14 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 	v := l.sights(s, group, tasks...)
 	v.Routers, v.Connected = l.cfg.Seen.Routers(group), map[forestall.NodeID]bool{}
 	g, _ := s.Group(group)
+	if op, _ := s.Operation(g.Operation); op.Node != "" {
+		v.Connected[op.Node] = l.cfg.Agents.Connected(op.Node)
+	}
+	for n := range v.Routers {
+		v.Connected[n] = l.cfg.Agents.Connected(n)
+	}
 	for _, r := range s.ResourcesOf(group) {
+		v.Connected[r.Node] = l.cfg.Agents.Connected(r.Node)
 		// What may still renew, such as a source that stops gracefully, has a lease
 		// whose end nobody may rely on.
 		if r.Phase == forestall.Fencing && s.MayRenew(r.ID, g.Epoch) != nil {
@@ -98,7 +126,7 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 			v.LeaseEpoch = l.cfg.Leases.Granted(group) // after Idle, which stops further grants
 		}
 	}
-	for n := range s.Nodes() {
+	for n := range operation.Routers(s, g.Spec) {
 		v.Connected[n.ID] = l.cfg.Agents.Connected(n.ID)
 	}
 	return v

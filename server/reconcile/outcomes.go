@@ -36,10 +36,7 @@ func (l *Loop) label(ctx context.Context, now time.Time) {
 
 // outcomes are of the predictive operations that have ended, and of recommendations.
 func (l *Loop) outcomes(s fsm.State, now time.Time) (all []fsm.Command) {
-	for op := range s.Operations() {
-		if !op.Foretold() || op.Source == "" || op.Outcome != nil || !op.State.Final() {
-			continue
-		}
+	for op := range s.Unlabelled() {
 		p := prediction{group: op.Group, source: op.Source, id: op.ID, from: op.EndedAt}
 		if op.Kind == forestall.PreProvision { // which leaves the source alone
 			p.from = op.CreatedAt

@@ -42,8 +42,8 @@ func (l *Loop) next(s fsm.State, op forestall.Operation, seen operation.View, no
 // stillServing returns an active resource of another group that works on the node of
 // res. Powering off that node would cause an outage.
 func (l *Loop) stillServing(s fsm.State, res forestall.Resource, now time.Time) forestall.ResourceID {
-	for r := range s.Resources() {
-		if r.Node != res.Node || r.Group == res.Group || !r.Carries() || r.Health == forestall.Broken || r.Phase == forestall.Fencing {
+	for _, r := range s.ResourcesOn(res.Node) {
+		if r.Group == res.Group || !r.Carries() || r.Health == forestall.Broken || r.Phase == forestall.Fencing {
 			continue
 		}
 		if r.Health == forestall.Healthy || l.cfg.Seen.Passing(r.ID, now) {

@@ -246,9 +246,9 @@ func (t *trial) compare(routers map[forestall.NodeID]forestall.RouterStatus, dst
 const copied = "copies"
 
 // clear removes what rollouts have left behind.
-func (l *Loop) clear(ctx context.Context, now time.Time) {
+func (l *Loop) clear(ctx context.Context, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
-	for res := range s.Resources() {
+	for res := range s.ResourcesIn(groups) {
 		if !operation.Left(res) || s.Recovers(res.Group) {
 			continue
 		}

@@ -11,9 +11,10 @@ import (
 )
 
 // fenceable notes what would stop each single writer at the end of its lease.
-func (l *Loop) fenceable(ctx context.Context, now time.Time) {
+func (l *Loop) fenceable(ctx context.Context, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
-	for g := range s.Groups() {
+	var b batch
+	for g := range s.GroupsIn(groups) {
 		if g.Spec.WriterPolicy == forestall.Multi || g.Recovery != nil || !g.Spec.Capabilities().Fenceable {
 			continue
 		}
@@ -24,17 +25,17 @@ func (l *Loop) fenceable(ctx context.Context, now time.Time) {
 			}
 		}
 		for _, c := range operation.Fenceable(s, g.Spec.ID, seen, now) {
-			if err := l.Commit(ctx, c); err != nil {
-				l.cfg.Log.Warn("writer's fencing method not committed", "group", g.Spec.ID, "err", err)
-			}
+			b.add(l.warn("writer's fencing method not committed", "group", g.Spec.ID), c)
 		}
 	}
+	l.flush(ctx, &b)
 }
 
 // synchronize has each writer wait for the standbys that its group asks for.
-func (l *Loop) synchronize(ctx context.Context, now time.Time) {
+func (l *Loop) synchronize(ctx context.Context, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
-	for g := range s.Groups() {
+	var b batch
+	for g := range s.GroupsIn(groups) {
 		if !g.Spec.Capabilities().Synchronous || g.Recovery != nil {
 			continue
 		}
@@ -43,24 +44,26 @@ func (l *Loop) synchronize(ctx context.Context, now time.Time) {
 		if len(step.Commands) == 0 {
 			continue
 		}
-		if err := l.Commit(ctx, step.Commands...); err != nil {
-			l.cfg.Log.Warn("synchronous standby set not committed", "group", g.Spec.ID, "err", err)
-		}
+		b.add(l.warn("synchronous standby set not committed", "group", g.Spec.ID), step.Commands...)
 	}
+	l.flush(ctx, &b)
 }
 
 // told keeps in the state where agents ask each other, and what each writer was
 // told, as far as it must be known by who leads next.
-func (l *Loop) told(ctx context.Context) {
+func (l *Loop) told(ctx context.Context, groups []forestall.GroupID) {
 	s := l.cfg.State()
 	var c []fsm.Command
-	peers := l.cfg.Agents.Peers()
-	for n := range s.Nodes() {
-		if peer, ok := peers[n.ID]; ok && n.Peer != peer {
-			c = append(c, fsm.SetPeer{Node: n.ID, Peer: peer})
+	if l.clock.Sub(l.peersAt) >= TickEvery {
+		l.peersAt = l.clock
+		peers := l.cfg.Agents.Peers()
+		for n := range s.Nodes() {
+			if peer, ok := peers[n.ID]; ok && n.Peer != peer {
+				c = append(c, fsm.SetPeer{Node: n.ID, Peer: peer})
+			}
 		}
 	}
-	for r := range s.Resources() {
+	for r := range s.ResourcesIn(groups) {
 		if s.Recovers(r.Group) {
 			continue
 		}
@@ -81,11 +84,11 @@ func (l *Loop) told(ctx context.Context) {
 			}
 		}
 	}
-	for _, c := range c { // one request each: one that is refused must not hold back the others
-		if err := l.Commit(ctx, c); err != nil {
-			l.cfg.Log.Warn("peer address, epoch or membership update not committed", "reason", fmt.Sprintf("%T", c), "err", err)
-		}
+	var b batch
+	for _, c := range c {
+		b.add(l.warn("peer address, epoch or membership update not committed", "reason", fmt.Sprintf("%T", c)), c)
 	}
+	l.flush(ctx, &b)
 }
 
 // newest is the highest epoch of r's group that its node has seen.

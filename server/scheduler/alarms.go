@@ -20,9 +20,17 @@ type Saying struct {
 // Sayings returns the predictions for every active resource that has not failed and is
 // not in maintenance or being moved.
 func Sayings(s fsm.State, v View, now time.Time) []Saying {
+	return SayingsOf(s, v, s.GroupIDs(), now)
+}
+
+// SayingsOf is like Sayings for the given groups only.
+func SayingsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Time) []Saying {
 	var all []Saying
 	holds := s.HoldsAt(now)
-	for r := range s.Resources() {
+	for r := range s.ResourcesIn(groups) {
+		if !r.Carries() {
+			continue
+		}
 		g, _ := s.Group(r.Group)
 		p := patientOf(r, g.Spec.WithDefaults().Policy, v, holds, now)
 		if by := p.foretold(); by != nil {

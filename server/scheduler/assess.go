@@ -2,20 +2,11 @@ package scheduler
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
-)
-
-// Storm mode is latched when this share of a domain, in percent, and at least
-// this many resources are unwell at once, on more than one host: all that
-// runs on a sick one is to leave it.
-const (
-	stormPercent = 20
-	stormAtLeast = 3
 )
 
 // Assess returns the commands that follow from the leader's observations: changes of
@@ -24,6 +15,11 @@ const (
 // caller must propose each command separately, so that a rejected one does not affect
 // the others.
 func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
+	return AssessGroups(s, v, s.GroupIDs(), now)
+}
+
+// AssessGroups is like Assess for the given groups only. v need not cover the others.
+func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time) []fsm.Command {
 	now = now.UTC().Round(0)
 	storms := map[forestall.EnvironmentID]bool{}
 	for _, st := range s.Storms() {
@@ -31,7 +27,7 @@ func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
 	}
 	holds := s.HoldsAt(now)
 	policies := map[forestall.GroupID]forestall.Policy{}
-	all := make([]patient, 0, len(v.Seen)+1) // about as many: most are seen
+	all := make([]patient, 0, 2*len(groups))
 	// Somebody does the work, as its own agent just saw: whoever is lost must be in
 	// doubt before a standby that followed it has not been ready for a whole TTL.
 	writing := map[forestall.GroupID]bool{}
@@ -39,12 +35,12 @@ func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
 	// older state was taken up, what there is may be something else.
 	released := map[forestall.GroupID]bool{}
 	restarting := map[forestall.ResourceID]bool{} // planned downtime is not a failure
-	for r := range s.Resources() {
+	for r := range s.ResourcesIn(groups) {
 		if at, ok := v.Seen[r.ID]; ok && r.Carries() && r.Phase == forestall.Steady && r.Health != forestall.Broken && recent(at.At, now) && now.Sub(at.At) <= evidenceTTL/2 && at.Running == "yes" && !at.Unreachable {
 			writing[r.Group] = true
 		}
 	}
-	for r := range s.Resources() {
+	for r := range s.ResourcesIn(groups) {
 		p, ok := policies[r.Group]
 		if !ok {
 			g, _ := s.Group(r.Group)
@@ -66,14 +62,15 @@ func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
 		}
 		all = append(all, one)
 	}
-	out := latch(all, storms, now)
+	out := latch(all, unassessed(s, groups, holds, now), storms, now)
 	for i := range all {
 		if t, ok := all[i].assess(storms[all[i].Environment]); ok {
 			out = append(out, t)
 		}
 	}
-	for _, op := range s.RunningOperations() {
-		if g, _ := s.Group(op.Group); g.UnitMove != nil && op.ForGroup != "" { // it is to follow, however well all of them are
+	for g := range s.GroupsIn(groups) {
+		op, _ := s.Operation(g.Operation)
+		if g.UnitMove != nil && op.ForGroup != "" { // it is to follow, however well all of them are
 			continue
 		}
 		if why := stale(op, all); why != "" {
@@ -105,12 +102,16 @@ func patientOf(r forestall.Resource, pol forestall.Policy, v View, holds []fores
 	if s, ok := v.Seen[r.ID]; ok {
 		p.seen = &s
 	}
-	p.upheld = slices.ContainsFunc(holds, func(h forestall.Hold) bool {
+	p.upheld = inMaintenance(&r, holds, now)
+	return p
+}
+
+func inMaintenance(r *forestall.Resource, holds []forestall.Hold, now time.Time) bool {
+	return slices.ContainsFunc(holds, func(h forestall.Hold) bool {
 		return h.Mode == forestall.Maintenance && (h.Until.IsZero() || h.Until.After(now)) &&
 			(h.Scope == forestall.ScopeFleet || h.Scope == forestall.ScopeGroup && h.Name == string(r.Group) ||
 				h.Scope == forestall.ScopeResource && h.Name == string(r.ID) || reaches(h, r.Environment, r.Node))
 	})
-	return p
 }
 
 func (p *patient) scored() bool  { return p.score != nil && recent(p.score.At, p.now) }
@@ -293,58 +294,6 @@ func (p *patient) readyAgain() (fsm.Transition, bool) {
 		Resource: p.ID, Trigger: fsm.T2, Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady,
 		ReadyAt: p.seen.ReadyAt, HoldDown: p.holdDown(), Reason: "ready again",
 	}, true
-}
-
-// latch puts domains in which too much is unwell at once into storm mode, and
-// notes them in storms. What is being provisioned, is kept in quarantine or is
-// under maintenance does not count.
-func latch(all []patient, storms map[forestall.EnvironmentID]bool, now time.Time) []fsm.Command {
-	type tally struct {
-		total, unknown, degraded, failed int
-		hosts                            map[forestall.NodeID]bool // of those that are unwell
-	}
-	domains := map[forestall.EnvironmentID]*tally{}
-	for i := range all {
-		p := &all[i]
-		if p.upheld || p.Phase == forestall.Quarantine || p.Phase == forestall.Provisioning || p.Phase == forestall.Retiring {
-			continue
-		}
-		d := domains[p.Environment]
-		if d == nil {
-			d = &tally{hosts: map[forestall.NodeID]bool{}}
-			domains[p.Environment] = d
-		}
-		health := p.Health
-		if t, ok := p.assess(true); ok && t.Health != "" {
-			health = t.Health
-		}
-		d.total++
-		switch health {
-		case forestall.Unknown:
-			d.unknown++
-		case forestall.Unwell:
-			d.degraded++
-		case forestall.Broken:
-			d.failed++
-		case forestall.Healthy:
-			continue
-		}
-		d.hosts[p.Node] = true
-	}
-	var out []fsm.Command
-	for _, env := range slices.Sorted(maps.Keys(domains)) {
-		d := domains[env]
-		bad := d.unknown + d.degraded + d.failed
-		if storms[env] || bad < stormAtLeast || bad*100 < d.total*stormPercent || len(d.hosts) < 2 {
-			continue
-		}
-		storms[env] = true
-		out = append(out, fsm.LatchStorm{Storm: forestall.Storm{
-			Environment: env, Since: now,
-			Reason: fmt.Sprintf("%d of %d resources are unhealthy at the same time, on %d hosts: %d unknown, %d degraded, %d failed", bad, d.total, len(d.hosts), d.unknown, d.degraded, d.failed),
-		}})
-	}
-	return out
 }
 
 // endangers: p is why op is to move anything.

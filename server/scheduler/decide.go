@@ -38,7 +38,7 @@ func draft(in Snapshot) Draft {
 
 // Sealed returns the complete decision, including its ID and snapshot.
 func (d Draft) Sealed() forestall.Decision {
-	snapshot, err := json.Marshal(d.in)
+	snapshot, err := json.Marshal(d.trimmed())
 	if err != nil { // a spec that no file can hold; never the reason to stop a leader
 		return forestall.Decision{Group: d.Group, At: d.At, Planner: Version, Class: "unreadable", Reason: "cannot encode the planner's input: " + err.Error()}
 	}
@@ -275,9 +275,15 @@ func Plan(s fsm.State, v View, now time.Time) []forestall.Decision {
 // Drafts is like Plan but yields drafts, for callers that store only some of the
 // decisions.
 func Drafts(s fsm.State, v View, now time.Time) iter.Seq[Draft] {
+	return DraftsOf(s, v, s.GroupIDs(), now)
+}
+
+// DraftsOf is like Drafts for the given groups only. v must cover them and their
+// dependent groups.
+func DraftsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Time) iter.Seq[Draft] {
 	return func(yield func(Draft) bool) {
 		c := count(s, v, now)
-		for g := range s.Groups() {
+		for g := range s.GroupsIn(groups) {
 			d := draft(c.snap(g))
 			c.take(d.Decision)
 			if !yield(d) {

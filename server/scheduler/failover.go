@@ -137,7 +137,7 @@ func fenceable(k *situation, p proposal) forestall.Guard {
 	}
 	m := &k.in.Members[i]
 	switch {
-	case k.site(m).Connected:
+	case k.site(m).Connected && (k.in.Spec.Capabilities().Fenceable || m.Fenceable != ""):
 		return guard(name, true, fmt.Sprintf("the agent on %s stops %s", m.Node, m.Resource.ID), limit, "")
 	case m.Node == off:
 		return guard(name, true, fmt.Sprintf("%s confirmed that %s is powered off", k.in.Asked.By, off), limit, "")
@@ -145,6 +145,8 @@ func fenceable(k *situation, p proposal) forestall.Guard {
 		return guard(name, true, fmt.Sprintf("%s stops when its lease expires", m.Resource.ID), limit, "")
 	case k.powerFence(m) != "":
 		return guard(name, true, k.powerFence(m), limit, "")
+	case k.site(m).Connected:
+		return guard(name, false, "driver "+k.in.Spec.Driver+" cannot stop "+string(m.Resource.ID), limit, fmt.Sprintf("configure a fence device, or power off %s and repeat the command with --powered-off %[1]s", m.Node))
 	}
 	return guard(name, false, fmt.Sprintf("%s is unreachable, and lease expiry does not prove that %s has stopped", m.Node, m.Resource.ID), limit,
 		fmt.Sprintf("power off %s, then repeat the command with --powered-off %s", m.Node, m.Node))

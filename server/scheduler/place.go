@@ -84,7 +84,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 		return p
 	}
 	p.hourly = k.hourly(env)
-	slots, limit := 0, e.Capacity
+	slots, limit := e.Omitted.Slots, e.Capacity
 	var fit, held []Site
 	only, there := k.runsOn(), false
 	for _, n := range e.Nodes {
@@ -121,7 +121,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 	}
 	p.checks = append(p.checks,
 		guard("environment-capacity", e.Used < limit, fmt.Sprintf("%d slots used in %s", e.Used, env), fmt.Sprint("fewer than ", limit), "raise the capacity of "+string(env)+", or remove resources from it"),
-		guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%d of %d nodes in %s are eligible (connected, not paused, with a free slot, and hosting neither the primary nor a copy that awaits repair)", len(fit), len(e.Nodes), env), "at least 1", "add a node or a slot in "+string(env)),
+		guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (connected, not paused, with a free slot, and hosting neither the primary nor a copy that awaits repair)", e.eligible(len(fit)), env), "at least 1", "add a node or a slot in "+string(env)),
 	)
 	return p
 }

@@ -190,10 +190,11 @@ func (k *situation) place(id forestall.EnvironmentID) *Place {
 
 func (k *situation) site(m *Member) Site {
 	if p := k.place(m.Environment); p != nil {
-		for _, n := range p.Nodes {
-			if n.ID == m.Node {
-				return n
-			}
+		if i, found := slices.BinarySearchFunc(p.Nodes, m.Node, func(n Site, id forestall.NodeID) int { return cmp.Compare(n.ID, id) }); found {
+			return p.Nodes[i]
+		}
+		if i := slices.IndexFunc(p.Nodes, func(n Site) bool { return n.ID == m.Node }); i >= 0 { // a caller of Decide need not sort the nodes
+			return p.Nodes[i]
 		}
 	}
 	return Site{}

@@ -74,9 +74,10 @@ type Member struct {
 // Place is an environment that the group uses or may use.
 type Place struct {
 	forestall.Environment `json:"environment"`
-	Storm                 bool   `json:"storm"`
-	Used                  int    `json:"used"` // number of resources of all groups in the environment
-	Nodes                 []Site `json:"nodes,omitempty"`
+	Storm                 bool    `json:"storm"`
+	Used                  int     `json:"used"` // number of resources of all groups in the environment
+	Nodes                 []Site  `json:"nodes,omitempty"`
+	Omitted               Omitted `json:"omitted,omitzero"`
 }
 
 // Site is a node in a Place.
@@ -130,8 +131,8 @@ type census struct {
 	view    View
 	now     time.Time
 	budgets Budgets
-	inEnv   map[forestall.EnvironmentID]int
-	onNode  map[forestall.NodeID]int
+	inEnv   map[forestall.EnvironmentID]int // resources that this plan adds
+	onNode  map[forestall.NodeID]int        // likewise
 	storms  map[forestall.EnvironmentID]bool
 	holds   []forestall.Hold
 	units   map[forestall.GroupID][]forestall.GroupID
@@ -147,11 +148,7 @@ func count(s fsm.State, v View, now time.Time) *census {
 		inEnv:   map[forestall.EnvironmentID]int{}, onNode: map[forestall.NodeID]int{},
 		storms: map[forestall.EnvironmentID]bool{}, units: s.Units(), kins: map[forestall.GroupID]*Kin{}, places: map[forestall.EnvironmentID]Place{},
 	}
-	for r := range s.Resources() {
-		c.budgets.Fleet++
-		c.inEnv[r.Environment]++
-		c.onNode[r.Node]++
-	}
+	c.budgets.Fleet = s.FleetSize()
 	for _, op := range s.RunningOperations() {
 		if op.State != forestall.AwaitingApproval && !s.Stalled(op, now) { // draws when it is approved
 			c.spend(op)
@@ -297,11 +294,11 @@ func (c *census) place(e forestall.Environment) Place {
 	if p, ok := c.places[e.ID]; ok {
 		return p
 	}
-	p := Place{Environment: e, Storm: c.storms[e.ID], Used: c.inEnv[e.ID]}
+	p := Place{Environment: e, Storm: c.storms[e.ID], Used: c.state.ResourceCount(e.ID) + c.inEnv[e.ID]}
 	for n := range c.state.Nodes() {
 		if n.Environment == e.ID {
 			seen := c.view.Nodes[n.ID]
-			p.Nodes = append(p.Nodes, Site{ID: n.ID, Slots: n.Slots, Used: c.onNode[n.ID], Alive: seen.Alive, Connected: seen.Connected, Fence: seen.Fence})
+			p.Nodes = append(p.Nodes, Site{ID: n.ID, Slots: n.Slots, Used: c.state.UsedSlots(n.ID) + c.onNode[n.ID], Alive: seen.Alive, Connected: seen.Connected, Fence: seen.Fence})
 		}
 	}
 	c.places[e.ID] = p

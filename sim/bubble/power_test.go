@@ -38,7 +38,8 @@ func newPowerLab(t *testing.T, initially, onControlLoss string) powerLab {
 	spec.Standbys = []forestall.StandbyRule{{Environment: "west", Tier: forestall.Hot, Count: 1}}
 	spec.Standbys[0].When.Always = true
 	l.Apply(spec)
-	if r, _ := l.State().Resource(quiet(l.Cluster, l.data, 1)); r.Node != "east-1" {
+	writer := quiet(l.Cluster, l.data, 1)
+	if r, _ := l.State().Resource(writer); r.Node != "east-1" {
 		t.Fatalf("the primary is on %s", r.Node)
 	}
 	time.Sleep(10 * time.Second)

@@ -1,0 +1,140 @@
+package evidence
+
+import (
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// group records what the store holds for one group, so that it can be removed.
+type group struct {
+	members []forestall.ResourceID
+	former  []string // addresses in Store.former
+	shadows []string // models with a shadow score gauge
+}
+
+// Tick updates resource ownership from state, drops deleted resources and scores the
+// rest. The k-of-m window keeps the last score of each second that had fresh evidence.
+func (s *Store) Tick(state State, now time.Time) {
+	s.mu.Lock()
+	known := slices.Collect(maps.Keys(s.groups))
+	s.mu.Unlock()
+	s.tick(state, state.Groups(), known, now)
+}
+
+// TickGroups is like Tick for the given groups only, which may have been deleted.
+func (s *Store) TickGroups(state fsm.State, groups []forestall.GroupID, now time.Time) {
+	s.tick(state, state.GroupsIn(groups), groups, now)
+}
+
+// View returns a copy of the planner's inputs at now, converted to integers. Resources
+// without data have no entry.
+func (s *Store) View(state State, now time.Time) scheduler.View {
+	s.mu.Lock()
+	groups := slices.Collect(maps.Keys(s.groups))
+	s.mu.Unlock()
+	v := s.ViewGroups(groups, now)
+	v.Nodes = s.ViewNodes(state.Nodes(), now)
+	return v
+}
+
+// ViewGroups is like View for the resources of the given groups. It leaves Nodes empty.
+func (s *Store) ViewGroups(groups []forestall.GroupID, now time.Time) scheduler.View {
+	v := s.emptyView(2 * len(groups))
+	for _, id := range groups { // one lock each, so that reports do not wait for the whole fleet
+		s.viewGroup(&v, id, now)
+	}
+	return v
+}
+
+// Hurry marks groups for the next call of Urgent.
+func (s *Store) Hurry(groups ...forestall.GroupID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, id := range groups {
+		s.urgent[id] = true
+	}
+}
+
+// Urgent returns the groups that should not wait for their next periodic score, because
+// of a hard fault, a changed probe verdict or a call of Hurry. It clears the marks.
+func (s *Store) Urgent() []forestall.GroupID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.urgent) == 0 {
+		return nil
+	}
+	groups := slices.Sorted(maps.Keys(s.urgent))
+	s.urgent = map[forestall.GroupID]bool{}
+	return groups
+}
+
+// setMembers drops the resources that have left a group. It also records the addresses of
+// members without a role: if one is started outside Forestall, standbys that still
+// replicate from it consider themselves ready.
+func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
+	g := s.groups[id]
+	if g == nil {
+		g = &group{}
+		s.groups[id] = g
+	}
+	for _, address := range g.former {
+		if slices.Contains(g.members, s.former[address]) {
+			delete(s.former, address)
+		}
+	}
+	for _, old := range g.members {
+		if s.groupOf[old] == id && !slices.ContainsFunc(members, func(m forestall.Resource) bool { return m.ID == old }) {
+			delete(s.resources, old)
+			delete(s.groupOf, old)
+		}
+	}
+	g.members, g.former = g.members[:0], g.former[:0]
+	for _, m := range members {
+		g.members, s.groupOf[m.ID] = append(g.members, m.ID), id
+		if m.Role == forestall.RoleNone && m.Address != "" {
+			g.former, s.former[m.Address] = append(g.former, m.Address), m.ID
+		}
+	}
+}
+
+func (s *Store) dropGroup(id forestall.GroupID) {
+	s.setMembers(id, nil)
+	s.publish(slices.Values([]forestall.GroupID{id}), nil, nil)
+	delete(s.groups, id)
+	delete(s.calls, id)
+	delete(s.looks, id)
+	delete(s.routers, id)
+}
+
+// publish replaces the score gauges of some groups. shadow is keyed by group and model.
+func (s *Store) publish(groups iter.Seq[forestall.GroupID], worst map[forestall.GroupID]float64, shadow map[[2]string]float64) {
+	for id := range groups {
+		g := s.groups[id]
+		if g == nil {
+			continue
+		}
+		if p, known := worst[id]; known {
+			s.metrics.score.WithLabelValues(string(id)).Set(p)
+		} else {
+			s.metrics.score.DeleteLabelValues(string(id))
+		}
+		for _, model := range g.shadows {
+			if _, known := shadow[[2]string{string(id), model}]; !known {
+				s.metrics.shadow.DeleteLabelValues(string(id), model)
+			}
+		}
+		g.shadows = g.shadows[:0]
+	}
+	for of, p := range shadow {
+		if g := s.groups[forestall.GroupID(of[0])]; g != nil {
+			g.shadows = append(g.shadows, of[1])
+			s.metrics.shadow.WithLabelValues(of[:]...).Set(p)
+		}
+	}
+}

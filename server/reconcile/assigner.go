@@ -1,0 +1,233 @@
+package reconcile
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// Assigner maintains the assignments of all nodes. An update takes time proportional to
+// the number of changed groups, unless a node has joined or left.
+//
+// The zero value is ready to use. An Assigner is not safe for concurrent use.
+type Assigner struct {
+	mark       fsm.Mark
+	nodes      []forestall.Node // sorted by ID
+	groups     map[forestall.GroupID]cachedGroup
+	shares     map[forestall.NodeID]map[forestall.GroupID]share
+	everywhere map[forestall.GroupID]*AssignedGroup // routed by every node
+	common     *CommonAssignment
+}
+
+type cachedGroup struct {
+	spec           *forestall.GroupSpec
+	routed, hosted *AssignedGroup // with and without the route
+	resources      []cachedResource
+	nodes          []forestall.NodeID // that have a share
+}
+
+type cachedResource struct {
+	*AssignedResource
+	vantage []forestall.NodeID // result of Vantage; nil until it is needed
+}
+
+// share is one node's work for one group.
+type share struct {
+	resources []*AssignedResource
+	group     *AssignedGroup
+}
+
+// Assign returns the assignment of every node in s.
+func (a *Assigner) Assign(s fsm.State) map[forestall.NodeID]Assignment {
+	a.Update(s)
+	all := make(map[forestall.NodeID]Assignment, len(a.nodes))
+	for _, n := range a.nodes {
+		all[n.ID] = a.Of(n.ID)
+	}
+	return all
+}
+
+// Of returns the assignment of a node as of the last Update.
+func (a *Assigner) Of(node forestall.NodeID) Assignment {
+	as := Assignment{Common: a.common}
+	for _, sh := range a.shares[node] {
+		as.Resources = append(as.Resources, sh.resources...)
+		if sh.group != nil {
+			as.Groups = append(as.Groups, sh.group)
+		}
+	}
+	slices.SortFunc(as.Resources, func(x, y *AssignedResource) int { return cmp.Compare(x.Resource.ID, y.Resource.ID) })
+	slices.SortFunc(as.Groups, byID)
+	return as
+}
+
+func byID(x, y *AssignedGroup) int { return cmp.Compare(x.ID, y.ID) }
+
+// Update brings the assignments up to date with s. It returns the nodes whose assignment
+// or record may have changed, or all if that may be true of any node.
+func (a *Assigner) Update(s fsm.State) (nodes []forestall.NodeID, all bool) {
+	if a.common == nil {
+		a.groups, a.shares = map[forestall.GroupID]cachedGroup{}, map[forestall.NodeID]map[forestall.GroupID]share{}
+		a.everywhere, a.common = map[forestall.GroupID]*AssignedGroup{}, &CommonAssignment{}
+	}
+	changes, known := s.ChangedSince(a.mark)
+	a.mark = s.Mark()
+	groups, nodes := changes.Groups, changes.Nodes
+	if !known {
+		groups = slices.AppendSeq(s.GroupIDs(), maps.Keys(a.groups))
+	}
+	if !known || len(nodes) > 0 {
+		groups = append(groups, a.updateNodes(s)...)
+	}
+	for _, n := range changes.Nodes { // members carry their node's address and key
+		groups = slices.AppendSeq(groups, maps.Keys(a.shares[n]))
+	}
+	for _, id := range sorted(groups) {
+		before := a.everywhere[id]
+		nodes = append(nodes, a.groups[id].nodes...)
+		a.updateGroup(s, id)
+		nodes = append(nodes, a.groups[id].nodes...)
+		all = all || a.everywhere[id] != before
+	}
+	if keep := kept(s); all || !slices.Equal(keep, a.common.Keep) {
+		a.common, all = &CommonAssignment{Groups: slices.SortedFunc(maps.Values(a.everywhere), byID), Keep: keep}, true
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes), all || !known
+}
+
+// kept returns the groups for which nodes keep their previous assignment.
+func kept(s fsm.State) []forestall.GroupID { return s.Recovering() }
+
+// updateNodes selects probing nodes again after nodes have joined, left or changed their
+// environment. It returns the groups for which the selection differs.
+func (a *Assigner) updateNodes(s fsm.State) (groups []forestall.GroupID) {
+	left := make(map[forestall.NodeID]forestall.EnvironmentID, len(a.nodes))
+	for _, n := range a.nodes {
+		left[n.ID] = n.Environment
+	}
+	a.nodes = slices.AppendSeq(a.nodes[:0], s.Nodes())
+	var joined []forestall.Node
+	for _, n := range a.nodes {
+		if left[n.ID] == n.Environment {
+			delete(left, n.ID)
+		} else {
+			joined = append(joined, n)
+		}
+	}
+	if len(joined)+len(left) == 0 {
+		return nil
+	}
+	joined = slices.Grow(joined, peersPerResource)
+	for id, g := range a.groups {
+		for i := range g.resources {
+			r := &g.resources[i]
+			if r.vantage == nil {
+				continue
+			}
+			candidates := joined // only a new node can outrank those already selected
+			for _, selected := range r.vantage {
+				if _, gone := left[selected]; gone {
+					candidates = a.nodes
+					break
+				}
+				n, _ := s.Node(selected)
+				candidates = append(candidates, n)
+			}
+			if next := Vantage(r.Resource, candidates); !slices.Equal(next, r.vantage) {
+				r.vantage, groups = next, append(groups, id)
+			}
+		}
+	}
+	return groups
+}
+
+func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
+	old := a.groups[id]
+	for _, n := range old.nodes {
+		if delete(a.shares[n], id); len(a.shares[n]) == 0 {
+			delete(a.shares, n)
+		}
+	}
+	delete(a.groups, id)
+	delete(a.everywhere, id)
+	g, exists := s.Group(id)
+	if !exists || g.Recovery != nil {
+		return
+	}
+	resources := s.ResourcesOf(id)
+	c, shares := old.update(s, g, resources), map[forestall.NodeID]share{}
+	if c.routed != nil && len(g.Spec.Listen.Nodes) == 0 {
+		a.everywhere[id] = c.routed
+	} else {
+		for _, m := range c.hosted.Members {
+			shares[m.Node] = share{group: c.hosted}
+		}
+		if c.routed != nil {
+			for _, n := range g.Spec.Listen.Nodes {
+				shares[n] = share{group: c.routed}
+			}
+		}
+	}
+	for _, r := range resources {
+		cached, nodes := old.resource(r, c.spec), []forestall.NodeID{r.Node}
+		if r.Address != "" {
+			if cached.vantage == nil {
+				cached.vantage = Vantage(r, a.nodes)
+			}
+			nodes = append(nodes, probers(r, resources, cached.vantage)...)
+		}
+		for _, n := range nodes {
+			shares[n] = share{append(shares[n].resources, cached.AssignedResource), shares[n].group}
+		}
+		c.resources = append(c.resources, cached)
+	}
+	for n, sh := range shares {
+		if a.shares[n] == nil {
+			a.shares[n] = map[forestall.GroupID]share{}
+		}
+		a.shares[n][id], c.nodes = sh, append(c.nodes, n)
+	}
+	a.groups[id] = c
+}
+
+func (c cachedGroup) update(s fsm.State, g forestall.Group, resources []forestall.Resource) cachedGroup {
+	hosted := AssignedGroup{ID: g.Spec.ID, Leased: g.Spec.WriterPolicy != forestall.Multi}
+	if hosted.Leased {
+		hosted.Members = Members(s, resources)
+	}
+	next := cachedGroup{spec: reuse(c.spec, new(g.Spec)), hosted: reuse(c.hosted, &hosted)}
+	if g.Spec.Listen != nil && len(g.Route.Endpoints) > 0 {
+		routed := hosted
+		routed.Route, routed.Adaptive = new(g.Route), Adaptive(s, g)
+		next.routed = reuse(c.routed, &routed)
+	}
+	return next
+}
+
+// resource returns the cache entry for r, reusing the parts that are still valid.
+func (c cachedGroup) resource(r forestall.Resource, spec *forestall.GroupSpec) (next cachedResource) {
+	r.Index = 0
+	for _, old := range c.resources {
+		if old.Resource.ID == r.ID && old.Resource.Node == r.Node && old.Resource.Environment == r.Environment {
+			next = old
+		}
+	}
+	if next.AssignedResource == nil || next.Resource != r || next.Spec != spec {
+		next.AssignedResource = &AssignedResource{Resource: r, Spec: spec}
+	}
+	return next
+}
+
+// reuse returns old if next has the same content, so that callers can detect
+// changes by comparing pointers.
+func reuse[T any](old, next *T) *T {
+	if reflect.DeepEqual(old, next) {
+		return old
+	}
+	return next
+}

@@ -1,0 +1,112 @@
+package reconcile
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// TickEvery is the interval at which the leader calls Loop.Tick.
+const TickEvery = 250 * time.Millisecond
+
+const (
+	// passSize is the number of scheduled groups in one pass. It bounds how long a new
+	// fault waits for routine work. A fleet of at most this size is planned completely
+	// at every tick.
+	passSize = 32
+	// replanQuiet is the interval at which a quiet group of a larger fleet is planned, so
+	// that timers such as drills take effect.
+	replanQuiet = 10 * time.Second
+)
+
+// schedule decides which groups a pass covers.
+type schedule struct {
+	mark      fsm.Mark                        // state at the start of the last pass
+	due       []forestall.GroupID             // waiting for a pass
+	rotation  []forestall.GroupID             // not yet scored in this round of the fleet
+	fleetSize int                             // number of groups at the start of that round
+	watched   map[forestall.GroupID]bool      // not quiet, so planned at every tick
+	replanAt  map[forestall.GroupID]time.Time // of quiet groups
+}
+
+// Tick schedules the periodic work for Pass: all groups that need attention, and enough
+// of the others that each is scored once a second. It adds nothing while earlier work is
+// waiting, so an overloaded leader scores less often but still reacts to faults.
+func (l *Loop) Tick() {
+	if len(l.schedule.due) > 0 {
+		return
+	}
+	q := &l.schedule
+	if len(q.rotation) == 0 {
+		q.rotation = l.cfg.State().GroupIDs()
+		q.fleetSize = len(q.rotation)
+	}
+	const ticks = int(time.Second / TickEvery)
+	n := min(len(q.rotation), max(passSize, (q.fleetSize+ticks-1)/ticks))
+	q.due = sorted(slices.AppendSeq(slices.Clone(q.rotation[:n]), maps.Keys(q.watched)))
+	q.rotation = q.rotation[n:]
+}
+
+// Pass reconciles the groups that have changed or have urgent evidence or, if there are
+// none, some of those that Tick scheduled. It reports whether more work is waiting.
+func (l *Loop) Pass(ctx context.Context, now time.Time) (more bool) {
+	s, q := l.cfg.State(), &l.schedule
+	changes, known := s.ChangedSince(q.mark)
+	q.mark = s.Mark()
+	if !known {
+		l.Step(ctx, now)
+		return false
+	}
+	groups := append(changes.Groups, l.cfg.Seen.Urgent()...)
+	for _, id := range groups {
+		delete(q.replanAt, id)
+	}
+	// Scheduled work gets a share of every pass, so that a stream of changes cannot starve it.
+	n := passSize
+	if len(groups) > 0 && q.fleetSize > passSize {
+		n = max(passSize/4, len(groups))
+	}
+	n = min(n, len(q.due))
+	groups, q.due = append(groups, q.due[:n]...), q.due[n:]
+	units := s.Units()
+	for _, id := range groups { // dependent groups are planned together
+		groups = append(groups, units[id]...)
+		for _, other := range units[id] {
+			delete(q.replanAt, other)
+		}
+	}
+	l.reconcile(ctx, sorted(groups), now)
+	return len(q.due) > 0
+}
+
+// planned records that a group was planned, and whether it needs attention.
+func (q *schedule) planned(id forestall.GroupID, quiet bool, now time.Time) {
+	q.forget(id)
+	switch {
+	case !quiet:
+		q.watched[id] = true
+	case q.fleetSize > passSize: // an offset per group spreads the work over the interval
+		offset := time.Duration(fnv1a(fnvOffset, string(id)) % uint64(replanQuiet))
+		q.replanAt[id] = now.Add(-offset).Truncate(replanQuiet).Add(replanQuiet + offset)
+	}
+}
+
+// rests reports whether a group that is still quiet need not be planned at now.
+func (q *schedule) rests(id forestall.GroupID, now time.Time) bool {
+	wait := q.replanAt[id].Sub(now)
+	return wait > 0 && wait <= replanQuiet // the clock may have been set back
+}
+
+func (q *schedule) forget(id forestall.GroupID) {
+	delete(q.watched, id)
+	delete(q.replanAt, id)
+}
+
+func sorted(ids []forestall.GroupID) []forestall.GroupID {
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}

@@ -1,0 +1,74 @@
+package scheduler
+
+import (
+	"bytes"
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strconv"
+
+	"github.com/forestall/forestall"
+)
+
+// maxStoredNodes is the size above which an environment's node list is trimmed in a
+// stored decision.
+const maxStoredNodes = 8
+
+// Omitted summarizes the nodes that were left out of a stored Place.
+type Omitted struct {
+	Nodes int `json:"nodes"`
+	Slots int `json:"slots"`
+}
+
+// trimmed returns the draft's snapshot without the nodes that played no part, so that
+// the size of a decision does not grow with the fleet. It returns the whole snapshot
+// unless the smaller one leads to the same decision.
+func (d Draft) trimmed() Snapshot {
+	if !slices.ContainsFunc(d.in.Places, func(p Place) bool { return len(p.Nodes) > maxStoredNodes && p.Omitted.Nodes == 0 }) {
+		return d.in
+	}
+	in := d.in
+	in.Places = nil
+	text, err := json.Marshal(in)
+	if err != nil {
+		return d.in
+	}
+	named := map[forestall.NodeID]bool{d.Node: true, d.BaselineNode: true}
+	for word := range bytes.SplitSeq(text, []byte{'"'}) { // members, probing nodes, holds and the spec
+		named[forestall.NodeID(word)] = true
+	}
+	for _, p := range d.in.Places {
+		if len(p.Nodes) > maxStoredNodes && p.Omitted.Nodes == 0 {
+			p = p.only(named)
+		}
+		in.Places = append(in.Places, p)
+	}
+	if !reflect.DeepEqual(draft(in).Decision, d.Decision) {
+		return d.in
+	}
+	return in
+}
+
+func (p Place) only(keep map[forestall.NodeID]bool) Place {
+	all := p.Nodes
+	p.Nodes = nil
+	for _, n := range all {
+		if keep[n.ID] {
+			p.Nodes = append(p.Nodes, n)
+		} else {
+			p.Omitted.Nodes++
+			p.Omitted.Slots += n.Slots
+		}
+	}
+	return p
+}
+
+// eligible describes how many of the nodes can take a resource. The number is exact only
+// for an environment that is never trimmed.
+func (p Place) eligible(n int) string {
+	total := len(p.Nodes) + p.Omitted.Nodes
+	if n > 0 && total > maxStoredNodes {
+		return "1 or more of " + strconv.Itoa(total)
+	}
+	return strconv.Itoa(n) + " of " + strconv.Itoa(total)
+}
