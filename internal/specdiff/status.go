@@ -91,7 +91,7 @@ func misplaced(spec forestall.GroupSpec, r forestall.Resource) (pending []forest
 		add("home", "%s -> %s; run forestall group failback %s", r.Environment, spec.Home, spec.ID)
 	case unlisted && len(spec.Standbys) > 0:
 		add("standbys", "no rule names environment %s; "+replace, r.Environment, spec.ID, spec.ID, r.ID)
-	case tiers != nil && !r.Carries() && !slices.Contains(tiers, r.Tier):
+	case tiers != nil && !spec.Optimized() && !r.Carries() && !slices.Contains(tiers, r.Tier):
 		add("standbys", "tier %s -> %s; "+replace, r.Tier, tiers[0], spec.ID, spec.ID, r.ID)
 	}
 	return pending

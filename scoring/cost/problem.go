@@ -31,6 +31,8 @@ type Offer struct {
 	// Size is zero for existing nodes, which have Free slots.
 	Size forestall.HostSize
 	Free int
+	// Taken is the number of slots on the provider's hosts that other resources use.
+	Taken int
 	// Boot and Start are the times until a new or a stopped host can take a resource.
 	Boot, Start time.Duration
 }

@@ -74,7 +74,7 @@ func (p *Problem) expose(g *Group, at Placement, rivals float64) exposure {
 		room = float64(min(b.Hosts, int64(b.Hourly/max(1, size.HourlyCost)))) * float64(size.SlotCount())
 		e.single, e.burst = providerDelivers, deliversInOutage
 	}
-	room = max(0, min(room, float64(b.Slots)))
+	room = max(0, min(room, float64(b.Slots))-float64(e.offer.Taken))
 	e.single *= min(1, room)
 	e.burst *= min(1, room/rivals)
 	return e

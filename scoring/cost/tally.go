@@ -73,6 +73,7 @@ func newTally(p *Problem) *tally {
 	t := &tally{problem: p, offers: make([]offerTally, len(p.Offers)), budgets: make([]use, len(p.Budgets))}
 	for i := range t.offers {
 		t.offers[i].running.reserved, t.offers[i].stopped.reserved = make([]int64, domains), make([]int64, domains)
+		t.add(&option{Outcome: Outcome{Choice: Choice{Offer: i, Count: p.Offers[i].Taken}}}, 1)
 	}
 	return t
 }

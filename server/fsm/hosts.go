@@ -157,6 +157,9 @@ func (t *tx) putHost(c PutHost) error {
 		if err := t.enterHostState(old, h); err != nil {
 			return err
 		}
+		if old.State == HostRequested && !old.Unverified && h.Released() { // nothing was created
+			h.State = HostDestroyed
+		}
 		h.Since = t.now
 		t.emit(EventHostChanged, info, forestall.Event{Node: h.ID}, h, "host %s (%s) in %s is %s: %s", h.ID, h.Size.Name, h.Environment, h.State, h.Reason)
 	}

@@ -136,6 +136,8 @@ func (k *situation) settle(class string, p proposal) forestall.Decision {
 		d.Reason = "approval needed to " + what + ": " + p.why
 	case len(vetoes) == 0:
 		d.Reason = what + ": " + p.why
+	case k.lacksOnlyHost(vetoes, d.Autonomy):
+		k.requestHost(&d, p, what)
 	case len(vetoes) == 1 && vetoes[0].Name == guardAutonomy && d.Autonomy == forestall.Recommend:
 		d.Operation, d.Class = "", "recommend-"+string(p.kind)
 		d.Reason = "recommendation: " + what + ": " + p.why

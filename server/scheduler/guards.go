@@ -517,9 +517,13 @@ func minimum(k *situation, p proposal) forestall.Guard {
 	if p.dest == nil {
 		return guard("destination-minimum", false, "no standby", "a standby", "add a standby")
 	}
+	rate, slow := k.tooSlow(p.dest)
+	if slow {
+		return rate
+	}
 	want := 0.0
 	for _, r := range k.in.Spec.Standbys {
-		if k.kind(r) && (r.Environment == p.dest.Environment || p.dest.Environment == k.in.Spec.Home) {
+		if k.kind(r) && !r.Optimize && (r.Environment == p.dest.Environment || p.dest.Environment == k.in.Spec.Home) {
 			want = max(want, r.Minimum.Availability)
 		}
 	}
@@ -530,7 +534,7 @@ func minimum(k *situation, p proposal) forestall.Guard {
 	limit := fmt.Sprintf("%g %%", want)
 	switch {
 	case want == 0:
-		return guard("destination-minimum", true, "not required", "", "")
+		return cmp.Or(rate, guard("destination-minimum", true, "not required", "", ""))
 	case probed <= 0:
 		return guard("destination-minimum", false, "the standby has no probe results yet", limit, "wait until its probes pass")
 	}

@@ -16,6 +16,7 @@ type placement struct {
 	env    forestall.EnvironmentID
 	node   forestall.NodeID
 	tier   forestall.Tier
+	size   string // of the host, if a provider creates it
 	hourly forestall.Money
 	late   bool   // it would be ready only after the failure
 	why    string // it is not where the rule says
@@ -48,10 +49,11 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 			}
 		}
 	}
-	var first *placement
+	var first, slow *placement
 	for _, o := range append(options, further...) {
 		p := k.try(o.env, o.rule.Tier)
 		p.checks = append(p.checks, k.otherDomain(o.env), k.spend(p.hourly))
+		p.checks = append(p.checks, k.environmentSpend(p)...)
 		if forecast {
 			p.checks = append(p.checks, k.inTime(p))
 		}
@@ -59,14 +61,17 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 			p.why = fmt.Sprintf("the standby rule for %s uses %s instead while the group is active in %s", o.rule.Environment, o.env, k.source.Environment)
 		}
 		e := k.place(o.env)
-		if !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK }) && (e == nil || !e.Storm) {
-			return p
+		if !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady }) && (e == nil || !e.Storm) {
+			if !k.bootsTooSlowly(p, forecast) {
+				return p
+			}
+			slow = cmp.Or(slow, p)
 		}
 		if first == nil {
 			first = p
 		}
 	}
-	return first
+	return cmp.Or(slow, first)
 }
 
 // placeHome is a placement in the group's home: what carries the work belongs
@@ -83,7 +88,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 		p.checks = append(p.checks, guard("destination-capacity", false, "no such environment", string(env), "create the environment "+string(env)))
 		return p
 	}
-	p.hourly = k.hourly(env)
+	sizes := k.sizes(e)
 	slots, limit := e.Omitted.Slots, e.Capacity
 	var fit, held []Site
 	only, there := k.runsOn(), false
@@ -94,6 +99,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 		case only != "" && n.ID != only:
 		case !n.Alive || !n.Connected || n.Used >= n.Slots:
 		case k.source != nil && k.source.Node == n.ID && k.in.Spec.WriterPolicy != forestall.Multi: // it would fail with its writer
+		case !suits(n, sizes):
 		case k.occupied(n.ID):
 		case k.heldAt(e.Environment.ID, n.ID) != nil:
 			held = append(held, n)
@@ -104,6 +110,9 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 	if fit == nil && k.in.Asked != nil { // a hold keeps automation off, not people
 		fit = held
 	}
+	if len(fit) == 0 && len(sizes) > 0 && only == "" {
+		return k.awaitHost(p, e, sizes)
+	}
 	if limit == 0 {
 		limit = slots
 	}
@@ -112,15 +121,17 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 		for _, n := range k.attempt(forestall.PreProvision).Nodes {
 			failed[n]++
 		}
-		p.node = slices.MinFunc(fit, func(a, b Site) int {
-			return cmp.Or(cmp.Compare(max(1, failed[a.ID]), max(1, failed[b.ID])), cmp.Compare(k.mine(a.ID), k.mine(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
-		}).ID
+		best := slices.MinFunc(fit, func(a, b Site) int {
+			return cmp.Or(cmp.Compare(max(1, failed[a.ID]), max(1, failed[b.ID])), cmp.Compare(k.mine(a.ID), k.mine(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(packing(a), packing(b)), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
+		})
+		p.node, p.size = best.ID, best.Size
 	}
+	p.hourly = k.hourly(env, tier, p.size)
 	if only != "" {
 		p.checks = append(p.checks, guard("adoption", there, fmt.Sprintf("the server to adopt runs on %s", only), "a node in "+string(env), "join that node's agent to "+string(env)+", or set home to the node's environment"))
 	}
 	p.checks = append(p.checks,
-		guard("environment-capacity", e.Used < limit, fmt.Sprintf("%d slots used in %s", e.Used, env), fmt.Sprint("fewer than ", limit), "raise the capacity of "+string(env)+", or remove resources from it"),
+		slotLimit(e, limit),
 		guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (connected, not paused, with a free slot, and hosting neither the primary nor a copy that awaits repair)", e.eligible(len(fit)), env), "at least 1", "add a node or a slot in "+string(env)),
 	)
 	return p
@@ -184,7 +195,7 @@ func path(p Place) []string {
 func (k *situation) spend(hourly forestall.Money) forestall.Guard {
 	total := hourly
 	for _, m := range slices.Concat(k.standby, k.coming, k.lost, k.broken) {
-		total += k.hourly(m.Environment)
+		total += k.hourly(m.Environment, m.Tier, k.site(m).Size)
 	}
 	limit := k.pol.SpendLimit
 	if limit == 0 {
@@ -194,12 +205,12 @@ func (k *situation) spend(hourly forestall.Money) forestall.Guard {
 }
 
 // hourly is the price of a standby in env.
-func (k *situation) hourly(env forestall.EnvironmentID) forestall.Money {
+func (k *situation) hourly(env forestall.EnvironmentID, tier forestall.Tier, size string) forestall.Money {
 	e := forestall.Environment{ID: env}
 	if p := k.place(env); p != nil {
 		e = p.Environment
 	}
-	return k.in.Spec.StandbyCost(e)
+	return k.in.Spec.StandbyPrice(e, tier, size)
 }
 
 // inTime compares the time to activate with the forecast. Past the lower bound

@@ -284,7 +284,7 @@ func (k *situation) keepFloor() proposal {
 	rules := k.floorGap()
 	return k.adoptReplica(proposal{
 		act: true, kind: forestall.PreProvision, source: k.donor(), place: k.placeBy(rules, false),
-		why: fmt.Sprintf("the group has %d of %d permanent standbys", k.have(), rules[0].Count),
+		why: fmt.Sprintf("the group has %d of %d permanent standbys", k.have(), rules[0].Count) + k.targetReason(),
 	})
 }
 
@@ -359,7 +359,7 @@ func (k *situation) surplus() *Member {
 		return nil
 	}
 	var pick *Member
-	for _, m := range k.standby {
+	for _, m := range k.removable() {
 		kept := k.away() && k.returns() && m.Environment == k.in.Spec.Home
 		if m.Claim != "" || kept || k.in.Now.Sub(later(m.PhaseSince, m.ReadyAt)) < k.pol.MinKeep.D() {
 			continue

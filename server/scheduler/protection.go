@@ -81,6 +81,9 @@ func protection(in Snapshot) forestall.Protection {
 	case k.source == nil:
 		return k.incomplete("no instance is active yet")
 	case len(k.standby) == 0:
+		if p, ok := k.onDemand(); ok {
+			return p
+		}
 		return k.incomplete("no standby is ready")
 	}
 	return afterLoss(in, append(hosts, k.source.Node)[0])

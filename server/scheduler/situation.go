@@ -28,6 +28,7 @@ type situation struct {
 	coming  []*Member // being provisioned
 	quar    []*Member // kept after a move
 	source  *Member   // the carrier most in trouble; nil without carriers
+	demand  Demand    // set by choose
 }
 
 func look(in Snapshot) *situation {

@@ -31,6 +31,7 @@ type Snapshot struct {
 	Streaks    []Streak                              `json:"streaks,omitempty"`    // recent runs of automatic failovers
 	Asked      *Asked                                `json:"asked,omitempty"`      // an operator's request; nil for an automatic decision
 	Unit       *Unit                                 `json:"unit,omitempty"`       // dependent groups; nil if there are none
+	Sizing     *Sizing                               `json:"sizing,omitempty"`     // nil unless the group uses capacity management
 }
 
 // Status is the part of a group's replicated state that the planner uses.
@@ -77,6 +78,7 @@ type Place struct {
 	Storm                 bool    `json:"storm"`
 	Used                  int     `json:"used"` // number of resources of all groups in the environment
 	Nodes                 []Site  `json:"nodes,omitempty"`
+	Supply                *Supply `json:"supply,omitempty"` // nil without a provider or a spend limit
 	Omitted               Omitted `json:"omitted,omitzero"`
 }
 
@@ -87,6 +89,7 @@ type Site struct {
 	Used      int              `json:"used"`
 	Alive     bool             `json:"alive"`
 	Connected bool             `json:"connected"`
+	Size      string           `json:"size,omitempty"`  // set if a provider created the host
 	Fence     string           `json:"fence,omitempty"` // see NodeSeen
 }
 
@@ -272,6 +275,7 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 		}
 	}
 	c.history(g, &in)
+	c.size(&in)
 	return in
 }
 
@@ -301,6 +305,7 @@ func (c *census) place(e forestall.Environment) Place {
 			p.Nodes = append(p.Nodes, Site{ID: n.ID, Slots: n.Slots, Used: c.state.UsedSlots(n.ID) + c.onNode[n.ID], Alive: seen.Alive, Connected: seen.Connected, Fence: seen.Fence})
 		}
 	}
+	c.supply(&p)
 	c.places[e.ID] = p
 	return p
 }
