@@ -115,6 +115,7 @@ type Agent struct {
 	unusual  *evidence.Unusual // only sample uses it
 	outbox   *outbox
 	collect  *collect.Collector
+	host     hostWatch
 	probed   *prometheus.CounterVec
 	ends     *prometheus.GaugeVec
 	probing  chan struct{} // holds one for each probe that runs
@@ -184,7 +185,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 	if parts.Collect != nil {
 		parts.Collect(&cc)
 	}
-	a.collect = collect.New(cc)
+	a.collect, a.host.sys = collect.New(cc), cc.Sys
 	return a, nil
 }
 
@@ -239,6 +240,7 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.runner.Run(ctx) })
 	group.Go(func() error { return a.steer(ctx) })
 	group.Go(func() error { return a.sample(ctx) })
+	group.Go(func() error { return a.watchHardware(ctx) })
 	group.Go(func() error { return a.newUplink().Run(ctx) })
 	group.Go(func() error { a.keeper.Renew(ctx, a.renewal); return nil })
 	group.Go(func() error { return a.serveStatus(ctx) })
@@ -270,6 +272,7 @@ func (a *Agent) newUplink() *uplink {
 	})
 	a.parts.Metrics.MustRegister(up)
 	return &uplink{
+		host:    &a.host,
 		servers: a.servers,
 		dial:    a.dial,
 		hello: func(ctx context.Context) *forestallpb.Hello {
@@ -546,6 +549,7 @@ func (a *Agent) sample(ctx context.Context) error {
 				}
 			}
 		}
+		a.reportHost(now, targets)
 		if now.Sub(kept) >= keepUsualEvery {
 			kept = now
 			a.keepUsual()

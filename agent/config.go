@@ -59,6 +59,12 @@ type Config struct {
 	// Watchdog is a device, such as /dev/watchdog, that resets the host if the guardian
 	// fails to stop a writer in time. It is armed only while the node has a writer.
 	Watchdog string `json:"watchdog,omitempty"`
+	// Smartctl is the absolute path of the program that reads disk health, or off.
+	// Default: smartctl from PATH.
+	Smartctl string `json:"smartctl,omitempty"`
+	// IgnoreHardware lists components that must not affect scores, as forestall node
+	// describe names them, such as hardware.disk.sdb. Default: none.
+	IgnoreHardware []string `json:"ignore_hardware,omitempty"`
 	// RestartGrace is how long writers on this node keep running after the agent is
 	// stopped with SIGTERM or SIGINT, up to 1h. It does not delay a failover. With 0s, a
 	// writer is stopped when its lease expires. Default: 5m.
@@ -127,6 +133,7 @@ func (c Config) Check() error {
 	if c.Slots < 1 || c.Slots > 10_000 {
 		fault("slots", fmt.Sprint(c.Slots), "use 1 to 10000: how many resources the node may hold")
 	}
+	c.checkHardware(fault)
 	if c.DataDir == "" {
 		fault("data_dir", "", "give a dedicated directory, such as /var/lib/forestall-agent")
 	}

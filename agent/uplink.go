@@ -32,6 +32,7 @@ var reconnect = backoff.Policy{Min: 100 * time.Millisecond, Max: time.Second}
 // outbox holds each second, and at once what must not wait; it receives the
 // assignment and tasks. Losing the stream loses nothing that the outbox keeps.
 type uplink struct {
+	host    *hostWatch      // nil if there are no host reports
 	servers func() []string // never empty
 	dial    func(address string) (*grpc.ClientConn, error)
 	hello   func(ctx context.Context) *forestallpb.Hello
@@ -165,6 +166,7 @@ type session struct {
 	held     *forestallpb.Assignment // older than ours; from receive only
 	last     *forestallpb.Assignment // base of the next delta; from receive only
 	reported bool                    // from send only
+	sentHost *forestall.HostReport   // from send only
 }
 
 // send says hello, then reports.
@@ -224,6 +226,10 @@ func (s *session) report(seq uint64, p parcel) error {
 		}
 	}
 	r := &forestallpb.Report{Seq: seq, At: convert.Time(time.Now().UTC()), Assignment: s.applied(), Dropped: p.dropped}
+	if s.host != nil && s.host.report.Load() != s.sentHost {
+		s.sentHost = s.host.report.Load()
+		r.Host = convert.HostReport(*s.sentHost)
+	}
 	for _, e := range p.evidence {
 		r.Evidence = append(r.Evidence, convert.Evidence(e))
 	}

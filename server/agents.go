@@ -235,6 +235,9 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 			for _, st := range r.GetRouters() {
 				routers = append(routers, convert.FromRouterStatus(st))
 			}
+			if h := r.GetHost(); h != nil {
+				a.seen.ReportHost(me.node, convert.FromHostReport(h))
+			}
 			a.seen.Report(me.node, now, evs, obs, routers)
 			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now)}}})
 			news := before.hear(s(), r.GetAssignment(), obs, routers)

@@ -50,12 +50,13 @@ type picture struct {
 	clocks       map[forestall.ServerID]time.Duration // ahead of the leader's, as far as that is beyond doubt
 	leader       forestall.ServerID
 	quorumAtRisk bool
+	host         func(forestall.NodeID, time.Time) *forestall.HostReport
 	now          time.Time
 }
 
 // alerts is what a human should know, from the same inputs as the planner.
 func (p picture) alerts() []forestall.Alert {
-	var out []forestall.Alert
+	out := p.predictionAlerts()
 	add := func(name, severity string, about forestall.Alert, format string, args ...any) {
 		about.Name, about.Severity, about.Summary = name, severity, fmt.Sprintf(format, args...)
 		out = append(out, about)
@@ -151,6 +152,10 @@ func lasts(name string) time.Duration {
 		return 3 * time.Second
 	case noStandbyReady, writesWait:
 		return evidence.TTL
+	case failureNotAverted:
+		return evidence.TTL
+	case nodeAtRisk, seriesMissing:
+		return 30 * time.Second
 	case unitApart:
 		return 15 * time.Minute // the groups before it take their time to soak
 	}

@@ -113,7 +113,7 @@ func (l *leader) tell(now time.Time) {
 	servers := l.around()
 	current := picture{
 		state: s, view: v, decisions: decisions, routes: l.seen.RouteFaults(now), clocks: servers.clocks, leader: servers.self,
-		quorumAtRisk: servers.quorumAtRisk, now: now,
+		quorumAtRisk: servers.quorumAtRisk, host: l.seen.Host, now: now,
 	}.alerts()
 	current, l.alerting = lasting(current, l.alerting, now)
 	current = append(current, l.surveyed.alerts()...)

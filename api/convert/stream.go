@@ -64,9 +64,7 @@ func Score(s forestall.FailureScore) *forestallpb.FailureScore {
 	return &forestallpb.FailureScore{
 		Resource: string(s.Resource), Percent: s.Percent, Horizon: Duration(s.Horizon), Cause: string(s.Cause), Confidence: s.Confidence,
 		Model: s.Model, At: Time(s.At), ToFailure: Forecast(s.ToFailure), Shadow: shadow(s.Shadow), Stale: s.Stale, Age: Duration(s.Age),
-		Why: all(s.Why, func(c forestall.Contribution) *forestallpb.Contribution {
-			return &forestallpb.Contribution{Signal: c.Signal, Percent: c.Percent, Cause: string(c.Cause), Reason: c.Reason}
-		}),
+		Why: all(s.Why, contribution),
 	}
 }
 
@@ -76,9 +74,7 @@ func FromScore(s *forestallpb.FailureScore) forestall.FailureScore {
 		Resource: forestall.ResourceID(s.GetResource()), Percent: s.GetPercent(), Horizon: FromDuration(s.GetHorizon()),
 		Cause: forestall.CauseClass(s.GetCause()), Confidence: s.GetConfidence(), Model: s.GetModel(), At: FromTime(s.GetAt()),
 		ToFailure: FromForecast(s.GetToFailure()), Shadow: fromShadow(s.GetShadow()), Stale: s.GetStale(), Age: FromDuration(s.GetAge()),
-		Why: all(s.GetWhy(), func(c *forestallpb.Contribution) forestall.Contribution {
-			return forestall.Contribution{Signal: c.GetSignal(), Percent: c.GetPercent(), Cause: forestall.CauseClass(c.GetCause()), Reason: c.GetReason()}
-		}),
+		Why: all(s.GetWhy(), fromContribution),
 	}
 }
 

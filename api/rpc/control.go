@@ -453,6 +453,7 @@ func (p *controlPlane) GetResource(ctx context.Context, r *forestallpb.GetResour
 	if seen, ok := live.Observed(id); ok {
 		out.Observed = convert.Observed(seen)
 	}
+	out.Watched = live.Node(res.Node).watched(id)
 	for _, e := range live.Evidence(id) {
 		out.Evidence = append(out.Evidence, convert.Evidence(e))
 	}
@@ -482,6 +483,9 @@ func node(live Live, n forestall.Node) (*forestallpb.Node, error) {
 		return nil, err
 	}
 	seen := live.Node(n.ID)
+	if seen.Host != nil {
+		m.Risk = convert.NodeRisk(seen.Host.Risk)
+	}
 	m.Alive, m.LastReport = seen.Alive, convert.Time(seen.LastReport)
 	m.FenceAgent, m.FenceError = seen.FenceAgent, seen.FenceError
 	if live.Status().Leads() {
@@ -501,6 +505,7 @@ func (p *controlPlane) GetNode(ctx context.Context, r *forestallpb.GetNodeReques
 		return nil, unknown("node", r.GetId())
 	}
 	out, live := &forestallpb.GetNodeResponse{Index: s.Index()}, p.backend.Live()
+	out.Watched = live.Node(n.ID).watched("")
 	if out.Node, err = node(live, n); err != nil {
 		return nil, err
 	}

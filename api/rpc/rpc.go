@@ -80,8 +80,9 @@ type NodeLive struct {
 	Alive      bool // according to gossip
 	Connected  bool // its agent is connected to this server
 	LastReport time.Time
-	FenceAgent string // fence agent that can power off the node
-	FenceError string // why the fence device failed its last use
+	Host       *forestall.HostReport // nil if the agent is not reporting to this server
+	FenceAgent string                // fence agent that can power off the node
+	FenceError string                // why the fence device failed its last use
 }
 
 // Server is one member of the Raft cluster, as this server sees it.

@@ -199,7 +199,10 @@ func (a *app) groupDescribe() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { a.drawGroup(w, r, groupHolds(r.GetGroup(), holds)) })
+			return a.show(r, func(w io.Writer) {
+				a.drawGroup(w, r, groupHolds(r.GetGroup(), holds))
+				drawWatched(w, a.groupWatched(ctx, c, r.GetGroup()))
+			})
 		})
 	}
 	return c

@@ -129,10 +129,10 @@ func (a *app) node() *cobra.Command {
 					for _, n := range r.GetNodes() {
 						rows = append(rows, []string{
 							n.GetId(), n.GetEnvironment(), n.GetAddress(), number(n.GetSlots()), yesNo(n.GetAlive()), measured(n.Connected, yesNo), ago(n.GetLastReport()), n.GetVersion(),
-							nodeNotes(n, holds),
+							nodeScore(n), nodeNotes(n, holds),
 						})
 					}
-					table(w, "NODE ENVIRONMENT ADDRESS SLOTS ALIVE CONNECTED REPORTED VERSION NOTES", rows)
+					table(w, "NODE ENVIRONMENT ADDRESS SLOTS ALIVE CONNECTED REPORTED VERSION SCORE NOTES", rows)
 				})
 			})
 		},
@@ -149,7 +149,7 @@ func (a *app) node() *cobra.Command {
 
 func (a *app) nodeDescribe() *cobra.Command {
 	var watch bool
-	c := &cobra.Command{Use: "describe NODE", Short: "Show a node's resources, routes and maintenance status", Example: "  forestall node describe node-3", Args: cobra.ExactArgs(1)}
+	c := &cobra.Command{Use: "describe NODE", Short: "Show a node's score, resources, routes and maintenance status", Example: "  forestall node describe node-3", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	a.reads(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -181,6 +181,8 @@ func (a *app) drawNode(w io.Writer, r *forestallpb.GetNodeResponse) {
 		fmt.Fprintln(w, "\nresources")
 		drawResources(w, r.GetResources())
 	}
+	drawNodeRisk(w, n)
+	drawWatched(w, r.GetWatched())
 }
 
 // casualties are the resources that are forgotten with their node, in words.
@@ -203,6 +205,9 @@ func nodeNotes(n *forestallpb.Node, holds []*forestallpb.Hold) string {
 		return scope == string(forestall.ScopeNode) && name == n.GetId() || scope == string(forestall.ScopeEnvironment) && name == n.GetEnvironment()
 	}) {
 		notes = append(notes, over(h))
+	}
+	if r := n.GetRisk(); r.GetPercent() >= forestall.RiskyNodePercent && len(r.GetWhy()) > 0 {
+		notes = append(notes, r.GetWhy()[0].GetReason())
 	}
 	if n.GetFenceError() != "" {
 		notes = append(notes, "fence device failing")
@@ -355,4 +360,5 @@ func drawResource(w io.Writer, r *forestallpb.GetResourceResponse) {
 		}
 		table(w, "SIGNAL VALUE CAUSE SEEN-FROM AGE REASON", rows)
 	}
+	drawWatched(w, r.GetWatched())
 }

@@ -287,6 +287,11 @@ var table = []row{
 		why:   "drives the built programs from outside",
 	},
 	{
+		from: "internal/hardware",
+		may:  []string{".", "scoring/consolidate", "internal/..."},
+		why:  "runs the disk model on the host, because SMART history stays there",
+	},
+	{
 		from:  "internal/dbstats",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},

@@ -79,6 +79,7 @@ type Store struct {
 }
 
 type node struct {
+	host                   *forestall.HostReport
 	alive, connected       bool
 	since, reported        time.Time
 	ended                  time.Time // of its last stream; zero while there is one

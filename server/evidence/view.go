@@ -247,7 +247,7 @@ func (s *Store) ViewNodes(nodes iter.Seq[forestall.Node], now time.Time) map[for
 		if x := s.nodes[n.ID]; x != nil {
 			connected, since := x.reporting(now)
 			// Who reports is alive, whatever gossip says: an agent may well have none.
-			v.Nodes[n.ID] = scheduler.NodeSeen{Alive: x.alive || connected, Connected: connected, Since: since, Fence: x.usableFence()}
+			v.Nodes[n.ID] = scheduler.NodeSeen{Alive: x.alive || connected, Connected: connected, Since: since, Fence: x.usableFence(), Risk: x.risk()}
 		}
 	}
 	return v.Nodes

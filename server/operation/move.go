@@ -39,11 +39,11 @@ func (r run) switchover() Step {
 			return r.shift(r.spec.Policy.Canary.Weight, "canary", address)
 		})
 	case r.op.Step == "warm":
-		return r.warmed(r.spec.Policy.Canary.WarmUp.D())
+		return r.warmed(r.fitSoak(r.spec.Policy.Canary.WarmUp.D()))
 	case r.op.Step == "canary":
-		return r.soaked(r.spec.Policy.Canary.Soak.D())
+		return r.soaked(r.fitSoak(r.spec.Policy.Canary.Soak.D()))
 	case strings.HasPrefix(r.op.Step, "ramp-"):
-		return r.soaked(r.spec.Policy.Ramp.Soak.D())
+		return r.soaked(r.fitSoak(r.spec.Policy.Ramp.Soak.D()))
 	case r.op.Step == "drain":
 		return r.drained()
 	case r.op.Step == "commit":
@@ -86,7 +86,7 @@ func (r run) escalate() Step {
 
 // shift gives the destination w percent, as step name.
 func (r run) shift(w int, name, address string) []fsm.Command {
-	c := r.advance(name, "%d %% of traffic to %s", w, r.dst.ID)
+	c := r.advance(name, "%d %% of traffic to %s%s", w, r.dst.ID, r.shortened())
 	c.Weight = w
 	return []fsm.Command{r.route(routing.Shift(r.g.Route, r.op.Source, r.dst.ID, address, w), r.g.Epoch), c}
 }

@@ -47,6 +47,9 @@ type View struct {
 	// Verdict is the current result of comparing the destination with the source or
 	// baseline.
 	Verdict forestall.Verdict
+	// SourceFails is the lower bound of the time at which the source is predicted to fail,
+	// or zero.
+	SourceFails time.Time
 }
 
 // Sight is the latest observation of a resource, mostly as reported by its own agent.

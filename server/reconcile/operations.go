@@ -111,6 +111,7 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 	v := l.sights(s, group, tasks...)
 	v.Routers, v.Connected = l.cfg.Seen.Routers(group), map[forestall.NodeID]bool{}
 	g, _ := s.Group(group)
+	v.SourceFails = l.sourceFails(s, g)
 	if op, _ := s.Operation(g.Operation); op.Node != "" {
 		v.Connected[op.Node] = l.cfg.Agents.Connected(op.Node)
 	}

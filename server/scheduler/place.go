@@ -20,6 +20,7 @@ type placement struct {
 	hourly forestall.Money
 	late   bool   // it would be ready only after the failure
 	why    string // it is not where the rule says
+	risky  bool   // the node has a high score
 	checks []forestall.Guard
 }
 
@@ -49,7 +50,7 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 			}
 		}
 	}
-	var first, slow *placement
+	var first, slow, risky *placement
 	for _, o := range append(options, further...) {
 		p := k.try(o.env, o.rule.Tier)
 		p.checks = append(p.checks, k.otherDomain(o.env), k.spend(p.hourly))
@@ -62,16 +63,20 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 		}
 		e := k.place(o.env)
 		if !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady }) && (e == nil || !e.Storm) {
-			if !k.bootsTooSlowly(p, forecast) {
+			switch {
+			case k.bootsTooSlowly(p, forecast):
+				slow = cmp.Or(slow, p)
+			case p.risky:
+				risky = cmp.Or(risky, p)
+			default:
 				return p
 			}
-			slow = cmp.Or(slow, p)
 		}
 		if first == nil {
 			first = p
 		}
 	}
-	return cmp.Or(slow, first)
+	return cmp.Or(risky, slow, first)
 }
 
 // placeHome is a placement in the group's home: what carries the work belongs
@@ -79,7 +84,7 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 func (k *situation) placeHome() *placement { return k.try(k.in.Spec.Home, forestall.Hot) }
 
 // try looks for the node in env on which not two attempts failed just now (its disk may
-// be full), then that has fewest of the group's resources, then fewest failures, then is
+// be full), then that is least at risk, then that has fewest of the group's resources, then fewest failures, then is
 // least loaded, then comes first by id.
 func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *placement {
 	p := &placement{env: env, tier: tier}
@@ -122,9 +127,10 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 			failed[n]++
 		}
 		best := slices.MinFunc(fit, func(a, b Site) int {
-			return cmp.Or(cmp.Compare(max(1, failed[a.ID]), max(1, failed[b.ID])), cmp.Compare(k.mine(a.ID), k.mine(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(packing(a), packing(b)), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
+			return cmp.Or(cmp.Compare(max(1, failed[a.ID]), max(1, failed[b.ID])), cmp.Compare(a.Risk, b.Risk), cmp.Compare(k.mine(a.ID), k.mine(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(packing(a), packing(b)), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
 		})
 		p.node, p.size = best.ID, best.Size
+		p.noteRisk(fit)
 	}
 	p.hourly = k.hourly(env, tier, p.size)
 	if only != "" {
@@ -278,7 +284,7 @@ func (k *situation) best(kind forestall.OperationKind, source *Member, env ...fo
 		return nil
 	}
 	return slices.MinFunc(all, func(a, b *Member) int {
-		return cmp.Or(cmp.Compare(vetoes(a), vetoes(b)), release(a)-release(b), cmp.Compare(k.scoreOf(a), k.scoreOf(b)), cmp.Compare(a.Resource.ID, b.Resource.ID))
+		return cmp.Or(cmp.Compare(vetoes(a), vetoes(b)), release(a)-release(b), k.site(a).Risk-k.site(b).Risk, cmp.Compare(k.scoreOf(a), k.scoreOf(b)), cmp.Compare(a.Resource.ID, b.Resource.ID))
 	})
 }
 

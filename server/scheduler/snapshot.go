@@ -89,6 +89,7 @@ type Site struct {
 	Used      int              `json:"used"`
 	Alive     bool             `json:"alive"`
 	Connected bool             `json:"connected"`
+	Risk      int              `json:"risk,omitempty"`  // node score in percent; 0 below forestall.RiskyNodePercent
 	Size      string           `json:"size,omitempty"`  // set if a provider created the host
 	Fence     string           `json:"fence,omitempty"` // see NodeSeen
 }
@@ -302,7 +303,7 @@ func (c *census) place(e forestall.Environment) Place {
 	for n := range c.state.Nodes() {
 		if n.Environment == e.ID {
 			seen := c.view.Nodes[n.ID]
-			p.Nodes = append(p.Nodes, Site{ID: n.ID, Slots: n.Slots, Used: c.state.UsedSlots(n.ID) + c.onNode[n.ID], Alive: seen.Alive, Connected: seen.Connected, Fence: seen.Fence})
+			p.Nodes = append(p.Nodes, Site{ID: n.ID, Slots: n.Slots, Used: c.state.UsedSlots(n.ID) + c.onNode[n.ID], Alive: seen.Alive, Connected: seen.Connected, Fence: seen.Fence, Risk: placementRisk(seen.Risk)})
 		}
 	}
 	c.supply(&p)

@@ -116,8 +116,9 @@ type Seen struct {
 
 // NodeSeen holds the leader's observations of a node.
 type NodeSeen struct {
-	Alive     bool      `json:"alive"`     // alive according to gossip, or connected
-	Connected bool      `json:"connected"` // its agent is reporting to the leader
+	Risk      int       `json:"risk,omitempty"` // node score in percent
+	Alive     bool      `json:"alive"`          // alive according to gossip, or connected
+	Connected bool      `json:"connected"`      // its agent is reporting to the leader
 	Since     time.Time `json:"since,omitzero"`
 	Fence     string    `json:"fence,omitempty"` // working fence agent that can power off the node
 }

@@ -9,7 +9,7 @@ import { clock, label } from "../format";
 type Tone = "good" | "info" | "warn" | "bad" | "plain";
 
 const tones: [Tone, string[]][] = [
-  ["good", ["active", "protected", "succeeded", "healthy", "connected", "passed", "verified", "promoted"]],
+  ["good", ["active", "protected", "succeeded", "healthy", "connected", "passed", "verified", "promoted", "watched"]],
   ["info", ["standby", "running", "leader", "provisioning", "activating", "draining", "applying"]],
   [
     "warn",
@@ -26,6 +26,8 @@ const tones: [Tone, string[]][] = [
       "refuted",
       "maintenance",
       "not met",
+      "missing",
+      "at risk",
     ],
   ],
   ["bad", ["failed", "none active", "unprotected", "critical", "unreachable", "disconnected"]],

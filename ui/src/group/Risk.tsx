@@ -4,6 +4,7 @@ import { api, call, type Message } from "../api/client";
 import { useHistory } from "../api/queries";
 import { Hint, Loaded, Panel, useParam } from "../components/basics";
 import { Chart, toLine } from "../components/Chart";
+import { ResourceWatched } from "../components/Watched";
 import { duration, quantity, seconds, unix } from "../format";
 
 const windows = new Map([
@@ -87,6 +88,7 @@ export function Risk({ group, policy, operations }: Props) {
           <Metrics id={resource} series={series.filter((s) => s.resource === resource)} range={range} />
         </Panel>
       )}
+      {resource && <ResourceWatched id={resource} />}
     </>
   );
 }

@@ -5,15 +5,18 @@ import { api, call } from "../api/client";
 import { useEnvironments, useStatus } from "../api/queries";
 import { Loaded, Page, Panel, Status, Time, To, useParam } from "../components/basics";
 import { DataTable } from "../components/DataTable";
+import { NodeWatched, riskyNode } from "../components/Watched";
 
 export function Nodes() {
   const [search, setSearch] = useParam("search");
+  const [chosen] = useParam("node");
   const query = useQuery({ queryKey: ["nodes"], queryFn: () => call(api.GET("/v1/nodes")) });
   const environments = useEnvironments();
   const holds = useStatus().data?.holds?.filter((hold) => hold.scope === "node" || hold.scope === "environment");
   return (
     <Page title="Nodes">
       <Holds holds={holds} />
+      {chosen && <NodeWatched id={chosen} />}
       <Panel
         title="Agents"
         actions={
@@ -43,6 +46,12 @@ export function Nodes() {
               columns={{
                 Node: (n) => <b>{n.id}</b>,
                 Status: (n) => <Status of={n.connected ? "connected" : "disconnected"} />,
+                Score: (n) =>
+                  n.risk && (
+                    <To href={`/nodes?node=${n.id}`}>
+                      {n.risk.percent ?? 0} % {(n.risk.percent ?? 0) >= riskyNode && <Status of="at risk" />}
+                    </To>
+                  ),
                 Environment: (n) => n.environment,
                 Address: (n) => n.address,
                 Resources: (n) => <NodeResources id={n.id ?? ""} />,

@@ -1,0 +1,98 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/collect"
+	"github.com/forestall/forestall/internal/hardware"
+)
+
+const (
+	smartFile = "smart.json"
+	// nodeHorizon is the horizon of the forecasts in a node's score.
+	nodeHorizon = 10 * time.Minute
+	// hostReportEvery is the number of samples between two host reports.
+	hostReportEvery = 3
+	// maxWatchedBytes keeps a report below the servers' message size limit.
+	maxWatchedBytes = 256 << 10
+)
+
+// hostWatch holds what the agent knows about its node as a whole.
+type hostWatch struct {
+	hardware hardware.Monitor
+	sys      string
+	samples  int
+	report   atomic.Pointer[forestall.HostReport] // replaced only when it changes
+}
+
+func (c Config) checkHardware(fault func(field, value, remedy string)) {
+	if c.Smartctl != "" && c.Smartctl != "off" && !filepath.IsAbs(c.Smartctl) {
+		fault("smartctl", c.Smartctl, "use an absolute path, or off")
+	}
+	for _, name := range c.IgnoreHardware {
+		if !strings.HasPrefix(name, "hardware.") || strings.Count(name, ".") < 2 {
+			fault("ignore_hardware", name, "name one component as forestall node describe does, such as hardware.disk.sdb")
+		}
+	}
+}
+
+func (a *Agent) watchHardware(ctx context.Context) error {
+	a.host.hardware.Run(ctx, hardware.Config{
+		Sys: cmp.Or(a.host.sys, "/sys"), Smartctl: a.cfg.Smartctl, Ignore: a.cfg.IgnoreHardware, File: a.home.path(smartFile), Log: a.log,
+	})
+	return ctx.Err()
+}
+
+// reportHost adds the hardware's risk to the evidence of each local resource, and
+// updates the host report. It runs after each sample.
+func (a *Agent) reportHost(now time.Time, targets []collect.Target) {
+	worst := a.host.hardware.Worst()
+	for i := range targets {
+		t := &targets[i]
+		if p := worst.Within(t.Spec.Policy.Horizon.D()); p >= 0.001 && !t.Remote {
+			a.outbox.evidence(forestall.Evidence{
+				Resource: t.Resource, Signal: "host.hardware.forecast", Value: p, Cause: forestall.CauseHost, Reason: worst.Reason,
+				Vantage: a.cfg.Node, At: now.UTC(), TTL: forestall.Duration(a.ttl()),
+			})
+		}
+	}
+	if a.host.samples++; a.host.samples%hostReportEvery != 1 {
+		return
+	}
+	risks := append(a.evidence.HostForecasts(nodeHorizon), forestall.Evidence{Signal: "hardware." + worst.Component, Value: worst.Probability, Reason: worst.Reason})
+	r := &forestall.HostReport{Risk: nodeRisk(risks), Watched: boundWatched(append(a.host.hardware.Watched(), a.collect.Watched()...))}
+	if old := a.host.report.Load(); old == nil || !slices.Equal(old.Risk.Why, r.Risk.Why) || !slices.Equal(old.Watched, r.Watched) {
+		a.host.report.Store(r)
+	}
+}
+
+// nodeRisk combines independent risks, in whole percent. Each contributes its share of
+// what the larger ones leave.
+func nodeRisk(risks []forestall.Evidence) (r forestall.NodeRisk) {
+	slices.SortStableFunc(risks, func(a, b forestall.Evidence) int { return cmp.Compare(b.Value, a.Value) })
+	for _, e := range risks {
+		if points := math.Round(e.Value * (100 - r.Percent)); points > 0 {
+			r.Percent += points
+			r.Why = append(r.Why, forestall.Contribution{Signal: e.Signal, Percent: points, Cause: forestall.CauseHost, Reason: e.Reason})
+		}
+	}
+	return r
+}
+
+// boundWatched drops series beyond maxWatchedBytes. Half of that is reserved for warnings.
+func boundWatched(all []forestall.WatchedSeries) []forestall.WatchedSeries {
+	size := map[bool]int{}
+	return slices.DeleteFunc(all, func(w forestall.WatchedSeries) bool {
+		missing := w.State == forestall.WatchMissing
+		size[missing] += len(w.Resource) + len(w.Series) + len(w.State) + len(w.Detail)
+		return size[missing] > maxWatchedBytes/2
+	})
+}

@@ -1,0 +1,39 @@
+package convert
+
+import (
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// NodeRisk converts r to its API message.
+func NodeRisk(r forestall.NodeRisk) *forestallpb.NodeRisk {
+	return &forestallpb.NodeRisk{Percent: r.Percent, Why: all(r.Why, contribution)}
+}
+
+// Watched converts w to its API message.
+func Watched(w forestall.WatchedSeries) *forestallpb.WatchedSeries {
+	return &forestallpb.WatchedSeries{Resource: string(w.Resource), Series: w.Series, State: string(w.State), Detail: w.Detail}
+}
+
+// HostReport converts r to its API message.
+func HostReport(r forestall.HostReport) *forestallpb.HostReport {
+	return &forestallpb.HostReport{Risk: NodeRisk(r.Risk), Watched: all(r.Watched, Watched)}
+}
+
+// FromHostReport is the reverse of HostReport.
+func FromHostReport(r *forestallpb.HostReport) forestall.HostReport {
+	return forestall.HostReport{
+		Risk: forestall.NodeRisk{Percent: r.GetRisk().GetPercent(), Why: all(r.GetRisk().GetWhy(), fromContribution)},
+		Watched: all(r.GetWatched(), func(w *forestallpb.WatchedSeries) forestall.WatchedSeries {
+			return forestall.WatchedSeries{Resource: forestall.ResourceID(w.GetResource()), Series: w.GetSeries(), State: forestall.WatchState(w.GetState()), Detail: w.GetDetail()}
+		}),
+	}
+}
+
+func contribution(c forestall.Contribution) *forestallpb.Contribution {
+	return &forestallpb.Contribution{Signal: c.Signal, Percent: c.Percent, Cause: string(c.Cause), Reason: c.Reason}
+}
+
+func fromContribution(c *forestallpb.Contribution) forestall.Contribution {
+	return forestall.Contribution{Signal: c.GetSignal(), Percent: c.GetPercent(), Cause: forestall.CauseClass(c.GetCause()), Reason: c.GetReason()}
+}

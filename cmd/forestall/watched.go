@@ -1,0 +1,55 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// drawWatched lists what a score does and does not cover.
+func drawWatched(w io.Writer, all []*forestallpb.WatchedSeries) {
+	if len(all) == 0 {
+		return
+	}
+	var rows [][]string
+	for _, state := range []forestall.WatchState{forestall.WatchMissing, forestall.Watched, forestall.NotWatched} {
+		for _, s := range all {
+			if s.GetState() == string(state) {
+				rows = append(rows, []string{s.GetSeries(), when(state == forestall.WatchMissing, "WARNING: ") + spaced(s.GetState()), s.GetDetail()})
+			}
+		}
+	}
+	fmt.Fprintf(w, "\nwatched series%s\n", when(all[0].GetResource() != "", " of "+all[0].GetResource()))
+	table(w, "SERIES STATUS DETAIL", rows)
+}
+
+// groupWatched returns the watched series of the group's first active resource.
+func (a *app) groupWatched(ctx context.Context, c *client.Client, g *forestallpb.Group) []*forestallpb.WatchedSeries {
+	for _, r := range g.GetResources() {
+		if (forestall.Resource{Role: forestall.Role(r.GetRole())}).Carries() {
+			// The resource may have been removed since. The group is still worth showing.
+			if found, err := c.GetResource(ctx, &forestallpb.GetResourceRequest{Id: r.GetId(), Consistency: a.fresh}); err == nil {
+				return found.GetWatched()
+			}
+		}
+	}
+	return nil
+}
+
+func nodeScore(n *forestallpb.Node) string {
+	return when(n.GetRisk() != nil, fmt.Sprintf("%.0f", n.GetRisk().GetPercent()))
+}
+
+func drawNodeRisk(w io.Writer, n *forestallpb.Node) {
+	if n.GetRisk() == nil {
+		return
+	}
+	fmt.Fprintf(w, "\nnode score %s%s\n", nodeScore(n), when(n.GetRisk().GetPercent() >= forestall.RiskyNodePercent, "; placement avoids this node"))
+	for _, c := range n.GetRisk().GetWhy() {
+		fmt.Fprintf(w, "  %3.0f  %s  %s\n", c.GetPercent(), c.GetSignal(), c.GetReason())
+	}
+}

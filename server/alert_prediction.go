@@ -1,0 +1,90 @@
+package server
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/evidence"
+)
+
+const (
+	nodeAtRisk        = "NodeAtRisk"
+	seriesMissing     = "SeriesMissing"
+	failureNotAverted = "FailureNotAverted"
+)
+
+// predictionAlerts reports risky nodes, missing series and predicted failures that no
+// move averts.
+func (p picture) predictionAlerts() (out []forestall.Alert) {
+	for _, d := range p.decisions {
+		if summary := p.notAverted(d); summary != "" {
+			out = append(out, forestall.Alert{Name: failureNotAverted, Severity: "critical", Group: d.Group, Summary: summary})
+		}
+	}
+	if p.host == nil {
+		return out
+	}
+	warned := map[forestall.GroupID]bool{}
+	for n := range p.state.Nodes() {
+		h := p.host(n.ID, p.now)
+		if h == nil {
+			continue
+		}
+		if r := h.Risk; r.Percent >= forestall.RiskyNodePercent && len(r.Why) > 0 {
+			out = append(out, forestall.Alert{
+				Name: nodeAtRisk, Severity: "warning", Node: n.ID, Subject: string(n.ID),
+				Summary: fmt.Sprintf("%s has a node score of %.0f: %.400s", n.ID, r.Percent, r.Why[0].Reason),
+			})
+		}
+		for _, w := range h.Watched {
+			if w.State != forestall.WatchMissing {
+				continue
+			}
+			// A standby may be frozen, or may not have created its counters yet.
+			if r, ok := p.state.Resource(w.Resource); ok && r.Node == n.ID && r.Carries() && r.Health != forestall.Broken && !warned[r.Group] {
+				warned[r.Group] = true
+				out = append(out, forestall.Alert{
+					Name: seriesMissing, Severity: "warning", Group: r.Group,
+					Summary: fmt.Sprintf("the score of %s lacks %.200s: %.400s", r.ID, w.Series, w.Detail),
+				})
+			}
+		}
+	}
+	return out
+}
+
+// notAverted describes a predicted failure in d's group against which nothing is running
+// or recommended. It returns "" if there is none.
+func (p picture) notAverted(d forestall.Decision) string {
+	helps := func(k forestall.OperationKind) bool { return pressing(k) || moves(k) }
+	if d.Class == "steady" || helps(d.Operation) || helps(forestall.OperationKind(strings.TrimPrefix(d.Class, "recommend-"))) {
+		return ""
+	}
+	g, ok := p.state.Group(d.Group)
+	if op, busy := p.state.Operation(g.Operation); !ok || g.Deleting || busy && !op.State.Final() && helps(op.Kind) {
+		return ""
+	}
+	policy := g.Spec.WithDefaults().Policy
+	threshold := policy.Activate
+	if d.Class == "too-late" || p.fires(failureNotAverted, g) {
+		threshold = policy.PreProvision
+	}
+	for _, r := range p.state.ResourcesOf(d.Group) {
+		s := p.view.Scores[r.ID]
+		_, maintained := p.state.HoldAt(p.now, forestall.Maintenance, d.Group, r.ID)
+		predicted := s.Permille >= 10*threshold && !s.Hard && p.now.Sub(s.At) <= evidence.TTL &&
+			slices.Contains([]forestall.CauseClass{forestall.CauseHost, forestall.CauseWorkload}, s.Cause)
+		if !predicted || policy.Prediction == "off" || maintained || !r.Carries() || r.Health == forestall.Broken {
+			continue
+		}
+		when := "within " + policy.Horizon.Short()
+		if left := time.Duration(s.MedianMS) * time.Millisecond; left > 0 && left < policy.Horizon.D() {
+			when = "in about " + left.Round(time.Second).String()
+		}
+		return fmt.Sprintf("%s is predicted to fail %s, and no move can avert it: %.800s", r.ID, when, d.Reason)
+	}
+	return ""
+}
