@@ -56,6 +56,9 @@ func (a *Agent) probe(ctx context.Context, p probing) {
 	wait := time.NewTimer(time.Duration(rand.Int64N(int64(every))))
 	defer wait.Stop()
 	host, port := splitAddress(p.Address)
+	if !p.Own && loopbackHost(host) && !loopbackHost(a.cfg.Address) {
+		return // the probe would reach this node instead of the resource
+	}
 	vars := forestall.ProbeVariables()
 	vars["address"], vars["host"], vars["port"], vars["group"], vars["resource"] = p.Address, host, port, string(p.Group), string(p.Resource)
 	target := probes.Target{Resource: p.Resource, Address: p.Address, Spec: p.Probe, Vars: vars, Group: p.Spec}
@@ -96,6 +99,8 @@ func runProbe(ctx context.Context, check probes.Probe, t probes.Target) probes.R
 	defer cancel()
 	return check(ctx, t)
 }
+
+func loopbackHost(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
 func splitAddress(address string) (host, port string) {
 	host, port, err := net.SplitHostPort(address)

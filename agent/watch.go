@@ -43,6 +43,9 @@ type watcher struct {
 	pids   []int
 	gone   bool // said so
 	target string
+	report driverReport
+
+	specChanged func(forestall.GroupSpec) // restarts the driver's sampler; may be nil
 }
 
 func newWatcher(a *Agent, id forestall.ResourceID, driver drivers.Driver) *watcher {
@@ -60,6 +63,9 @@ func (w *watcher) assign(as Assigned) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.as = as
+	if w.specChanged != nil {
+		w.specChanged(as.Spec)
+	}
 }
 
 // ref names the resource to its driver.
@@ -82,6 +88,7 @@ func (w *watcher) run(ctx context.Context) {
 		logs.Go(func() { w.rotateLogs(ctx) })
 	}
 	reloading.Go(func() { w.keepConfigured(ctx) })
+	logs.Go(func() { w.sampleDriver(ctx) })
 	gone := w.driver.Gone(ctx, w.assigned().ref(w.a))
 	ticks := time.NewTicker(lookEvery)
 	defer ticks.Stop()
@@ -208,5 +215,6 @@ func (w *watcher) sampled() collect.Target {
 	if w.a.parts.Layout != nil {
 		t.Dir, t.Log = w.a.parts.Layout(w.a.home.resource(w.id), w.as.Spec)
 	}
+	w.report.addTo(&t, time.Now())
 	return t
 }
