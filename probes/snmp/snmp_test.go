@@ -1,11 +1,9 @@
 package snmp
 
 import (
-	"maps"
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -14,6 +12,7 @@ import (
 	"github.com/gosnmp/gosnmp"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/snmp"
 	"github.com/forestall/forestall/probes"
 )
 
@@ -109,18 +108,19 @@ func TestAUserMeansVersion3(t *testing.T) {
 		{map[string]string{"user": "u", "auth_file": file}, gosnmp.AuthNoPriv},
 		{map[string]string{"user": "u", "auth_file": file, "privacy_file": file}, gosnmp.AuthPriv},
 	} {
-		c2, err := client(t.Context(), probes.Target{Address: "h:1", Spec: forestall.ProbeSpec{Options: c.options}})
+		c2, err := snmp.NewClient(t.Context(), "h:1", c.options)
 		if err != nil || c2.Version != gosnmp.Version3 || c2.MsgFlags != c.flags {
 			t.Errorf("%v: %+v %v", c.options, c2, err)
 		}
 	}
-	for kind, names := range map[string][]string{
-		"auth_protocol": slices.Collect(maps.Keys(authProtocols)), "privacy_protocol": slices.Collect(maps.Keys(privacyProtocols)),
-	} {
-		for _, name := range names { // what the vocabulary lets through is known here
-			spec := forestall.GroupSpec{Probes: []forestall.ProbeSpec{{Type: "snmp", Options: map[string]string{"oid": "1.3", kind: name}}}}
-			if err := spec.Validate(); err != nil && strings.Contains(err.Error(), kind) {
-				t.Errorf("%s %s: %v", kind, name, err)
+	for _, kind := range []string{"auth_protocol", "privacy_protocol"} {
+		for name := range strings.SplitSeq(forestall.ProbeTypes()["snmp"].Options[kind].Form, "|") {
+			c, err := snmp.NewClient(t.Context(), "h:1", map[string]string{"user": "u", "auth_file": file, "privacy_file": file, kind: name})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if usm := c.SecurityParameters.(*gosnmp.UsmSecurityParameters); usm.AuthenticationProtocol.String() != name && usm.PrivacyProtocol.String() != name {
+				t.Errorf("%s %s is valid in a spec but not implemented", kind, name)
 			}
 		}
 	}

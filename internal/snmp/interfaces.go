@@ -1,0 +1,189 @@
+package snmp
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/gosnmp/gosnmp"
+)
+
+// Columns of IF-MIB (RFC 2863).
+const (
+	ifEntry       = ".1.3.6.1.2.1.2.2.1"
+	ifDescr       = ifEntry + ".2"
+	ifType        = ifEntry + ".3"
+	ifSpeed       = ifEntry + ".5"
+	ifOperStatus  = ifEntry + ".8"
+	ifLastChange  = ifEntry + ".9"
+	ifInDiscards  = ifEntry + ".13"
+	ifInErrors    = ifEntry + ".14"
+	ifOutDiscards = ifEntry + ".19"
+	ifOutErrors   = ifEntry + ".20"
+
+	ifXEntry                   = ".1.3.6.1.2.1.31.1.1.1"
+	ifName                     = ifXEntry + ".1"
+	ifHighSpeed                = ifXEntry + ".15"
+	ifCounterDiscontinuityTime = ifXEntry + ".19"
+)
+
+// Values of ifType and ifOperStatus.
+const (
+	softwareLoopback = 24
+	statusUp         = 1
+	statusUnknown    = 4 // reported by working tunnels
+)
+
+// The traffic counters, inbound and outbound: octets, then each class of packets. Old
+// devices and slow ports have only the 32-bit ones.
+var (
+	counters64 = [2][]string{
+		{ifXEntry + ".6", ifXEntry + ".7", ifXEntry + ".8", ifXEntry + ".9"},
+		{ifXEntry + ".10", ifXEntry + ".11", ifXEntry + ".12", ifXEntry + ".13"},
+	}
+	counters32 = [2][]string{
+		{ifEntry + ".10", ifEntry + ".11", ifEntry + ".12"},
+		{ifEntry + ".16", ifEntry + ".17", ifEntry + ".18"},
+	}
+)
+
+func (t table) readInterfaces(c *gosnmp.GoSNMP) error {
+	err := t.walk(c, slices.Concat(counters64[0], counters64[1], []string{
+		ifName, ifType, ifOperStatus, ifLastChange, ifHighSpeed, ifCounterDiscontinuityTime, ifInDiscards, ifInErrors, ifOutDiscards, ifOutErrors,
+	})...)
+	switch ports := len(t[ifOperStatus]); {
+	case err != nil:
+		return err
+	case ports == 0:
+		return errNoInterfaces
+	case len(t[counters64[0][1]]) < ports:
+		return t.walk(c, slices.Concat(counters32[0], counters32[1], []string{ifSpeed, ifDescr})...)
+	}
+	return t.walk(c, ifDescr)
+}
+
+var errNoInterfaces = fmt.Errorf("%w: the device shows no interfaces; add IF-MIB (1.3.6.1.2.1.2 and 1.3.6.1.2.1.31) to the view of this community or user", ErrConfig)
+
+func (t table) name(row string) string {
+	return cmp.Or(t.text(ifName, row), t.text(ifDescr, row), row)
+}
+
+func (t table) up(row string) bool {
+	status := t.number(ifOperStatus, row)
+	return status == statusUp || status == statusUnknown
+}
+
+// find returns the row of the interface with that ifName, or else that ifDescr.
+func (t table) find(name string) (string, error) {
+	for _, column := range []string{ifName, ifDescr} {
+		var rows []string
+		for row := range t[column] {
+			if strings.EqualFold(t.text(column, row), name) {
+				rows = append(rows, row)
+			}
+		}
+		if len(rows) > 0 {
+			return slices.Min(rows), nil
+		}
+	}
+	var names []string
+	for row := range t[ifOperStatus] {
+		names = append(names, t.name(row))
+	}
+	if len(names) == 0 {
+		return "", errNoInterfaces
+	}
+	slices.Sort(names)
+	return "", fmt.Errorf("%w: the device has no interface %q; its %d interfaces include %.40q", ErrConfig, name, len(names), names[:min(len(names), 12)])
+}
+
+// Check returns nil if the device responds and the named interfaces are up.
+func Check(c *gosnmp.GoSNMP, interfaces []string) error {
+	if len(interfaces) == 0 {
+		_, err := Get(c, sysUpTime+".0")
+		return err
+	}
+	t := table{}
+	if err := t.walk(c, ifName, ifDescr, ifOperStatus); err != nil {
+		return err
+	}
+	var unknown error
+	for _, name := range interfaces {
+		row, err := t.find(name)
+		if err == nil && !t.up(row) {
+			return fmt.Errorf("interface %s is down", name)
+		}
+		unknown = cmp.Or(unknown, err)
+	}
+	return unknown
+}
+
+// traffic is what passed through one or more interfaces between two polls. Arrays hold
+// the inbound and the outbound value.
+type traffic struct {
+	packets, errors, discards [2]float64
+	utilization               float64 // of the busiest direction; 0 if the speed is unknown
+}
+
+func (a *traffic) add(b traffic) {
+	for d := range a.packets {
+		a.packets[d] += b.packets[d]
+		a.errors[d] += b.errors[d]
+		a.discards[d] += b.discards[d]
+	}
+	a.utilization = max(a.utilization, b.utilization)
+}
+
+// idleRate is the least packet rate, per second, that loss is measured against.
+// Otherwise a few stray frames on an idle port would look like heavy loss.
+const idleRate = 100
+
+// loss returns the share of packets lost in the worse direction.
+func (a *traffic) loss(seconds float64) (worst float64) {
+	for d := range a.packets {
+		lost := a.errors[d] + a.discards[d]
+		worst = max(worst, lost/max(a.packets[d]+lost, idleRate*seconds))
+	}
+	return worst
+}
+
+// trafficSince returns an interface's traffic since an earlier poll. It returns false
+// if the counters were reset or the row now describes another interface.
+func (t table) trafficSince(old table, row string, seconds float64) (a traffic, valid bool) {
+	valid = t.name(row) == old.name(row) && t.counter(ifCounterDiscontinuityTime, row) == old.counter(ifCounterDiscontinuityTime, row)
+	delta := func(column string) float64 {
+		before, now := old.counter(column, row), t.counter(column, row)
+		d := now - before
+		if _, wide := t[column][row].(uint64); !wide {
+			d &= math.MaxUint32
+		}
+		// A counter that fell has wrapped only if it was close to its maximum.
+		valid = valid && (now >= before || d < 1<<31) && (t[column][row] == nil) == (old[column][row] == nil)
+		return float64(d)
+	}
+	counters := counters64
+	if t[counters[0][1]][row] == nil {
+		counters = counters32
+	}
+	a.errors = [2]float64{delta(ifInErrors), delta(ifOutErrors)}
+	a.discards = [2]float64{delta(ifInDiscards), delta(ifOutDiscards)}
+	speed := cmp.Or(t.number(ifHighSpeed, row)*1e6, t.number(ifSpeed, row))
+	for d, columns := range counters {
+		// Virtual interfaces exceed their nominal speed, which then means nothing.
+		if share := 8 * delta(columns[0]) / seconds / speed; share < 1.5 {
+			a.utilization = max(a.utilization, min(share, 1))
+		}
+		for _, column := range columns[1:] {
+			a.packets[d] += delta(column)
+		}
+	}
+	return a, valid
+}
+
+// flapped reports whether an interface went down since an earlier poll, even briefly.
+func (t table) flapped(old table, row string) bool {
+	changed := t.counter(ifLastChange, row) != old.counter(ifLastChange, row)
+	return t.name(row) == old.name(row) && old.up(row) && (changed || !t.up(row))
+}
