@@ -11,9 +11,11 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/external"
 	"github.com/forestall/forestall/drivers/postgres"
 	"github.com/forestall/forestall/drivers/process"
 	"github.com/forestall/forestall/drivers/redis"
+	"github.com/forestall/forestall/drivers/systemd"
 	"github.com/forestall/forestall/probes/http"
 )
 
@@ -52,6 +54,20 @@ var driverTable = []driverEntry{
 		},
 		owns: process.Owns,
 		stop: process.Stop,
+	},
+	{
+		new:  func(agent.Config, *slog.Logger) drivers.Driver { return systemd.New(allProbes()) },
+		owns: systemd.Owns,
+		stop: func(ctx context.Context, dir string, _ forestall.ResourceID, _ string) error {
+			return systemd.Stop(ctx, dir)
+		},
+	},
+	{
+		new:  func(agent.Config, *slog.Logger) drivers.Driver { return external.New(allProbes()) },
+		owns: external.Owns,
+		// There is nothing that Forestall may stop. The driver is not Fenceable, so servers
+		// never use the end of its lease as proof.
+		stop: func(context.Context, string, forestall.ResourceID, string) error { return nil },
 	},
 }
 

@@ -1,0 +1,165 @@
+package systemd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/procset"
+)
+
+// The start gate makes a single writer fenceable (safety rule 1, docs/adr/0306). A
+// drop-in lets the unit start only while a permit file exists. The permit is created
+// under the lease, is removed by every fence, and does not survive a reboot.
+const (
+	unitDir   = "/etc/systemd/system"
+	permitDir = "/run/forestall-permits"
+)
+
+// needsGate reports whether another unit could take over the writer role.
+func needsGate(spec forestall.GroupSpec) bool {
+	return spec.WriterPolicy == forestall.Single && len(spec.Members()) > 1
+}
+
+func (r record) dropIn() string  { return filepath.Join(unitDir, r.Unit+".d", "zz-forestall.conf") }
+func (r record) permit() string  { return filepath.Join(permitDir, string(r.Resource)) }
+func (r record) pending() string { return r.permit() + "~" }
+
+// gate returns the drop-in. Unlike a Condition, ExecCondition also applies to Restart=.
+func (r record) gate() string {
+	return fmt.Sprintf(`# This unit starts only while it is the primary of Forestall group %s.
+# "forestall group release %[1]s" removes this file.
+[Service]
+ExecCondition=+/usr/bin/test -e %s
+`, r.Group, r.permit())
+}
+
+// checkGate returns an error unless the gate is loaded and would survive a reboot.
+func (r record) checkGate(u unit) error {
+	content, err := os.ReadFile(r.dropIn())
+	loaded := slices.ContainsFunc(u.commands("ExecCondition"), func(c []string) bool { return slices.Contains(c, r.permit()) })
+	if err != nil || string(content) != r.gate() || !loaded || !r.Gated {
+		return fmt.Errorf("systemd can start %s without a lease, because the start gate %s is not in effect", r.Unit, r.dropIn())
+	}
+	return nil
+}
+
+// checkGateable returns an error if the gate could not be installed. It changes nothing.
+func (r record) checkGateable(u unit) error {
+	if _, supported := u["ExecCondition"]; !supported {
+		return fmt.Errorf("a single-writer group with a standby needs systemd 243 or newer: %w", forestall.ErrRefused)
+	}
+	if content, err := os.ReadFile(r.dropIn()); err == nil && string(content) != r.gate() {
+		return fmt.Errorf("%s belongs to another group; release that group, or delete the file: %w", r.dropIn(), forestall.ErrRefused)
+	}
+	for _, dir := range []string{unitDir, filepath.Dir(permitDir)} {
+		if err := unix.Access(dir, unix.W_OK); err != nil {
+			return fmt.Errorf("cannot write the start gate to %s: %w; add it to the agent's ReadWritePaths", dir, err)
+		}
+	}
+	return nil
+}
+
+// checkContained returns an error if the server runs outside its unit, as a Docker
+// container does. Stopping the unit's processes would not fence it.
+func (r record) checkContained(u unit) error {
+	sockets, err := procset.Listening(netip.Addr{}, uint16(r.Port))
+	all, cgroupErr := processesOf(u.text("ControlGroup"))
+	if err = cmp.Or(err, cgroupErr); err != nil || slices.ContainsFunc(all, sockets.HeldBy) {
+		return err
+	}
+	return fmt.Errorf("no process of %s listens on TCP port %d, so stopping the unit may not fence the service; correct the port, or use driver external with power fencing: %w", r.Unit, r.Port, forestall.ErrRefused)
+}
+
+// installGate does not affect a running unit.
+func (d *Driver) installGate(ctx context.Context, r record) error {
+	u, err := d.systemd.status(ctx, r.Unit)
+	if err != nil || r.checkGate(u) == nil {
+		return err
+	}
+	if err := r.checkGateable(u); err != nil {
+		return err
+	}
+	if err := cmp.Or(os.MkdirAll(filepath.Dir(r.dropIn()), 0o755), durable.WriteFile(r.dropIn(), []byte(r.gate()), 0o644), d.systemd.reload(ctx)); err != nil {
+		return fmt.Errorf("install the start gate: %w", err)
+	}
+	u, err = d.systemd.status(ctx, r.Unit)
+	return cmp.Or(err, r.checkGate(u))
+}
+
+// setGate allows or prevents starts of the unit, if its group needs a gate.
+func (d *Driver) setGate(ctx context.Context, ref drivers.Ref, r *record, open bool) error {
+	if !needsGate(ref.Spec) && !r.Gated {
+		return nil
+	}
+	err := stateFile.Edit(owned.PlaceOf(ref.Dir), r, func(r *record) { r.Gated = true })
+	switch {
+	case !open:
+		err = errors.Join(err, r.revoke())
+	case err == nil:
+		err = r.grant(ctx, ref)
+	}
+	if err != nil {
+		return err
+	}
+	return d.installGate(ctx, *r)
+}
+
+// grant creates the permit. The lease is checked between creating and renaming a file
+// that revoke also removes, so a stalled agent cannot grant after the lease has expired.
+func (r record) grant(ctx context.Context, ref drivers.Ref) error {
+	if ref.MayWrite == nil {
+		return fmt.Errorf("%s may start only under a lease: %w", r.Unit, forestall.ErrRefused)
+	}
+	if err := cmp.Or(os.MkdirAll(permitDir, 0o755), os.WriteFile(r.pending(), nil, 0o600), ref.MayWrite(ctx)); err != nil {
+		return err
+	}
+	return os.Rename(r.pending(), r.permit())
+}
+
+func (r record) revoke() error {
+	return errors.Join(os.RemoveAll(r.pending()), os.RemoveAll(r.permit()))
+}
+
+func (d *Driver) removeGate(ctx context.Context, r record) error {
+	if !r.Gated {
+		return nil
+	}
+	content, err := os.ReadFile(r.dropIn())
+	if string(content) == r.gate() {
+		err = durable.Remove(r.dropIn())
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := d.systemd.reload(ctx); err != nil {
+		return err
+	}
+	return r.revoke()
+}
+
+// Stop fences the unit of the resource in dir for the guardian, without the agent. It
+// leaves a unit without a start gate alone: Monitor reports such a unit as unfenceable,
+// so the expiry of its lease is never used as proof.
+func Stop(ctx context.Context, dir string) error {
+	r, err := stateFile.Read(owned.PlaceOf(dir))
+	if err != nil || !r.Gated {
+		return err
+	}
+	var systemd manager
+	defer systemd.close()
+	// The first two steps do not depend on a responsive systemd.
+	return errors.Join(r.revoke(), kill(ctx, r.Cgroup), systemd.stop(ctx, r.Unit, 0))
+}

@@ -1,0 +1,100 @@
+package systemd
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/command"
+)
+
+// follower copies a unit's new journal entries to the resource's log. It uses
+// journalctl, because the journal's library needs cgo.
+type follower struct {
+	unit    string
+	place   owned.Place
+	problem atomic.Pointer[string] // nil while the journal is being read
+}
+
+func (f *follower) run(ctx context.Context) {
+	for {
+		f.problem.Store(nil)
+		f.problem.Store(new(fmt.Sprintf("cannot read the journal of %s: %v; run the agent as root or in the group systemd-journal", f.unit, f.follow(ctx))))
+		if owned.Sleep(ctx, 10*time.Second) != nil {
+			return
+		}
+	}
+}
+
+func (f *follower) follow(ctx context.Context) (err error) {
+	if err := os.Mkdir(f.place.Log(), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	log, err := f.place.OpenLog("stderr")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, log.Close()) }()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stderr := &command.Output{Most: 512}
+	c := command.New(ctx, []string{"journalctl", "--system", "--follow", "--since=now", "--no-tail", "--output=json", "--output-fields=MESSAGE,PRIORITY", "--unit=" + f.unit})
+	c.Stderr, c.SysProcAttr.Pdeathsig = stderr, syscall.SIGKILL
+	entries, err := c.StdoutPipe()
+	if err = cmp.Or(err, c.Start()); err != nil {
+		return err
+	}
+	err = copyEntries(log, entries)
+	cancel()
+	return fmt.Errorf("%w (journalctl: %w %q)", err, cmp.Or(c.Wait(), os.ErrProcessDone), stderr)
+}
+
+// copyEntries writes one line per entry, and marks those of priority err or worse. The
+// others are classified by their text, because plain output always has priority info.
+func copyEntries(log io.Writer, entries io.Reader) error {
+	for decoder := json.NewDecoder(entries); ; {
+		var entry struct{ Message, Priority json.RawMessage }
+		if err := decoder.Decode(&entry); err != nil {
+			return err
+		}
+		line, _, _ := strings.Cut(field(entry.Message), "\n")
+		if priority := field(entry.Priority); priority != "" && priority <= "3" {
+			line = "error: " + line
+		}
+		if _, err := io.WriteString(log, line+"\n"); err != nil {
+			return err
+		}
+	}
+}
+
+// field decodes a journal field. Text with control characters is an array of bytes.
+func field(raw json.RawMessage) (text string) {
+	var bytes []byte
+	if json.Unmarshal(raw, &text) != nil && json.Unmarshal(raw, &bytes) == nil {
+		return string(bytes)
+	}
+	return text
+}
+
+// journalTail returns a unit's last journal entries, for an error message.
+func journalTail(ctx context.Context, unit string) string {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	out := &command.Output{Most: 1024}
+	c := command.New(ctx, []string{"journalctl", "--lines=6", "--output=cat", "--unit=" + unit})
+	c.Stdout = out
+	if err := c.Run(); err != nil {
+		return "see journalctl --unit " + unit
+	}
+	return fmt.Sprintf("%q", strings.ReplaceAll(strings.TrimSpace(out.String()), "\n", " | "))
+}

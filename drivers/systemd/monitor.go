@@ -1,0 +1,132 @@
+package systemd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/procset"
+)
+
+// status reads the unit, and keeps the result for telemetry and process tracking.
+func (d *Driver) status(ctx context.Context, r record) (unit, error) {
+	u, err := d.systemd.status(ctx, r.Unit)
+	if err != nil {
+		return nil, err
+	}
+	last := d.lastStatus(r.Resource)
+	d.latest.Store(r.Resource, u)
+	if u["MainPID"] != last["MainPID"] {
+		d.watch.Announce(r.Resource)
+	}
+	return u, nil
+}
+
+func (d *Driver) lastStatus(id forestall.ResourceID) unit {
+	stored, _ := d.latest.Load(id)
+	u, _ := stored.(unit)
+	return u
+}
+
+// Monitor implements drivers.Driver. A unit that systemd is starting, stopping or
+// restarting is in an unknown state.
+func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
+	r, o, err := stateFile.Observe(ref)
+	if err != nil {
+		return o, err
+	}
+	if r.Unit == "" {
+		o.Running, o.ReadyWhy = "no", "not adopted yet"
+		return o, nil
+	}
+	u, err := d.status(ctx, r)
+	if err != nil {
+		return o, err
+	}
+	all, err := processesOf(u.text("ControlGroup"))
+	switch o.PIDs = len(all); {
+	case err != nil:
+		return o, err
+	case u.active():
+		o.Running = "yes"
+	case u.stopped() && len(all) == 0:
+		o.Running = "no"
+	}
+	if err := d.readiness(ctx, ref, r, u); err != nil {
+		o.ReadyWhy = err.Error()
+	}
+	o.Ready = o.ReadyWhy == ""
+	if ref.Spec.WriterPolicy == forestall.Single {
+		o.Data = &forestall.DataState{}
+		if err := r.checkGate(u); err != nil {
+			o.Data.Unfenceable = err.Error()
+		}
+	}
+	return o, nil
+}
+
+func (d *Driver) readiness(ctx context.Context, ref drivers.Ref, r record, u unit) error {
+	switch {
+	case r.Warm && r.Gated && !u.active():
+		return errors.Join(u.startable(), r.checkGate(u))
+	case r.Warm && r.Gated:
+		return fmt.Errorf("%s is running although it is the standby of a single writer", r.Unit)
+	case r.Warm && !u.active():
+		return u.startable()
+	case !u.active():
+		return errors.New(u.String())
+	case u.text("FreezerState") == "frozen":
+		return fmt.Errorf("%s is frozen; run systemctl thaw", r.Unit)
+	}
+	return d.ready.Recent(ctx, ref, r.Address(ref.Host))
+}
+
+func (d *Driver) processes(ref drivers.Ref) ([]procset.Proc, error) {
+	if u := d.lastStatus(ref.Resource); u != nil {
+		return processesOf(u.text("ControlGroup"))
+	}
+	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
+	if err != nil {
+		return nil, err
+	}
+	return processesOf(r.Cgroup)
+}
+
+// Processes implements drivers.Driver.
+func (d *Driver) Processes(ref drivers.Ref) (pids []int) {
+	all, err := d.processes(ref)
+	if err != nil {
+		return nil // Monitor reports the problem
+	}
+	for _, p := range all {
+		pids = append(pids, p.PID)
+	}
+	return pids
+}
+
+// Gone implements drivers.Driver.
+func (d *Driver) Gone(ctx context.Context, ref drivers.Ref) <-chan struct{} {
+	return d.watch.Gone(ctx, ref.Resource, func() (procset.Proc, []procset.Proc, error) {
+		all, err := d.processes(ref)
+		if u := d.lastStatus(ref.Resource); len(all) == 0 && u.active() {
+			d.settle(ctx, u.text("Id"))
+		}
+		return procset.Proc{}, all, err
+	})
+}
+
+// settle briefly waits for systemd to notice that a unit's processes have exited, so that
+// the next status check reports it.
+func (d *Driver) settle(ctx context.Context, name string) {
+	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+	for {
+		if u, err := d.systemd.status(ctx, name); err != nil || u.stopped() || owned.Sleep(ctx, pollInterval) != nil {
+			return
+		}
+	}
+}

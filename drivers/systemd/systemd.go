@@ -1,0 +1,299 @@
+// Package systemd is the driver for installed systemd services. It adopts a running unit
+// without a restart, and keeps a stopped unit as a warm standby. It never creates,
+// deletes, enables or disables a unit.
+package systemd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/ready"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/probes"
+)
+
+// record is the state file of an adopted unit.
+type record struct {
+	owned.Entry
+	Unit   string `json:"unit"`
+	Cgroup string `json:"cgroup,omitempty"` // as of the last activation, for the guardian
+	// Managed is true once the unit has been started, activated or kept as a standby.
+	// Before that, a failed adoption must leave it as it was.
+	Managed bool `json:"managed,omitempty"`
+	Warm    bool `json:"warm,omitempty"`  // the unit is stopped on purpose
+	Gated   bool `json:"gated,omitempty"` // see gate.go
+}
+
+const stateFile = owned.Book[record, *record]("systemd.json")
+
+// startTimeout is how long a started unit may take to pass its probes.
+const startTimeout = 90 * time.Second
+
+// Owns reports whether dir belongs to a systemd unit.
+func Owns(dir string) bool { return stateFile.In(owned.PlaceOf(dir)) }
+
+// Driver implements drivers.Driver for systemd services.
+type Driver struct {
+	systemd manager
+	ready   ready.Checker
+	watch   owned.Watch
+	latest  sync.Map // the last unit read, by resource ID
+}
+
+// New returns a driver that uses the given probe implementations, by type. It connects
+// to systemd when it is first used.
+func New(all map[string]probes.Probe) *Driver { return &Driver{ready: ready.Checker{Probes: all}} }
+
+// Describe implements drivers.Driver.
+func (*Driver) Describe() drivers.Description {
+	return drivers.Description{
+		Name: "systemd", Kinds: []forestall.Kind{forestall.Service, forestall.Database}, Tiers: []forestall.Tier{forestall.Warm, forestall.Hot},
+		Typical: map[forestall.TaskVerb]time.Duration{forestall.VerbProvision: time.Second, forestall.VerbActivate: 2 * time.Second},
+	}
+}
+
+// Check implements drivers.Driver.
+func (*Driver) Check(spec forestall.GroupSpec) error {
+	var f drivers.Faults
+	if spec.Systemd == nil {
+		f.Add("systemd", "", "list the group's units")
+	}
+	if os.Geteuid() != 0 && spec.Policy.Autonomy != forestall.Observe {
+		f.Add("driver", spec.Driver, "run the agent as root so that it can start and stop units, or set policy.autonomy: observe")
+	}
+	return f.Err()
+}
+
+// admit accepts a task. The first task of a resource binds it to its unit.
+func admit(ref drivers.Ref) (record, error) {
+	return stateFile.AdmitAnd(ref, func(r *record) error {
+		switch i := ref.Spec.MemberIndex(ref.Resource); {
+		case r.Unit != "":
+		case i < 0:
+			return fmt.Errorf("systemd.units does not list %s: %w", ref.Resource, forestall.ErrInvalid)
+		default:
+			r.Unit, r.Port = ref.Spec.Systemd.Units[i].Service(), ref.Spec.Systemd.Units[i].Port
+		}
+		return nil
+	})
+}
+
+// open accepts a task that needs a startable unit.
+func (d *Driver) open(ctx context.Context, ref drivers.Ref) (r record, u unit, err error) {
+	if r, err = admit(ref); err == nil {
+		u, err = d.status(ctx, r)
+	}
+	if err == nil {
+		err = u.startable()
+	}
+	if err == nil && needsGate(ref.Spec) {
+		err = r.checkGateable(u)
+	}
+	return r, u, err
+}
+
+// Provision adopts the unit, or returns it to its standby tier.
+func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	r, u, err := d.open(ctx, ref)
+	result := drivers.Result{Address: r.Address(ref.Host)}
+	switch {
+	case err != nil:
+	case ref.Tier == forestall.Warm:
+		result.Message, err = "stopped and ready to start", d.standBy(ctx, ref, &r, u)
+	case u.active():
+		result.Message, err = "adopted without a restart", d.adopt(ctx, ref, &r, u)
+	case ref.Spec.WriterPolicy == forestall.Single || ref.Spec.Policy.Autonomy == forestall.Observe:
+		// The writer may be running on another node.
+		err = fmt.Errorf("%v; start it, or list the node on which it runs: %w", u, forestall.ErrRefused)
+	default:
+		result.Message, err = "started", d.start(ctx, ref, &r, u)
+	}
+	return result, err
+}
+
+func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, r *record, u unit) error {
+	if r.Managed { // an interrupted task may have just started it
+		return d.start(ctx, ref, r, u)
+	}
+	if err := d.ready.Check(ctx, ref, r.Address(ref.Host)); err != nil {
+		return fmt.Errorf("%s is running, but %w; check that it listens on that address and port", r.Unit, err)
+	}
+	if needsGate(ref.Spec) {
+		return r.checkContained(u)
+	}
+	return nil
+}
+
+// standBy makes the unit a warm standby.
+func (d *Driver) standBy(ctx context.Context, ref drivers.Ref, r *record, u unit) error {
+	if !r.Managed && !u.stopped() {
+		return fmt.Errorf("standby %s is running and may have clients; stop it, or set systemd.standby_tier: hot in a multi-writer group: %w", r.Unit, forestall.ErrRefused)
+	}
+	if err := d.stop(ctx, ref, r); err != nil {
+		return err
+	}
+	return stateFile.Edit(owned.PlaceOf(ref.Dir), r, func(r *record) { r.Managed, r.Warm = true, true })
+}
+
+// start starts the unit if necessary, and waits until it passes its probes.
+func (d *Driver) start(ctx context.Context, ref drivers.Ref, r *record, u unit) error {
+	place := owned.PlaceOf(ref.Dir)
+	if !u.active() {
+		if err := stateFile.Edit(place, r, func(r *record) { r.Managed = true }); err != nil {
+			return err
+		}
+		if err := d.systemd.start(ctx, u); err != nil {
+			return fmt.Errorf("start %s: %w", r.Unit, err)
+		}
+	}
+	if err := d.awaitReady(ctx, ref, r); err != nil {
+		return fmt.Errorf("%w; journal: %s", err, journalTail(ctx, r.Unit))
+	}
+	return stateFile.Edit(place, r, func(r *record) { r.Managed, r.Warm = true, false })
+}
+
+func (d *Driver) awaitReady(ctx context.Context, ref drivers.Ref, r *record) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	for pause := pollInterval; ; pause = min(2*pause, 250*time.Millisecond) {
+		u, err := d.status(ctx, *r)
+		if err == nil {
+			err = stateFile.Edit(owned.PlaceOf(ref.Dir), r, func(r *record) { r.Cgroup = cmp.Or(u.text("ControlGroup"), r.Cgroup) })
+		}
+		switch {
+		case err != nil:
+			return err
+		case u.stopped():
+			return fmt.Errorf("the unit did not start: %v", u)
+		case u.active():
+			if err = d.ready.Check(ctx, ref, r.Address(ref.Host)); err == nil || errors.Is(err, ready.ErrInconclusive) {
+				return nil
+			}
+		default:
+			err = errors.New(u.String())
+		}
+		ref.Report(50, err.Error())
+		if owned.Sleep(ctx, pause) != nil {
+			return err
+		}
+	}
+}
+
+// stop closes the start gate, if there is one, and stops every process of the unit.
+func (d *Driver) stop(ctx context.Context, ref drivers.Ref, r *record) error {
+	grace := owned.Grace(ctx, time.Hour) // the unit's own TimeoutStopSec applies
+	if ref.How == forestall.AtOnce {
+		grace = 0
+	}
+	if err := d.setGate(ctx, ref, r, false); err != nil {
+		return err
+	}
+	ref.Report(0, "stopping "+r.Unit)
+	defer d.ready.Forget(ref)
+	return d.systemd.stop(ctx, r.Unit, grace)
+}
+
+// Activate implements drivers.Driver.
+func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	r, u, err := d.open(ctx, ref)
+	if err == nil {
+		err = d.setGate(ctx, ref, &r, true)
+	}
+	if err == nil {
+		err = d.start(ctx, ref, &r, u)
+	}
+	return drivers.Result{Address: r.Address(ref.Host), Message: r.Unit + " is running"}, err
+}
+
+// Restart implements drivers.Driver.
+func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	return d.Activate(ctx, ref)
+}
+
+// Drain does nothing to the unit. The routers drain its connections.
+func (*Driver) Drain(_ context.Context, ref drivers.Ref) (drivers.Result, error) {
+	r, err := admit(ref)
+	return drivers.Result{Address: r.Address(ref.Host)}, err
+}
+
+// Fence implements drivers.Driver.
+func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	r, err := admit(ref)
+	if err == nil {
+		err = d.stop(ctx, ref, &r)
+	}
+	return drivers.Result{Empty: err == nil, Message: r.Unit + " has no processes"}, err
+}
+
+// Drill starts a warm standby, probes it and stops it again. The standby of a single
+// writer must not start, so only its unit and start gate are checked.
+func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	r, u, err := d.open(ctx, ref)
+	switch {
+	case err != nil:
+		return drivers.Result{}, err
+	case ref.Spec.WriterPolicy == forestall.Single:
+		return drivers.Result{Message: "the unit and its start gate are installed; it was not started"}, r.checkGate(u)
+	case !u.stopped():
+		return drivers.Result{Message: "the running unit passed its probes"}, d.awaitReady(ctx, ref, &r)
+	}
+	err = d.start(ctx, ref, &r, u)
+	if errors.Is(ctx.Err(), context.Canceled) { // the next task may need the unit at once
+		return drivers.Result{}, ctx.Err()
+	}
+	return drivers.Result{Message: "the unit started, passed its probes and stopped"}, errors.Join(err, d.standBy(ctx, ref, &r, u))
+}
+
+// Deprovision stops a unit that Forestall has managed, and removes its start gate. A
+// unit that the spec no longer lists keeps its state.
+func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	r, _, err := stateFile.Leave(ref)
+	_, listed := ref.Spec.Member(forestall.Resource{ID: ref.Resource, Node: ref.Node, Address: r.Address(ref.Host)})
+	stops := r.Managed && listed
+	if err == nil && stops {
+		err = d.stop(ctx, ref, &r)
+	}
+	if err != nil {
+		return drivers.Result{}, err
+	}
+	result, err := d.Release(ctx, ref)
+	result.Empty = err == nil && (stops || r.Unit == "")
+	return result, err
+}
+
+// Release implements drivers.Releaser.
+func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	r, there, err := stateFile.Leave(ref)
+	if err == nil {
+		err = d.removeGate(ctx, r)
+	}
+	if err == nil && ref.LetGo != nil {
+		err = ref.LetGo(ctx)
+	}
+	if place := owned.PlaceOf(ref.Dir); err == nil && there {
+		d.ready.Forget(ref)
+		d.latest.Delete(ref.Resource)
+		err = stateFile.Remove(place, place.Log())
+	}
+	if r.Gated && r.Warm {
+		return drivers.Result{Message: "removed the start gate; disable " + r.Unit + " if it must not start at boot"}, err
+	}
+	return drivers.Result{Message: "the unit is left to systemd"}, err
+}
+
+// Reload implements drivers.Reloader. A gate can be opened only under the lease, so a
+// writer that gains its first standby needs a restart.
+func (d *Driver) Reload(_ context.Context, ref drivers.Ref) ([]forestall.PendingChange, error) {
+	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
+	if err != nil || !needsGate(ref.Spec) || !r.Managed || r.checkGate(d.lastStatus(ref.Resource)) == nil {
+		return nil, err
+	}
+	return []forestall.PendingChange{{Field: "systemd.units", Detail: "the start gate that fences " + r.Unit + " is installed at its next restart"}}, nil
+}
