@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -84,7 +85,7 @@ func (b backend) Models(ctx context.Context, c rpc.Consistency) (rpc.Models, err
 // it.
 func (b backend) judged(s fsm.State, m forestall.Model) rpc.JudgedModel {
 	alarms := calibrate.Since(m.Since, s.Alarms())
-	acting := b.seen.Models()[0].Version
+	acting := evidence.Acting(s.Models())
 	out := rpc.JudgedModel{Model: m, Tally: calibrate.Judge(m.Version, alarms), Acting: calibrate.Judge(acting, alarms)}
 	if _, err := b.merit(s, m); m.Standing == forestall.InShadow && err != nil {
 		out.Lacks = err.Error()
@@ -94,10 +95,13 @@ func (b backend) judged(s fsm.State, m forestall.Model) rpc.JudgedModel {
 
 // merit is why m may be promoted, or what it lacks.
 func (b backend) merit(s fsm.State, m forestall.Model) (forestall.Promotion, error) {
-	if _, err := consolidate.Parse(m.Parameters); err != nil {
+	if err := consolidate.Runnable(m); err != nil {
 		return forestall.Promotion{}, fmt.Errorf("this release cannot run the model: %w", err)
 	}
-	return calibrate.Merit(m.Version, b.seen.Models()[0].Version, calibrate.Since(m.Since, s.Alarms()))
+	if err := scoringEnabled(s); err != nil && consolidate.IsScorer(m.Version) {
+		return forestall.Promotion{}, err
+	}
+	return calibrate.Merit(m.Version, evidence.Acting(s.Models()), calibrate.Since(m.Since, s.Alarms()))
 }
 
 // PromoteModel lets a model contribute to the Failure Score, if it is precise enough.
@@ -116,19 +120,35 @@ func (b backend) PromoteModel(ctx context.Context, w rpc.Write, version string) 
 	})
 }
 
-// AddModel adds a model file written by backtest --train, in shadow mode.
+// AddModel adds a model file written by backtest --train or model train, in shadow mode.
 func (b backend) AddModel(ctx context.Context, w rpc.Write, file []byte) (rpc.JudgedModel, error) {
-	l, err := consolidate.Offered(file)
+	m, err := offered(file, origin(w))
 	if err != nil {
 		return rpc.JudgedModel{}, fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
 	}
-	if m, known := b.node.State().Model(l.Version()); known {
+	if m, known := b.node.State().Model(m.Version); known {
 		return rpc.JudgedModel{}, fmt.Errorf("model %s (origin: %s): %w", m.Version, m.Origin, forestall.ErrExists)
 	}
-	m, err := evidence.Model(l, w.Caller.Name+": "+cmp.Or(w.Reason, "no reason given"))
-	if err != nil {
-		return rpc.JudgedModel{}, err
+	return b.register(ctx, w, m)
+}
+
+// offered decodes a scoring model, which is plain JSON, or a compressed anomaly model.
+func offered(file []byte, origin string) (forestall.Model, error) {
+	if bytes.HasPrefix(bytes.TrimLeft(file, "\ufeff \t\r\n"), []byte("{")) {
+		scorer, err := consolidate.ParseScorer(file)
+		if err != nil {
+			return forestall.Model{}, err
+		}
+		return evidence.ScoringModel(scorer, origin)
 	}
+	l, err := consolidate.Offered(file)
+	if err != nil {
+		return forestall.Model{}, err
+	}
+	return evidence.Model(l, origin)
+}
+
+func (b backend) register(ctx context.Context, w rpc.Write, m forestall.Model) (rpc.JudgedModel, error) {
 	s, err := b.change(ctx, w, fsm.PutModel{Model: m})
 	if err != nil {
 		return rpc.JudgedModel{}, err

@@ -16,10 +16,10 @@ import (
 )
 
 func (a *app) model() *cobra.Command {
-	return noun("model", "Inspect, add and promote failure prediction models", "  forestall model list",
-		a.modelList(), a.modelDescribe(), a.modelAdd(),
+	return noun("model", "Inspect, train and select failure prediction models", "  forestall model list",
+		a.modelList(), a.modelDescribe(), a.modelAdd(), a.modelTrain(), a.modelUse(),
 		a.modelStand("promote", "Let a shadow model contribute to the Failure Score",
-			"A promoted model can raise an elevated score, but cannot raise a normal one. Promotion is refused until the model's\npredictions in this cluster are more precise than the active score's; forestall model describe shows what is\nmissing. A model whose precision drops is demoted automatically.",
+			"A promoted trained/ model computes the score. A promoted learned/ model supplies its anomaly input.\nPromotion is refused until the model's\npredictions in this cluster are more precise than the active score's; forestall model describe shows what is\nmissing. A model whose precision drops is demoted automatically.",
 			"higher precision", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
 				r, err := c.PromoteModel(ctx, &forestallpb.PromoteModelRequest{Version: version, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 				return r.GetModel(), err
@@ -142,7 +142,7 @@ func (a *app) modelAdd() *cobra.Command {
 	var dry bool
 	c := &cobra.Command{
 		Use: "add FILE", Short: "Add a trained model in shadow mode", Example: "  forestall model add ours.json.gz --reason 'trained on last year'", Args: cobra.ExactArgs(1),
-		Long: "FILE is the output of forestall backtest --train. The model affects no decision until you promote it.",
+		Long: "FILE is the output of forestall backtest --train or forestall model train --out.\nThe model affects no decision until you promote it.",
 	}
 	c.Flags().StringVar(&why, "reason", "manual request", "reason to record in the audit log")
 	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")

@@ -264,6 +264,12 @@ var table = []row{
 		why:   "records with the agent's collectors and probes, and replays with the product's scoring",
 	},
 	{
+		from:  "internal/playback",
+		may:   []string{".", "agent/collect", "agent/evidence", "server/evidence", "scoring/consolidate", "internal/recording"},
+		third: []string{anyone},
+		why:   "replays recordings through the same code that agents and the leader run",
+	},
+	{
 		from: "internal/recording",
 		may:  []string{".", "agent/collect", "probes"},
 		why:  "the file format that agents write and backtests read",

@@ -54,7 +54,7 @@ type Entry struct {
 	Samples  []collect.Sample
 	Probe    *Probe
 	Fact     *forestall.Evidence // evidence that bypasses the detectors, such as a process exit
-	Reset    bool                // the resource restarted or was removed
+	Reset    bool                // the resource restarted or was removed; without one, the agent started
 }
 
 // Probe is the conclusive result of a probe.

@@ -220,7 +220,7 @@ func (r *Report) learned(in Input, evidence []forestall.Evidence) {
 			}
 			r.Unusual, r.Learned[x.Model] = signals, x.Percent
 		}
-		x.Promoted = x.Model == in.Promoted || in.Scorer != nil && l == in.Anomaly
+		x.Promoted = x.Model == in.Promoted || in.Scorer != nil && in.Anomaly != nil && l.version == in.Anomaly.version
 		if r.Score.Shadow == nil || !r.Score.Shadow.Promoted {
 			r.Score.Shadow = x
 		}

@@ -91,6 +91,7 @@ func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 	for _, old := range g.members {
 		if s.groupOf[old] == id && !slices.ContainsFunc(members, func(m forestall.Resource) bool { return m.ID == old }) {
 			delete(s.resources, old)
+			delete(s.trails, old)
 			delete(s.groupOf, old)
 		}
 	}

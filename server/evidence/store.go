@@ -72,8 +72,10 @@ type Store struct {
 	waiting   map[forestall.OperationID]string
 	looks     map[forestall.GroupID]looks
 	calls     map[forestall.GroupID]*calls
-	since     time.Time                       // of the first Tick
-	ticked    time.Time                       // time of the last Tick
+	since     time.Time                      // of the first Tick
+	ticked    time.Time                      // time of the last Tick
+	scorers   map[string]*consolidate.Scorer // decoded scoring models by version
+	trails    map[forestall.ResourceID]trail
 	parsed    map[string]*consolidate.Shadow  // learned models that are agreed on, by version; nil: not readable
 	former    map[string]forestall.ResourceID // by address
 }
@@ -184,6 +186,8 @@ func (s *Store) clear() {
 	s.waiting = map[forestall.OperationID]string{}
 	s.looks = map[forestall.GroupID]looks{}
 	s.calls = map[forestall.GroupID]*calls{}
+	s.scorers = map[string]*consolidate.Scorer{}
+	s.trails = map[forestall.ResourceID]trail{}
 	s.parsed = map[string]*consolidate.Shadow{}
 	s.since = time.Time{}
 }

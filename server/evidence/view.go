@@ -34,7 +34,7 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 	var jobs []job
 	groups := map[forestall.GroupID]bool{}
 	s.mu.Lock()
-	learned, promoted := s.run(state.Models())
+	models := s.run(state.Models())
 	if s.ticked = now; s.since.IsZero() {
 		s.since = now
 	}
@@ -56,7 +56,8 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 			r.describe(m, spec, members)
 			list := r.list()
 			j := job{group: g.Spec.ID, carries: m.Carries(), in: consolidate.Input{
-				Resource: m.ID, Kind: spec.Kind, Workload: spec.Workload, Horizon: spec.Policy.Horizon.D(), Evidence: list, Learned: learned, Promoted: promoted, Now: now,
+				Resource: m.ID, Kind: spec.Kind, Workload: spec.Workload, Horizon: spec.Policy.Horizon.D(), Evidence: list, Now: now,
+				Learned: models.Learned, Promoted: models.Promoted, Scorer: models.Scorer, Candidates: models.Candidates, Anomaly: models.Anomaly,
 			}}
 			j.policy.CoolDown, j.policy.Suspicion = spec.Policy.CoolDown, spec.Policy.Suspicion
 			if m.Health == forestall.Broken {
@@ -122,6 +123,7 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 			continue
 		}
 		r.scoredAt = second
+		s.keepExample(&j.in, &j.report)
 		r.recent = slices.Insert(r.recent, 0, permille(j.report.Score.Percent))
 		r.recent = r.recent[:min(len(r.recent), MaxRecent)]
 		l := look{id: j.in.Resource, failed: j.failed, horizon: j.in.Horizon, coolDown: j.policy.CoolDown.D()}
@@ -161,18 +163,18 @@ func inputs(values map[string]float64, r consolidate.Report) (in scheduler.Input
 	}
 	if sc := r.Score.Shadow; sc != nil && sc.Known {
 		in.Model, in.Shadow = sc.Model, permille(sc.Percent)
-		for model, percent := range r.Learned {
-			if model == in.Model {
-				continue
-			}
-			if in.Others == nil {
-				in.Others = map[string]int{}
-			}
-			in.Others[model] = permille(percent)
+	}
+	for model, percent := range r.Learned {
+		if model == in.Model || percent == 0 {
+			continue
 		}
-		for _, x := range r.Unusual {
-			in.Unusual = append(in.Unusual, int(math.Round(float64(x)*1000)))
+		if in.Others == nil {
+			in.Others = map[string]int{}
 		}
+		in.Others[model] = permille(percent)
+	}
+	for _, x := range r.Unusual {
+		in.Unusual = append(in.Unusual, int(math.Round(float64(x)*1000)))
 	}
 	return in
 }
@@ -183,6 +185,9 @@ func values(list []forestall.Evidence, now time.Time) map[string]float64 {
 	for _, e := range list {
 		if e.Fresh(now, consolidate.Skew) {
 			out[e.Signal] = math.Max(out[e.Signal], e.Value)
+			if key, share := consolidate.Rise(&e); key != "" {
+				out[key] = max(out[key], share)
+			}
 		}
 	}
 	return out
@@ -328,6 +333,7 @@ func (r *resource) integers() scheduler.Score {
 	out := scheduler.Score{
 		Permille: permille(sc.Percent), Recent: slices.Clone(r.recent), Cause: sc.Cause, Model: sc.Model, At: sc.At,
 		Signals: r.report.Signals, Hard: r.report.Hard, Confident: int(math.Round(sc.Confidence * 1000)), Why: why(sc.Why), Inputs: r.inputs,
+		AnomalyOnly: r.report.AnomalyOnly,
 	}
 	if f := sc.ToFailure; f != nil {
 		// 0 means none, so that "at once" is one millisecond.

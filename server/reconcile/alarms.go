@@ -55,6 +55,9 @@ func (l *Loop) models(ctx context.Context, now time.Time) {
 	}
 	var records []fsm.Command
 	for _, a := range l.alarms(s, alarms, l.notableSayings(), now) {
+		if s.Has(fsm.ScoringModels) {
+			a.Examples = l.cfg.Seen.Examples(a)
+		}
 		records = append(records, fsm.RecordAlarm{Alarm: a})
 	}
 	for some := range slices.Chunk(records, 64) {
@@ -84,7 +87,7 @@ const mostOpen = 512
 
 // against is why a promoted model may have no say any more; empty: it may.
 func against(m forestall.Model, alarms []forestall.Alarm) string {
-	if _, err := consolidate.Parse(m.Parameters); err != nil {
+	if err := consolidate.Runnable(m); err != nil {
 		return "this release cannot run the model: " + err.Error()
 	}
 	if t := calibrate.Lately(m.Version, alarms); calibrate.Fallen(t, *m.Merit) {

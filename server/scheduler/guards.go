@@ -173,7 +173,10 @@ func freshness(k *situation, _ proposal) forestall.Guard {
 	return guard("freshness", k.scored(k.source), value, "a report within the last "+evidenceTTL.String(), "check the agent of "+string(k.source.Resource.ID))
 }
 
-func cause(k *situation, _ proposal) forestall.Guard {
+func cause(k *situation, p proposal) forestall.Guard {
+	if k.cause() == forestall.CauseHost && k.source.Score.AnomalyOnly && p.kind != forestall.PreProvision {
+		return guard("cause", false, "anomalies only", "a forecast, errors or failing probes", "check the resource, and switch over manually if a move would help")
+	}
 	lifts := "check the telemetry; a move would not help"
 	switch k.cause() {
 	case forestall.CauseWorkload:

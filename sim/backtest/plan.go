@@ -121,6 +121,9 @@ type replay struct {
 	troubles [][2]int64 // that came, by their beginning; the planner does not see them
 	horizon  int64
 
+	cause       forestall.CauseClass // of the latest score
+	anomalyOnly bool
+
 	moves   []span
 	bought  []span
 	vetoed  string
@@ -226,7 +229,10 @@ func (r *replay) run(set Set, truth Truth, s Scores) Tally {
 
 // read sets what the leader would know of the carrier's score at now.
 func (r *replay) read(s Scores, i int, now int64) {
-	r.recent = r.recent[:0]
+	r.recent, r.cause = r.recent[:0], forestall.CauseHost
+	if s.Cause != nil {
+		r.cause, r.anomalyOnly = s.Cause[i], s.AnomalyOnly[i]
+	}
 	for ago := range int64(32) {
 		for i >= 0 && s.T[i] > now-ago {
 			i--
@@ -316,6 +322,7 @@ func (r *replay) ask(now time.Time) forestall.Decision {
 		m.Score = &scheduler.Score{Recent: make([]int, 32), Cause: forestall.CauseHost, Model: "recorded", Signals: 1, At: now, Confident: 1000}
 		if m.Carries() {
 			m.Score.Permille, m.Score.Recent = r.recent[0], r.recent
+			m.Score.Cause, m.Score.AnomalyOnly = r.cause, r.anomalyOnly
 		}
 	}
 	return scheduler.Decide(r.in)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/scoring/consolidate"
 	"github.com/forestall/forestall/scoring/detect"
 )
@@ -48,6 +49,10 @@ type Scores struct {
 	SeriesInfo
 	T []int64
 	P []float64 // probability of a failure within the horizon
+	// Cause and AnomalyOnly determine whether a score justifies a move. If they are nil,
+	// every score does.
+	Cause       []forestall.CauseClass
+	AnomalyOnly []bool
 
 	Left  []float64           // predicted rows until failure; nil if the model does not predict it
 	Range []consolidate.Range // prediction intervals for Left
@@ -64,29 +69,13 @@ func expert(l *consolidate.Learned, set Set, s Series) (*consolidate.Expert, wat
 	return p, w, err
 }
 
-// Score runs one series of set through the expert that l has for it.
+// Score scores one series of set with l and the shipped scoring model; see [Pipeline.Score].
 func Score(l *consolidate.Learned, set Set, s Series) (Scores, error) {
-	p, w, err := expert(l, set, s)
+	scorer, err := consolidate.ShippedScorer()
 	if err != nil {
 		return Scores{}, err
 	}
-	out := Scores{SeriesInfo: s.SeriesInfo, T: s.T, P: make([]float64, len(s.T))}
-	fold := p.Fold(s.fingerprint())
-	by := fold
-	if fold < 0 && p.Watch == consolidate.History {
-		// Forests differ in what they make of the worst, and their mean is milder than
-		// each: a threshold found on what one said holds for what one says.
-		by = int(s.fingerprint() % uint32(len(p.Parts)))
-	}
-	for i, t := range s.T {
-		x := w.Observe(t, s.X[i])
-		out.P[i] = p.Probability(x, by)
-		if p.Left != nil {
-			rows, r := p.Left.Rows(x, fold)
-			out.Left, out.Range = append(out.Left, rows), append(out.Range, r)
-		}
-	}
-	return out, nil
+	return (&Pipeline{Scorer: scorer, Learned: l}).Score(set, s)
 }
 
 // Writer writes scores for external evaluation tools: to DIR/SET/SERIES.csv, or to a

@@ -1,0 +1,157 @@
+package backtest
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/collect"
+	"github.com/forestall/forestall/agent/evidence"
+	"github.com/forestall/forestall/internal/playback"
+	"github.com/forestall/forestall/internal/recording"
+	"github.com/forestall/forestall/scoring/consolidate"
+	"github.com/forestall/forestall/scoring/detect"
+)
+
+// Pipeline computes the Failure Score as a cluster does. It is not safe for concurrent use.
+type Pipeline struct {
+	Scorer   *consolidate.Scorer  // nil selects the baseline
+	Learned  *consolidate.Learned // the anomaly and wear models
+	Workload string               // selects the scorer's variant for series; recordings have their own
+
+	dir    string // of labels
+	labels Labels
+}
+
+// Add appends the score of one moment.
+func (s *Scores) Add(t int64, r consolidate.Report) {
+	s.T, s.P = append(s.T, t), append(s.P, r.Probability)
+	s.Cause, s.AnomalyOnly = append(s.Cause, r.Score.Cause), append(s.AnomalyOnly, r.AnomalyOnly)
+}
+
+// Score scores one series of set. All metrics feed the anomaly or wear model. Those with
+// a limit or a role in labels.json also feed the agent's forecasts and error detectors.
+func (p *Pipeline) Score(set Set, s Series) (Scores, error) {
+	model, w, err := expert(p.Learned, set, s)
+	if err != nil {
+		return Scores{}, err
+	}
+	if set.dir != p.dir {
+		if p.labels, err = read(set.dir); err != nil {
+			return Scores{}, err
+		}
+		p.dir = set.dir
+	}
+	fold := model.Fold(s.fingerprint())
+	by := fold
+	if fold < 0 && model.Watch == consolidate.History {
+		// The mean of several forests is less extreme than each, and the calibration was
+		// fitted to single ones.
+		by = int(s.fingerprint() % uint32(len(model.Parts)))
+	}
+	in := consolidate.Input{Kind: forestall.Kind(s.Type), Workload: p.Workload, Horizon: time.Duration(set.Horizon) * time.Second, Scorer: p.Scorer, Anomaly: model.Shadow(by)}
+	detectors := newDetectors(p.labels.Series[s.ID], s.Metrics, in.Horizon)
+	out := Scores{SeriesInfo: s.SeriesInfo}
+	for i, t := range s.T {
+		in.Now = time.Unix(t, 0)
+		x := w.Observe(t, s.X[i])
+		e := forestall.Evidence{Signal: detect.SignalUnusual, Signals: x, At: in.Now, TTL: forestall.Duration(time.Second)}
+		if model.Watch == consolidate.History {
+			e.Signal, e.Value = "host.hardware.wear.forecast", model.Probability(x, by)
+		}
+		in.Evidence = append(append(in.Evidence[:0], e), detectors(in.Now, s.X[i])...)
+		out.Add(t, consolidate.Consolidate(in))
+		if model.Left != nil {
+			rows, r := model.Left.Rows(x, fold)
+			out.Left, out.Range = append(out.Left, rows), append(out.Range, r)
+		}
+	}
+	return out, nil
+}
+
+// newDetectors returns a function that turns a row into the agent's evidence.
+func newDetectors(l Label, metrics []string, horizon time.Duration) func(time.Time, []float64) []forestall.Evidence {
+	batch := collect.Batch{Resource: home}
+	var columns []int
+	for i, name := range metrics {
+		s := collect.Sample{Series: name, Limit: l.Limits[name], Role: collect.Role(l.Roles[name])}
+		switch {
+		case s.Role == collect.RoleLatency:
+			s.Unit = "seconds"
+		case s.Limit > 0 && len(l.Roles) == 0:
+			s.Role = collect.RoleUsage
+		case s.Role == "":
+			continue
+		}
+		columns, batch.Samples = append(columns, i), append(batch.Samples, s)
+	}
+	pipeline, spec := evidence.New(evidence.Config{}), forestall.GroupSpec{Policy: forestall.Policy{Horizon: forestall.Duration(horizon)}}
+	return func(at time.Time, row []float64) []forestall.Evidence {
+		for k, i := range columns {
+			batch.Samples[k].Value = row[i]
+		}
+		batch.At = at
+		return pipeline.Observe(batch, spec)
+	}
+}
+
+// Recordings returns the agents' recordings at or below path.
+func Recordings(path string) (files []string) {
+	_ = filepath.WalkDir(path, func(name string, _ fs.DirEntry, _ error) error { // reading the data reports errors
+		if strings.HasSuffix(name, recording.Extension) {
+			files = append(files, name)
+		}
+		return nil
+	})
+	return files
+}
+
+// Play scores the active resources in agents' recordings, once a second. The ground truth
+// holds the times at which their processes had exited unexpectedly. progress receives
+// each new minute of the recording.
+func (p *Pipeline) Play(ctx context.Context, files []string, progress func(time.Time)) (Set, Truth, []Scores, error) {
+	set, truth := Set{Name: "recording"}, Truth{Kind: "anomaly", Series: map[string]Outcome{}}
+	scores := map[string]*Scores{}
+	player, err := playback.New(p.Scorer, p.Learned.Shadow(), func(m playback.Moment) {
+		id, t := string(m.Report.Score.Resource), m.At.Unix()
+		if o := truth.Series[id]; m.Report.Hard {
+			if n := len(o.Windows); n == 0 || o.Windows[n-1][1] < t-1 {
+				o.Windows = append(o.Windows, [2]int64{t, t})
+			}
+			o.Windows[len(o.Windows)-1][1] = t
+			truth.Series[id] = o
+		}
+		if m.Standby {
+			return
+		}
+		if scores[id] == nil {
+			scores[id] = &Scores{SeriesInfo: SeriesInfo{ID: id, Type: string(m.Subject.Kind), Step: 1}}
+		}
+		set.Horizon = max(set.Horizon, int64(m.Subject.Horizon.D().Seconds()))
+		m.Report.Probability = m.Report.Score.Percent / 100 // as the cluster shows it
+		if scores[id].Add(t, m.Report); t%60 == 0 {
+			progress(m.At)
+		}
+	})
+	if err != nil {
+		return set, truth, nil, err
+	}
+	err = playback.Merge(files, func(node forestall.NodeID, e recording.Entry) error {
+		player.Feed(node, e)
+		return ctx.Err()
+	})
+	var out []Scores
+	for _, id := range slices.Sorted(maps.Keys(scores)) {
+		set.Series, out = append(set.Series, scores[id].SeriesInfo), append(out, *scores[id])
+	}
+	if err == nil && len(out) == 0 {
+		err = fmt.Errorf("the %d recordings contain no active resource; include those of the node that runs it", len(files))
+	}
+	return set, truth, out, err
+}
