@@ -31,6 +31,7 @@ import (
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
@@ -123,6 +124,8 @@ type Agent struct {
 	saidOpen atomic.Int64  // sessions at work, as the leader was told last
 	peerAt   string        // where other agents ask this one; empty: they cannot
 
+	monitoring *monitoring.Sources
+
 	current  atomic.Pointer[Assignment] // in force
 	heard    atomic.Pointer[heard]      // nil: nothing was
 	incoming chan *forestallpb.Assignment
@@ -186,11 +189,13 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 		parts.Collect(&cc)
 	}
 	a.collect, a.host.sys = collect.New(cc), cc.Sys
+	a.monitoring = newMonitoring(cfg)
 	return a, nil
 }
 
 func (a *Agent) run(ctx context.Context) error {
 	defer a.collect.Close()
+	defer a.monitoring.Close()
 	guard, keep, err := a.parts.Guardian(a.home.path("guardian"))
 	if err != nil {
 		return err
@@ -244,6 +249,7 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.newUplink().Run(ctx) })
 	group.Go(func() error { a.keeper.Renew(ctx, a.renewal); return nil })
 	group.Go(func() error { return a.serveStatus(ctx) })
+	group.Go(func() error { a.serveOTLP(ctx); return nil })
 	group.Go(func() error { return a.notify(ctx) })
 	a.log.Info("agent started", "node", a.cfg.Node, "environment", a.node.Environment, "reason", version.String())
 	return group.Wait()
@@ -535,6 +541,7 @@ func (a *Agent) sample(ctx context.Context) error {
 		for _, w := range a.watchers.all() {
 			watchers, targets = append(watchers, w), append(targets, w.sampled())
 		}
+		a.monitoring.Fill(ctx, now, targets)
 		batches := a.collect.Sample(ctx, now, targets)
 		for i, b := range batches {
 			var spec forestall.GroupSpec

@@ -89,6 +89,11 @@ type Config struct {
 	// Metrics is a loopback host:port that serves /metrics and /healthz without TLS.
 	// SIGHUP reloads it.
 	Metrics string `json:"metrics,omitempty"`
+	// OTLP is a loopback host:port that accepts OTLP metrics over both gRPC and HTTP,
+	// without TLS. Default: none.
+	OTLP string `json:"otlp,omitempty"`
+	// Prometheus lists credentials for the Prometheus servers that group specs query.
+	Prometheus []Prometheus `json:"prometheus,omitempty"`
 	// LogLevel is one of debug, info, warn and error. SIGHUP reloads it. Default: info.
 	LogLevel string `json:"log_level,omitempty"`
 	// MemoryLimit is the soft memory limit of the agent process (GOMEMLIMIT). Default:
@@ -165,6 +170,7 @@ func (c Config) Check() error {
 	if c.RestartGrace < 0 || c.RestartGrace.D() > time.Hour {
 		fault("restart_grace", c.RestartGrace.String(), "use 0s to 1h; the default is 5m")
 	}
+	c.checkMonitoring(fault)
 	c.HAProxy.check(fault)
 	c.DNS.check(fault)
 	c.XDS.check(fault)

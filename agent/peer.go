@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/netlimit"
 	"github.com/forestall/forestall/internal/tlsx"
 )
 
@@ -67,7 +68,7 @@ func (p *peers) serve(ctx context.Context, l net.Listener) error {
 	forestallpb.RegisterAgentPeerServer(s, p)
 	stopped := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() { defer close(stopped); s.Stop() })
-	err := s.Serve(l)
+	err := s.Serve(netlimit.Listener(l, 8192, nil))
 	if stop() {
 		return fmt.Errorf("serve other agents: %w", err)
 	}

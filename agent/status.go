@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/forestall/forestall/internal/netlimit"
 )
 
 // fresh is how old the newest sample may be while the agent counts as well.
@@ -54,9 +56,9 @@ func listen(address string) (net.Listener, error) {
 func (a *Agent) serveOn(ctx context.Context, l net.Listener, address string) (next string, err error) {
 	if l != nil {
 		a.log.Info("metrics are served", "peer", l.Addr().String())
-		server := &http.Server{Handler: a.status(), ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10}
+		server := netlimit.Server(a.status())
 		served := make(chan error, 1)
-		go func() { served <- server.Serve(l) }()
+		go func() { served <- server.Serve(netlimit.Listener(l, 64, nil)) }()
 		defer func() {
 			if err := errors.Join(server.Close(), <-served); !errors.Is(err, http.ErrServerClosed) {
 				a.log.Warn("metrics server failed", "err", err)

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -68,6 +69,7 @@ type session struct {
 	peer    string                      // where other agents ask it, as it says
 	// keeps: it can be told to leave a group as it is, which earlier releases cannot.
 	keeps bool
+	skew  atomic.Int64 // nanoseconds added to the agent's timestamps
 	// deltas is true if the agent accepts assignment deltas.
 	deltas bool
 }
@@ -227,6 +229,7 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 			r := m.Report
 			now := time.Now().UTC()
 			evs, obs, off := clock.read(r, now)
+			me.skew.Store(int64(off))
 			if off != 0 && !warned {
 				warned = true
 				a.log.Warn("agent clock is skewed; using server time for its reports", "node", me.node, "reason", off.Round(time.Millisecond).String())

@@ -1,9 +1,7 @@
 package server
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -34,7 +32,6 @@ const (
 	stuckAfter  = 2 * time.Minute // and past what the step's own soak or deadline allows
 	silentAfter = 15 * time.Second
 	maxSkew     = 2 * time.Second // agents' evidence is believed as far ahead as this: consolidate.Skew
-	attempts    = 3               // of one alert at one hook
 )
 
 // settle is how long a new leader ends no alert: it has not yet heard what the
@@ -346,23 +343,10 @@ type notifier struct {
 	told    map[string]forestall.Alert
 }
 
-// hook is one receiver with a queue of its own: one that is dead delays nobody.
-type hook struct {
-	Webhook
-	client *http.Client
-	log    *slog.Logger
-	failed prometheus.Counter
-	queue  chan Alert
-}
-
-// hookQueue bounds what one receiver has not taken yet. A full queue drops what
-// comes and counts it as failed: planning never waits for a receiver.
-const hookQueue = 256
-
 func newNotifier(cluster string, hooks []Webhook, client *http.Client, gauge *prometheus.GaugeVec, failed prometheus.Counter, log *slog.Logger) *notifier {
 	n := &notifier{cluster: cluster, gauge: gauge, told: map[string]forestall.Alert{}}
 	for _, h := range hooks {
-		n.hooks = append(n.hooks, &hook{Webhook: h, client: client, log: log, failed: failed, queue: make(chan Alert, hookQueue)})
+		n.hooks = append(n.hooks, &hook{Webhook: h, client: client, log: log, failed: failed, wake: make(chan struct{}, 1)})
 	}
 	return n
 }
@@ -387,14 +371,6 @@ func (n *notifier) update(now time.Time, kept []forestall.Alert) {
 	n.told = told
 }
 
-func (h *hook) send(a Alert) {
-	select {
-	case h.queue <- a:
-	default:
-		h.failed.Inc()
-	}
-}
-
 // run posts until ctx ends, to each receiver in order.
 func (n *notifier) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
@@ -402,59 +378,4 @@ func (n *notifier) run(ctx context.Context) error {
 		g.Go(func() error { return h.run(ctx) })
 	}
 	return g.Wait()
-}
-
-func (h *hook) run(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case a := <-h.queue:
-			if err := h.post(ctx, a); err != nil && ctx.Err() == nil {
-				h.failed.Inc()
-				h.log.Warn("webhook delivery failed", "reason", a.Name, "group", a.Group, "err", err)
-			}
-		}
-	}
-}
-
-func (h *hook) post(ctx context.Context, a Alert) error {
-	body, err := json.Marshal(a)
-	if err != nil {
-		return err
-	}
-	timeout := h.Timeout.D()
-	if timeout == 0 {
-		timeout = 5 * time.Second
-	}
-	for attempt := range attempts {
-		if err = h.postOnce(ctx, body, timeout); err == nil || attempt == attempts-1 {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(time.Duration(attempt+1) * time.Second):
-		}
-	}
-	return err
-}
-
-func (h *hook) postOnce(ctx context.Context, body []byte, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, h.URL, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	req.Header.Set("Content-Type", "application/json")
-	res, err := h.client.Do(req)
-	if err != nil {
-		return err
-	}
-	res.Body.Close()
-	if res.StatusCode >= 300 {
-		return fmt.Errorf("%s returned %s", h.URL, res.Status)
-	}
-	return nil
 }

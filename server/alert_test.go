@@ -498,32 +498,6 @@ type transport func(*http.Request) (*http.Response, error)
 
 func (f transport) RoundTrip(q *http.Request) (*http.Response, error) { return f(q) }
 
-func TestAWebhookThatFailsIsTriedThreeTimesAndThenCounted(t *testing.T) {
-	for _, tt := range []struct {
-		fail   int
-		tries  int
-		failed float64
-		got    int
-	}{{0, 1, 0, 1}, {2, 3, 0, 1}, {3, 3, 1, 0}} {
-		t.Run(fmt.Sprintf("%d failures", tt.fail), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				r := &receiver{fail: tt.fail}
-				n, metric, stop := notifying(t, r)
-				began := time.Now()
-				n.update(began, []forestall.Alert{storm})
-				time.Sleep(time.Minute)
-				stop()
-				if len(r.at) != tt.tries || len(r.got) != tt.got || metric("forestall_webhook_failures_total") != tt.failed {
-					t.Errorf("%d tries, %d taken, %v counted as failed", len(r.at), len(r.got), metric("forestall_webhook_failures_total"))
-				}
-				if last := r.at[len(r.at)-1].Sub(began); last != time.Duration(tt.tries*(tt.tries-1)/2)*time.Second {
-					t.Errorf("the last try came after %v", last)
-				}
-			})
-		})
-	}
-}
-
 func TestAFullQueueNeverHoldsUpPlanning(t *testing.T) {
 	m, metric := measured(t)
 	n := newNotifier("c1", []Webhook{{URL: "http://pager"}}, nil, m.alerts, m.webhooks, slog.New(slog.DiscardHandler))

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -65,6 +64,13 @@ type Config struct {
 	// Webhooks lists receivers that get a POST request whenever an alert fires or is
 	// resolved.
 	Webhooks []Webhook `json:"webhooks,omitempty"`
+	// Alertmanagers lists the base URLs of Alertmanager instances. Each gets all alerts,
+	// repeated until they are resolved.
+	Alertmanagers []Webhook `json:"alertmanagers,omitempty"`
+	// FailureDomain is the server's location, from largest to smallest. `forestall doctor`
+	// uses it to check the placement of the voters. Default: that of an agent on the same
+	// host.
+	FailureDomain []string `json:"failure_domain,omitempty"`
 	// Metrics is a loopback address that serves /metrics without a client certificate, for
 	// a local Prometheus. By default, metrics are served only on the listen address.
 	Metrics string `json:"metrics,omitempty"`
@@ -72,14 +78,6 @@ type Config struct {
 	Fencing []FenceDevice `json:"fencing,omitempty"`
 	// Web configures an additional listener for browsers and API tokens.
 	Web WebConfig `json:"web,omitzero"`
-}
-
-// Webhook is one receiver of alerts.
-type Webhook struct {
-	// URL is the address of the receiver. Required.
-	URL string `json:"url"`
-	// Timeout is the timeout of each request. Default: 5s.
-	Timeout forestall.Duration `json:"timeout,omitempty"`
 }
 
 // DefaultConfig returns the default configuration.
@@ -156,11 +154,9 @@ func (c Config) Check() error {
 	default:
 		fault("log_level", c.LogLevel, "use debug, info, warn or error")
 	}
-	for i, w := range c.Webhooks {
-		if u, err := url.Parse(w.URL); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-			fault(fmt.Sprintf("webhooks[%d].url", i), w.URL, "use an http or https URL")
-		}
-	}
+	checkReceivers("webhooks", c.Webhooks, fault)
+	checkReceivers("alertmanagers", c.Alertmanagers, fault)
+	checkFailureDomain(c.FailureDomain, fault)
 	c.Web.check(fault)
 	for i, d := range c.Fencing {
 		d.check(fmt.Sprintf("fencing[%d]", i), fault)

@@ -17,12 +17,14 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
@@ -34,12 +36,14 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/conf"
 	"github.com/forestall/forestall/internal/gossip"
+	"github.com/forestall/forestall/internal/netlimit"
 	"github.com/forestall/forestall/internal/tlsx"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/history"
+	"github.com/forestall/forestall/server/internal/inbox"
 	"github.com/forestall/forestall/server/lease"
 	"github.com/forestall/forestall/server/port"
 	"github.com/forestall/forestall/server/reconcile"
@@ -69,6 +73,8 @@ type Server struct {
 	agreed    atomic.Pointer[[]consensus.Server] // the first member list that this server agreed to: see bootstrap
 	lock      io.Closer                          // of the data directory
 	history   history.Store
+	inbox     inbox.Inbox
+	checking  singleflight.Group
 	ui        fs.FS
 }
 
@@ -91,7 +97,7 @@ type Parts struct {
 // ID.
 func Run(ctx context.Context, cfg Config, log *slog.Logger, parts Parts) error {
 	for {
-		now := cfg.present()
+		now := cfg.withSeeds().present()
 		s, err := open(now, log, parts)
 		if err == nil {
 			err = s.run(ctx)
@@ -101,7 +107,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger, parts Parts) error {
 			log.Warn("reopening the Raft log", "node", now.ID, "reason", err)
 		case errors.Is(err, consensus.ErrDoubtful):
 			log.Error("Raft state may be corrupt; this server will rejoin under a new ID", "node", now.ID, "err", err)
-			if err := succeed(ctx, cfg, now, log, parts, err); err != nil || ctx.Err() != nil {
+			if err := succeed(ctx, cfg.withSeeds(), now, log, parts, err); err != nil || ctx.Err() != nil {
 				return err
 			}
 		default:
@@ -163,7 +169,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		Name: serverName(cfg.ID), Cluster: s.identity.Identity().Cluster, Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Host: cfg.advertise(), Key: s.gossipKey,
 		Tags: map[string]string{
 			gossip.TagRole: tlsx.RoleServer, gossip.TagID: string(cfg.ID), gossip.TagAPI: cfg.advertise(),
-			tagExpect: fmt.Sprint(cfg.BootstrapExpect), tagVersion: version.String(),
+			tagExpect: fmt.Sprint(cfg.BootstrapExpect), tagVersion: version.String(), tagDomain: strings.Join(cfg.FailureDomain, "/"),
 		},
 		Join: cfg.Join, Snapshot: filepath.Join(cfg.DataDir, "serf"), Log: log, OnEvent: s.gossiped,
 	}
@@ -231,6 +237,9 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { return s.node.Run(ctx, s.lead) })
 	g.Go(func() error { <-ctx.Done(); s.peers.close(); return nil })
 	g.Go(func() error { s.replicateHistory(ctx); return nil })
+	for _, to := range s.cfg.Alertmanagers {
+		g.Go(func() error { return s.notifyAlertmanager(ctx, to) })
+	}
 	if s.cfg.Web.Listen != "" {
 		g.Go(func() error { return s.serveWeb(ctx, handler) })
 	}
@@ -256,17 +265,17 @@ const leaveTimeout = 2 * time.Second
 // plainMetrics serves /metrics without a certificate, on loopback only.
 func (s *Server) plainMetrics(ctx context.Context) error {
 	host, _, err := net.SplitHostPort(s.cfg.Metrics)
-	if ip := net.ParseIP(host); err != nil || ip == nil || !ip.IsLoopback() {
+	if err != nil || host != "localhost" && !net.ParseIP(host).IsLoopback() {
 		return fmt.Errorf("metrics: %s: use a loopback address, because this endpoint has no authentication", s.cfg.Metrics)
 	}
 	l, err := net.Listen("tcp", s.cfg.Metrics)
 	if err != nil {
 		return err
 	}
-	srv := &http.Server{Handler: promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{}), ReadHeaderTimeout: 5 * time.Second}
+	srv := netlimit.Server(promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4}))
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()
-	if err := srv.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+	if err := srv.Serve(netlimit.Listener(l, 64, nil)); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
@@ -321,6 +330,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	g.Go(func() error { return l.run(ctx) })
 	g.Go(func() error { power.Run(ctx); return nil })
 	g.Go(func() error { s.recordHistory(ctx); return nil })
+	g.Go(func() error { s.applyAlerts(ctx); return nil })
 	g.Go(func() error { return s.observe(ctx) })
 	g.Go(func() error { return s.admitServers(ctx) })
 	g.Go(func() error { return s.watchServers(ctx) })

@@ -13,10 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/net/netutil"
+	"github.com/forestall/forestall/internal/netlimit"
 )
 
-// maxWebConnections bounds the web listener. Further clients wait.
+// maxWebConnections bounds the web listener. Further connections are closed.
 const maxWebConnections = 1024
 
 // WebConfig configures an additional listener for the web UI and the REST API. Both
@@ -80,11 +80,11 @@ func (s *Server) serveWeb(ctx context.Context, handler http.Handler) error {
 	if err != nil {
 		return fmt.Errorf("web.listen: %w", err)
 	}
-	if l = netutil.LimitListener(l, maxWebConnections); config != nil {
+	if l = netlimit.Listener(l, maxWebConnections, nil); config != nil {
 		l = tls.NewListener(l, config)
 	}
 	srv := &http.Server{
-		Handler: handler, TLSConfig: config, MaxHeaderBytes: 16 << 10, ReadTimeout: 30 * time.Second, IdleTimeout: time.Minute,
+		Handler: netlimit.NewRate(netlimit.PerSecond).Handler(handler), TLSConfig: config, MaxHeaderBytes: 16 << 10, ReadTimeout: 30 * time.Second, IdleTimeout: time.Minute,
 		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
 	defer context.AfterFunc(ctx, func() { _ = srv.Close() })()

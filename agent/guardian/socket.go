@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -109,12 +110,15 @@ func (g *Guardian) listen(ctx context.Context, l net.Listener) error {
 	}
 }
 
+// maxCall is the size limit of a request, in bytes.
+const maxCall = 1 << 20
+
 func (g *Guardian) answer(ctx context.Context, c net.Conn) {
 	defer context.AfterFunc(ctx, func() { c.Close() })() //nolint:errcheck // as below
 	defer c.Close()                                      //nolint:errcheck // nobody is left to tell
 	c.SetDeadline(time.Now().Add(callTimeout))           //nolint:errcheck // a closed one fails at once below
 	var q call
-	if err := json.NewDecoder(c).Decode(&q); err != nil {
+	if err := json.NewDecoder(io.LimitReader(c, maxCall)).Decode(&q); err != nil {
 		return
 	}
 	r, err := g.do(ctx, q)

@@ -134,6 +134,7 @@ func New(cfg Config) (*Handler, error) {
 	)
 	if err := errors.Join(
 		forestallpb.RegisterControlPlaneHandler(context.Background(), gateway, conn),
+		forestallpb.RegisterMonitoringHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterConsoleHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterScoringHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterCostHandler(context.Background(), gateway, conn),
@@ -179,6 +180,8 @@ func (h *Handler) routes(gateway nethttp.Handler) nethttp.Handler {
 		mux.Handle("GET /schema/"+name+".json", h.viewers(file("application/schema+json", schema)))
 	}
 	mux.Handle("GET /v1/watch", h.known(nethttp.HandlerFunc(h.watch)))
+	mux.Handle("POST /v1/alertmanager", h.known(nethttp.HandlerFunc(h.receiveAlerts)))
+	mux.Handle("GET /v1/prometheus/{kind}", h.known(nethttp.HandlerFunc(h.scrapeTargets)))
 	mux.Handle("GET /{$}", nethttp.RedirectHandler("/ui/", nethttp.StatusFound))
 	mux.HandleFunc("GET /ui/", h.page)
 	mux.HandleFunc("GET /ui/assets/{name}", h.asset)

@@ -39,6 +39,8 @@ import (
 )
 
 const usage = `usage:
+  forestall-agent join -servers HOST -token TOKEN [flags]
+                                               join a cluster, then configure and start the agent
   forestall-agent -config FILE [flags]         run the agent
   forestall-agent -config FILE -check-config   validate FILE and exit
   forestall-agent probe -group FILE -address HOST:PORT [-name PROBE] [-json]
@@ -60,6 +62,7 @@ SIGHUP reloads log_level and metrics from FILE. Exit codes: 0 stopped by a signa
 
 // hidden are the programs that this one is for itself.
 var hidden = map[string]func(ctx context.Context, args []string) error{
+	"join":             joinCluster,
 	"guardian":         runGuardian,
 	"lease-holder":     runLeaseHolder,
 	"hold-leases":      holdLeases,

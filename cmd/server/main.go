@@ -22,6 +22,9 @@ import (
 )
 
 const usage = `usage:
+  forestall-server bootstrap [flags]            set up and start the first server of a new cluster
+  forestall-server join -servers HOST -token TOKEN [flags]
+                                                set up and start a further server
   forestall-server -config FILE                 run the server
   forestall-server -config FILE -check-config   validate FILE and exit
   forestall-server init -cluster NAME -servers s1,s2,s3 -out DIR
@@ -56,6 +59,9 @@ func main() {
 type usageError struct{ error }
 
 func run(ctx context.Context, args []string) error {
+	if len(args) > 0 && (args[0] == "bootstrap" || args[0] == "join") {
+		return install(ctx, args[0], args[1:])
+	}
 	if len(args) > 0 && args[0] == "init" {
 		return initTrust(args[1:])
 	}

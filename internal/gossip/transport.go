@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/forestall/forestall/internal/netlimit"
 )
 
 // What is encrypted begins with the version of the encryption, and has a nonce and
@@ -41,6 +43,7 @@ func screen(t memberlist.NodeAwareTransport, log *slog.Logger) *screened {
 }
 
 func (s *screened) run() {
+	connections := netlimit.NewRate(netlimit.PerSecond)
 	for {
 		select {
 		case <-s.done:
@@ -56,6 +59,10 @@ func (s *screened) run() {
 				return
 			}
 		case c := <-s.NodeAwareTransport.StreamCh():
+			if !connections.Allow(c.RemoteAddr().String()) {
+				_ = c.Close()
+				continue
+			}
 			select {
 			case s.streams <- &stream{Conn: c}:
 			case <-s.done:

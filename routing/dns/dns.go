@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/netlimit"
 	"github.com/forestall/forestall/routing/follow"
 )
 
@@ -162,11 +163,17 @@ func (s *Server) serve(ctx context.Context, up func()) error {
 		return errors.Join(err, udp.Close())
 	}
 	up()
+	queries := netlimit.NewRate(maxQueryRate)
+	limited := dns.HandlerFunc(func(w dns.ResponseWriter, m *dns.Msg) {
+		if queries.Allow(w.RemoteAddr().String()) { // an error response would still reflect forged traffic
+			s.ServeDNS(w, m)
+		}
+	})
 	g, ctx := errgroup.WithContext(ctx)
-	for _, server := range []*dns.Server{{PacketConn: udp}, {Listener: tcp}} {
+	for _, server := range []*dns.Server{{PacketConn: udp}, {Listener: netlimit.Listener(tcp, maxConnections, nil)}} {
 		started := make(chan struct{})
 		begun := sync.OnceFunc(func() { close(started) })
-		server.Handler, server.NotifyStartedFunc = s, begun
+		server.Handler, server.NotifyStartedFunc = limited, begun
 		g.Go(func() error {
 			defer begun()
 			return errors.Join(errEnded, server.ActivateAndServe())
@@ -179,6 +186,11 @@ func (s *Server) serve(ctx context.Context, up func()) error {
 	}
 	return g.Wait()
 }
+
+const (
+	maxConnections = 1024
+	maxQueryRate   = 20_000 // per second and client address
+)
 
 var errEnded = errors.New("the DNS server stopped")
 

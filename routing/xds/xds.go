@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/netlimit"
 	"github.com/forestall/forestall/routing/follow"
 )
 
@@ -136,6 +137,7 @@ func (s *Server) serve(ctx context.Context, up func()) error {
 	}
 	up()
 	server := grpc.NewServer(grpc.ForceServerCodec(codec{}), grpc.MaxRecvMsgSize(1<<20),
+		grpc.MaxConcurrentStreams(100), grpc.MaxHeaderListSize(16<<10), grpc.ConnectionTimeout(10*time.Second),
 		// By default, gRPC disconnects clients that ping more often than every 5 minutes.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Nanosecond, PermitWithoutStream: true}))
 	server.RegisterService(&grpc.ServiceDesc{
@@ -148,7 +150,7 @@ func (s *Server) serve(ctx context.Context, up func()) error {
 	}, s)
 	stop := context.AfterFunc(ctx, server.Stop)
 	defer stop()
-	return server.Serve(l)
+	return server.Serve(netlimit.Listener(l, 4096, nil))
 }
 
 // handler serves one stream after another of a variant.

@@ -24,6 +24,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/forestall/forestall/internal/netlimit"
 	"github.com/forestall/forestall/internal/tlsx"
 )
 
@@ -99,7 +100,8 @@ func Listen(cfg Config) (*Port, error) {
 			return nil, fmt.Errorf("listen on %s: %w", cfg.Listen, err)
 		}
 	}
-	p.listener = &bounded{Listener: l, full: p.refused.WithLabelValues("full")}
+	p.refused.WithLabelValues("full") // exported from the start
+	p.listener = netlimit.Listener(l, maxConns, func(reason string) { p.refused.WithLabelValues(reason).Inc() })
 	return p, nil
 }
 
@@ -121,7 +123,7 @@ func (p *Port) Serve(ctx context.Context, rpc *grpc.Server, rest http.Handler) e
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	srv := &http.Server{
-		Handler:           route(rpc, rest),
+		Handler:           limitAnonymous(route(rpc, rest)),
 		TLSConfig:         config,
 		Protocols:         &protocols,
 		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, SendPingTimeout: pingInterval, PingTimeout: pingTimeout},
@@ -175,6 +177,18 @@ func (p *Port) expireAnonymous(ctx context.Context, conn net.Conn) context.Conte
 		}
 	})
 	return context.WithValue(ctx, authenticatedKey{}, &authenticated)
+}
+
+// limitAnonymous limits the request rate on connections that have not authenticated.
+func limitAnonymous(next http.Handler) http.Handler {
+	limited := netlimit.NewRate(netlimit.PerSecond).Handler(next)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if token, ok := r.Context().Value(authenticatedKey{}).(*atomic.Bool); ok && token.Load() || r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
+			next.ServeHTTP(w, r)
+		} else {
+			limited.ServeHTTP(w, r)
+		}
+	})
 }
 
 func stop(srv *http.Server) {
@@ -342,40 +356,6 @@ func (c *raftConn) Close() error {
 		close(c.closed)
 	})
 	return err
-}
-
-// bounded closes connections beyond maxConns at once, so that a flood costs
-// file descriptors no more than that.
-type bounded struct {
-	net.Listener
-	open atomic.Int64
-	full prometheus.Counter
-}
-
-func (b *bounded) Accept() (net.Conn, error) {
-	for {
-		c, err := b.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		if b.open.Add(1) <= maxConns {
-			return &counted{Conn: c, open: &b.open}, nil
-		}
-		b.open.Add(-1)
-		b.full.Inc()
-		_ = c.Close()
-	}
-}
-
-type counted struct {
-	net.Conn
-	once sync.Once
-	open *atomic.Int64
-}
-
-func (c *counted) Close() error {
-	c.once.Do(func() { c.open.Add(-1) })
-	return c.Conn.Close()
 }
 
 // address is a net.Addr in words.

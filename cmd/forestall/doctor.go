@@ -1,0 +1,100 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/diagnose"
+	"github.com/forestall/forestall/internal/setup"
+)
+
+func (a *app) doctor() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "doctor", Short: "Check ports, clocks, certificates, permissions and quorum placement",
+		Long: "Checks the server and agent on this host and, if you are logged in, the whole cluster. It changes nothing.\n" +
+			"The exit code is 1 if a check fails, and 0 if there are only warnings.",
+		Example: "  forestall doctor\n  forestall doctor -o json",
+	}
+	dir := cmd.Flags().String("config-dir", setup.ConfigDir, "directory with this host's server.yaml or agent.yaml")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		var local diagnose.Report
+		server, agent := local.Local(cmd.Context(), *dir, "server"), local.Local(cmd.Context(), *dir, "agent")
+		login, err := client.LoadContext(a.flags, a.context, a.getenv)
+		var cluster []*forestallpb.CheckResult
+		switch {
+		case err != nil:
+			return usageError{err}
+		case !server && !agent && (cmd.Flag("config-dir").Changed || len(login.Addresses) == 0):
+			return usageError{fmt.Errorf("%s has no server.yaml or agent.yaml; set --config-dir, or use forestall login to check a cluster", *dir)}
+		case len(login.Addresses) == 0:
+			fmt.Fprintln(a.err, "not logged in, so only this host is checked")
+		default:
+			cluster = a.checkCluster(cmd.Context(), login, &local)
+		}
+		checks, err := convert.Messages(local.Results(diagnose.ThisHost), func() *forestallpb.CheckResult { return new(forestallpb.CheckResult) })
+		if err != nil {
+			return err
+		}
+		return a.showChecks(append(checks, cluster...))
+	}
+	return cmd
+}
+
+// checkCluster adds the checks of the CLI's own setup to local, and returns the leader's.
+func (a *app) checkCluster(ctx context.Context, login client.Context, local *diagnose.Report) (checks []*forestallpb.CheckResult) {
+	if login.Cert != "" && login.CACert != "" {
+		local.CertificateFile(login.Cert, diagnose.RenewUser)
+		local.CertificateFile(login.CACert, diagnose.RenewCA)
+		local.KeyFile(login.Key)
+	}
+	reachable := false
+	for _, address := range login.Addresses {
+		reachable = local.Port(ctx, "server "+address, "API", address, diagnose.ThisHost) || reachable
+	}
+	if !reachable {
+		return nil
+	}
+	if err := a.call(ctx, func(ctx context.Context, c *client.Client) error {
+		asked := time.Now()
+		status, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: "stale"})
+		if err != nil {
+			return err
+		}
+		at := status.GetAt().AsTime()
+		local.Clock(diagnose.ThisHost, "server "+status.GetServer(), max(0, asked.Sub(at), time.Until(at)))
+		r, err := c.Monitoring.ListChecks(ctx, &forestallpb.ListChecksRequest{})
+		checks = r.GetChecks()
+		return err
+	}); err != nil {
+		local.Problem(diagnose.Failed, "service", "cluster", "not checked: "+err.Error(), "check your login with forestall status, and upgrade servers that are older than this CLI")
+	}
+	return checks
+}
+
+func (a *app) showChecks(checks []*forestallpb.CheckResult) error {
+	order := []string{diagnose.OK, diagnose.Warning, diagnose.Failed}
+	slices.SortStableFunc(checks, func(x, y *forestallpb.CheckResult) int {
+		return cmp.Compare(slices.Index(order, x.GetStatus()), slices.Index(order, y.GetStatus()))
+	})
+	err := a.show(&forestallpb.ListChecksResponse{Checks: checks}, func(w io.Writer) {
+		for _, c := range checks {
+			fmt.Fprintf(w, "%-8s %-13s %s: %s\n", c.GetStatus(), c.GetCheck(), c.GetSubject(), c.GetDetail())
+			if c.GetRemedy() != "" {
+				fmt.Fprintf(w, "%22s remedy: %s\n", "", c.GetRemedy())
+			}
+		}
+	})
+	if i := slices.IndexFunc(checks, func(c *forestallpb.CheckResult) bool { return c.GetStatus() == diagnose.Failed }); err == nil && i >= 0 {
+		return hint{fmt.Errorf("%s failed", counted(len(checks)-i, "check")), "apply the remedies, then run forestall doctor again"}
+	}
+	return err
+}

@@ -1,0 +1,142 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"net/url"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/internal/inbox"
+)
+
+const (
+	maxReceivedAlerts = 2000 // per request
+	maxIgnoredReasons = 100
+)
+
+// monitoring implements the Monitoring service.
+type monitoring struct {
+	forestallpb.UnimplementedMonitoringServer
+	*Server
+}
+
+// Monitoring implements rpc.MonitoringBackend.
+func (b backend) Monitoring() forestallpb.MonitoringServer { return monitoring{Server: b.Server} }
+
+func (m monitoring) ReceiveAlerts(ctx context.Context, r *forestallpb.ReceiveAlertsRequest) (*forestallpb.ReceiveAlertsResponse, error) {
+	if n := len(r.GetAlerts()); n > maxReceivedAlerts {
+		return nil, &forestall.FieldError{Field: "alerts", Value: fmt.Sprint(n), Remedy: fmt.Sprintf("send at most %d at a time; see Alertmanager's group_by", maxReceivedAlerts)}
+	}
+	out, state := &forestallpb.ReceiveAlertsResponse{}, m.node.State()
+	var denied error
+	for _, a := range r.GetAlerts() {
+		err := errors.New("it is one of Forestall's own alerts")
+		if a.GetLabels()[clusterLabel] == "" {
+			err = m.inbox.Receive(state, inbox.Alert{
+				Labels: a.GetLabels(), Summary: a.GetSummary(), Sender: rpc.CallerOf(ctx).Name, Firing: a.GetFiring(), Received: time.Now(), Ends: convert.FromTime(a.GetEndsAt()),
+			})
+		}
+		switch {
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
+		case err == nil:
+			out.Accepted++
+		case errors.Is(err, forestall.ErrPermissionDenied):
+			denied = err
+		case len(out.Ignored) < maxIgnoredReasons:
+			out.Ignored = append(out.Ignored, fmt.Sprintf("%.128q: %v", a.GetLabels()["alertname"], err))
+		}
+	}
+	if denied != nil {
+		return nil, denied // Alertmanager logs only errors
+	}
+	m.log.Debug("received alerts", "accepted", out.Accepted, "ignored", out.Ignored)
+	return out, nil
+}
+
+// applyAlerts keeps the evidence from received alerts current while this server leads.
+func (s *Server) applyAlerts(ctx context.Context) {
+	defer s.inbox.Clear()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case now := <-tick.C:
+			for id, evidence := range s.inbox.Evidence(s.node.State(), now) {
+				s.seen.SetExternal(id, evidence)
+			}
+		}
+	}
+}
+
+// ListScrapeTargets uses this server's copy of the state, so it works without a quorum.
+func (m monitoring) ListScrapeTargets(_ context.Context, r *forestallpb.ListScrapeTargetsRequest) (*forestallpb.ListScrapeTargetsResponse, error) {
+	state, port := m.node.State(), r.GetPort()
+	if state.ClusterID() == "" { // an empty list would make Prometheus drop its targets
+		return nil, fmt.Errorf("this server has not loaded the cluster state yet: %w", forestall.ErrUnavailable)
+	}
+	if port > math.MaxUint16 || port == 0 && r.GetKind() == "nodes" {
+		return nil, &forestall.FieldError{Field: "port", Value: fmt.Sprint(port), Remedy: "give the exporter's port, such as 9100"}
+	}
+	out := &forestallpb.ListScrapeTargetsResponse{}
+	add := func(address string, labels map[string]string) {
+		if port != 0 {
+			address = net.JoinHostPort(hostOnly(address), fmt.Sprint(port))
+		}
+		out.Targets = append(out.Targets, &forestallpb.ScrapeTarget{Address: address, Labels: labels})
+	}
+	switch r.GetKind() {
+	case "servers":
+		for _, server := range m.node.Servers() {
+			add(server.Address, map[string]string{"forestall_server": string(server.ID)})
+		}
+	case "nodes":
+		for n := range state.Nodes() {
+			add(n.Address, map[string]string{inbox.NodeLabel: string(n.ID), "forestall_environment": string(n.Environment)})
+		}
+	case "workloads":
+		for res := range state.Resources() {
+			g, _ := state.Group(res.Group)
+			if path := g.Spec.Metrics.Path; res.Address != "" && res.ShouldRun() && (path != "" || port != 0) {
+				if port != 0 {
+					path = "/metrics"
+				}
+				add(res.Address, workloadLabels(res, path))
+			}
+		}
+	default:
+		return nil, &forestall.FieldError{Field: "kind", Value: r.GetKind(), Remedy: "use servers, workloads or nodes"}
+	}
+	return out, nil
+}
+
+func workloadLabels(r forestall.Resource, path string) map[string]string {
+	labels := map[string]string{
+		"forestall_group": string(r.Group), inbox.ResourceLabel: string(r.ID), inbox.NodeLabel: string(r.Node), "forestall_environment": string(r.Environment),
+		"__meta_forestall_role": string(r.Role), // not a target label, because a move would start new series
+	}
+	if u, err := url.Parse(path); err == nil {
+		labels["__metrics_path__"] = u.Path
+		for name, values := range u.Query() {
+			labels["__param_"+name] = values[0]
+		}
+	}
+	return labels
+}
+
+// hostOnly removes the port from address, if it has one.
+func hostOnly(address string) string {
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		return host
+	}
+	return address
+}

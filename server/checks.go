@@ -1,0 +1,189 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/diagnose"
+	"github.com/forestall/forestall/internal/gossip"
+	"github.com/forestall/forestall/server/consensus"
+)
+
+const (
+	tagDomain      = "domain" // gossip tag with a server's failure domain
+	maxDomainBytes = 128
+	parallelChecks = 128
+	// checkBudget is the time after which no further node is checked.
+	checkBudget = 2 * time.Second
+)
+
+func checkFailureDomain(domain []string, fault func(field, value, remedy string)) {
+	for _, part := range domain {
+		if path := strings.Join(domain, "/"); forestall.CheckName("", part) != nil || len(path) > maxDomainBytes {
+			fault("failure_domain", path, fmt.Sprintf("list names of a-z, 0-9, '-' and '.', with at most %d characters in all", maxDomainBytes))
+			return
+		}
+	}
+}
+
+// ListChecks runs the checks once for all concurrent callers.
+func (m monitoring) ListChecks(ctx context.Context, _ *forestallpb.ListChecksRequest) (*forestallpb.ListChecksResponse, error) {
+	results, _, _ := m.checking.Do("", func() (any, error) { return m.checkCluster(context.WithoutCancel(ctx)), nil })
+	checks, err := convert.Messages(results.([]diagnose.Result), func() *forestallpb.CheckResult { return new(forestallpb.CheckResult) })
+	return &forestallpb.ListChecksResponse{Checks: checks}, err
+}
+
+// clusterCheck is one run of the checks.
+type clusterCheck struct {
+	*Server
+	report  diagnose.Report
+	self    string
+	members map[string]gossip.Member
+	tasks   errgroup.Group
+}
+
+func (s *Server) checkCluster(ctx context.Context) []diagnose.Result {
+	c := &clusterCheck{Server: s, report: diagnose.Report{Dial: s.peers.dial}, self: "server " + string(s.cfg.ID), members: map[string]gossip.Member{}}
+	c.tasks.SetLimit(parallelChecks)
+	for _, m := range s.gossip.Members() {
+		c.members[m.Name] = m
+	}
+	servers := s.node.Servers()
+	reached := make([]bool, len(servers))
+	for i, server := range servers {
+		c.tasks.Go(func() error { reached[i] = c.checkServer(ctx, server); return nil })
+		c.checkGossip(ctx, "server "+string(server.ID), serverName(server.ID))
+	}
+	if leader, _ := s.node.Leader(); leader == s.cfg.ID {
+		c.checkNodes(ctx)
+	} else {
+		c.report.Problem(diagnose.Failed, "quorum", c.self, "there is no leader, so the nodes were not checked", "start a majority of the servers; see docs/troubleshooting.md")
+	}
+	_ = c.tasks.Wait() // tasks put their errors in the report
+	var voters []diagnose.Voter
+	for i, server := range servers {
+		if server.Voter {
+			voters = append(voters, c.voter(server, reached[i]))
+		} else {
+			c.report.Problem(diagnose.Warning, "quorum", "server "+string(server.ID), "the server does not vote yet", "wait until it has been caught up for 10 s")
+		}
+	}
+	if len(voters) > 0 {
+		c.report.Quorum(voters)
+	}
+	return c.report.Results("cluster")
+}
+
+// voter locates a server by its configuration, or else by an agent on the same host.
+func (c *clusterCheck) voter(server consensus.Server, alive bool) diagnose.Voter {
+	v := diagnose.Voter{ID: string(server.ID), Host: hostOnly(server.Address), Alive: alive}
+	if domain := c.members[serverName(server.ID)].Tags[tagDomain]; domain != "" {
+		v.Domain = strings.Split(domain, "/")
+		return v
+	}
+	state := c.node.State()
+	for n := range state.Nodes() {
+		if e, ok := state.Environment(n.Environment); ok && n.Address == v.Host {
+			v.Domain = e.FailureDomain
+		}
+	}
+	return v
+}
+
+func (c *clusterCheck) checkServer(ctx context.Context, server consensus.Server) bool {
+	subject := "server " + string(server.ID)
+	if !c.report.Port(ctx, subject, "API", server.Address, c.self) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, skewWithin)
+	defer cancel()
+	var remote peer.Peer
+	var status *forestallpb.GetStatusResponse
+	asked := time.Now()
+	fresh := &peers{tls: c.identity.ClientConfig("h2"), dial: c.peers.dial, conns: map[string]*grpc.ClientConn{}} // shows the current certificate
+	defer fresh.close()
+	conn, err := fresh.to(server.Address)
+	if err == nil {
+		status, err = forestallpb.NewControlPlaneClient(conn).GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: consensus.Stale}, grpc.Peer(&remote))
+	}
+	if err != nil {
+		c.report.Problem(diagnose.Failed, "service", subject, "the port is open, but a call failed: "+err.Error(), "run forestall doctor on that host")
+		return false
+	}
+	c.report.Clock(subject, c.self, estimate(asked, status.GetAt().AsTime(), time.Now()).sure())
+	if info, ok := remote.AuthInfo.(credentials.TLSInfo); ok && len(info.State.PeerCertificates) > 0 {
+		leaf := info.State.PeerCertificates[0]
+		c.report.Certificate(subject, leaf.NotBefore, leaf.NotAfter, diagnose.RenewServer)
+	}
+	return true
+}
+
+func (c *clusterCheck) checkGossip(ctx context.Context, subject, name string) {
+	const remedy = "set gossip in its configuration, and allow that port over TCP and UDP in both directions"
+	c.tasks.Go(func() error {
+		if m, known := c.members[name]; !known {
+			c.report.Problem(diagnose.Warning, "ports", subject, "it has not joined gossip", remedy)
+		} else if c.report.Port(ctx, subject, "gossip", m.Address, c.self) && m.Status != gossip.Alive {
+			c.report.Problem(diagnose.Failed, "ports", subject, "gossip reports it as failed", remedy)
+		}
+		return nil
+	})
+}
+
+func (c *clusterCheck) checkNodes(ctx context.Context) {
+	began, skipped := time.Now(), 0
+	for n := range c.node.State().Nodes() {
+		subject := "node " + string(n.ID)
+		offset, connected := c.agents.clockOffset(n.ID)
+		if !connected {
+			c.report.Problem(diagnose.Failed, "service", subject, "the agent is not connected", "run forestall doctor on that host, or remove the node")
+			continue
+		}
+		c.report.Clock(subject, c.self, offset)
+		if time.Since(began) > checkBudget {
+			skipped++
+			continue
+		}
+		c.checkGossip(ctx, subject, agentName(n.ID))
+		c.tasks.Go(func() error { c.checkPeerPort(ctx, subject, n); return nil })
+	}
+	if skipped > 0 {
+		c.report.Problem(diagnose.Warning, "ports", "cluster", fmt.Sprintf("there was no time to check the ports of %d nodes", skipped), "fix the unreachable ports and repeat the check")
+	}
+}
+
+// checkPeerPort only warns, because a firewall may admit agents but not servers.
+func (c *clusterCheck) checkPeerPort(ctx context.Context, subject string, n forestall.Node) {
+	const effect = "; primaries stop during a server outage unless agents reach each other"
+	if n.Peer == "" {
+		c.report.Problem(diagnose.Warning, "ports", subject, "the agent has no peer port"+effect, "set peer in its configuration to a free port")
+		return
+	}
+	leaf, err := c.report.Handshake(ctx, n.Peer, c.identity.AgentConfig(string(n.ID), n.Key, "h2"))
+	if err != nil {
+		c.report.Problem(diagnose.Warning, "ports", subject, fmt.Sprintf("%s cannot use the peer port: %v%s", c.self, err, effect), "allow "+n.Peer+" in the firewall, and check the node's address")
+		return
+	}
+	c.report.Pass("ports")
+	c.report.Certificate(subject, leaf.NotBefore, leaf.NotAfter, diagnose.RenewAgent)
+}
+
+// clockOffset returns the correction for a connected agent's clock.
+func (a *agents) clockOffset(node forestall.NodeID) (_ time.Duration, connected bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if s := a.sessions[node]; s != nil {
+		return time.Duration(s.skew.Load()), true
+	}
+	return 0, false
+}

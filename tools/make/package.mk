@@ -1,0 +1,29 @@
+ARCHES ?= amd64 arm64
+PREFIX ?= /usr/local
+
+.PHONY: package install test-packages test-packages-short test-monitoring test-monitoring-short
+package: build ## Build .deb, .rpm and tar archives for ARCHES (amd64 arm64) into dist/
+	tools/package/build.sh dist '$(VERSION)' '$(LDFLAGS)' $(ARCHES)
+
+install: build ## Install the programs, units, completions and manual below PREFIX (/usr/local)
+	tools/package/install.sh '$(DESTDIR)' '$(PREFIX)'
+
+# The test upgrades between two builds of this tree that differ in their version.
+test-package = PROGRAMS='server agent forestall' FORMATS='$(2)' tools/package/build.sh bin/packages/$(1) $(1) '-X $(MODULE)/internal/version.version=$(1)' $$(go env GOARCH)
+
+test-packages: build ## Install the packages under systemd, run a predicted move, upgrade under load and uninstall (root)
+	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2 rpm:rpm ruby:ruby
+	@tools/postgres.sh
+	$(call test-package,v0.0.1,deb rpm tar)
+	$(call test-package,v0.0.2,deb)
+	go test -tags grpcnotrace,smoke -count=1 -v -timeout 30m ./test/packages
+
+test-packages-short: build ## Form a cluster under systemd from `make install`, and restart its units under load (root)
+	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2
+	go test -tags grpcnotrace,smoke -count=1 -v -short ./test/packages
+
+test-monitoring: ## Test against Prometheus, Alertmanager and the OpenTelemetry SDK
+test-monitoring-short: ## The same without the moves and the leader change
+test-monitoring test-monitoring-short: build
+	@tools/unstarted.sh /usr/bin/prometheus:prometheus:prometheus /usr/bin/prometheus-alertmanager:prometheus-alertmanager:prometheus-alertmanager
+	go test -tags grpcnotrace,smoke -count=1 -v $(if $(filter %-short,$@),-short) ./test/monitoring
