@@ -58,7 +58,7 @@ func StatusOf(spec forestall.GroupSpec, members []forestall.Resource, r forestal
 // surplus reports more active instances than the spec asks for. During an operation
 // that is normal.
 func surplus(spec forestall.GroupSpec, members []forestall.Resource, r forestall.Resource) []forestall.PendingChange {
-	active, want := 0, max(spec.Instances, 1)
+	active, want := 0, spec.WithDefaults().Instances
 	for _, m := range members {
 		if m.Carries() && m.Claim == "" {
 			active++
@@ -73,6 +73,9 @@ func surplus(spec forestall.GroupSpec, members []forestall.Resource, r forestall
 // misplaced reports the properties that r was created with and that spec no longer
 // asks for, each with its remedy.
 func misplaced(spec forestall.GroupSpec, r forestall.Resource) (pending []forestall.PendingChange) {
+	if spec.Capabilities().FixedMembers {
+		return nil // the planner applies changes to the list
+	}
 	add := func(field, format string, args ...any) {
 		pending = append(pending, forestall.PendingChange{Field: field, Detail: fmt.Sprintf(format, args...)})
 	}

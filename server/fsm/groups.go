@@ -32,6 +32,9 @@ func (t *tx) putGroup(c PutGroup) error {
 			return no("group %s: its driver cannot change while it has resources", spec.ID)
 		}
 	}
+	if err := t.checkMembers(spec); err != nil {
+		return fmt.Errorf("group %s: %w", spec.ID, err)
+	}
 	if !known {
 		if err := t.reserved(spec.ID); err != nil {
 			return err
@@ -57,7 +60,7 @@ func (t *tx) putGroup(c PutGroup) error {
 	}
 	t.emit(EventGroupChanged, info, forestall.Event{Group: spec.ID}, g, "group %s %s", spec.ID, verb)
 	t.applyListen(spec.ID)
-	return nil
+	return t.withdrawUnlisted(spec)
 }
 
 // applyListen publishes a new version of the group's route if its listen settings
@@ -205,6 +208,9 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	}
 	if err := t.neededBy(c.ID); err != nil {
 		return err
+	}
+	if stops := c.Disposition == forestall.Stop || c.Disposition == forestall.HandBackAlone; stops && g.Spec.Members() != nil && g.Spec.Capabilities().Unmanaged {
+		c.Disposition = forestall.HandBack // the driver stops nothing
 	}
 	left := t.ResourcesOf(c.ID)
 	running, _ := t.Operation(g.Operation)

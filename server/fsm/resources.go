@@ -108,7 +108,7 @@ func MissingInstances(s forestall.GroupSpec, carriers []forestall.Resource) int 
 // affordable checks the hourly cost of all standbys with r among them.
 func (t *tx) affordable(g forestall.Group, r forestall.Resource) error {
 	limit := g.Spec.Policy.SpendLimit
-	if limit <= 0 || t.carriers(g.Spec.ID) < max(1, g.Spec.Instances) {
+	if limit <= 0 || g.Spec.Members() != nil || t.carriers(g.Spec.ID) < max(1, g.Spec.Instances) {
 		return nil // what is placed to carry the work is no standby
 	}
 	total := t.hourly(g, r)

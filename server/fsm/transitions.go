@@ -85,7 +85,7 @@ var rules = []rule{
 	{T11, "promoted as a last resort", "none|standby/*/steady|provisioning|quarantine", "standby/unknown/activating", fencers, true, []guard{destination, single, committed, alone, lastResort}},
 	{T13, "fencing the failed active instance", "serving|writer/failed/steady|draining", "=/=/fencing", gone, true, nil},
 	{T14, "resynchronized from the active instance", "none/healthy/quarantine", "standby/=/steady", activators, false, []guard{ready, rested, addressed}},
-	{T14, "rejoining as a standby of the current writer", "none/*/quarantine", "=/unknown/provisioning", provisioners, true, []guard{single}},
+	{T14, "rejoining as a standby of the current writer", "none/*/quarantine", "=/unknown/provisioning", provisioners, true, []guard{rejoinable}},
 	{T14, "reactivated because its data reaches the final position", "none/*/quarantine", "standby/unknown/activating", fencers, true, []guard{source, single, committed, replayed, alone}},
 	{T15, "standby is no longer needed", "standby/*/steady|provisioning", "none/=/retiring", retirers, false, []guard{idle}},
 	{T15, "quarantine ended, or provisioning was rolled back", "none/*/quarantine|provisioning", "none/=/retiring", retirers, false, []guard{idle}},
@@ -151,7 +151,7 @@ var (
 		return nil
 	}}
 	wanted = guard{"instances", func(t *tx, m *move) error {
-		want := max(1, m.group.Spec.Instances)
+		want := max(1, m.group.Spec.WithDefaults().Instances)
 		if n := t.carriers(m.before.Group); m.operation.Kind == forestall.PreProvision && n >= want {
 			return no("guard instances: %d of %d instances are already active", n, want)
 		}
@@ -189,6 +189,12 @@ var (
 			return no("guard writer-policy: a group with policy %s has no final replication position", writers(m.group))
 		}
 		return nil
+	}}
+	rejoinable = guard{single.name, func(t *tx, m *move) error {
+		if m.group.Spec.Members() != nil {
+			return nil
+		}
+		return single.check(t, m)
 	}}
 	undoing = guard{"undo", func(_ *tx, m *move) error {
 		if m.operation.State != forestall.Undoing {

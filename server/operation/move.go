@@ -33,11 +33,16 @@ func (r run) switchover() Step {
 		return do(r.advance("activate", "%s is ready", r.dst.ID))
 	case r.op.Step == "activate":
 		return r.activate(func(address string) []fsm.Command {
+			if r.fixed() && r.spec.Kind == forestall.Network && r.spec.Listen == nil {
+				return r.shift(100, stepSwitch, address)
+			}
 			if r.spec.Policy.Canary.WarmUp > 0 {
 				return []fsm.Command{r.route(routing.Mirror(r.g.Route, r.dst.ID, address), r.g.Epoch), r.advance("warm", "mirroring read requests to %s", r.dst.ID)}
 			}
 			return r.shift(r.spec.Policy.Canary.Weight, "canary", address)
 		})
+	case r.op.Step == stepSwitch:
+		return r.drainSource()
 	case r.op.Step == "warm":
 		return r.warmed(r.fitSoak(r.spec.Policy.Canary.WarmUp.D()))
 	case r.op.Step == "canary":
@@ -323,6 +328,9 @@ func (r run) takeOver(address, kept string) []fsm.Command {
 		away := r.order(r.src.ID, fsm.T10, "%s", kept)
 		away.Epoch, away.Proof = epoch, fsm.ProofMulti
 		c = append(c, away)
+	}
+	if r.src.ID != "" && r.spec.Capabilities().RoleCommands {
+		return append(c, r.route(r.handOver(address), epoch), r.advance(stepDeactivate, "%s has all traffic in epoch %d", r.dst.ID, epoch))
 	}
 	end := r.end()
 	end.Moved = r.op.Kind != forestall.Rollout // what may be foretold of a new release must not wait

@@ -32,6 +32,9 @@ func (r run) preProvision() Step {
 	case verb == "provision":
 		t := r.task(forestall.VerbProvision, r.dst, provisionLimit(r.spec, r.op))
 		t.Source, t.From, t.Sync = r.src.Address, r.from(), r.preset()
+		if r.listedActive() {
+			t.Role = r.carrying()
+		}
 		res, done, bad := r.outcome(t)
 		switch {
 		case bad != "" && r.op.NoReturn: // what is there was fenced, and has all its data
@@ -95,7 +98,7 @@ func (r run) from() string {
 // adopts reports that the operation takes over a server which ran before us. It is
 // not ours to stop or to leave stopped because something went wrong on the way.
 func (r run) adopts() bool {
-	return r.op.Kind == forestall.PreProvision && r.op.Source == "" && r.spec.Capabilities().Adopt != nil
+	return r.op.Kind == forestall.PreProvision && r.op.Source == "" && (r.spec.Capabilities().Adopt != nil || r.fixed())
 }
 
 // patiently has the running step's order given again after a while.
@@ -144,7 +147,7 @@ func (r run) orphaned() bool {
 func (r run) prove() Step {
 	if ready, why := r.ready(r.dst); !ready {
 		if r.rejoins() && (r.waited() > proveWithin || r.src.Health == forestall.Broken) {
-			return r.leave("%s was set up to replicate from %s but is not ready: %s", r.dst.ID, r.src.ID, why)
+			return r.leave("%s was set up to replicate from %s but is not ready: %s", r.dst.ID, r.upstream(), why)
 		}
 		return r.awaitReady(why)
 	}
@@ -180,6 +183,9 @@ func (r run) carriers() []forestall.Resource {
 // instance: home wants more instances than it has, and this is one. No standby
 // is ever meant to be where all of the work is.
 func (r run) instance(others []forestall.Resource) bool {
+	if r.fixed() {
+		return r.listedActive()
+	}
 	return r.dst.Environment == r.spec.Home && len(others) > 0 && fsm.MissingInstances(r.spec, others) > 0
 }
 

@@ -19,24 +19,31 @@ import (
 // rejoin begins that.
 func (r run) rejoin() Step {
 	switch {
+	case r.fixed(): // a listed member does not replicate through Forestall
 	case !r.single():
 		return r.fail("%s already exists (%s) and cannot rejoin a multi-writer group; specify a new resource", r.dst.ID, r.dst.State())
 	case !r.src.Carries() || r.src.Address == "":
 		return r.fail("%s has no primary to replicate from", r.dst.ID)
 	}
-	next := r.advance("rejoin", "%s rejoins as a standby of %s", r.dst.ID, r.src.ID)
+	next := r.advance("rejoin", "%s rejoins as a standby of %s", r.dst.ID, r.upstream())
 	switch r.dst.Phase {
 	case forestall.Quarantine:
-		back := r.order(r.dst.ID, fsm.T14, "rejoining as a standby of %s", r.src.ID)
+		back := r.order(r.dst.ID, fsm.T14, "rejoining as a standby of %s", r.upstream())
 		back.Health, back.Phase, back.Tier = forestall.Unknown, forestall.Provisioning, cmp.Or(r.op.Tier, forestall.Hot)
 		return do(back, next)
 	case forestall.Steady:
-		lost := r.order(r.dst.ID, fsm.T3, "rejoining as a standby of %s", r.src.ID)
+		lost := r.order(r.dst.ID, fsm.T3, "rejoining as a standby of %s", r.upstream())
 		lost.Phase = forestall.Provisioning
+		if r.fixed() {
+			lost.Tier = r.op.Tier
+		}
 		return do(lost, next)
 	}
 	return do(next)
 }
+
+// upstream names what the destination is a standby of.
+func (r run) upstream() string { return cmp.Or(string(r.src.ID), string(r.op.Group)) }
 
 // rejoins reports whether the operation is about what was there before it.
 func (r run) rejoins() bool {
@@ -49,9 +56,13 @@ func (r run) rejoining() Step {
 	t.Source, t.From, t.Sync = r.src.Address, r.from(), r.preset()
 	res, done, bad := r.outcome(t)
 	switch {
+	case r.fixed() && bad != "":
+		return r.leave("%s", bad)
+	case r.fixed() && done:
+		return do(r.advance("prove", "%s", res.Message))
 	case bad != "":
 		return r.leave("could not start replication from %s: %s", r.src.ID, bad)
-	case !done && (r.src.Health == forestall.Broken || !r.src.Carries()):
+	case !done && !r.fixed() && (r.src.Health == forestall.Broken || !r.src.Carries()):
 		return r.leave("the primary %s failed during the rejoin: %s", r.src.ID, r.src.Reason)
 	case !done && r.vanished():
 		return r.leave("the agent on %s stopped reporting", r.dst.Node)

@@ -14,7 +14,7 @@ func (r run) restart() Step {
 	if r.single() && r.op.Step == FirstStep(forestall.Restart) {
 		return r.anew()
 	}
-	t := r.task(forestall.VerbRestart, r.src, restartWithin)
+	t := r.task(forestall.VerbRestart, r.src, r.startLimit(restartWithin))
 	// A driver restarts a database that was fenced as a standby, so it must be activated.
 	if r.verb() == string(forestall.VerbActivate) || r.single() && r.spec.Capabilities().HoldsData {
 		t.Verb = forestall.VerbActivate

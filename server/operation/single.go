@@ -397,7 +397,7 @@ func (r run) forward(verb string) Step {
 // promoted waits until the destination is the writer, and ends the move; or it
 // has it fenced, since it may have begun to write (T18).
 func (r run) promoted() Step {
-	t := r.task(forestall.VerbActivate, r.dst, activateWithin)
+	t := r.task(forestall.VerbActivate, r.dst, r.startLimit(activateWithin))
 	if r.op.Kind == forestall.Failover && r.spec.Capabilities().Synchronous && r.dst.ID != r.src.ID && r.acknowledgedFence() {
 		t.Source = r.src.Address // the standby first fetches the log that it has not received
 	}

@@ -72,6 +72,10 @@ func (r run) goBack(undone fsm.EndOperation) Step {
 			c = append(c, back)
 		}
 	}
+	if step, pending := r.revertCommands(&undone); pending {
+		step.Commands = c // routers leave the destination before it is deactivated
+		return step
+	}
 	if r.src.Phase == forestall.Draining {
 		if r.src.Health != forestall.Broken { // it was asked to take no new work
 			t := r.task(forestall.VerbActivate, r.src, undoWithin)

@@ -120,6 +120,8 @@ func (p prediction) outcome(s fsm.State, now time.Time) (forestall.Outcome, bool
 	case !there:
 		return said(forestall.Censored, now, "%s was removed, so the outcome is unknown", p.source)
 	case r.Phase == forestall.Retiring: // it ends by our doing
+	case r.Tier == forestall.Warm && g.Spec.Capabilities().FixedMembers:
+		return said(forestall.Censored, now, "%s was stopped to become a standby, so the outcome is unknown", p.source)
 	case r.Health == forestall.Broken && r.HealthSince.After(p.from):
 		return said(forestall.Verified, r.HealthSince, "%s failed %s later: %s", p.source, r.HealthSince.Sub(p.from).Round(time.Millisecond), r.Reason)
 	case age > patience*g.Spec.WithDefaults().Policy.Horizon.D():

@@ -168,6 +168,11 @@ func (k *situation) asked() proposal {
 	case forestall.Deprovision:
 		p.dest = find(a.Destination, nil)
 	case forestall.PreProvision:
+		if k.fixed() {
+			next := k.enlist()
+			p.dest, p.place = next.dest, next.place
+			break
+		}
 		p.source, p.place = k.donor(), k.placeAsked(a.Environment)
 	case forestall.Rollout:
 		p.source, p.dest = find(a.Source, k.replaced(a.Artifact)), find(a.Destination, nil)
@@ -256,7 +261,7 @@ func (k *situation) replaced(artifact string) *Member {
 func (k *situation) astray() *Member {
 	src := k.worst(false)
 	for _, m := range k.carry {
-		if m.Environment != k.in.Spec.Home && m.Health != forestall.Broken {
+		if !k.atHome(m) && m.Health != forestall.Broken {
 			src = m
 		}
 	}
@@ -349,8 +354,8 @@ func spareThere(k *situation, p proposal) forestall.Guard {
 }
 
 func placeThere(_ *situation, p proposal) forestall.Guard {
-	if p.place == nil {
+	if p.place == nil && p.dest == nil {
 		return guard("environment", false, "the group spec has no standby rule", "an environment", "pass --environment")
 	}
-	return guard("environment", true, string(p.place.env), "an environment", "")
+	return guard("environment", true, string(target(p)), "an environment", "")
 }

@@ -54,7 +54,7 @@ func (k *situation) choose() forestall.Decision {
 		return k.settle(forestall.ClassByHand, k.asked())
 	}
 	var vetoed *forestall.Decision
-	for _, c := range policy() {
+	for _, c := range k.rules() {
 		if !c.when(k) {
 			continue
 		}
@@ -101,7 +101,7 @@ func (k *situation) settle(class string, p proposal) forestall.Decision {
 		d.Destination, d.Environment, d.Node, d.Tier = p.dest.Resource.ID, p.dest.Environment, p.dest.Node, p.dest.Tier
 	}
 	if p.place != nil {
-		d.Destination, d.Environment, d.Node, d.Tier = k.in.Status.NextID, p.place.env, p.place.node, p.place.tier
+		d.Destination, d.Environment, d.Node, d.Tier = cmp.Or(p.place.id, k.in.Status.NextID), p.place.env, p.place.node, p.place.tier
 	}
 	if p.beside != nil {
 		d.BaselineNode = p.beside.node
@@ -160,6 +160,9 @@ func (k *situation) describe(p proposal, d forestall.Decision) string {
 	case forestall.PreProvision:
 		if p.place == nil && p.dest == nil {
 			return "provision a standby"
+		}
+		if k.fixed() {
+			return "adopt " + dest + " on " + cmp.Or(string(d.Node), "its node")
 		}
 		if p.dest != nil {
 			return fmt.Sprintf("rejoin %s as a standby of %s", d.Destination, d.Source)

@@ -37,6 +37,9 @@ func survivor() []check { return []check{ready, room, rested} }
 // are shown. Autonomy comes last: where only it vetoes, the rest is in order.
 func (k *situation) guardsFor(p proposal) []check {
 	all := k.guardsOf(p)
+	if k.fixed() && p.kind != "" {
+		all = append([]check{supported}, all...)
+	}
 	if k.glass() != nil && p.kind != "" {
 		all = append([]check{decided}, all...)
 	}
@@ -249,6 +252,9 @@ func retry(k *situation, p proposal) forestall.Guard {
 	case forestall.Failover, forestall.Restart: // the group is down meanwhile
 		full = retryWithin
 	default:
+		if k.fixed() { // adoption is cheap, and should follow soon after a repair
+			full = retryWithin
+		}
 	}
 	wait = min(wait<<min(a.Failures-1, 10), max(full, wait))
 	return guard("retry", ago >= wait, fmt.Sprintf("consecutive failed attempts: %d, the last %s ago", a.Failures, ago.Round(time.Second)), wait.String()+" since the last attempt", "wait for the next retry, or fix the last error"+because(a.Why))
@@ -443,7 +449,7 @@ func ready(k *situation, p proposal) forestall.Guard {
 		value = fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim)
 	case !k.seen(m):
 		value = fmt.Sprintf("no recent report about %s", m.Resource.ID)
-	case m.Seen.Running == "no":
+	case m.Seen.Running == "no" && (m.Tier == forestall.Hot || !m.Seen.Ready || !k.fixed() && k.in.Spec.Kind != forestall.VM): // units and VMs are ready while stopped
 		value = fmt.Sprintf("%s is not running", m.Resource.ID)
 	case k.unprobed(p):
 		value = fmt.Sprintf("%s has not passed a probe yet", m.Resource.ID)

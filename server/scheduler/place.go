@@ -13,6 +13,7 @@ import (
 // placement is where a new resource would go. Empty node: nowhere, and checks
 // say why.
 type placement struct {
+	id     forestall.ResourceID // of a listed member; empty for a new resource
 	env    forestall.EnvironmentID
 	node   forestall.NodeID
 	tier   forestall.Tier

@@ -142,6 +142,9 @@ func (k *situation) reviveGroup() proposal {
 // again, and the policy wants that or there is nothing better. A restart that
 // failed, or that must ask where a move need not, is no better.
 func (k *situation) restartable() bool {
+	if k.in.Spec.Capabilities().Unmanaged {
+		return false
+	}
 	if !k.failed() || !k.gone(k.source) && !k.readOnly(k.source) || !k.site(k.source).Connected || k.source.Restarts >= k.pol.OnFailure.Restarts {
 		return false
 	}

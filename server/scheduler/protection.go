@@ -197,6 +197,9 @@ func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
 // reports what would leave the group exposed once they exist, so that the first apply of
 // a spec reveals it.
 func (k *situation) incomplete(reason string) forestall.Protection {
+	if k.fixed() {
+		return k.missingStandby(reason)
+	}
 	const guard = "destination-ready"
 	id := string(k.in.Spec.ID)
 	if k.source == nil && k.in.Spec.Instances > 1 {

@@ -244,7 +244,7 @@ func (k *situation) kind(r forestall.StandbyRule) bool {
 func (k *situation) at(env forestall.EnvironmentID) []*Member {
 	var out []*Member
 	for _, m := range k.standby {
-		if m.Environment == env {
+		if home := env == k.in.Spec.Home; home && k.atHome(m) || !home && m.Environment == env {
 			out = append(out, m)
 		}
 	}
@@ -253,7 +253,7 @@ func (k *situation) at(env forestall.EnvironmentID) []*Member {
 
 // away: something carries the work elsewhere than at home, after a move.
 func (k *situation) away() bool {
-	return !k.in.Status.MovedAt.IsZero() && slices.ContainsFunc(k.carry, func(m *Member) bool { return m.Environment != k.in.Spec.Home })
+	return !k.in.Status.MovedAt.IsZero() && slices.ContainsFunc(k.carry, func(m *Member) bool { return !k.atHome(m) })
 }
 
 // returns: the way home needs no person.
@@ -313,7 +313,7 @@ func (k *situation) autonomy(p proposal) forestall.Autonomy {
 	case p.kind == forestall.Drill && a == forestall.Approve: // it changes nothing that a person should see first
 		return forestall.Auto
 	}
-	if p.consented && a != forestall.Observe {
+	if p.consented && a != forestall.Observe || k.onlyWatches(p) {
 		return forestall.Auto
 	}
 	return k.agreed(p, a)

@@ -22,9 +22,10 @@ type Snapshot struct {
 	Now        time.Time                             `json:"now"`
 	Spec       forestall.GroupSpec                   `json:"spec"` // with defaults applied and unused sections removed
 	Status     Status                                `json:"status"`
-	Members    []Member                              `json:"members,omitempty"` // sorted by resource ID
-	Places     []Place                               `json:"places,omitempty"`  // sorted by environment ID
-	Holds      []forestall.Hold                      `json:"holds,omitempty"`   // active pauses, maintenance and kill switches that affect the group
+	Members    []Member                              `json:"members,omitempty"`  // sorted by resource ID
+	Adoptees   []Adoptee                             `json:"adoptees,omitempty"` // in the order of the spec
+	Places     []Place                               `json:"places,omitempty"`   // sorted by environment ID
+	Holds      []forestall.Hold                      `json:"holds,omitempty"`    // active pauses, maintenance and kill switches that affect the group
 	Budgets    Budgets                               `json:"budgets"`
 	Activation map[forestall.Tier]forestall.Duration `json:"activation,omitempty"` // measured provisioning time, by tier
 	Attempts   []Attempt                             `json:"attempts,omitempty"`   // sorted by operation kind
@@ -249,6 +250,10 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 	for _, r := range c.state.ResourcesOf(spec.ID) {
 		want = append(want, r.Environment)
 		in.Members = append(in.Members, c.member(r))
+	}
+	in.Adoptees = c.adoptees(spec)
+	for _, a := range in.Adoptees {
+		want = append(want, a.Environment)
 	}
 	slices.Sort(want)
 	for _, id := range slices.Compact(want) {

@@ -1,0 +1,79 @@
+package operation
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// Steps for groups whose spec lists their members.
+const (
+	// stepSwitch gives a network device all traffic at once. No router is in its path that
+	// could split the traffic.
+	stepSwitch = "switch"
+	// stepDeactivate follows the point of no return of a move.
+	stepDeactivate = "deactivate"
+)
+
+// startWithin is the time limit for starting a listed member that is stopped.
+const startWithin = 2 * time.Minute
+
+func (r run) fixed() bool { return r.spec.Capabilities().FixedMembers }
+
+// startLimit returns the time limit of a task that activates or restarts a resource.
+func (r run) startLimit(usual time.Duration) time.Duration {
+	if can := r.spec.Capabilities(); can.FixedMembers && !can.Unmanaged {
+		return startWithin
+	}
+	return usual
+}
+
+// listedActive reports whether the destination is a listed member that becomes active as
+// soon as it is adopted.
+func (r run) listedActive() bool {
+	m, listed := r.spec.Member(r.dst)
+	active := len(r.carriers())
+	return listed && !m.Standby && active < r.spec.Instances && (active > 0 || len(r.g.Route.Endpoints) == 0)
+}
+
+// deactivateSource ends a move. The traffic has already moved, so a failure is only
+// recorded. The driver tries again before the source becomes a standby.
+func (r run) deactivateSource() Step {
+	t := r.task(forestall.VerbFence, r.src, activateWithin)
+	res, done, bad := r.outcome(t)
+	if !done && r.reachable(r.src) {
+		return r.inFlight(t, res)
+	}
+	end := r.end()
+	if end.Moved = true; !res.OK {
+		end.Error = string(r.src.ID) + " was not deactivated: " + cmp.Or(bad, "its agent is not reporting")
+	}
+	return do(end)
+}
+
+// revertCommands undoes the effects that the destination's activation had outside the
+// route: it activates the source, and then deactivates the destination. It returns false
+// when nothing is left to do, and adds any failure to undone.
+func (r run) revertCommands(undone *fsm.EndOperation) (Step, bool) {
+	if !r.spec.Capabilities().RoleCommands || r.dst.Phase != forestall.Activating && !r.dst.Carries() {
+		return Step{}, false
+	}
+	restore, retract := r.task(forestall.VerbActivate, r.src, undoWithin), r.task(forestall.VerbFence, r.dst, undoWithin)
+	retract.ID += "-" + stepDeactivate
+	for _, t := range []forestall.Task{restore, retract} {
+		if t.Resource == r.src.ID && (r.src.ID == "" || r.src.Health == forestall.Broken) {
+			continue
+		}
+		res, done, bad := r.outcome(t)
+		if !done && r.v.Connected[t.Node] {
+			return r.inFlight(t, res), true
+		}
+		if !res.OK { // if the source is not active, deactivating the destination would leave neither
+			undone.Error += "; " + string(r.dst.ID) + " may still be active: " + cmp.Or(bad, "the agent on "+string(t.Node)+" is not connected")
+			break
+		}
+	}
+	return Step{}, false
+}

@@ -1,0 +1,234 @@
+package scheduler
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+)
+
+// Adoptee is a member that the spec lists and that has no resource yet.
+type Adoptee struct {
+	ID          forestall.ResourceID    `json:"id"`
+	Node        forestall.NodeID        `json:"node,omitempty"` // empty if any node can watch it
+	Environment forestall.EnvironmentID `json:"environment"`
+	Standby     bool                    `json:"standby,omitempty"`
+	Tier        forestall.Tier          `json:"tier"`
+}
+
+// adoptees locates the listed members of a group that have no resource yet.
+func (c *census) adoptees(spec forestall.GroupSpec) (all []Adoptee) {
+	for _, m := range spec.Members() {
+		if _, adopted := c.state.Resource(m.ID); adopted {
+			continue
+		}
+		a := Adoptee{ID: m.ID, Node: m.Node, Environment: spec.Home, Standby: m.Standby, Tier: m.Tier}
+		for n := range c.state.Nodes() {
+			if n.ID == m.Node || a.Node == "" && n.Address == strings.Trim(m.Host, "[]") && c.view.Nodes[n.ID].Connected && c.state.UsedSlots(n.ID) < n.Slots {
+				a.Node, a.Environment = n.ID, n.Environment
+			}
+		}
+		all = append(all, a)
+	}
+	return all
+}
+
+// fixed reports whether the spec lists the group's members.
+func (k *situation) fixed() bool { return k.in.Spec.Capabilities().FixedMembers }
+
+// rules returns the policy for the group. With fixed members, the rules that create and
+// remove resources are replaced by adoption.
+func (k *situation) rules() []rule {
+	if !k.fixed() {
+		return policy()
+	}
+	var all []rule
+	for _, r := range policy() {
+		switch r.class {
+		case "place":
+			// A move that can start now goes first.
+			free := len(k.standby) == 0 || k.source != nil && !k.failed() && !k.urgent()
+			all = append(all, rule{"adopt", true, func(k *situation) bool { return free && !k.restartable() && k.enlist().act }, (*situation).enlist})
+		case "failed-no-standby":
+			all = append(all,
+				rule{"unlisted", true, func(k *situation) bool { return !k.urgent() && k.unlisted() != nil }, (*situation).forget},
+				rule{r.class, false, r.when, (*situation).awaitRepair})
+		case "failed-irreplaceable":
+			if !k.in.Spec.Capabilities().Unmanaged {
+				all = append(all, r)
+			}
+		case "quarantine-full", "rejoin", "floor", "prepare-along", "standby-failed", "standby-outdated", "scale-down", "retire", "failback-prepare":
+		default:
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// enlist adopts a listed member, or returns one to its standby tier. It takes the one with
+// the fewest failed attempts, so that a broken member does not block the others. Listing a
+// member was the consent.
+func (k *situation) enlist() proposal {
+	var options []proposal
+	for _, standbys := range []bool{false, true} {
+		for _, a := range k.in.Adoptees {
+			if a.Standby == standbys && (k.in.Status.Routed || !a.Standby) {
+				options = append(options, proposal{place: k.placeAdoptee(a), why: "the group spec lists it"})
+			}
+		}
+	}
+	for _, m := range slices.Concat(k.quar, k.broken, k.lost, k.standby) {
+		listed, ok := k.in.Spec.Member(m.Resource)
+		if !ok || m.Claim != "" || !k.seen(m) || m.Seen.Silent || !k.site(m).Connected {
+			continue
+		}
+		if why := k.rejoinReason(m, listed); why != "" {
+			dest := *m
+			dest.Tier = k.tierFor(listed.Standby, listed.Tier)
+			options = append(options, proposal{dest: &dest, why: why})
+		}
+	}
+	if len(options) == 0 {
+		return proposal{kind: forestall.PreProvision}
+	}
+	p := slices.MinFunc(options, func(a, b proposal) int { return cmp.Compare(k.setbacks(a), k.setbacks(b)) })
+	p.act, p.kind, p.consented = true, forestall.PreProvision, true
+	return p
+}
+
+// setbacks ranks a proposal of enlist by its failed attempts. A blocked one comes last.
+func (k *situation) setbacks(p proposal) int {
+	if !hold(k, p).OK || p.place != nil && p.place.node == "" {
+		return k.attempt(forestall.PreProvision).Failures + 1
+	}
+	if p.dest != nil {
+		return k.failedRejoins(p.dest)
+	}
+	return k.failedRejoins(&Member{Resource: forestall.Resource{ID: p.place.id}})
+}
+
+// tierFor returns hot for a member that is about to become active, and otherwise tier.
+func (k *situation) tierFor(standby bool, tier forestall.Tier) forestall.Tier {
+	if !standby && (!k.in.Status.Routed || k.shortOfInstances()) {
+		return forestall.Hot
+	}
+	return tier
+}
+
+func (k *situation) shortOfInstances() bool {
+	return len(k.carry) > 0 && len(k.carry) < k.in.Spec.Instances
+}
+
+// rejoinReason explains why an inactive member should be provisioned again now, or
+// returns "".
+func (k *situation) rejoinReason(m *Member, listed forestall.ListedMember) string {
+	can, asked := k.in.Spec.Capabilities(), k.in.Asked != nil
+	resets := !can.Unmanaged && (listed.Tier != forestall.Hot || k.gone(m)) // the driver stops or starts it
+	switch {
+	case m.Phase == forestall.Quarantine && can.HoldsData && !asked:
+		// Only an operator knows whether a former primary replicates from the new one.
+	case m.Phase == forestall.Quarantine:
+		needed := asked || k.source == nil || k.failed()
+		rested := k.in.Now.Sub(m.PhaseSince) >= k.pol.HoldDown.D()
+		if (needed || rested) && (resets || m.Seen.Ready && (needed || m.Health == forestall.Healthy)) {
+			return fmt.Sprintf("it has been in quarantine for %s", k.age(m.PhaseSince))
+		}
+	case m.Role != forestall.RoleStandby:
+	case !listed.Standby && k.shortOfInstances() && m.Seen.Ready:
+		return fmt.Sprintf("%d of %d instances are active", len(k.carry), k.in.Spec.Instances)
+	case m.Tier != listed.Tier:
+		return fmt.Sprintf("it is a %s standby, and the spec asks for %s", m.Tier, listed.Tier)
+	case resets && (!m.Seen.Ready || m.Health == forestall.Broken) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL:
+		return "it is not ready" + because(m.Seen.Why)
+	}
+	return ""
+}
+
+// placeAdoptee selects the node that watches a. Without a named node, it spreads the
+// group's members over the home environment.
+func (k *situation) placeAdoptee(a Adoptee) *placement {
+	p := &placement{id: a.ID, env: a.Environment, tier: k.tierFor(a.Standby, a.Tier)}
+	var fit []Site
+	if e := k.place(a.Environment); e != nil && (e.Capacity == 0 || e.Used < e.Capacity) {
+		fit = slices.DeleteFunc(slices.Clone(e.Nodes), func(n Site) bool {
+			return !n.Connected || n.Used >= n.Slots || a.Node != "" && n.ID != a.Node || a.Node == "" && k.heldAt(a.Environment, n.ID) != nil
+		})
+	}
+	value := cmp.Or(string(a.Node), "every node in "+string(a.Environment)) + " is disconnected or full"
+	if len(fit) > 0 {
+		p.node = slices.MinFunc(fit, func(a, b Site) int {
+			return cmp.Or(cmp.Compare(k.mine(a.ID), k.mine(b.ID)), cmp.Compare(a.Used, b.Used), cmp.Compare(a.ID, b.ID))
+		}).ID
+		value = string(p.node) + " has a free slot"
+	}
+	p.checks = []forestall.Guard{guard("adoption", p.node != "", value, "a connected node with a free slot", "start the agent, or raise its slots or the environment's capacity")}
+	return p
+}
+
+// onlyWatches reports whether p adopts a member without changing it, which autonomy
+// observe allows. A single writer with a standby would be put under a lease.
+func (k *situation) onlyWatches(p proposal) bool {
+	s := k.in.Spec
+	return k.fixed() && p.consented && (p.place != nil || p.kind == forestall.Deprovision && !s.Capabilities().RoleCommands) &&
+		(s.Capabilities().Unmanaged || s.WriterPolicy == forestall.Multi || len(s.Members()) == 1)
+}
+
+// unlisted returns an inactive resource that the spec no longer lists, or whose adoption
+// was interrupted.
+func (k *situation) unlisted() *Member {
+	for _, m := range slices.Concat(k.standby, k.quar, k.broken, k.lost) {
+		_, listed := k.in.Spec.Member(m.Resource)
+		if m.Claim == "" && k.site(m).Connected && (!listed || m.Role == forestall.RoleNone && m.Phase == forestall.Provisioning) {
+			return m
+		}
+	}
+	return nil
+}
+
+func (k *situation) forget() proposal {
+	return proposal{act: true, kind: forestall.Deprovision, dest: k.unlisted(), consented: true, why: "it does not match an entry in the group spec"}
+}
+
+func (k *situation) awaitRepair() proposal {
+	return proposal{why: k.failure() + "; no standby is ready; repair it, or list a working standby in the group spec"}
+}
+
+// missingStandby is the protection status of a group with fixed members and no ready
+// standby.
+func (k *situation) missingStandby(reason string) forestall.Protection {
+	id := string(k.in.Spec.ID)
+	remedy := "wait for the listed members to become ready; forestall explain " + id + " shows the progress"
+	switch {
+	case len(k.in.Spec.Members()) == k.in.Spec.Instances:
+		remedy = "list a member with standby: true in the spec's " + k.in.Spec.Driver + " section"
+	case len(k.quar) > 0:
+		remedy = fmt.Sprintf("once %s can be a standby again, run forestall group standby add %s", k.quar[0].ID, id)
+	}
+	return unprotected("destination-ready", reason+because(k.attempt(forestall.PreProvision).Why), remedy)
+}
+
+// atHome reports whether m is where the group normally runs.
+func (k *situation) atHome(m *Member) bool {
+	if listed, ok := k.in.Spec.Member(m.Resource); ok {
+		return !listed.Standby
+	}
+	return m.Environment == k.in.Spec.Home
+}
+
+// supported rejects the operations that a driver with fixed members cannot carry out.
+func supported(k *situation, p proposal) forestall.Guard {
+	const name, limit = "driver", "an operation that the driver supports"
+	can := k.in.Spec.Capabilities()
+	switch {
+	case p.kind == forestall.PreProvision && p.dest == nil && (p.place == nil || p.place.id == ""):
+		return guard(name, false, "no listed member is waiting to become a standby", limit, "repair a member, or list another with standby: true in the spec's "+can.Driver+" section")
+	case !can.Unmanaged:
+	case p.kind == forestall.Restart || p.kind == forestall.RollingRestart:
+		return guard(name, false, "driver "+can.Driver+" never starts or stops an endpoint", limit, "restart it outside Forestall")
+	case k.in.Spec.WriterPolicy == forestall.Single && p.dest != nil && (p.kind == forestall.Switchover || p.kind == forestall.Failback):
+		return guard(name, false, "driver "+can.Driver+" cannot stop a single writer", limit, "set writer_policy: multi for a stateless service; otherwise fail over with power fencing")
+	}
+	return guard(name, true, can.Driver, limit, "")
+}
