@@ -67,6 +67,9 @@ type Ledger struct {
 	Until    time.Time `json:"until"`
 	Spent    int64     `json:"spent,omitempty"`
 	AlwaysOn int64     `json:"always_on,omitempty"`
+	// Hourly and AlwaysOnHourly are the rates at which they grow after Until.
+	Hourly         forestall.Money `json:"hourly,omitempty"`
+	AlwaysOnHourly forestall.Money `json:"always_on_hourly,omitempty"`
 	// Outages counts the storms since Since. The last one began at OutageAt.
 	Outages  int       `json:"outages,omitempty"`
 	OutageAt time.Time `json:"outage_at,omitzero"`

@@ -176,6 +176,7 @@ func (k *situation) sizes(e *Place) []forestall.HostSize {
 		return nil
 	}
 	rule := k.ruleFor(e.ID)
+	rule.Size = k.in.Spec.HostSize(rule)
 	if s := k.in.Sizing; s != nil && s.Target.Environment == e.ID {
 		rule.Size = cmp.Or(rule.Size, s.Target.Size)
 	}
