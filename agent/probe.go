@@ -56,7 +56,7 @@ func (a *Agent) probe(ctx context.Context, p probing) {
 	wait := time.NewTimer(time.Duration(rand.Int64N(int64(every))))
 	defer wait.Stop()
 	host, port := splitAddress(p.Address)
-	if !p.Own && loopbackHost(host) && !loopbackHost(a.cfg.Address) {
+	if !p.Own && loopback(host) && !loopback(a.cfg.Address) {
 		return // the probe would reach this node instead of the resource
 	}
 	vars := forestall.ProbeVariables()
@@ -99,8 +99,6 @@ func runProbe(ctx context.Context, check probes.Probe, t probes.Target) probes.R
 	defer cancel()
 	return check(ctx, t)
 }
-
-func loopbackHost(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
 func splitAddress(address string) (host, port string) {
 	host, port, err := net.SplitHostPort(address)

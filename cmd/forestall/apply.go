@@ -233,7 +233,8 @@ func (a *app) untilServed(ctx context.Context, c *client.Client, changed map[str
 			}
 		}
 		missing := lacking(r, nodes)
-		if missing != "" && r.GetGroup().GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) {
+		watches := listedMembers(r.GetGroup()) > 0 && !strings.Contains(r.GetDecision().GetReason(), "guard autonomy")
+		if missing != "" && !watches && r.GetGroup().GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) {
 			return "", hint{fmt.Errorf("group %s has autonomy observe, so nothing is started: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait"}
 		}
 		if why := notAdopted(r); missing != "" && why != "" {
@@ -252,6 +253,22 @@ func (a *app) untilServed(ctx context.Context, c *client.Client, changed map[str
 	})
 }
 
+// listedMembers returns the number of endpoints or units in the group's spec.
+func listedMembers(g *forestallpb.Group) int {
+	return len(g.GetSpec().GetExternal().GetEndpoints()) + len(g.GetSpec().GetSystemd().GetUnits())
+}
+
+// unadopted returns how many of them have not been adopted yet.
+func unadopted(g *forestallpb.Group) int {
+	n := listedMembers(g)
+	for _, r := range g.GetResources() {
+		if r.GetAddress() != "" && r.GetClaim() == "" {
+			n--
+		}
+	}
+	return max(n, 0)
+}
+
 // notTaken is an adoption that was refused, in words.
 type notTaken string
 
@@ -262,7 +279,7 @@ func (n notTaken) Unwrap() error { return forestall.ErrRefused }
 // notAdopted is why the server that a group is to adopt was not; what is in the way
 // is for a person to remove.
 func notAdopted(r *forestallpb.GetGroupResponse) string {
-	if r.GetGroup().GetSpec().GetPostgres().GetAdopt() == nil || len(r.GetGroup().GetRoute().GetEndpoints()) > 0 {
+	if g := r.GetGroup(); unadopted(g) == 0 && (g.GetSpec().GetPostgres().GetAdopt() == nil || len(g.GetRoute().GetEndpoints()) > 0) {
 		return ""
 	}
 	for _, o := range r.GetOperations() { // newest first; the next attempt may run already
@@ -290,6 +307,8 @@ func lacking(r *forestallpb.GetGroupResponse, nodes []string) string {
 	if active < want {
 		lacks = append(lacks, fmt.Sprintf("%d of %d instances Active", active, want))
 		lacks = append(append(lacks, others...), underWay(r))
+	} else if n := unadopted(g); n > 0 {
+		lacks = append(lacks, fmt.Sprintf("%d of %d members not adopted yet", n, listedMembers(g)), underWay(r))
 	}
 	if g.GetSpec().GetListen() != nil {
 		for _, e := range g.GetRoute().GetEndpoints() {

@@ -170,7 +170,7 @@ func (s Spending) Blocks(more forestall.Money, newHost bool) string {
 // withinEnvironmentLimit checks the spend limit for a new standby. A provider's host was
 // checked when it was requested.
 func (t *tx) withinEnvironmentLimit(g forestall.Group, r forestall.Resource, e forestall.Environment) error {
-	if _, managed := t.Host(r.Node); managed || e.SpendLimit <= 0 || t.carriers(g.Spec.ID) < max(1, g.Spec.Instances) {
+	if _, managed := t.Host(r.Node); managed || e.SpendLimit <= 0 || g.Spec.Members() != nil || t.carriers(g.Spec.ID) < max(1, g.Spec.Instances) {
 		return nil
 	}
 	if why := t.Spending(e).Blocks(t.hourly(g, r), false); why != "" {

@@ -53,6 +53,9 @@ func (r run) deactivateSource() Step {
 	return do(end)
 }
 
+// retractionOf names the task that deactivates the destination in a rollback.
+func retractionOf(op forestall.Operation) forestall.TaskID { return TaskOf(op) + "-" + stepDeactivate }
+
 // revertCommands undoes the effects that the destination's activation had outside the
 // route: it activates the source, and then deactivates the destination. It returns false
 // when nothing is left to do, and adds any failure to undone.
@@ -61,7 +64,7 @@ func (r run) revertCommands(undone *fsm.EndOperation) (Step, bool) {
 		return Step{}, false
 	}
 	restore, retract := r.task(forestall.VerbActivate, r.src, undoWithin), r.task(forestall.VerbFence, r.dst, undoWithin)
-	retract.ID += "-" + stepDeactivate
+	retract.ID = retractionOf(r.op)
 	for _, t := range []forestall.Task{restore, retract} {
 		if t.Resource == r.src.ID && (r.src.ID == "" || r.src.Health == forestall.Broken) {
 			continue

@@ -32,6 +32,9 @@ func TasksOf(s fsm.State, op forestall.Operation, now time.Time) []forestall.Tas
 	if op.Rollout != nil && op.Rollout.Gate != "" {
 		ids = append(ids, asksOf(op, now)...)
 	}
+	if op.State == forestall.Undoing {
+		ids = append(ids, retractionOf(op))
+	}
 	if op.Baseline != "" {
 		ids = append(ids, raises(op, forestall.VerbProvision), raises(op, forestall.VerbActivate))
 	}
