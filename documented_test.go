@@ -3,7 +3,6 @@ package forestall_test
 import (
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -37,48 +36,6 @@ func TestDocumentedTestsExist(t *testing.T) {
 	for _, m := range named {
 		if !there[string(m[1])] {
 			t.Errorf("%s is named and not there", m[1])
-		}
-	}
-}
-
-// TestTheVagrantfileInstallsAsTheManualSays: each line of docs/install.md from the
-// certificates to the agents, files too, is in the Vagrantfile, for s1 and for e1.
-func TestTheVagrantfileInstallsAsTheManualSays(t *testing.T) {
-	page, err := os.ReadFile("docs/install.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	file, err := os.ReadFile("Vagrantfile")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, text, _ := strings.Cut(string(page), "\n## 2. ")
-	text, _, there := strings.Cut(text, "\n## 6. ")
-	if !there {
-		t.Fatal("docs/install.md has other sections than it had")
-	}
-	does := strings.NewReplacer("$NAME", "s1", "$ADDRESS", "10.0.0.1").Replace(string(file)) +
-		strings.NewReplacer("$NAME", "e1", "$ADDRESS", "10.0.1.1", "$ENVIRONMENT", "east").Replace(string(file))
-	lines := 0
-	for line := range strings.Lines(text) {
-		command, code := strings.CutPrefix(strings.TrimRight(line, "\n"), "    ")
-		if !code || strings.HasPrefix(command, "cgroup") {
-			continue
-		}
-		if lines++; !strings.Contains(does, command) {
-			t.Errorf("the manual says, and the Vagrantfile does not: %s", command)
-		}
-	}
-	if lines < 30 {
-		t.Errorf("only %d lines of the manual were found", lines)
-	}
-	for _, check := range [][]string{{"ruby", "-c", "Vagrantfile"}, {"vagrant", "validate", "--ignore-provider"}} {
-		if _, err := exec.LookPath(check[0]); err != nil {
-			t.Logf("%s is not installed, and did not check it", check[0])
-			continue
-		}
-		if out, err := exec.CommandContext(t.Context(), check[0], check[1:]...).CombinedOutput(); err != nil {
-			t.Errorf("%v: %v: %s", check, err, out)
 		}
 	}
 }

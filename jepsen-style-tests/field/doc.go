@@ -1,5 +1,5 @@
 // Package field is the acceptance test of an ordinary installation. It follows
-// docs/install.md on six hosts in namespaces, adopts a stock Debian PostgreSQL primary
+// docs/install-manual.md on six hosts in namespaces, adopts a stock Debian PostgreSQL primary
 // with its replica, and takes the pair through routine changes and failures under load.
 // It uses only the built programs and Debian's tools, and needs root.
 //

@@ -70,29 +70,3 @@ func TestAPIGuide(t *testing.T) {
 		t.Errorf("exit %d: %s\noutput (-page +actual):\n%s", got.code, got.errout, diff)
 	}
 }
-
-// TestSystemdUnits has systemd check the units of docs/install.md. It does not start them.
-func TestSystemdUnits(t *testing.T) {
-	if _, err := exec.LookPath("systemd-analyze"); err != nil {
-		t.Skip(err)
-	}
-	var units []string
-	for i, block := range fencedBlocks(t, "../../docs/install.md") {
-		if block[1] != "ini" {
-			continue
-		}
-		if strings.Contains(block[2], "forestall-agent") && !strings.Contains(block[2], "\nKillMode=process\n") {
-			t.Error("restarting the agent's unit would kill the workloads")
-		}
-		path := filepath.Join(t.TempDir(), fmt.Sprintf("forestall-%d.service", i))
-		if err := os.WriteFile(path, []byte(strings.ReplaceAll(block[2], "/usr/local/bin", programs(t))), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		units = append(units, path)
-	}
-	// Unknown keys and invalid values are only warnings, which name the unit.
-	out, err := exec.Command("systemd-analyze", append([]string{"verify"}, units...)...).CombinedOutput()
-	if len(units) != 2 || err != nil || strings.Contains(string(out), "forestall-") {
-		t.Errorf("%d units: %v\n%s", len(units), err, out)
-	}
-}

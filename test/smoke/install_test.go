@@ -28,15 +28,15 @@ import (
 	"github.com/forestall/forestall/internal/local"
 )
 
-// TestInstall follows docs/install.md to the letter, then asks of what stands
+// TestInstall follows docs/install-manual.md to the letter, then asks of what stands
 // there what the page promises: certificates are asked for, files are checked
 // and read again, and a group in observe changes nothing anywhere.
 func TestInstall(t *testing.T) {
 	t.Parallel()
 	r := newReader(t, temporary(t))
-	steps := readManual(t, "../../docs/install.md")
+	steps := readManual(t, "../../docs/install-manual.md")
 	if len(steps) < 20 {
-		t.Fatalf("docs/install.md has %d steps: was its form changed?", len(steps))
+		t.Fatalf("docs/install-manual.md has %d steps: was its form changed?", len(steps))
 	}
 	var before picture
 	for i, s := range steps {

@@ -121,6 +121,7 @@ func (r *reader) here(host, text string) string {
 		}
 		return r.ports[a]
 	})
+	text = strings.Replace(text, "workload_user: nobody\n", "", 1) // the test's directories are private
 	return strings.NewReplacer("/var/lib/", r.path(host, "var", "lib")+"/", "/etc/forestall/", r.path(host, "etc", "forestall")+"/", "/usr/local/bin/", r.bin+"/").Replace(text)
 }
 
