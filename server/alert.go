@@ -179,7 +179,7 @@ func lasting(current []forestall.Alert, since map[string]time.Time, now time.Tim
 // pressing reports that a human is told when k is recommended. The rest is
 // housekeeping, which may wait for ever: explain shows it.
 func pressing(k forestall.OperationKind) bool {
-	return k == forestall.PreProvision || k == forestall.Switchover || k == forestall.Failover || k == forestall.Restart
+	return k == forestall.PreProvision || k == forestall.Switchover || k == forestall.Failover || k == forestall.Restart || k == forestall.Migrate
 }
 
 // down says why nothing carries the work of g, or nothing. Neither autonomy nor
@@ -243,7 +243,7 @@ func (p picture) provided(g forestall.Group) bool {
 
 // moves reports that k makes a carrier of a standby.
 func moves(k forestall.OperationKind) bool {
-	return k == forestall.Switchover || k == forestall.Failover || k == forestall.Failback
+	return k == forestall.Switchover || k == forestall.Failover || k == forestall.Failback || k == forestall.Migrate
 }
 
 // floorLost is how many standbys g wants at all times, while none of them is

@@ -45,7 +45,7 @@ func (b backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 	}
 	asked := scheduler.Asked{
 		By: w.Caller.Name, Reason: w.Reason, Kind: ask.Kind, Source: ask.Source, Destination: ask.Destination, Environment: ask.Environment, Alone: ask.Alone,
-		AcceptDataLoss: ask.AcceptDataLoss, PoweredOff: ask.PoweredOff,
+		AcceptDataLoss: ask.AcceptDataLoss, PoweredOff: ask.PoweredOff, Node: ask.Node,
 	}
 	if ask.Rollout != nil {
 		asked.Artifact, asked.Baseline = ask.Rollout.Artifact, ask.Rollout.Baseline

@@ -180,6 +180,7 @@ type Ask struct {
 	// AcceptDataLoss and PoweredOff apply to a failover; see forestall.ManualFailover.
 	AcceptDataLoss bool
 	PoweredOff     forestall.NodeID
+	Node           forestall.NodeID // destination of a VM
 }
 
 // Explanation is a decision with its supporting data.

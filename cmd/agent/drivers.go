@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/external"
+	"github.com/forestall/forestall/drivers/libvirt"
 	"github.com/forestall/forestall/drivers/postgres"
 	"github.com/forestall/forestall/drivers/process"
 	"github.com/forestall/forestall/drivers/redis"
@@ -68,6 +69,16 @@ var driverTable = []driverEntry{
 		// There is nothing that Forestall may stop. The driver is not Fenceable, so servers
 		// never use the end of its lease as proof.
 		stop: func(context.Context, string, forestall.ResourceID, string) error { return nil },
+	},
+	{
+		new:  func(agent.Config, *slog.Logger) drivers.Driver { return &libvirt.Driver{} },
+		owns: libvirt.Owns,
+		stop: func(_ context.Context, dir string, id forestall.ResourceID, _ string) error {
+			if libvirt.Owns(dir) {
+				return fmt.Errorf("%s is a VM, which the guardian cannot stop", id)
+			}
+			return nil
+		},
 	},
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -66,11 +67,14 @@ func carries(r *forestallpb.Resource) bool {
 // standby outside that would be let; nil, and why not, where there is none.
 func (a *app) elsewhere(ctx context.Context, c *client.Client, g *forestallpb.Group, r *forestallpb.Resource, inside func(*forestallpb.Resource) bool, reason string) (*forestallpb.StartOperationRequest, string, error) {
 	why := "it has no standby elsewhere"
+	moves := migrations(g, r, inside)
 	for _, to := range g.GetResources() {
-		if forestall.Role(to.GetRole()) != forestall.RoleStandby || inside(to) {
-			continue
+		if forestall.Role(to.GetRole()) == forestall.RoleStandby && !inside(to) {
+			moves = append(moves, &forestallpb.StartOperationRequest{Kind: string(forestall.Switchover), Destination: to.GetId(), Alone: true})
 		}
-		move := &forestallpb.StartOperationRequest{Group: g.GetSpec().GetId(), Kind: string(forestall.Switchover), Source: r.GetId(), Destination: to.GetId(), Alone: true, Reason: "drained: " + reason}
+	}
+	for _, move := range moves {
+		move.Group, move.Source, move.Reason = g.GetSpec().GetId(), r.GetId(), "drained: "+reason
 		try := proto.CloneOf(move)
 		try.ValidateOnly, try.RequestId = true, rand.Text()
 		err := a.once(ctx, func(ctx context.Context) error {
@@ -86,7 +90,7 @@ func (a *app) elsewhere(ctx context.Context, c *client.Client, g *forestallpb.Gr
 		case !errors.Is(err, forestall.ErrRefused):
 			return nil, "", err
 		}
-		why = to.GetId() + ": " + err.Error()
+		why = cmp.Or(move.GetDestination(), "live migration") + ": " + err.Error()
 	}
 	return nil, why, nil
 }

@@ -29,6 +29,7 @@ func (a *app) group() *cobra.Command {
 		a.start("failback", "Move a group back to its home environment", "", true),
 		a.start("drill", "Test a standby by starting a temporary copy of it", "", false),
 		a.groupRestart(),
+		a.groupMigrate(),
 		a.redirect(),
 		noun("standby", "Add or remove standbys manually", "  forestall group standby add shop --environment west",
 			a.start("add", "Provision an additional standby", "--environment west", false),
@@ -387,6 +388,9 @@ func (a *app) redirect() *cobra.Command {
 func (a *app) begin(ctx context.Context, o order, disturbs bool, r *forestallpb.StartOperationRequest) error {
 	r.Source, r.Destination, r.Environment, r.Reason, r.ValidateOnly, r.RequestId = o.from, o.to, o.environment, o.reason, o.dry, rand.Text()
 	r.AcceptDataLoss, r.PoweredOff = o.acceptDataLoss, o.poweredOff
+	if r.GetKind() == string(forestall.Migrate) {
+		r.Node, r.Destination = o.to, ""
+	}
 	if r.GetKind() == string(forestall.Deprovision) { // what it acts on is its destination
 		r.Source, r.Destination = "", cmp.Or(o.from, o.to)
 	}

@@ -29,16 +29,17 @@ const (
 // indexes and map keys. TestEveryFieldIsClassified fails if a field is missing.
 var fields = map[Effect]string{
 	Immutable: `
-		schema id driver writer_policy libvirt.uri libvirt.port
+		schema id driver writer_policy libvirt.uri libvirt.storage libvirt.port
 		postgres.os_user postgres.user redis.os_user`,
 
 	Replace: `home process.artifact standbys.environment standbys.tier
-		libvirt.image libvirt.template libvirt.pool libvirt.disk libvirt.cpus libvirt.memory
+		libvirt.image libvirt.template libvirt.pool libvirt.disk
 		libvirt.sizes libvirt.warm libvirt.user_data libvirt.network_config libvirt.addresses`,
 
 	// Raising instances is live.
 	Restart: `
 		instances
+		libvirt.cpus libvirt.memory
 		process.command process.env process.env_file process.port
 		process.limits.memory process.limits.disk process.limits.open_files
 		process.os_user postgres.bin_dir postgres.port redis.server redis.port`,
@@ -60,7 +61,7 @@ var fields = map[Effect]string{
 		postgres.sync postgres.sync_policy postgres.veto
 		postgres.adopt postgres.adopt_replicas postgres.adopt_async
 
-		libvirt.storage libvirt.adopt libvirt.guest_node libvirt.stop_grace libvirt.migration
+		libvirt.adopt libvirt.guest_node libvirt.stop_grace libvirt.migration
 
 		redis.max_lag redis.stop_grace redis.require_sync
 

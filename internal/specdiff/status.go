@@ -90,6 +90,7 @@ func misplaced(spec forestall.GroupSpec, r forestall.Resource) (pending []forest
 	}
 	const replace = "run forestall group standby add %s, then forestall group standby remove %s %s"
 	switch unlisted := tiers == nil && r.Environment != spec.Home; {
+	case r.Carries() && spec.Libvirt != nil && slices.Contains(spec.Libvirt.Migration.Environments, r.Environment):
 	case unlisted && r.Carries():
 		add("home", "%s -> %s; run forestall group failback %s", r.Environment, spec.Home, spec.ID)
 	case unlisted && len(spec.Standbys) > 0:

@@ -28,7 +28,9 @@ const (
 // unrelated nodes away from a database port.
 type reach struct {
 	// Copied from the cluster state by Tick.
-	address  string // empty unless the resource is active
+	virtual  bool             // the resource is a VM
+	guest    forestall.NodeID // the node whose agent runs inside it
+	address  string           // empty unless the resource is active
 	policy   forestall.OnFailure
 	metered  bool                 // routers count bytes while a connection is open, not only at its end
 	replicas []forestall.Resource // other members of a group that holds data
@@ -49,6 +51,7 @@ type reach struct {
 // describe copies what reachability depends on from the cluster state.
 func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members []forestall.Resource) {
 	r.address, r.policy, r.replicas = "", spec.Policy.OnFailure, r.replicas[:0]
+	r.virtual, r.guest = m.VM.Domain != "", spec.GuestNode(m)
 	l := spec.Listen
 	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass
 	if m.Carries() {

@@ -132,7 +132,7 @@ func unbelievable(r *resource, from forestall.NodeID, e forestall.Evidence, now 
 	switch t := e.ToLimit; {
 	case r == nil:
 		return "unknown", "no such resource"
-	case r.owner != from && !strings.HasPrefix(e.Signal, "probe."):
+	case r.owner != from && !strings.HasPrefix(e.Signal, "probe.") && !(from == r.guest && strings.HasPrefix(e.Signal, forestall.GuestSignals)):
 		return "owner", fmt.Sprintf("the resource is on %s; other nodes may only report probe results", r.owner)
 	case r.owner != from && e.Hard:
 		return "owner", "only the resource's own node may report hard faults"

@@ -335,6 +335,7 @@ func (r *resource) integers() scheduler.Score {
 		Signals: r.report.Signals, Hard: r.report.Hard, Confident: int(math.Round(sc.Confidence * 1000)), Why: why(sc.Why), Inputs: r.inputs,
 		AnomalyOnly: r.report.AnomalyOnly,
 	}
+	out.Hypervisor = r.virtual && fromHypervisor(sc)
 	if f := sc.ToFailure; f != nil {
 		// 0 means none, so that "at once" is one millisecond.
 		out.LowerMS, out.MedianMS = max(1, f.Lower.D().Milliseconds()), max(1, f.Median.D().Milliseconds())

@@ -93,6 +93,7 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 	bad := func(field, value, remedy string) {
 		faults = append(faults, &forestall.FieldError{Field: field, Value: value, Remedy: remedy})
 	}
+	t.checkVMSpec(spec, bad)
 	if _, ok := t.Environment(spec.Home); !ok {
 		bad("home", string(spec.Home), "use an existing environment"+t.suggest())
 	}

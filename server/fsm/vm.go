@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/forestall/forestall"
 )
@@ -85,12 +86,7 @@ func (t *tx) claimForRelocation(g forestall.Group, o *forestall.Operation) error
 	case !carrying(failover)(r) && !(o.Manual != nil && r.Carries()):
 		return no("guard source: %s is %s, which does not allow a %s", r.ID, r.State(), o.Kind)
 	}
-	used := 1
-	for other := range t.Resources() {
-		if other.Node == n.ID {
-			used++
-		}
-	}
+	used := t.UsedSlots(n.ID) + 1
 	for _, other := range t.RunningOperations() {
 		if Arriving(other) && other.Node == n.ID {
 			used++
@@ -137,4 +133,34 @@ func (t *tx) relocate(c Relocate) error {
 	t.putOperation(o)
 	t.emitResource(EventResourceMoved, info, r, "%s moved from %s to %s", r.ID, o.SourceNode, r.Node)
 	return nil
+}
+
+// checkVMSpec reports unknown destinations, and a domain that another group manages.
+func (t *tx) checkVMSpec(spec forestall.GroupSpec, bad func(field, value, remedy string)) {
+	l := spec.Libvirt
+	if l == nil {
+		return
+	}
+	for i, env := range l.Migration.Environments {
+		if _, ok := t.Environment(env); !ok {
+			bad(fmt.Sprintf("libvirt.migration.environments[%d]", i), string(env), "use an existing environment"+t.suggest())
+		}
+	}
+	if l.Adopt == nil {
+		return
+	}
+	for g := range t.Groups() {
+		if g.Spec.Libvirt == nil {
+			continue
+		}
+		other, resources := g.Spec.Libvirt.Adopt, t.ResourcesOf(g.Spec.ID)
+		named := other != nil && other.Domain == l.Adopt.Domain
+		hosted := slices.ContainsFunc(resources, func(r forestall.Resource) bool { return r.Node == l.Adopt.Node && r.VM.Domain == l.Adopt.Domain })
+		switch own := g.Spec.ID == spec.ID; {
+		case own && !named && len(g.Route.Endpoints) > 0:
+			bad("libvirt.adopt.domain", l.Adopt.Domain, "the group already has a VM; create another group for this domain")
+		case !own && (hosted || named && other.Node == l.Adopt.Node):
+			bad("libvirt.adopt.domain", l.Adopt.Domain, fmt.Sprintf("group %s already manages this domain; release that group first", g.Spec.ID))
+		}
+	}
 }

@@ -31,6 +31,11 @@ func Until(s fsm.State, op forestall.Operation) time.Time {
 	g, _ := s.Group(op.Group)
 	dst, _ := s.Resource(op.Destination)
 	p := g.Spec.WithDefaults().Policy
+	if m := g.Spec.Capabilities().Migration; m != nil && op.Kind == forestall.Migrate && op.State == forestall.Running && !op.NoReturn {
+		return op.StepSince.Add(m.Resolved().Timeout.D() + time.Minute + taskSlack)
+	} else if m != nil && (op.Step == "start" || op.Kind == forestall.Restart) {
+		return Since(op).Add(bootWithin + taskSlack)
+	}
 	if op.Step == string(forestall.VerbProvision) {
 		return Since(op).Add(provisionLimit(g.Spec, op) + taskSlack)
 	}

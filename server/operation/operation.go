@@ -171,7 +171,7 @@ func (r run) running() Step {
 		return r.abort("%s", words(h))
 	}
 	step := r.byKind()
-	if !held || step.undoes() {
+	if !held || step.undoes() || fsm.Migrating(r.op) {
 		return step
 	}
 	return Step{Tasks: step.Tasks, Waiting: words(h)}
@@ -203,6 +203,9 @@ func (r run) hold() (h forestall.Hold, effect fsm.ModeEffect, held bool) {
 }
 
 func (r run) byKind() Step {
+	if r.op.Relocates() {
+		return r.relocate()
+	}
 	if r.op.Step == stepDeactivate {
 		return r.deactivateSource()
 	}
@@ -261,7 +264,7 @@ func FirstStep(k forestall.OperationKind) string {
 	switch k {
 	case forestall.PreProvision, forestall.Rollout:
 		return "place"
-	case forestall.Switchover, forestall.Failback, forestall.RollingRestart:
+	case forestall.Switchover, forestall.Failback, forestall.RollingRestart, forestall.Migrate:
 		return "check"
 	case forestall.Failover:
 		return "fence"
@@ -317,7 +320,7 @@ func TaskOf(op forestall.Operation) forestall.TaskID {
 
 // task is the order of the running step to the node of res.
 func (r run) task(verb forestall.TaskVerb, res forestall.Resource, timeout time.Duration) forestall.Task {
-	return forestall.Task{
+	return r.withVM(forestall.Task{
 		ID:       TaskOf(r.op),
 		Node:     res.Node,
 		Verb:     verb,
@@ -327,7 +330,7 @@ func (r run) task(verb forestall.TaskVerb, res forestall.Resource, timeout time.
 		Role:     r.roleFor(verb, res),
 		Tier:     res.Tier,
 		Timeout:  forestall.Duration(timeout),
-	}
+	}, res)
 }
 
 // roleFor is what the verb is about: who does the work, or is to, or may have

@@ -128,6 +128,7 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 		}
 	}
 	l.fenceable(ctx, groups, now)
+	l.recordVMs(ctx, groups)
 	l.synchronize(ctx, groups, now)
 	l.clear(ctx, groups, now)
 	l.told(ctx, groups)

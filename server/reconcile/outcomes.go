@@ -100,7 +100,7 @@ func (p prediction) outcome(s fsm.State, now time.Time) (forestall.Outcome, bool
 			continue
 		}
 		switch op.Kind {
-		case forestall.Restart, forestall.Failover, forestall.Switchover, forestall.Failback:
+		case forestall.Restart, forestall.Failover, forestall.Switchover, forestall.Failback, forestall.Migrate:
 		default: // leaves the source as it is
 			continue
 		}

@@ -30,7 +30,11 @@ func (l *Loop) next(s fsm.State, op forestall.Operation, seen operation.View, no
 		step.Waiting = fmt.Sprintf("not powering off %s, because %s is still serving there; %s", res.Node, other, step.Waiting)
 		return step
 	}
-	off, status := l.cfg.Power.Off(res.Node, res.PhaseSince)
+	since := res.PhaseSince
+	if op.Relocates() { // a VM keeps its phase
+		since = operation.Since(op)
+	}
+	off, status := l.cfg.Power.Off(res.Node, since)
 	if !off {
 		step.Waiting = status + "; " + step.Waiting
 		return step

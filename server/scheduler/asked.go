@@ -26,6 +26,7 @@ type Asked struct {
 	// AcceptDataLoss and PoweredOff apply to a failover; see forestall.ManualFailover.
 	AcceptDataLoss bool             `json:"accept_data_loss,omitempty"`
 	PoweredOff     forestall.NodeID `json:"powered_off,omitempty"`
+	Node           forestall.NodeID `json:"node,omitempty"` // destination of a VM
 }
 
 // StartAsked is like Start for the request a. The operation names the operator as its
@@ -150,7 +151,7 @@ func (k *situation) asked() proposal {
 		return nil
 	}
 	switch a.Kind {
-	case forestall.Switchover:
+	case forestall.Switchover, forestall.Migrate:
 		p.source = find(a.Source, k.worst(false))
 		p.dest = find(a.Destination, k.best(forestall.Switchover, p.source))
 	case forestall.Failback:

@@ -51,7 +51,7 @@ func (d Draft) Sealed() forestall.Decision {
 // is vetoed itself, and has the last word when none of them wants to.
 func (k *situation) choose() forestall.Decision {
 	if k.in.Asked != nil {
-		return k.settle(forestall.ClassByHand, k.asked())
+		return k.settle(forestall.ClassByHand, k.askedVM(k.asked()))
 	}
 	var vetoed *forestall.Decision
 	for _, c := range k.rules() {
@@ -82,6 +82,7 @@ type proposal struct {
 	place      *placement // of a new one
 	beside     *placement // of the baseline that a rollout's is compared with
 	predictive bool
+	failback   bool              // a migration to the home environment
 	consented  bool              // applying the spec was the consent
 	sake       forestall.GroupID // of the unit, for which it is done; empty: its own
 	why        string
@@ -102,6 +103,9 @@ func (k *situation) settle(class string, p proposal) forestall.Decision {
 	}
 	if p.place != nil {
 		d.Destination, d.Environment, d.Node, d.Tier = cmp.Or(p.place.id, k.in.Status.NextID), p.place.env, p.place.node, p.place.tier
+	}
+	if p.relocates() {
+		d.Destination = ""
 	}
 	if p.beside != nil {
 		d.BaselineNode = p.beside.node
@@ -155,6 +159,9 @@ func (k *situation) settle(class string, p proposal) forestall.Decision {
 // describe says a proposal in words, to follow "would". What is not found yet has
 // no name: the guards say what stands in its way.
 func (k *situation) describe(p proposal, d forestall.Decision) string {
+	if p.relocates() {
+		return describeMove(p)
+	}
 	dest := cmp.Or(string(d.Destination), "a standby")
 	switch p.kind {
 	case forestall.PreProvision:
@@ -251,7 +258,7 @@ func Start(d forestall.Decision, id forestall.OperationID, s fsm.State) forestal
 		Source: d.Source, Destination: d.Destination, Predictive: d.Predictive, ForGroup: d.ForGroup,
 		RequestedBy: fsm.ActorPlanner, Reason: d.Reason, CreatedAt: d.At,
 	}
-	if d.Operation == forestall.PreProvision || d.Operation == forestall.Rollout {
+	if d.Operation == forestall.PreProvision || d.Operation == forestall.Rollout || d.Destination == "" && d.Node != "" {
 		op.Environment, op.Node, op.Tier = d.Environment, d.Node, d.Tier
 	}
 	if d.Autonomy == forestall.Approve {

@@ -50,6 +50,9 @@ func (k *situation) guardsFor(p proposal) []check {
 }
 
 func (k *situation) guardsOf(p proposal) []check {
+	if p.relocates() {
+		return k.vmGuards(p)
+	}
 	var joint []check
 	if k.joint(p) {
 		joint = []check{together}
@@ -245,7 +248,7 @@ func retry(k *situation, p proposal) forestall.Guard {
 	full = max(full, retryWithin)
 	wait := retryAfter
 	switch p.kind {
-	case forestall.Switchover, forestall.Failback:
+	case forestall.Switchover, forestall.Failback, forestall.Migrate:
 		wait = max(wait, k.pol.HoldDown.D())
 	case forestall.Drill: // nothing is at stake meanwhile but the rehearsal
 		wait = k.pol.CoolDown.D()

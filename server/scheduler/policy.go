@@ -115,7 +115,9 @@ func (k *situation) missing() int {
 // bought for that and has not come to serve: it goes first, or is put to use.
 func (k *situation) placeFirst() proposal {
 	why := "the group is new and has no active instance yet"
-	if k.runsOn() != "" {
+	if k.runsOn() != "" && k.virtual() {
+		why += "; adopting the running domain on " + string(k.runsOn())
+	} else if k.runsOn() != "" {
 		why += fmt.Sprintf("; adopting the running server on %s with data directory %s", k.runsOn(), k.in.Spec.Capabilities().Adopt.DataDir)
 	}
 	if k.source != nil {

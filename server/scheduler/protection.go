@@ -78,9 +78,11 @@ func protection(in Snapshot) forestall.Protection {
 		return forestall.Protection{State: forestall.Protected, Reason: fmt.Sprintf("instances are active on %d hosts", len(hosts))}
 	case k.source == nil && in.Status.Routed:
 		return unprotected("", "the group has no active instance", "see forestall explain "+string(in.Spec.ID))
+	case k.source == nil && k.unique():
+		return unprotected("", "the VM is not active yet", "see forestall explain "+string(in.Spec.ID))
 	case k.source == nil:
 		return k.incomplete("no instance is active yet")
-	case len(k.standby) == 0:
+	case len(k.standby) == 0 && !k.unique() && !in.Spec.Capabilities().SharedStorage:
 		if p, ok := k.onDemand(); ok {
 			return p
 		}
@@ -99,10 +101,11 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 		}
 		m.Health = forestall.Broken
 	}
-	if k = look(in); len(k.standby) == 0 {
+	if k = look(in); len(k.standby) == 0 && !k.virtual() {
 		return unprotected("destination-ready", fmt.Sprintf("every standby is on the active host, %s", node), "add a standby on another host: forestall group standby add "+string(in.Spec.ID)+" --environment ENVIRONMENT")
 	}
 	d := k.choose()
+	d.Destination = cmp.Or(d.Destination, "the restarted VM")
 	veto := d.Vetoed()
 	const automate = "set policy.autonomy: auto for automatic failover"
 	switch sync := in.Spec.Capabilities().Sync; {
@@ -110,7 +113,7 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 		return unprotected(veto.Name, fmt.Sprintf("failover would be blocked by guard %s: %s", veto.Name, veto.Value), k.prevention(veto))
 	case veto == nil && d.Operation != forestall.Failover:
 		return unprotected("", "the planner would not fail over: "+d.Reason, "see forestall explain "+string(in.Spec.ID))
-	case !waited(k, proposal{dest: k.standby[0]}).OK:
+	case sync.Standbys > 0 && !waited(k, proposal{dest: k.standby[0]}).OK:
 		return unprotected("synchrony",
 			fmt.Sprintf("after a failover to %s, commits would block until a standby is back (sync: %d, sync_policy: strict)", d.Destination, sync.Standbys),
 			"add a standby, or set postgres.sync_policy: degrade_after 5s")

@@ -291,7 +291,7 @@ func (k *situation) weigh(p proposal) (benefit, price forestall.Money) {
 	if p.place != nil {
 		price = cost.Keep(p.place.hourly, k.pol.MinKeep.D())
 	}
-	if p.kind == forestall.Switchover {
+	if p.kind == forestall.Switchover || p.kind == forestall.Migrate {
 		price = k.pol.Benefit.MoveCost
 	}
 	if s := k.source; p.predictive && s.Score != nil && sane(*s.Score) {

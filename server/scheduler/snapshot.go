@@ -172,6 +172,10 @@ func count(s fsm.State, v View, now time.Time) *census {
 
 // spend takes the token of one operation.
 func (c *census) spend(op forestall.Operation) {
+	if fsm.Arriving(op) {
+		c.onNode[op.Node]++
+		delete(c.places, op.Environment)
+	}
 	if r, ok := c.state.Resource(op.Destination); ok && op.Kind == forestall.Drill {
 		c.budgets.DrillsIn[r.Environment]++
 	}
@@ -228,6 +232,7 @@ func (c *census) snap(g forestall.Group, more ...forestall.EnvironmentID) Snapsh
 func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snapshot {
 	spec := g.Spec.WithDefaults()
 	spec.Process, spec.Probes, spec.Listen, spec.Metrics = nil, nil, nil, forestall.MetricsSpec{}
+	spec.Libvirt = plannerLibvirt(spec.Libvirt)
 	in := Snapshot{
 		Planner: Version, Now: c.now, Spec: spec,
 		Status: Status{
@@ -244,6 +249,9 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 	}
 	in.Budgets.PredictiveIn, in.Budgets.DrillsIn = map[forestall.EnvironmentID]int{}, map[forestall.EnvironmentID]int{}
 	want := append([]forestall.EnvironmentID{spec.Home}, more...)
+	if m := spec.Capabilities().Migration; m != nil {
+		want = append(want, m.Environments...)
+	}
 	for _, r := range spec.Standbys {
 		want = append(want, r.Environment)
 	}
@@ -287,6 +295,9 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 
 func (c *census) member(r forestall.Resource) Member {
 	m := Member{Resource: r}
+	if r.VM.Definition != "" {
+		m.VM.Definition = "omitted" // decisions depend only on its presence
+	}
 	if s, ok := c.view.Scores[r.ID]; ok {
 		s.At = encodable(s.At)
 		s.Recent = slices.Clone(s.Recent[:min(len(s.Recent), 32)])

@@ -50,6 +50,8 @@ type Score struct {
 	// AnomalyOnly is true if the score rests mainly on anomalies. They justify a standby,
 	// but not a move.
 	AnomalyOnly bool `json:"anomaly_only,omitempty"`
+	// Hypervisor is true if the resource is a VM and the risk comes from its host.
+	Hypervisor bool `json:"hypervisor,omitempty"`
 }
 
 // Inputs holds the values from which a score was computed. They do not affect

@@ -1,0 +1,47 @@
+package main
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+func (a *app) groupMigrate() *cobra.Command {
+	var o order
+	c := &cobra.Command{
+		Use: "migrate GROUP", Short: "Live-migrate a virtual machine to another hypervisor", Args: cobra.ExactArgs(1),
+		Long: `Moves a running VM without a reboot and shows the progress. If the migration fails, does not converge or is
+cancelled with forestall operation cancel, the VM keeps running where it was.`,
+		Example: "  forestall group migrate wiki\n  forestall group migrate wiki --to hv2",
+	}
+	o.flags(c)
+	c.Flag("to").Usage = "`NODE` to move to; default: the best hypervisor"
+	c.Flag("environment").Usage = "`ENVIRONMENT` to move to"
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		o.asks = "live-migrate the VM of group " + args[0]
+		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Migrate)})
+	}
+	return c
+}
+
+// migrations returns the requests that would move r out of a drained scope, best first.
+// There are none unless r is a VM.
+func migrations(g *forestallpb.Group, r *forestallpb.Resource, inside func(*forestallpb.Resource) bool) (all []*forestallpb.StartOperationRequest) {
+	if r.GetVm() == nil {
+		return nil
+	}
+	spec, environments := g.GetSpec(), []string{""}
+	if inside(&forestallpb.Resource{Environment: r.GetEnvironment()}) {
+		environments = append([]string{spec.GetHome()}, spec.GetLibvirt().GetMigration().GetEnvironments()...)
+		for _, rule := range spec.GetStandbys() {
+			environments = append(environments, rule.GetEnvironment())
+		}
+	}
+	for _, env := range environments {
+		if env != r.GetEnvironment() {
+			all = append(all, &forestallpb.StartOperationRequest{Kind: string(forestall.Migrate), Environment: env})
+		}
+	}
+	return all
+}

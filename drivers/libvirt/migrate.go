@@ -1,0 +1,213 @@
+package libvirt
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	lv "github.com/digitalocean/go-libvirt"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/virt"
+)
+
+const (
+	// finishWithin limits the calls that end a migration, which outlast a cancelled task.
+	finishWithin = 20 * time.Second
+	// stallAfter is how long a migration may transfer nothing.
+	stallAfter = 30 * time.Second
+	// maxPasses is how often memory is copied before the migration counts as not converging.
+	// With auto-converge, QEMU reaches its strongest throttle in about 20.
+	maxPasses = 50
+)
+
+// Migrate implements drivers.Migrator. It drives the phases of libvirt's migration protocol
+// itself. libvirt's peer-to-peer mode resumes the source if the destination's last response
+// is lost, although the VM may already run there.
+func (d *Driver) Migrate(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	limit := ref.Spec.Libvirt.Migration.Resolved().Timeout
+	ctx, cancel := context.WithTimeoutCause(ctx, limit.D(), fmt.Errorf("it did not finish within %s; raise libvirt.migration.timeout or bandwidth", limit.Short()))
+	defer cancel()
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	calls, endCalls := context.WithCancel(context.WithoutCancel(ctx))
+	defer endCalls()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(finishWithin, endCalls) })()
+
+	return d.task(calls, ref, "migrate", func(v *vm, _ context.Context) (string, error) {
+		m, err := v.planMigration()
+		if err != nil {
+			return "", err
+		}
+		m.stalled = time.AfterFunc(stallAfter, func() {
+			abort(fmt.Errorf("nothing was transferred for %s; check the network and libvirtd on both nodes", stallAfter))
+		})
+		defer m.stalled.Stop()
+		if m.peer, err = virt.Dial(calls, m.uri); err != nil {
+			return "", fmt.Errorf("libvirt.migration.uri: %w", err)
+		}
+		defer m.peer.Close()
+		if err := m.run(ctx, abort); err != nil {
+			return "", cmp.Or(context.Cause(ctx), err)
+		}
+		return m.summary(), nil
+	})
+}
+
+// migration is one attempt to move a VM from this node.
+type migration struct {
+	*vm
+	uri     string
+	peer    *virt.Conn
+	flags   lv.DomainMigrateFlags
+	params  []lv.TypedParam
+	stalled *time.Timer
+}
+
+func (m *migration) set(name, value string) {
+	m.params = append(m.params, lv.TypedParam{Field: name, Value: *lv.NewTypedParamValueString(value)})
+}
+
+func (v *vm) planMigration() (*migration, error) {
+	if s, err := v.state(); s != running {
+		return nil, cmp.Or(err, fmt.Errorf("domain %s is %s", v.Name, s))
+	}
+	_, stored, storedErr := parseDefinition(v.ref.VM.Definition)
+	live, _, liveErr := v.describe(0)
+	if err := cmp.Or(storedErr, liveErr); err != nil {
+		return nil, err
+	}
+	checked, storedErr := v.writableDisks(stored)
+	disks, liveErr := v.writableDisks(live)
+	if err := cmp.Or(storedErr, liveErr); err != nil || !slices.Equal(checked, disks) {
+		return nil, cmp.Or(err, errors.New("the running domain's disks differ from its persistent definition; make them the same with virsh attach-disk or detach-disk"))
+	}
+	spec, host := v.spec.Migration, v.ref.VM.Host
+	if strings.Contains(host, ":") {
+		host = "[" + host + "]"
+	}
+	copying := v.spec.Storage == forestall.StorageLocal && len(disks) > 0
+	m := &migration{vm: v, flags: lv.MigrateLive | lv.MigratePersistDest | lv.MigrateUndefineSource | lv.MigrateAbortOnError}
+	for flag, on := range map[lv.DomainMigrateFlags]bool{lv.MigrateNonSharedDisk: copying, lv.MigrateUnsafe: spec.Unsafe, lv.MigrateAutoConverge: spec.AutoConverge, lv.MigrateTLS: spec.TLS} {
+		if on {
+			m.flags |= flag
+		}
+	}
+	if copying {
+		for _, disk := range disks {
+			m.set("migrate_disks", disk.target)
+		}
+	}
+	if spec.Bandwidth > 0 {
+		m.params = append(m.params, lv.TypedParam{Field: "bandwidth", Value: *lv.NewTypedParamValueUllong(uint64(spec.Bandwidth >> 20))})
+	}
+	m.set("migrate_uri", "tcp://"+host)
+	var err error
+	m.uri, err = forestall.Variables{"host": host, "node": string(v.ref.VM.Node)}.Expand(spec.URI)
+	return m, err
+}
+
+func (m *migration) run(ctx context.Context, abort context.CancelCauseFunc) error {
+	dom, source, destination := m.domain(), m.flags|lv.MigrateChangeProtection, uint32(m.flags&^lv.MigrateAbortOnError)
+	if err := m.DomainMigrateSetMaxDowntime(dom, uint64(m.spec.Migration.MaxDowntime.D().Milliseconds()), 0); err != nil {
+		return err
+	}
+	cookie, xml, err := m.DomainMigrateBegin3Params(dom, m.params, uint32(source))
+	if virt.Is(err, lv.ErrMigrateUnsafe) {
+		return fmt.Errorf("%w; use cache='none' on storage that libvirt recognizes as shared, or see libvirt.migration.unsafe", err)
+	}
+	if err != nil {
+		return err
+	}
+	// confirm ends the job on the source. It stops the VM there, or resumes it after a failure.
+	// If the call fails, Settle or Vacate does the same.
+	confirm := func(cookie []byte, failure error) error {
+		_ = m.DomainMigrateConfirm3Params(dom, m.params, cookie, uint32(source), cancelled(failure))
+		return failure
+	}
+	m.set("destination_xml", xml)
+	cookie, stream, err := m.peer.DomainMigratePrepare3Params(m.params, cookie, destination)
+	if err != nil {
+		return confirm(nil, fmt.Errorf("the destination rejected the VM: %w", err))
+	}
+	if len(stream) > 0 { // it now includes the port
+		m.params = slices.DeleteFunc(m.params, func(p lv.TypedParam) bool { return p.Field == "migrate_uri" })
+		m.set("migrate_uri", stream[0])
+	}
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	copied := make(chan struct{})
+	watching.Go(func() { m.watch(ctx, abort, copied) })
+	cookie, err = m.DomainMigratePerform3Params(dom, nil, m.params, cookie, source)
+	close(copied)
+	if err != nil {
+		return err // libvirt has resumed the source; the destination discards its copy when we disconnect
+	}
+	if ctx.Err() != nil {
+		return confirm(nil, ctx.Err())
+	}
+	m.set("destination_name", m.Name)
+	_, cookie, err = m.peer.DomainMigrateFinish3Params(m.params, cookie, destination, 0)
+	if err != nil {
+		return fmt.Errorf("the destination did not confirm the handover, so the source stays paused until it is checked: %w", err)
+	}
+	return confirm(cookie, nil)
+}
+
+func cancelled(failure error) int32 {
+	if failure != nil {
+		return 1
+	}
+	return 0
+}
+
+// watch reports progress until the copy ends. It aborts the job when ctx ends.
+func (m *migration) watch(ctx context.Context, abort context.CancelCauseFunc, copied <-chan struct{}) {
+	ticks := time.NewTicker(time.Second)
+	defer ticks.Stop()
+	var sent float64
+	for {
+		select {
+		case <-copied:
+			return
+		case <-ticks.C:
+		}
+		if !m.peer.IsConnected() {
+			abort(errors.New("the connection to the destination's libvirtd was lost"))
+		}
+		if ctx.Err() != nil {
+			_ = m.DomainAbortJob(m.domain()) // repeated until the copy ends
+			continue
+		}
+		_, params, err := m.DomainGetJobStats(m.domain(), 0)
+		stats := virt.Numbers(params)
+		total, left, pass := stats["data_total"], stats["data_remaining"], stats["memory_iteration"]
+		if err != nil || total == 0 {
+			continue
+		}
+		if stats["data_processed"] != sent {
+			sent = stats["data_processed"]
+			m.stalled.Reset(stallAfter)
+		}
+		if pass > maxPasses {
+			abort(fmt.Errorf("it did not converge in %d passes, because the guest changes memory faster than it is copied; raise libvirt.migration.max_downtime or bandwidth, or set auto_converge", maxPasses))
+		}
+		percent := min(int(100*(total-left)/total), 99)
+		m.ref.Report(percent, fmt.Sprintf("%d %% copied to %s, %.0f MiB left, pass %.0f", percent, m.ref.VM.Node, left/(1<<20), max(pass, 1)))
+	}
+}
+
+func (m *migration) summary() string {
+	_, params, _ := m.peer.DomainGetJobStats(m.domain(), lv.DomainJobStatsCompleted|lv.DomainJobStatsKeepCompleted)
+	stats := virt.Numbers(params)
+	if _, known := stats["downtime"]; !known {
+		return "the VM runs on " + string(m.ref.VM.Node)
+	}
+	return fmt.Sprintf("copied %.0f MiB in %.1f s; the guest was paused for %.0f ms", stats["data_processed"]/(1<<20), stats["time_elapsed"]/1000, stats["downtime"])
+}

@@ -1,0 +1,221 @@
+package libvirt
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	lv "github.com/digitalocean/go-libvirt"
+	"github.com/google/uuid"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/virt"
+)
+
+// readWithin is the deadline of a status check or a telemetry reading.
+const readWithin = 2 * time.Second
+
+// Monitor reports the domain's state. If libvirt does not respond, or no longer has the
+// domain, the state is unknown: the VM may be running here or elsewhere.
+func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
+	rec, o, err := book.Observe(ref)
+	if err != nil {
+		return o, err
+	}
+	if rec.UUID == uuid.Nil {
+		o.Running, o.ReadyWhy = "no", "this node has no domain for the resource"
+		return o, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, readWithin)
+	defer cancel()
+	v, err := connect(ctx, ref, rec)
+	o.Address, o.PIDs = v.address(), len(d.Processes(ref))
+	if err == nil {
+		defer v.Close()
+		err = v.observe(ctx, &o)
+	}
+	if o.Ready = err == nil; err != nil {
+		o.ReadyWhy = err.Error()
+	}
+	return o, nil
+}
+
+// observe fills in o, and returns why the VM is not ready.
+func (v *vm) observe(ctx context.Context, o *forestall.Observed) error {
+	s, err := v.state()
+	switch {
+	case err != nil:
+		return fmt.Errorf("libvirt does not respond: %w", err)
+	case s == undefined && v.Incoming != "":
+		o.Running = "no"
+		return fmt.Errorf("domain %s has not been started on this node", v.Name)
+	case s == undefined, s == migrated:
+		o.VM = forestall.VMInfo{Domain: v.Name} // without a definition, no node starts a second copy
+		return v.missing(s)
+	}
+	if o.Running = "yes"; s == shutOff || s == crashed {
+		o.Running = "no"
+	}
+	if o.VM, err = v.info(); err != nil {
+		return err
+	}
+	switch tier := v.ref.Tier; {
+	case s == running:
+		return v.dial(ctx)
+	case (s == shutOff || s == paused) && (tier == forestall.Cold || tier == forestall.Warm):
+		return nil
+	}
+	return fmt.Errorf("domain %s is %s", v.Name, s)
+}
+
+// Processes returns the domain's QEMU process.
+func (d *Driver) Processes(ref drivers.Ref) []int {
+	pids, _ := d.watch.PIDs(ref.Resource, findQEMU(ref)) // they are never proof of a fence
+	return pids
+}
+
+// Gone implements drivers.Driver.
+func (d *Driver) Gone(ctx context.Context, ref drivers.Ref) <-chan struct{} {
+	return d.watch.Gone(ctx, ref.Resource, findQEMU(ref))
+}
+
+func findQEMU(ref drivers.Ref) owned.Look {
+	return func() (first procset.Proc, all []procset.Proc, err error) {
+		rec, err := book.Read(owned.PlaceOf(ref.Dir))
+		if err != nil || rec.UUID == uuid.Nil {
+			return first, nil, err
+		}
+		argument := []byte("\x00-uuid\x00" + rec.UUID.String() + "\x00")
+		all, err = procset.Find(func(p procset.Proc) bool {
+			line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID))
+			return bytes.Contains(line, argument)
+		})
+		if len(all) > 0 {
+			first = all[0]
+		}
+		return first, all, err
+	}
+}
+
+// read runs do with a deadline if the resource's domain is running.
+func read(ctx context.Context, ref drivers.Ref, do func(*vm) error) error {
+	rec, err := book.Read(owned.PlaceOf(ref.Dir))
+	if err != nil || rec.UUID == uuid.Nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, readWithin)
+	defer cancel()
+	v, err := connect(ctx, ref, rec)
+	if err != nil {
+		return err
+	}
+	defer v.Close()
+	if s, err := v.state(); s != running {
+		return err
+	}
+	return do(v)
+}
+
+// Reload turns autostart off if it was enabled again, and reports a size that differs
+// from the spec. The next boot applies that size.
+func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) (pending []forestall.PendingChange, err error) {
+	err = read(ctx, ref, func(v *vm) error {
+		if on, _ := v.DomainGetAutostart(v.domain()); on != 0 && v.Activated {
+			if err := v.DomainSetAutostart(v.domain(), 0); err != nil {
+				return err
+			}
+		}
+		def, _, err := v.describe(0)
+		if err == nil {
+			pending = v.resize(def)
+		}
+		return err
+	})
+	return pending, err
+}
+
+// Sample reports the telemetry of the guest and its hypervisor every second.
+func (d *Driver) Sample(ctx context.Context, ref drivers.Ref, report func(drivers.Telemetry)) {
+	var s sampler
+	for {
+		var t drivers.Telemetry
+		if err := read(ctx, ref, func(v *vm) error { return s.read(v, &t) }); err != nil {
+			t.Missing = map[string]string{"libvirt": err.Error()}
+		}
+		report(t)
+		if owned.Sleep(ctx, time.Second) != nil {
+			return
+		}
+	}
+}
+
+// balloonWithin is the number of readings after which missing memory statistics are reported.
+const balloonWithin = 120
+
+type sampler struct {
+	virt.Sampler
+	id            int32 // of the running domain; it changes with each start
+	withoutMemory int   // consecutive readings
+}
+
+func (s *sampler) read(v *vm, t *drivers.Telemetry) error {
+	dom, err := v.DomainLookupByUUID(lv.UUID(v.UUID))
+	if err != nil {
+		return err
+	}
+	if dom.ID != s.id && v.DomainSetMemoryStatsPeriod(dom, 1, lv.DomainMemLive) == nil { // otherwise they are never updated
+		s.id = dom.ID
+	}
+	samples, err := s.Sample(v.Conn, dom, time.Now())
+	if err != nil {
+		return err
+	}
+	if s.withoutMemory++; slices.ContainsFunc(samples, func(x virt.Sample) bool { return x.Series == "guest.memory.used" }) {
+		s.withoutMemory = 0
+	}
+	if s.withoutMemory > balloonWithin && v.spec.GuestNode == "" {
+		t.Missing = map[string]string{"guest.memory.used": "the guest reports no memory statistics; add a virtio balloon device and its driver, or set libvirt.guest_node"}
+	}
+	for _, x := range samples {
+		sample := drivers.Sample{Series: x.Series, Value: x.Value, Limit: x.Limit, Unit: x.Unit, Role: x.Role}
+		if x.Series == "hypervisor.disk.wait" && v.spec.Storage == forestall.StorageShared {
+			sample.Cause = forestall.CausePath // every hypervisor uses the same storage
+		}
+		t.Samples = append(t.Samples, sample)
+	}
+	return v.sampleStorage(t)
+}
+
+// sampleStorage reports the fullest file system that holds a local disk of the VM. QEMU
+// pauses the guest when it is full.
+func (v *vm) sampleStorage(t *drivers.Telemetry) error {
+	if v.spec.Storage == forestall.StorageShared {
+		return nil
+	}
+	def, _, err := v.describe(0)
+	if err != nil {
+		return err
+	}
+	fullest := drivers.Sample{Series: "hypervisor.storage.used", Unit: "bytes", Role: "usage", Cause: forestall.CauseHost}
+	for _, d := range def.Devices.Disks {
+		var fs syscall.Statfs_t
+		if !virt.Writable(d) || d.Source == nil || d.Source.File == nil || syscall.Statfs(d.Source.File.File, &fs) != nil {
+			continue
+		}
+		used, free := float64(fs.Blocks-fs.Bfree)*float64(fs.Bsize), float64(fs.Bavail)*float64(fs.Bsize)
+		if fullest.Limit == 0 || free < fullest.Limit-fullest.Value {
+			fullest.Value, fullest.Limit = used, used+free
+		}
+	}
+	if fullest.Limit > 0 {
+		t.Samples = append(t.Samples, fullest)
+	}
+	return nil
+}

@@ -1,0 +1,213 @@
+package libvirt
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	lv "github.com/digitalocean/go-libvirt"
+	"github.com/google/uuid"
+	"libvirt.org/go/libvirtxml"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/virt"
+)
+
+// adoptWithin is how long the guest of an adopted domain may take to accept a connection.
+const adoptWithin = 10 * time.Second
+
+// Provision adopts the running domain, or creates a VM and brings it to ref.Tier.
+func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	return d.task(ctx, ref, "provision", func(v *vm, ctx context.Context) (string, error) {
+		if v.Activated { // the state of an earlier resource with this ID, whose VM may run elsewhere
+			if err := v.save(func(r *record) { *r = record{Entry: r.Entry} }); err != nil {
+				return "", err
+			}
+		}
+		if ref.VM.Adopt {
+			return "adopted without a restart", v.adopt(ctx)
+		}
+		if err := v.create(); err != nil {
+			return "", err
+		}
+		if ref.Tier != forestall.Cold {
+			if err := v.start(ctx); err != nil {
+				return "", err
+			}
+		}
+		return "created domain " + v.Name, v.park(ctx)
+	})
+}
+
+// adopt records the domain without changing it.
+func (v *vm) adopt(ctx context.Context) error {
+	want := v.spec.Adopt
+	dom, err := v.DomainLookupByName(want.Domain)
+	if err != nil {
+		return fmt.Errorf("libvirt.adopt.domain: %w; use a name from virsh list on %s", err, want.Node)
+	}
+	found := *v
+	found.identity = identity{Name: dom.Name, UUID: uuid.UUID(dom.UUID), IP: want.Address, Adopted: true}
+	s, stateErr := found.state()
+	persistent, persistentErr := v.DomainIsPersistent(dom)
+	autostart, autostartErr := v.DomainGetAutostart(dom)
+	switch err := cmp.Or(stateErr, persistentErr, autostartErr); {
+	case err != nil:
+		return err
+	case s != running:
+		return fmt.Errorf("domain %s is %s; start it, or name the node on which it runs", dom.Name, s)
+	case persistent == 0:
+		return fmt.Errorf("domain %s is transient; make it persistent with virsh dumpxml and virsh define", dom.Name)
+	}
+	found.Autostart = autostart != 0
+	ctx, cancel := context.WithTimeout(ctx, adoptWithin)
+	defer cancel()
+	if found.IP, err = found.awaitGuest(ctx); err != nil {
+		return err
+	}
+	return v.save(func(r *record) { r.identity = found.identity })
+}
+
+// create defines a new domain with its disks, unless it exists.
+func (v *vm) create() error {
+	if s, err := v.state(); err != nil || s != undefined {
+		return err
+	}
+	l, ip := v.spec, cmp.Or(v.IP, v.ref.VM.IP)
+	switch {
+	case l.Image == "":
+		return errors.New("libvirt.image is not set, so no VM can be created")
+	case ip == "" && len(l.Addresses) > 0:
+		return errors.New("every address in libvirt.addresses is in use; add one, or remove a standby or a quarantined VM")
+	}
+	var template []byte
+	if l.Template != "" {
+		var err error
+		if template, err = os.ReadFile(l.Template); err != nil {
+			return fmt.Errorf("libvirt.template: %w; put the file on every hypervisor", err)
+		}
+	}
+	expand := func(text string) string { return v.ref.Spec.ExpandVM(text, v.ref.Resource, ip) }
+	m := virt.Machine{
+		Name: string(v.ref.Resource), UUID: cmp.Or(v.UUID, uuid.New()), Template: expand(string(template)),
+		Image: l.Image, Pool: l.Pool, Disk: uint64(l.Disk), CPUs: uint(l.CPUs), Memory: uint64(l.Memory),
+		UserData: expand(l.UserData), NetworkConfig: expand(l.NetworkConfig),
+	}
+	plan, err := v.Plan(m)
+	if err != nil {
+		return err
+	}
+	size := l.Sizes[v.ref.VM.Size]
+	if err := errors.Join(v.checkDevices(&plan.Domain), reduce(&plan.Domain, size)); err != nil {
+		return err
+	}
+	if err := v.save(func(r *record) {
+		r.identity, r.Reduced = identity{Name: m.Name, UUID: m.UUID, IP: ip, Volumes: plan.Volumes}, size != forestall.VMSize{}
+	}); err != nil {
+		return err
+	}
+	_, err = v.Apply(plan)
+	return err
+}
+
+// reduce makes d boot at the given size. Its maximums stay, so that it can grow while it runs.
+func reduce(d *libvirtxml.Domain, size forestall.VMSize) error {
+	d.VCPU = cmp.Or(d.VCPU, &libvirtxml.DomainVCPU{Value: 1})
+	switch {
+	case uint(size.CPUs) > d.VCPU.Value:
+		return fmt.Errorf("the standby size has %d CPUs, but the template has only %d; set libvirt.cpus", size.CPUs, d.VCPU.Value)
+	case size.Memory > 0 && d.Devices.MemBalloon.Model == "none":
+		return errors.New("a standby size with memory needs a balloon; remove <memballoon model='none'/> from the template")
+	case size.Memory > 0:
+		d.CurrentMemory = &libvirtxml.DomainCurrentMemory{Value: uint(size.Memory >> 10), Unit: "KiB"}
+	}
+	d.VCPU.Current = cmp.Or(uint(size.CPUs), d.VCPU.Current)
+	return nil
+}
+
+// park brings a VM that has been started to its tier.
+func (v *vm) park(ctx context.Context) error {
+	switch {
+	case v.ref.Tier == forestall.Cold:
+		return v.stop(ctx, forestall.Gracefully)
+	case v.ref.Tier != forestall.Warm:
+		return nil
+	case v.spec.Warm == forestall.WarmSaved:
+		return v.DomainManagedSave(v.domain(), 0)
+	}
+	return v.DomainSuspend(v.domain())
+}
+
+// Drill starts the standby, which receives no traffic, checks that its guest responds
+// and returns it to its tier.
+func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	return d.task(ctx, ref, "drill", func(v *vm, ctx context.Context) (string, error) {
+		if err := v.start(ctx); err != nil {
+			return "", err
+		}
+		return "the guest accepted a connection at " + v.address(), v.park(ctx)
+	})
+}
+
+// Deprovision deletes a created VM and the volumes that were created with it. An adopted
+// domain keeps its definition and disks; it is shut down only if it has been active.
+func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	res := drivers.Result{Empty: true}
+	err := leave(ctx, ref, func(v *vm) error {
+		switch {
+		case !v.Adopted:
+			return v.Delete(v.domain(), v.Volumes...)
+		case !v.Activated:
+			res = drivers.Result{Message: "left running unchanged"}
+			return nil
+		}
+		res.Message = "domain " + v.Name + " is shut off; its definition and disks are kept"
+		return v.stop(ctx, forestall.Gracefully)
+	})
+	res.Empty = res.Empty && err == nil
+	return res, ref.Wrap("deprovision", err)
+}
+
+// Release leaves the domain as it is and restores its autostart flag.
+func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	err := leave(ctx, ref, func(v *vm) error {
+		if s, err := v.state(); err != nil || !v.Autostart || s == undefined || s == migrated {
+			return err
+		}
+		return v.DomainSetAutostart(v.domain(), 1)
+	})
+	return drivers.Result{Message: "the domain and its disks are left as they are"}, ref.Wrap("release", err)
+}
+
+// leave runs cleanUp if the resource has a domain, and then removes its state file.
+func leave(ctx context.Context, ref drivers.Ref, cleanUp func(*vm) error) error {
+	rec, there, err := book.Leave(ref)
+	if err != nil || !there {
+		return err
+	}
+	if rec.UUID != uuid.Nil {
+		v, err := connect(ctx, ref, rec)
+		if err != nil {
+			return err
+		}
+		defer v.Close()
+		if err := cleanUp(v); err != nil {
+			return err
+		}
+	}
+	return book.Remove(owned.PlaceOf(ref.Dir))
+}
+
+// undefine removes the definition and saved memory of a domain that is on another node.
+func (v *vm) undefine() error {
+	err := v.DomainUndefineFlags(v.domain(), lv.DomainUndefineManagedSave|lv.DomainUndefineKeepNvram)
+	if virt.Is(err, lv.ErrNoDomain) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,194 @@
+package libvirt
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	lv "github.com/digitalocean/go-libvirt"
+	"libvirt.org/go/libvirtxml"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/virt"
+)
+
+// Receive implements drivers.Migrator.
+func (d *Driver) Receive(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	return d.task(ctx, ref, "receive", func(v *vm, _ context.Context) (string, error) {
+		def, dom, err := parseDefinition(ref.VM.Definition)
+		if err != nil {
+			return "", err
+		}
+		next := *v
+		next.record = record{Entry: v.Entry, identity: def.identity, Activated: true, Incoming: def.XML}
+		if other, err := v.DomainLookupByName(def.Name); err == nil && other.UUID != lv.UUID(def.UUID) {
+			return "", fmt.Errorf("another domain on this node is named %s; rename or undefine it", def.Name)
+		}
+		if s, err := next.state(); err != nil || s != undefined && s != shutOff && s != migrated {
+			return "", cmp.Or(err, fmt.Errorf("domain %s is already %s on this node; destroy that copy if it is left from an earlier migration", def.Name, s))
+		}
+		if err := errors.Join(v.CheckHost(dom), v.checkDevices(dom), v.checkMemory(dom)); err != nil {
+			return "", err
+		}
+		if next.Copies, err = v.checkStorage(def, dom); err != nil {
+			return "", err
+		}
+		// From here on, a persistent definition shows that the migration finished.
+		if err := next.undefine(); err != nil {
+			return "", err
+		}
+		return "its networks, disks and memory are available", v.save(func(r *record) { *r = next.record })
+	})
+}
+
+func (v *vm) checkMemory(d *libvirtxml.Domain) error {
+	if d.MemoryBacking != nil && d.MemoryBacking.MemoryHugePages != nil {
+		return nil // QEMU reserves them when it starts
+	}
+	const fields, allCells = 4, -1
+	stats, _, err := v.NodeGetMemoryStats(fields, allCells, 0)
+	var kib uint64
+	for _, s := range stats {
+		if s.Field != "total" { // free, buffers and cached
+			kib += s.Value
+		}
+	}
+	if need := uint64(d.CurrentMemory.Value); err == nil && kib < need {
+		return fmt.Errorf("the VM needs %d MiB of memory, and this node has %d MiB available; free some or choose another node", need>>10, kib>>10)
+	}
+	return err
+}
+
+// checkStorage checks that shared disks exist and that copies would overwrite nothing. It
+// returns the paths of the copies.
+func (v *vm) checkStorage(def definition, d *libvirtxml.Domain) (copies []string, err error) {
+	disks, err := v.writableDisks(d)
+	if err != nil {
+		return nil, err
+	}
+	for _, disk := range disks {
+		there, err := v.exists(disk.path)
+		partial := v.UUID == def.UUID && v.Incoming != "" && slices.Contains(v.Copies, disk.path)
+		switch shared := v.spec.Storage == forestall.StorageShared; {
+		case err != nil:
+			return nil, err
+		case shared && !there:
+			return nil, fmt.Errorf("disk %s does not exist on this node; mount the shared storage, or use libvirt.storage: local", disk.path)
+		case shared:
+			continue
+		case there && !partial:
+			return nil, fmt.Errorf("disk %s already exists on this node and is not overwritten; move it away, or use libvirt.storage: shared if it is the same disk", disk.path)
+		}
+		pool, err := v.StoragePoolLookupByTargetPath(filepath.Dir(disk.path))
+		if err != nil {
+			return nil, fmt.Errorf("cannot copy disk %s: %w; create a storage pool for that directory on this node", disk.path, err)
+		}
+		_ = v.StoragePoolRefresh(pool, 0) // libvirt does not create a volume that its pool still lists
+		copies = append(copies, disk.path)
+	}
+	return copies, nil
+}
+
+func (v *vm) writableDisks(d *libvirtxml.Domain) ([]disk, error) {
+	all, err := v.disks(d)
+	return slices.DeleteFunc(all, func(d disk) bool { return !d.writable }), err
+}
+
+// Settle implements drivers.Migrator. It waits for a libvirt daemon that is restarting.
+func (d *Driver) Settle(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	def, _, err := parseDefinition(ref.VM.Definition)
+	if err != nil {
+		return drivers.Result{}, ref.Wrap("settle", err)
+	}
+	var s state
+	err = poll(ctx, ref, func() error {
+		v, err := connect(ctx, ref, record{identity: def.identity})
+		if err != nil {
+			return err
+		}
+		defer v.Close()
+		s, err = v.settle(ref.Node == ref.VM.Node)
+		return err
+	})
+	presence := map[state]forestall.Presence{running: forestall.VMRunning, undefined: forestall.VMAbsent}[s]
+	return drivers.Result{Presence: cmp.Or(presence, forestall.VMHalted), Message: "the domain is " + string(s)}, ref.Wrap("settle", err)
+}
+
+// settle returns the domain's state, or an error while a migration can still change it.
+func (v *vm) settle(destination bool) (state, error) {
+	s, err := v.state()
+	if err != nil || s != running && s != paused {
+		return s, err
+	}
+	if destination {
+		// libvirt makes an incoming domain persistent before it lets it run.
+		if persistent, err := v.DomainIsPersistent(v.domain()); err != nil || persistent != 0 || s == running {
+			return s, err
+		}
+		return s, cmp.Or(v.Destroy(v.domain()), errors.New("discarding the incomplete copy"))
+	}
+	kind, stats, err := v.DomainGetJobStats(v.domain(), 0)
+	if err != nil {
+		return s, err
+	}
+	if kind != int32(lv.DomainJobNone) && virt.Numbers(stats)["operation"] == float64(lv.DomainJobOperationStrMigrationOut) {
+		return s, cmp.Or(v.DomainAbortJob(v.domain()), errors.New("aborting the migration"))
+	}
+	return v.state()
+}
+
+// Vacate implements drivers.Migrator. Of local disks, it deletes those that Forestall
+// created and renames the others, so that the VM can return.
+func (d *Driver) Vacate(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	def, dom, err := parseDefinition(ref.VM.Definition)
+	if err != nil {
+		return drivers.Result{}, ref.Wrap("vacate", err)
+	}
+	notes := []string{"nothing of the domain runs here"}
+	vacate := func(v *vm) error {
+		if v.UUID != def.UUID {
+			return nil // the state of an earlier resource with this ID
+		}
+		if s, err := v.state(); err != nil || s == running {
+			return cmp.Or(err, error(permanent{fmt.Errorf("domain %s is running on this node: %w", v.Name, forestall.ErrRefused)}))
+		}
+		if err := v.Destroy(v.domain()); err != nil {
+			return err
+		}
+		if err := v.undefine(); err != nil || v.spec.Storage == forestall.StorageShared {
+			return err
+		}
+		disks, err := v.writableDisks(dom)
+		for _, disk := range disks {
+			if slices.Contains(v.Volumes, disk.path) || slices.Contains(v.Copies, disk.path) {
+				err = errors.Join(err, v.DeleteVolumes(disk.path))
+			} else if kept := setAside(disk.path); kept != "" {
+				notes = append(notes, "the outdated disk is kept as "+kept)
+			}
+		}
+		return err
+	}
+	err = poll(ctx, ref, func() error { return leave(ctx, ref, vacate) })
+	return drivers.Result{Message: strings.Join(notes, "; ")}, ref.Wrap("vacate", err)
+}
+
+// setAside renames a disk image if possible. It returns its path, or "" if it is gone.
+func setAside(path string) string {
+	info, err := os.Lstat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return ""
+	}
+	aside := path + time.Now().UTC().Format(".migrated-20060102T150405Z")
+	if err != nil || !info.Mode().IsRegular() || os.Rename(path, aside) != nil {
+		return path
+	}
+	return aside
+}

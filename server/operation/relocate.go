@@ -1,0 +1,299 @@
+package operation
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/routing"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// A VM moves as one resource, by a live migration or by a restart after fencing.
+// docs/adr/0305-vm-migration.md explains why it never runs on both nodes.
+
+const (
+	bootWithin   = 5 * time.Minute  // also limits a shutdown
+	settleLimit  = 30 * time.Second // of the other tasks, which may wait for libvirtd to restart
+	returnWithin = 2 * freshFor     // an agent that restarts is connected again
+)
+
+// withVM adds the parameters and timeouts that tasks for a VM need.
+func (r run) withVM(t forestall.Task, res forestall.Resource) forestall.Task {
+	if r.spec.Capabilities().Migration == nil {
+		return t
+	}
+	switch t.Verb {
+	case forestall.VerbProvision:
+		t.VM = r.spec.NewVM(res, r.s.ResourcesOf(res.Group))
+		t.VM.Adopt = r.adopts()
+	case forestall.VerbActivate, forestall.VerbRestart, forestall.VerbFence, forestall.VerbDeprovision:
+		t.Timeout = max(t.Timeout, forestall.Duration(bootWithin))
+	case forestall.VerbReconfigure:
+		t.Timeout = max(t.Timeout, forestall.Duration(4*bootWithin)) // it may stop and boot twice
+	}
+	t.VM.Definition = res.VM.Definition
+	if r.op.Relocates() {
+		to, _ := r.s.Node(r.op.Node)
+		t.VM.Node, t.VM.Host = r.op.Node, to.Address
+	}
+	return t
+}
+
+// on runs the current step's task for the VM on node. It returns the step to take while
+// the task runs, or nil and the error message, if any. A lost agent is an error.
+func (r run) on(node forestall.NodeID, verb forestall.TaskVerb, timeout time.Duration) (res forestall.TaskResult, pending *Step, bad string) {
+	t := r.task(verb, r.src, timeout)
+	t.Node = node
+	res, done, bad := r.outcome(t)
+	switch {
+	case done:
+		return res, nil, bad
+	case node == r.src.Node && r.lost(r.src), node != r.src.Node && !r.v.Connected[node] && r.waited() > returnWithin:
+		return res, nil, fmt.Sprintf("the agent on %s is not reporting", node)
+	}
+	step := r.inFlight(t, res)
+	return res, &step, ""
+}
+
+// relocate returns the next step of an operation that moves a VM, also during a rollback.
+func (r run) relocate() Step {
+	if r.src.ID == "" {
+		return r.fail("%s was removed together with its node", r.op.Source)
+	}
+	switch r.verb() {
+	case "check":
+		return r.checkDestination()
+	case "fence":
+		if len(r.op.Steps) == 1 { // the first step of every failover
+			return do(r.advance("check", "postponed until %s is known to be able to run the VM", r.op.Node))
+		}
+		return r.fenceVM()
+	case "migrate":
+		res, pending, bad := r.on(r.op.SourceNode, forestall.VerbMigrate, r.migration().Timeout.D()+time.Minute)
+		switch {
+		case pending != nil:
+			return *pending
+		case bad != "":
+			return r.abort("%s", bad)
+		}
+		return r.moved(fsm.ProofSelfFence, res.Message)
+	case "undo":
+		if r.steps("migrate") == 0 {
+			return do(r.another("cleanup", "the VM has not left %s", r.op.SourceNode))
+		}
+		return r.settleSource()
+	case "settle", "recheck":
+		return r.settleSource()
+	case "locate":
+		return r.locate()
+	case "search":
+		return r.search()
+	case "resume":
+		return r.resume()
+	case "cleanup":
+		return r.cleanUp()
+	case "vacate":
+		res, pending, bad := r.on(r.op.SourceNode, forestall.VerbVacate, settleLimit)
+		if pending != nil {
+			return *pending
+		}
+		return do(r.advance("start", "%s: %s", r.op.SourceNode, cmp.Or(bad, res.Message)))
+	}
+	return r.startVM()
+}
+
+func (r run) migration() forestall.MigrationSpec { return r.spec.Capabilities().Migration.Resolved() }
+
+func (r run) checkDestination() Step {
+	if node, n := r.busiest(); r.op.Kind == forestall.Migrate && n >= r.migration().Concurrency && r.src.Health != forestall.Broken {
+		if r.since() > settleLimit { // the task's timeout counts from the start of the attempt
+			return do(r.again("queued behind other migrations on %s", node))
+		}
+		return wait("queued: %d earlier migrations involve %s (libvirt.migration.concurrency)", n, node)
+	}
+	res, pending, bad := r.on(r.op.Node, forestall.VerbReceive, 2*settleLimit)
+	switch {
+	case r.op.Kind == forestall.Migrate && r.src.Health == forestall.Broken:
+		return r.abort("%s failed before its migration began: %s", r.src.ID, r.src.Reason)
+	case pending != nil:
+		return *pending
+	case bad != "":
+		return r.abort("%s cannot run the VM: %s", r.op.Node, bad)
+	case r.op.Kind == forestall.Failover:
+		return do(r.another("fence", "%s: %s", r.op.Node, res.Message))
+	}
+	return do(r.advance("migrate", "%s: %s", r.op.Node, res.Message))
+}
+
+// busiest returns the node of this migration that most others involve. Counting those that
+// are queued ahead keeps the order.
+func (r run) busiest() (node forestall.NodeID, most int) {
+	for _, n := range []forestall.NodeID{r.op.SourceNode, r.op.Node} {
+		count := 0
+		for _, o := range r.s.RunningOperations() {
+			ahead := fsm.Migrating(o) || o.Kind == forestall.Migrate && o.Sequence < r.op.Sequence
+			if ahead && o.State == forestall.Running && !o.NoReturn && (o.Node == n || o.SourceNode == n) {
+				count++
+			}
+		}
+		if count > most {
+			node, most = n, count
+		}
+	}
+	return node, most
+}
+
+// fenceVM waits for proof that the failed VM has stopped. A timeout is never proof.
+func (r run) fenceVM() Step {
+	node, seen, manual := r.src.Node, r.v.Seen[r.src.ID], r.op.Manual
+	t := r.task(forestall.VerbFence, r.src, settleLimit)
+	t.How = forestall.AtOnce
+	res, done, bad := r.outcome(t)
+	switch {
+	case done && bad == "" && res.Empty:
+		return r.moved(fsm.ProofSelfFence, res.Message)
+	case r.v.PoweredOff[node] != "":
+		return r.moved(fsm.ProofPower, r.v.PoweredOff[node])
+	case manual != nil && manual.PoweredOff == node && !r.reachable(r.src) && !seen.At.After(r.op.CreatedAt):
+		return r.moved(fsm.ProofPower, fmt.Sprintf("%s confirmed that %s is powered off", r.op.RequestedBy, node))
+	case manual == nil && r.reachable(r.src) && seen.Ready && !seen.Isolated && seen.At.After(r.op.CreatedAt):
+		return r.abort("%s has recovered", r.src.ID)
+	case done && r.reachable(r.src) && r.since() >= r.pause("fence"):
+		return do(r.again("fencing not confirmed: %s", bad))
+	}
+	step := wait("no proof that %s has stopped; %s", r.src.ID, r.fenceHint(r.src))
+	patience := freshFor // a new leader may not have heard from the agent yet
+	if r.reachable(r.src) {
+		step, patience = r.inFlight(t, res), agentStopsWithin
+	}
+	if min(r.now.Sub(Since(r.op)), r.now.Sub(r.v.Since)) > patience {
+		step.PowerOff = r.src.ID
+	}
+	return step
+}
+
+// settleSource asks the source node what became of a migration that did not succeed. In
+// step recheck, the destination has already confirmed that it does not run the VM.
+func (r run) settleSource() Step {
+	from := r.op.SourceNode
+	res, pending, bad := r.on(from, forestall.VerbSettle, settleLimit)
+	switch {
+	case pending != nil:
+		return *pending
+	case bad == "" && res.Presence == forestall.VMRunning:
+		return do(r.another("cleanup", "the VM is still running on %s", from))
+	case bad == "":
+		return do(r.another("locate", "%s: %s", from, res.Message))
+	case r.verb() != "recheck":
+		return do(r.another("search", "%s", bad))
+	case r.src.Health == forestall.Broken:
+		return r.fail("%s failed during the migration and does not run on %s: %s", r.src.ID, r.op.Node, bad)
+	}
+	return r.retryOn(from, bad)
+}
+
+// locate asks the destination after the source confirmed that it does not run the VM.
+func (r run) locate() Step {
+	res, pending, bad := r.on(r.op.Node, forestall.VerbSettle, settleLimit)
+	switch {
+	case pending != nil:
+		return *pending
+	case bad == "" && res.Presence == forestall.VMAbsent:
+		return do(r.another("resume", "the VM never ran on %s", r.op.Node))
+	case bad == "":
+		return r.moved(fsm.ProofSelfFence, fmt.Sprintf("%s: %s", r.op.Node, res.Message))
+	case r.spec.Capabilities().SharedStorage && r.waited() > settleLimit:
+		// The source's memory may be outdated. If the VM is down, a failover fences the destination.
+		return r.moved(fsm.ProofSelfFence, fmt.Sprintf("the VM may have run on %s: %s", r.op.Node, bad))
+	}
+	return r.retryOn(r.op.Node, bad)
+}
+
+// search asks the destination while the state of the source is unknown.
+func (r run) search() Step {
+	res, pending, bad := r.on(r.op.Node, forestall.VerbSettle, settleLimit)
+	switch {
+	case pending != nil:
+		return *pending
+	case bad == "" && res.Presence == forestall.VMRunning: // the source paused for the handover, and only step resume undoes that
+		return r.moved(fsm.ProofSelfFence, fmt.Sprintf("the VM is running on %s", r.op.Node))
+	case bad == "":
+		return do(r.another("recheck", "%s: %s", r.op.Node, res.Message))
+	case r.reachable(r.src) && r.v.Seen[r.src.ID].Running != "unknown" && r.since() > retryAfter:
+		return do(r.another("settle", "%s", bad))
+	}
+	return r.retryOn(r.op.Node, bad)
+}
+
+func (r run) retryOn(node forestall.NodeID, bad string) Step {
+	if r.v.Connected[node] && r.since() > settleLimit {
+		return do(r.again("%s", bad))
+	}
+	return wait("the state of %s on %s is unknown: %s; restore that node's agent and libvirtd; %s", r.src.ID, node, bad, r.wayOut())
+}
+
+func (r run) resume() Step {
+	res, pending, bad := r.on(r.op.SourceNode, forestall.VerbActivate, bootWithin)
+	switch {
+	case pending != nil:
+		return *pending
+	case bad != "":
+		return r.fail("the migration failed, and %s could not be resumed on %s: %s", r.src.ID, r.op.SourceNode, bad)
+	}
+	return do(r.another("cleanup", "%s", res.Message))
+}
+
+// cleanUp ends a rollback by removing the incomplete copy from the destination.
+func (r run) cleanUp() Step {
+	_, pending, bad := r.on(r.op.Node, forestall.VerbVacate, settleLimit)
+	if pending != nil {
+		return *pending
+	}
+	end := fsm.EndOperation{ID: r.op.ID, State: forestall.Undone}
+	if i := slices.IndexFunc(r.op.Steps, func(st forestall.StepRecord) bool { return st.Name == "undo" }); i > 0 {
+		end.Error = r.op.Steps[i-1].Message
+	}
+	if bad != "" && r.steps("migrate") > 0 {
+		end.Error += fmt.Sprintf("; an incomplete copy may remain on %s: %s", r.op.Node, bad)
+	}
+	return do(end)
+}
+
+// moved commits the VM's new node. The former node is cleared first if it can be reached.
+func (r run) moved(proof fsm.Proof, why string) Step {
+	next := "vacate"
+	if proof == fsm.ProofPower {
+		next = "start"
+	}
+	return do(fsm.Relocate{Operation: r.op.ID, Proof: proof}, r.advance(next, "%s", why))
+}
+
+// startVM boots the VM on its new node, or verifies that it runs there.
+func (r run) startVM() Step {
+	res, pending, bad := r.on(r.op.Node, forestall.VerbActivate, bootWithin)
+	switch {
+	case pending != nil:
+		return *pending
+	case bad != "":
+		return r.fail("%s is now assigned to %s, but is not confirmed to work there: %s", r.src.ID, r.op.Node, bad)
+	}
+	var c []fsm.Command
+	// Fresh evidence decides the health. The guest may have a new DHCP lease.
+	if r.src.Health == forestall.Broken || res.Address != r.src.Address && r.src.Health != forestall.Unknown {
+		back := r.order(r.src.ID, fsm.T6, "started on %s", r.op.Node)
+		back.Health, back.Address = forestall.Unknown, res.Address
+		c = append(c, back)
+	}
+	if res.Address != r.src.Address {
+		c = append(c, r.route(routing.Readdress(r.g.Route, r.src.ID, res.Address), r.g.Epoch))
+	}
+	end := r.end()
+	end.Moved = true
+	if r.op.Predictive {
+		end.Outcome = &forestall.Outcome{Label: forestall.Censored, At: r.now, Reason: fmt.Sprintf("%s left %s, so it is unknown whether it would have failed there", r.src.ID, r.op.SourceNode)}
+	}
+	return do(append(c, end)...)
+}

@@ -1,0 +1,29 @@
+package reconcile
+
+import (
+	"context"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// recordVMs replicates each VM's definition, so that it survives the loss of its node. While
+// a VM moves, neither node's report is reliable.
+func (l *Loop) recordVMs(ctx context.Context, groups []forestall.GroupID) {
+	s := l.cfg.State()
+	var b batch
+	for g := range s.GroupsIn(groups) {
+		if g.Spec.Kind != forestall.VM || g.Recovery != nil {
+			continue
+		}
+		if op, _ := s.Operation(g.Operation); op.Relocates() && op.State != forestall.AwaitingApproval {
+			continue
+		}
+		for _, r := range s.ResourcesOf(g.Spec.ID) {
+			if o, _ := l.cfg.Seen.Observed(r.ID); o.VM.Domain != "" && o.VM != r.VM && len(o.VM.Definition) <= fsm.MaxDefinition {
+				b.add(l.warn("VM definition not committed", "resource", r.ID), fsm.SetVM{Resource: r.ID, VM: o.VM})
+			}
+		}
+	}
+	l.flush(ctx, &b)
+}

@@ -1,0 +1,238 @@
+package scheduler
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/forestall/forestall"
+)
+
+// vmPolicy returns the rules that precede the general policy in a group of VMs. They move
+// the VM itself. A guest at risk is left to the general policy, which activates a standby.
+func (k *situation) vmPolicy() []rule {
+	if !k.virtual() || k.source == nil || k.busy() {
+		return nil
+	}
+	return []rule{
+		{"failed-relocate", true, (*situation).stranded, (*situation).restartElsewhere},
+		{"failed-guest", false, func(k *situation) bool { return k.unique() && k.failed() && !k.gone(k.source) }, (*situation).awaitGuest},
+		{"risk-migrate", false, (*situation).evacuating, (*situation).evacuate},
+		{"risk-guest", false, func(k *situation) bool { return k.unique() && !k.failed() && k.risky() && k.scored(k.source) }, (*situation).keepGuest},
+		{"failback", true, func(k *situation) bool { return k.homeward() && len(k.at(k.in.Spec.Home)) == 0 }, (*situation).migrateHome},
+		{"steady", false, func(k *situation) bool { return k.unique() && !k.failed() && k.scored(k.source) }, (*situation).evacuate},
+	}
+}
+
+func (k *situation) virtual() bool { return k.in.Spec.Capabilities().Migration != nil }
+
+// unique reports whether the group has one VM, which no other can replace.
+func (k *situation) unique() bool { return k.virtual() && k.in.Spec.WriterPolicy != forestall.Multi }
+
+// relocates reports whether p moves its source to another node.
+func (p proposal) relocates() bool {
+	return p.kind == forestall.Migrate || p.kind == forestall.Failover && p.place != nil
+}
+
+// stranded reports whether the VM has failed, no standby can replace it, and its node
+// cannot or should not restart it.
+func (k *situation) stranded() bool {
+	m, f := k.source, k.pol.OnFailure
+	if !k.failed() || len(k.standby) > 0 {
+		return false
+	}
+	if !k.site(m).Connected || m.Seen != nil && (m.Seen.Silent || m.Seen.Isolated) {
+		return true
+	}
+	return k.gone(m) && (f.Action == "move" || m.Restarts >= f.Restarts || k.attempt(forestall.Restart).Failures > 0)
+}
+
+func (k *situation) restartElsewhere() proposal {
+	return proposal{act: true, kind: forestall.Failover, source: k.source, place: k.placeVM(forestall.Failover, k.source, "", ""), why: k.failure()}
+}
+
+// awaitGuest leaves a running guest alone, because a reboot looks the same as a hang.
+func (k *situation) awaitGuest() proposal {
+	why := k.failure()
+	if s := k.source.Seen; s != nil {
+		why += because(s.Why)
+	}
+	return proposal{why: why + "; the guest may be rebooting; to reset it, run forestall group restart " + string(k.in.Spec.ID)}
+}
+
+func (k *situation) hypervisorAtRisk(percent int) bool {
+	return !k.failed() && k.suspect(k.source, percent) && k.source.Score.Hypervisor
+}
+
+// evacuating reports whether the risk calls for a migration. A group with standby rules
+// uses those if a migration has failed or has no destination.
+func (k *situation) evacuating() bool {
+	if len(k.in.Spec.Standbys) == 0 {
+		return k.hypervisorAtRisk(k.pol.PreProvision)
+	}
+	return k.hypervisorAtRisk(k.pol.PreProvision) && k.attempt(forestall.Migrate).Failures == 0 && k.evacuate().place.node != ""
+}
+
+func (k *situation) evacuate() proposal {
+	p := proposal{
+		act: k.hypervisorAtRisk(k.pol.Activate), kind: forestall.Migrate, predictive: true,
+		source: k.source, place: k.placeVM(forestall.Migrate, k.source, "", ""), why: k.score("activate", k.pol.Activate),
+	}
+	if k.hypervisorAtRisk(k.pol.PreProvision) {
+		p.why = fmt.Sprintf("hypervisor %s is at risk: %s", k.source.Node, p.why)
+	}
+	return p
+}
+
+func (k *situation) keepGuest() proposal {
+	return proposal{why: k.score("preprovision", k.pol.PreProvision) + "; the risk does not come from the hypervisor, so a migration would not help; fix the guest, or reboot it with forestall group restart " + string(k.in.Spec.ID)}
+}
+
+func (k *situation) migrateHome() proposal {
+	p := k.goHome()
+	p.kind, p.dest, p.failback, p.place = forestall.Migrate, nil, true, k.placeVM(forestall.Migrate, p.source, k.in.Spec.Home, "")
+	return p
+}
+
+// askedVM turns an operator's request into a move of the VM itself, unless a standby can
+// carry it out.
+func (k *situation) askedVM(p proposal) proposal {
+	a := k.in.Asked
+	if a.Kind != forestall.Migrate && a.Node == "" && !(k.virtual() && moves(a.Kind) && p.dest == nil && a.Destination == "") {
+		return p
+	}
+	env := a.Environment
+	if a.Kind == forestall.Failback {
+		env = k.in.Spec.Home
+	}
+	if a.Kind != forestall.Failover {
+		p.kind = forestall.Migrate
+	}
+	p.dest, p.place = nil, k.placeVM(p.kind, p.source, env, a.Node)
+	return p
+}
+
+// placeVM selects another node for m, in env and equal to only if those are given. It
+// prefers fewer failed attempts, fewer VMs of the group, the same environment and less load.
+func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env forestall.EnvironmentID, only forestall.NodeID) *placement {
+	p := &placement{}
+	if m == nil {
+		return p
+	}
+	var best []int
+	var searched []forestall.EnvironmentID
+	eligible := 0
+	for _, e := range k.in.Places {
+		if env != "" && e.ID != env {
+			continue
+		}
+		searched = append(searched, e.ID)
+		full := e.ID != m.Environment && e.Capacity > 0 && e.Used >= e.Capacity
+		for _, n := range e.Nodes {
+			avoided := k.heldAt(e.ID, n.ID) != nil || k.insideVM(n.ID)
+			if n.ID == m.Node || full || !n.Connected || n.Used >= n.Slots || n.ID != only && (only != "" || avoided) {
+				continue
+			}
+			rank := []int{0, k.mine(n.ID), 0, 1000 * n.Used / n.Slots}
+			for _, failed := range k.attempt(kind).Nodes {
+				if failed == n.ID {
+					rank[0]++
+				}
+			}
+			if e.ID != m.Environment {
+				rank[2] = 1
+			}
+			if eligible++; best == nil || slices.Compare(rank, best) < 0 {
+				best, p.env, p.node = rank, e.ID, n.ID
+			}
+		}
+	}
+	value := fmt.Sprintf("%d other nodes in %s are eligible", eligible, cmp.Or(names(searched), string(env)))
+	if only != "" {
+		value = fmt.Sprintf("%s is %s", only, not(eligible > 0, "an eligible node in "+names(searched)))
+	}
+	p.checks = []forestall.Guard{guard("destination-capacity", eligible > 0, value,
+		fmt.Sprintf("a connected node other than %s, with a free slot and not in maintenance", m.Node), "add a hypervisor, or list its environment in libvirt.migration.environments")}
+	return p
+}
+
+func (k *situation) insideVM(n forestall.NodeID) bool {
+	return slices.ContainsFunc(k.in.Members, func(m Member) bool { return k.in.Spec.GuestNode(m.Resource) == n })
+}
+
+// vmGuards returns the guards of a proposal that relocates a VM.
+func (k *situation) vmGuards(p proposal) []check {
+	all := []check{operation, movable}
+	for _, g := range p.place.checks {
+		all = append(all, func(*situation, proposal) forestall.Guard { return g })
+	}
+	switch failover := p.kind == forestall.Failover; {
+	case k.in.Asked != nil && failover:
+		return append([]check{carrierThere}, append(all, stoppable, hold)...)
+	case k.in.Asked != nil:
+		return append([]check{carrierThere}, append(all, coolDown, hold, storm)...)
+	case failover:
+		return append(all, stoppable, stillFailing, retry, hold, budgetReactive, autonomous)
+	case !p.failback:
+		all = append([]check{prediction, suspicion, freshness, cause, benefit}, all...)
+	}
+	return append(all, coolDown, retry, hold, window, storm, budgetDomain, budgetFleet, autonomous)
+}
+
+// movable checks that another node can take over the VM's definition and disks.
+func movable(k *situation, p proposal) forestall.Guard {
+	const name, limit = "movable", "a VM whose definition and disks another node can take over"
+	switch m := p.source; {
+	case !k.virtual():
+		return guard(name, false, "driver "+k.in.Spec.Driver+" does not run VMs", limit, "use forestall group switchover "+string(k.in.Spec.ID))
+	case m == nil || m.VM.Definition == "":
+		return guard(name, false, "its node has not reported the domain's definition", limit, "check that the domain exists on that node and was not moved with virsh")
+	case p.kind == forestall.Failover && !k.in.Spec.Capabilities().SharedStorage:
+		return guard(name, false, fmt.Sprintf("the disks of %s exist only on %s", m.Resource.ID, m.Node), limit, "use shared storage; a VM with local disks returns only with its host")
+	}
+	return guard(name, true, "its definition is stored", limit, "")
+}
+
+// stoppable checks that a failover can prove that the VM has stopped (safety rule 1).
+func stoppable(k *situation, p proposal) forestall.Guard {
+	const name, limit = "writer-policy", "a VM that can be fenced"
+	var off forestall.NodeID
+	if k.in.Asked != nil {
+		off = k.in.Asked.PoweredOff
+	}
+	switch m := p.source; {
+	case m == nil:
+		return guard(name, true, "no VM is active", limit, "")
+	case off != "" && (off != m.Node || k.site(m).Connected):
+		return guard(name, false, fmt.Sprintf("%s is on %s, whose agent is %s", m.Resource.ID, m.Node, not(k.site(m).Connected, "connected")), limit, "pass --powered-off only for the VM's own, unreachable node")
+	case off != "":
+		return guard(name, true, fmt.Sprintf("%s confirmed that %s is powered off", k.in.Asked.By, off), limit, "")
+	case k.powerFence(m) != "":
+		return guard(name, true, k.powerFence(m), limit, "")
+	case k.site(m).Connected && k.seen(m) && !m.Seen.Silent:
+		return guard(name, true, fmt.Sprintf("the agent on %s stops %s", m.Node, m.Resource.ID), limit, "")
+	default:
+		return guard(name, false, fmt.Sprintf("%s has no working fence device, so nothing proves that %s has stopped", m.Node, m.Resource.ID), limit,
+			fmt.Sprintf("configure fencing for %[1]s in server.yaml; if it is lost, power it off and run forestall group failover %s --powered-off %[1]s", m.Node, k.in.Spec.ID))
+	}
+}
+
+// describeMove describes a proposal that relocates a VM.
+func describeMove(p proposal) string {
+	to := cmp.Or(string(p.place.node), "another node")
+	switch {
+	case p.source == nil:
+		return "move the VM"
+	case p.kind == forestall.Failover:
+		return fmt.Sprintf("fence %s on %s and restart it on %s", p.source.Resource.ID, p.source.Node, to)
+	}
+	return fmt.Sprintf("live-migrate %s from %s to %s", p.source.Resource.ID, p.source.Node, to)
+}
+
+// plannerLibvirt returns the part of l that decisions depend on. They are stored with their input.
+func plannerLibvirt(l *forestall.LibvirtSpec) *forestall.LibvirtSpec {
+	if l == nil {
+		return nil
+	}
+	return &forestall.LibvirtSpec{Storage: l.Storage, Adopt: l.Adopt, GuestNode: l.GuestNode, Migration: forestall.MigrationSpec{Environments: l.Migration.Environments}}
+}
