@@ -52,7 +52,7 @@ const (
 // Relocates reports whether o moves its source resource itself to o.Node, by a live
 // migration or by a restart after fencing.
 func (o Operation) Relocates() bool {
-	return o.Kind == Migrate || o.Kind == Failover && o.Node != "" && o.Destination == ""
+	return o.Kind == Migrate || o.Kind == Failover && o.SourceNode != ""
 }
 
 // Leased reports whether the group's active resource must hold a lease. A VM holds none,

@@ -143,6 +143,9 @@ func (w *watcher) look(ctx context.Context) {
 		seen.Address = as.Resource.Address
 	}
 	seen.Config = w.config.report(seen, before.Ended)
+	if seen.VM == as.Resource.VM {
+		seen.VM = forestall.VMInfo{}
+	}
 	w.search(ref, seen)
 	w.a.outbox.observed(seen)
 	after := w.a.runner.Standing(w.id)

@@ -250,6 +250,9 @@ func (c *Collector) Sample(ctx context.Context, now time.Time, targets []Target)
 }
 
 func (c *Collector) sampleProcesses(now time.Time, t *Target, r *resource, s *sink) {
+	if t.Spec.Kind == forestall.VM && t.Spec.Capabilities().Migration != nil {
+		return // the emulator grows to the guest's size, which is not a leak
+	}
 	if !slices.ContainsFunc(t.PIDs, func(pid int) bool { return r.processes.known[pid] != nil }) {
 		r.warmUp.samples = 0 // started or restarted
 		clear(r.warmUp.series)

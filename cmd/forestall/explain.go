@@ -180,6 +180,8 @@ func chosen(d *forestallpb.Decision) string {
 		return fmt.Sprintf("%s to %s", d.GetOperation(), d.GetDestination())
 	case d.GetDestination() != "":
 		return fmt.Sprintf("%s %s -> %s", d.GetOperation(), d.GetSource(), d.GetDestination())
+	case d.GetSource() != "" && d.GetNode() != "":
+		return fmt.Sprintf("%s %s to node %s", d.GetOperation(), d.GetSource(), d.GetNode())
 	case d.GetEnvironment() != "":
 		return fmt.Sprintf("%s in %s", d.GetOperation(), d.GetEnvironment())
 	default:

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"fmt"
+
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
@@ -44,4 +46,8 @@ func migrations(g *forestallpb.Group, r *forestallpb.Resource, inside func(*fore
 		}
 	}
 	return all
+}
+
+func vmSize(vm *forestallpb.VMInfo) string {
+	return when(vm.GetCpus() > 0, fmt.Sprintf("%d vCPU, %s", vm.GetCpus(), forestall.Bytes(vm.GetMemory())))
 }

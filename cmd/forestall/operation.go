@@ -65,7 +65,7 @@ func (a *app) operationMark() *cobra.Command {
 const operationHeader = "OPERATION KIND GROUP SOURCE DESTINATION STATE STEP AGE BY"
 
 func operationRow(o *forestallpb.Operation) []string {
-	return []string{o.GetId(), o.GetKind(), o.GetGroup(), o.GetSource(), o.GetDestination(), o.GetState(), o.GetStep(), age(o.GetCreatedAt()), o.GetRequestedBy()}
+	return []string{o.GetId(), o.GetKind(), o.GetGroup(), o.GetSource(), o.GetDestination() + when(o.GetSourceNode() != "", "node "+o.GetNode()), o.GetState(), o.GetStep(), age(o.GetCreatedAt()), o.GetRequestedBy()}
 }
 
 func (a *app) operationList() *cobra.Command {
@@ -182,7 +182,7 @@ func drawFacts(w io.Writer, o *forestallpb.Operation) {
 	if o.GetNoReturn() && o.GetEndedAt() == nil {
 		back = "past the point of no return; it can no longer be rolled back"
 	}
-	facts(w, "operation", o.GetId(), "kind", o.GetKind(), "group", o.GetGroup(), "from", o.GetSource(), "to", o.GetDestination(),
+	facts(w, "operation", o.GetId(), "kind", o.GetKind(), "group", o.GetGroup(), "from", o.GetSource(), "to", o.GetDestination(), "nodes", when(o.GetSourceNode() != "", o.GetSourceNode()+" -> "+o.GetNode()),
 		"state", o.GetState(), "reason", o.GetReason(), "requested by", o.GetRequestedBy(), "approved by", o.GetApprovedBy(), "epoch", number(o.GetEpoch()),
 		"", back, "to cancel", stops(o), "to approve", when(o.GetState() == string(forestall.AwaitingApproval), "forestall operation approve "+o.GetId()),
 		"error", o.GetError(), "outcome", became(o.GetOutcome()))

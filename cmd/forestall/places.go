@@ -341,6 +341,7 @@ func drawResource(w io.Writer, r *forestallpb.GetResourceResponse) {
 	s := r.GetResource()
 	facts(w, "resource", s.GetId(), "group", s.GetGroup(), "state", s.GetState(), "role", s.GetRole(), "tier", s.GetTier(), "health", s.GetHealth(), "phase", s.GetPhase(),
 		"reason", s.GetReason(), "environment", s.GetEnvironment(), "node", s.GetNode(), "address", s.GetAddress(), "release", s.GetArtifact(), "epoch", number(s.GetEpoch()),
+		"domain", s.GetVm().GetDomain(), "size", vmSize(s.GetVm()),
 		"claimed by", s.GetClaim(), "proven ready", ago(s.GetReadyAt()), "restarts", when(s.GetRestarts() > 0, number(s.GetRestarts())),
 		"hold-down", when(s.GetHoldDownUntil() != nil, "until "+stamp(s.GetHoldDownUntil())))
 	if o := r.GetObserved(); o != nil {

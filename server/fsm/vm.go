@@ -39,7 +39,7 @@ func usesVMs(c Command) bool {
 	case SetVM, Relocate:
 		return true
 	case StartOperation:
-		return c.Operation.Kind == forestall.Migrate
+		return c.Operation.Relocates()
 	case RecordDecision:
 		return c.Decision.Operation == forestall.Migrate
 	case PutGroup:

@@ -258,8 +258,11 @@ func Start(d forestall.Decision, id forestall.OperationID, s fsm.State) forestal
 		Source: d.Source, Destination: d.Destination, Predictive: d.Predictive, ForGroup: d.ForGroup,
 		RequestedBy: fsm.ActorPlanner, Reason: d.Reason, CreatedAt: d.At,
 	}
-	if d.Operation == forestall.PreProvision || d.Operation == forestall.Rollout || d.Destination == "" && d.Node != "" {
+	if d.Operation == forestall.PreProvision || d.Operation == forestall.Rollout {
 		op.Environment, op.Node, op.Tier = d.Environment, d.Node, d.Tier
+	}
+	if vm, _ := s.Resource(d.Source); vm.VM.Domain != "" && d.Destination == "" && d.Node != "" {
+		op.SourceNode, op.Environment, op.Node = vm.Node, d.Environment, d.Node
 	}
 	if d.Autonomy == forestall.Approve {
 		op.State = forestall.AwaitingApproval

@@ -41,6 +41,9 @@ func (k *situation) fixed() bool { return k.in.Spec.Capabilities().FixedMembers 
 // rules returns the policy for the group. With fixed members, the rules that create and
 // remove resources are replaced by adoption.
 func (k *situation) rules() []rule {
+	if first := k.vmPolicy(); first != nil {
+		return append(first, policy()...)
+	}
 	if !k.fixed() {
 		return policy()
 	}

@@ -113,7 +113,8 @@ func (k *situation) askedVM(p proposal) proposal {
 }
 
 // placeVM selects another node for m, in env and equal to only if those are given. It
-// prefers fewer failed attempts, fewer VMs of the group, the same environment and less load.
+// prefers fewer failed attempts, a lower node score, fewer VMs of the group, the same
+// environment and less load.
 func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env forestall.EnvironmentID, only forestall.NodeID) *placement {
 	p := &placement{}
 	if m == nil {
@@ -133,14 +134,14 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 			if n.ID == m.Node || full || !n.Connected || n.Used >= n.Slots || n.ID != only && (only != "" || avoided) {
 				continue
 			}
-			rank := []int{0, k.mine(n.ID), 0, 1000 * n.Used / n.Slots}
+			rank := []int{0, n.Risk, k.mine(n.ID), 0, 1000 * n.Used / n.Slots}
 			for _, failed := range k.attempt(kind).Nodes {
 				if failed == n.ID {
 					rank[0]++
 				}
 			}
 			if e.ID != m.Environment {
-				rank[2] = 1
+				rank[3] = 1
 			}
 			if eligible++; best == nil || slices.Compare(rank, best) < 0 {
 				best, p.env, p.node = rank, e.ID, n.ID
@@ -176,7 +177,18 @@ func (k *situation) vmGuards(p proposal) []check {
 	case !p.failback:
 		all = append([]check{prediction, suspicion, freshness, cause, benefit}, all...)
 	}
-	return append(all, coolDown, retry, hold, window, storm, budgetDomain, budgetFleet, autonomous)
+	return append(all, saferNode, coolDown, retry, hold, window, storm, budgetDomain, budgetFleet, autonomous)
+}
+
+// saferNode checks that the destination is not at risk too.
+func saferNode(k *situation, p proposal) forestall.Guard {
+	risk := k.site(&Member{Resource: forestall.Resource{Environment: p.place.env, Node: p.place.node}}).Risk
+	ok := risk == 0 || k.scored(p.source) && p.source.Score.Permille >= (risk+k.pol.Margin)*10
+	value := "the destination node is not at risk"
+	if risk > 0 {
+		value = fmt.Sprintf("%s has node score %d", p.place.node, risk)
+	}
+	return guard("destination-healthier", ok, value, fmt.Sprintf("at least %d points below the VM's score", k.pol.Margin), "repair that node, or add a hypervisor")
 }
 
 // movable checks that another node can take over the VM's definition and disks.
