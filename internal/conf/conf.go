@@ -17,6 +17,7 @@ import (
 	"github.com/goccy/go-yaml/parser"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/textfile"
 )
 
 // MaxSize is the maximum file size in bytes.
@@ -104,6 +105,7 @@ func parse(name string, data []byte) ([]ast.Node, error) {
 	if len(data) > MaxSize {
 		return nil, fmt.Errorf("%s: the file has %d bytes; at most %d are allowed", name, len(data), MaxSize)
 	}
+	data = textfile.Normalize(data)
 	f, err := parser.ParseBytes(data, 0)
 	if n := tabbed(data); err != nil && n > 0 {
 		return nil, fmt.Errorf("%s:\nline %d: indented with a tab: use spaces", name, n)
@@ -257,7 +259,7 @@ func (w *walker) value(n ast.Node, t reflect.Type, path string) any {
 	case reflect.String:
 		switch s := n.(type) {
 		case *ast.StringNode:
-			return s.Value
+			return foldKeyword(s.Value, t, path)
 		case *ast.LiteralNode:
 			return s.Value.Value
 		case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode:
@@ -265,19 +267,17 @@ func (w *walker) value(n ast.Node, t reflect.Type, path string) any {
 		}
 		w.fault(n, path, text(n), "use a string")
 	case reflect.Bool:
-		if b, ok := n.(*ast.BoolNode); ok {
-			return b.Value
+		if b, ok := booleans[strings.ToLower(strings.TrimSpace(text(n)))]; ok {
+			return b
 		}
 		w.fault(n, path, text(n), "use true or false")
 	case reflect.Int, reflect.Int64, reflect.Int32, reflect.Uint64:
-		if _, ok := n.(*ast.IntegerNode); ok {
-			if v, err := strconv.ParseInt(text(n), 0, 64); err == nil {
-				return v
-			}
+		if v, ok := wholeNumber(numeral(text(n), path)); ok {
+			return v
 		}
 		w.fault(n, path, text(n), "use a whole number without a unit")
 	case reflect.Float64:
-		v, err := strconv.ParseFloat(text(n), 64)
+		v, err := strconv.ParseFloat(numeral(text(n), path), 64)
 		if err == nil && !math.IsNaN(v) && !math.IsInf(v, 0) {
 			return v
 		}

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/forestall/forestall"
 )
@@ -36,6 +37,9 @@ func (d Draft) trimmed() Snapshot {
 	named := map[forestall.NodeID]bool{d.Node: true, d.BaselineNode: true}
 	for word := range bytes.SplitSeq(text, []byte{'"'}) { // members, probing nodes, holds and the spec
 		named[forestall.NodeID(word)] = true
+	}
+	for word := range strings.FieldsSeq(d.Reason) { // a node that placement avoided
+		named[forestall.NodeID(strings.TrimSuffix(word, ","))] = true
 	}
 	for _, p := range d.in.Places {
 		if len(p.Nodes) > maxStoredNodes && p.Omitted.Nodes == 0 {

@@ -124,13 +124,12 @@ func TestWhatIsLearnedTellsTroubleFromTheRest(t *testing.T) {
 func TestWhatIsNoSeriesIsRefusedByName(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                              "header",
-		"time,cpu\n1,2\n":               "no timestamp column",
-		"timestamp,cpu\n5,1\n4,1\n":     "time 4 comes after 5",
-		"timestamp,cpu\nyesterday,1\n":  `"yesterday" is not Unix seconds`,
+		"load,cpu\n1,2\n":               "timestamp column",
+		"timestamp,cpu\nyesterday,1\n":  `"yesterday" is not a time`,
 		"timestamp,cpu\n1,1,1\n":        "wrong number of fields",
 		"timestamp,cpu\n1,\n2,x\n3,1\n": "",
 	} {
-		all, err := parse(strings.NewReader(text), []SeriesInfo{{ID: "a"}})
+		all, err := parse(t, text)
 		switch {
 		case want == "" && (err != nil || len(all[0].T) != 3 || !math.IsNaN(all[0].X[1][0])):
 			t.Errorf("%q: %v, %v", text, all, err)
@@ -143,11 +142,19 @@ func TestWhatIsNoSeriesIsRefusedByName(t *testing.T) {
 	}
 }
 
+func parse(t *testing.T, text string) ([]Series, error) {
+	file := filepath.Join(t.TempDir(), "a.csv")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return Set{}.readFile(file, []SeriesInfo{{ID: "a"}})
+}
+
 func FuzzSeries(f *testing.F) {
 	f.Add("timestamp,cpu\n1,2\n2,3\n")
 	f.Add("series,timestamp,cpu\na,1,2\nb,2,3\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		all, err := parse(strings.NewReader(text), []SeriesInfo{{ID: "a"}})
+		all, err := parse(t, text)
 		if err == nil && !slices.IsSorted(all[0].T) {
 			t.Errorf("times %v", all[0].T)
 		}

@@ -2,9 +2,7 @@ package backtest
 
 import (
 	"bufio"
-	"cmp"
 	"context"
-	"encoding/csv"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,6 +22,8 @@ import (
 
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
+
+	"github.com/forestall/forestall/internal/httpauth"
 )
 
 // Recording selects the Prometheus data to import as a [Set].
@@ -34,7 +35,51 @@ type Recording struct {
 	Since, Until time.Time
 	Step         time.Duration
 	Horizon      time.Duration // prediction horizon
+
+	TokenFile, CAFile, CertFile, KeyFile string                // credentials for the server
+	Header                               http.Header           // additional request headers
+	Warn                                 func(string)          // optional; receives the server's warnings
+	Progress                             func(done, total int) // optional; counts the steps of one selector
 }
+
+// StandardMetrics selects common series of node_exporter and the client libraries.
+const StandardMetrics = `{__name__=~"node_(load1|memory_Mem(Available|Total)_bytes|filesystem_(avail|size)_bytes|filefd_(allocated|maximum)|pressure_.*_waiting_seconds_total|disk_io_time_seconds_total)|process_(cpu_seconds_total|resident_memory_bytes|(open|max)_fds)",fstype!~"tmpfs|overlay|squashfs"}`
+
+// standardLimits pairs metrics with their limits. If used is set, the metric is the
+// free amount, and is converted to a series of that name.
+var standardLimits = map[string]struct{ limit, used string }{
+	"process_open_fds":               {"process_max_fds", ""},
+	"node_filefd_allocated":          {"node_filefd_maximum", ""},
+	"node_memory_MemAvailable_bytes": {"node_memory_MemTotal_bytes", "node_memory_used_bytes"},
+	"node_filesystem_avail_bytes":    {"node_filesystem_size_bytes", "node_filesystem_used_bytes"},
+}
+
+// findLimits returns the constant limits among a resource's columns, by metric.
+func findLimits(columns map[string][]float64) map[string]float64 {
+	limits := map[string]float64{}
+	for _, series := range slices.Sorted(maps.Keys(columns)) {
+		name, _, _ := strings.Cut(series, "{")
+		pair, ok := standardLimits[name]
+		labels := series[len(name):]
+		column := columns[pair.limit+labels]
+		if !ok || column == nil || moves(column) || !slices.ContainsFunc(column, isNumber) {
+			continue
+		}
+		limit := column[slices.IndexFunc(column, isNumber)]
+		if values := columns[series]; pair.used != "" {
+			for i, free := range values {
+				values[i] = limit - free
+			}
+			delete(columns, series)
+			series = pair.used + labels
+			columns[series] = values
+		}
+		limits[series] = limit
+	}
+	return limits
+}
+
+func isNumber(v float64) bool { return !math.IsNaN(v) }
 
 const (
 	// mostMetrics of a resource are looked at together: what that costs grows with
@@ -52,6 +97,8 @@ func (r Recording) Check() error {
 	switch steps := r.Until.Sub(r.Since) / max(r.Step, 1); {
 	case r.From == "":
 		return errors.New("from: specify the URL or data directory of a Prometheus server")
+	case strings.Contains(r.From, "@") && !strings.Contains(r.From, "://") && strings.Contains(r.From, ":"):
+		return errors.New("from: begin the URL with http:// or https://")
 	case len(r.Match) == 0 || slices.Contains(r.Match, ""):
 		return errors.New(`match: specify a series selector, such as {job="node"}`)
 	case r.Step < time.Second || r.Step%time.Second != 0:
@@ -78,13 +125,13 @@ func (r Recording) Write(ctx context.Context, dir string) (int, error) {
 	}
 	r.Since = r.Since.Truncate(r.Step)
 	g := &grid{Recording: r, rows: int(r.Until.Sub(r.Since)/r.Step) + 1, all: map[string]map[string][]float64{}}
-	read := g.folder
-	if strings.HasPrefix(r.From, "http://") || strings.HasPrefix(r.From, "https://") {
-		read = g.server
+	read, source := g.folder, r.From
+	if strings.Contains(r.From, "://") {
+		read, source = g.server, httpauth.Host(r.From)
 	}
 	for _, m := range r.Match {
 		if err := read(ctx, m); err != nil {
-			return 0, fmt.Errorf("read %s from %s: %w", m, r.From, err)
+			return 0, fmt.Errorf("read %s from %s: %w", strings.Replace(m, StandardMetrics, "the standard metrics", 1), source, err)
 		}
 	}
 	return g.write(dir)
@@ -93,8 +140,10 @@ func (r Recording) Write(ctx context.Context, dir string) (int, error) {
 // grid is the values by resource, metric and step.
 type grid struct {
 	Recording
-	rows int
-	all  map[string]map[string][]float64
+	rows   int
+	all    map[string]map[string][]float64
+	jobs   map[string]model.LabelValue // the first job seen, by resource
+	warned []string
 }
 
 // column is where the values of m go; nil: nowhere.
@@ -105,7 +154,13 @@ func (g *grid) column(m model.Metric) []float64 {
 	}
 	m = m.Clone()
 	delete(m, model.LabelName(g.By))
-	delete(m, "job")
+	if g.jobs == nil {
+		g.jobs = map[string]model.LabelValue{}
+	}
+	if first, seen := g.jobs[id]; !seen || first == m["job"] { // further jobs keep the label
+		g.jobs[id] = m["job"]
+		delete(m, "job")
+	}
 	of := g.all[id]
 	if of == nil {
 		of = map[string][]float64{}
@@ -119,12 +174,21 @@ func (g *grid) column(m model.Metric) []float64 {
 	return c
 }
 
+var queryTooLarge = regexp.MustCompile(`too many samples|maximum resolution|query timed out`)
+
 // server asks a server for its series.
 func (g *grid) server(ctx context.Context, match string) error {
-	for from := 0; from < g.rows; from += page {
-		series, err := g.ask(ctx, match, g.at(from), g.at(min(from+page, g.rows)-1))
+	for from, size := 0, min(page, g.rows); from < g.rows; {
+		series, err := g.ask(ctx, match, g.at(from), g.at(min(from+size, g.rows)-1))
+		if err != nil && size > 1 && queryTooLarge.MatchString(err.Error()) {
+			size /= 2
+			continue
+		}
 		if err != nil {
 			return err
+		}
+		if from += size; g.Progress != nil {
+			g.Progress(min(from, g.rows), g.rows)
 		}
 		for _, s := range series {
 			if c := g.column(s.Metric); c != nil {
@@ -142,29 +206,45 @@ func (g *grid) server(ctx context.Context, match string) error {
 // ask is one call of query_range.
 func (g *grid) ask(ctx context.Context, match string, from, until time.Time) (model.Matrix, error) {
 	form := url.Values{"query": {match}, "start": {fmt.Sprint(from.Unix())}, "end": {fmt.Sprint(until.Unix())}, "step": {fmt.Sprint(g.Step.Seconds())}}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(g.From, "/")+"/api/v1/query_range", strings.NewReader(form.Encode()))
+	base, err := url.Parse(g.From)
+	if err != nil { // the error would quote the password
+		return nil, errors.New("use a URL such as https://host:9090, and percent-encode a password")
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, base.JoinPath("api/v1/query_range").String(), strings.NewReader(form.Encode()))
 	if err != nil {
 		return nil, err
 	}
+	maps.Copy(req.Header, g.Header)
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	r, err := http.DefaultClient.Do(req)
+	r, err := httpauth.Config{TokenFile: g.TokenFile, CAFile: g.CAFile, CertFile: g.CertFile, KeyFile: g.KeyFile}.Do(&http.Client{Timeout: 5 * time.Minute}, req)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Body.Close()
 	var answer struct {
-		Error string `json:"error"`
-		Data  struct {
+		Error    string   `json:"error"`
+		Warnings []string `json:"warnings"`
+		Data     struct {
 			Result model.Matrix `json:"result"`
 		} `json:"data"`
 	}
 	switch err := json.NewDecoder(io.LimitReader(r.Body, 4<<30)).Decode(&answer); {
+	case r.StatusCode == http.StatusUnauthorized || r.StatusCode == http.StatusForbidden:
+		return nil, fmt.Errorf("%s: set --token-file or --header, or put USER:PASSWORD@ in the URL", r.Status)
+	case r.StatusCode/100 == 3:
+		return nil, fmt.Errorf("%s: redirects are not followed; use the server's final URL", r.Status)
 	case answer.Error != "":
 		return nil, errors.New(answer.Error)
 	case r.StatusCode != http.StatusOK:
 		return nil, fmt.Errorf("unexpected response %s: is this a Prometheus server?", r.Status)
 	case err != nil:
 		return nil, fmt.Errorf("the response is not a matrix: %w", err)
+	}
+	for _, w := range answer.Warnings {
+		if g.Warn != nil && !slices.Contains(g.warned, w) {
+			g.warned = append(g.warned, w)
+			g.Warn(fmt.Sprintf("the data may be incomplete; %s reports %q", base.Host, w))
+		}
 	}
 	return answer.Data.Result, nil
 }
@@ -296,11 +376,9 @@ func moves(c []float64) bool {
 
 // write makes the set. What never changed says nothing, and is left out.
 func (g *grid) write(dir string) (int, error) {
-	l := Labels{
-		Set: filepath.Base(dir), Kind: "anomaly", Step: int64(g.Step.Seconds()), Horizon: int64(g.Horizon.Seconds()),
-		Blackout: int64(g.Horizon.Seconds()), Series: map[string]Label{},
-	}
+	limits := map[string]map[string]float64{}
 	for id, of := range g.all {
+		limits[id] = findLimits(of)
 		for name, c := range of {
 			if counts(name) {
 				of[name] = rate(c, g.Step)
@@ -319,46 +397,26 @@ func (g *grid) write(dir string) (int, error) {
 	if len(g.all) == 0 {
 		return 0, fmt.Errorf("no series with label %s changes between %s and %s", g.By, g.Since.Format(time.RFC3339), g.Until.Format(time.RFC3339))
 	}
-	if err := os.MkdirAll(filepath.Join(dir, "series"), 0o755); err != nil {
-		return 0, err
-	}
+	w := setWriter{dir: dir, Labels: Labels{Horizon: int64(g.Horizon.Seconds())}}
 	for _, id := range slices.Sorted(maps.Keys(g.all)) {
-		file := "series/" + strings.ReplaceAll(id, "/", "_") + ".csv"
-		l.Series[id] = Label{Type: g.Type, File: file, Probation: min(g.rows/2, int(24*time.Hour/g.Step)), Windows: [][2]int64{}}
-		if err := g.series(filepath.Join(dir, file), g.all[id]); err != nil {
+		if err := w.add(g.series(id), limits[id]); err != nil {
 			return 0, err
 		}
 	}
-	b, err := json.MarshalIndent(l, "", "  ")
-	if err != nil {
-		return 0, err
-	}
-	return len(g.all), os.WriteFile(filepath.Join(dir, "labels.json"), append(b, '\n'), 0o644)
+	return len(g.all), w.finish()
 }
 
-func (g *grid) series(path string, of map[string][]float64) error {
-	f, err := os.Create(path)
-	if err != nil {
-		return err
-	}
-	w := csv.NewWriter(f)
-	names := slices.Sorted(maps.Keys(of))
-	_ = w.Write(append([]string{"timestamp"}, names...)) // Error tells what failed
-	rec := make([]string, len(names)+1)
+// series returns the rows of a resource that have at least one value.
+func (g *grid) series(id string) Series {
+	s := Series{SeriesInfo: SeriesInfo{ID: id, Type: g.Type, Step: int64(g.Step.Seconds())}, Metrics: slices.Sorted(maps.Keys(g.all[id]))}
 	for i := range g.rows {
-		rec[0] = strconv.FormatInt(g.at(i).Unix(), 10)
-		known := false
-		for k, n := range names {
-			v := of[n][i]
-			rec[k+1] = ""
-			if v == v {
-				rec[k+1], known = strconv.FormatFloat(v, 'g', -1, 64), true
-			}
+		row := make([]float64, len(s.Metrics))
+		for k, name := range s.Metrics {
+			row[k] = g.all[id][name][i]
 		}
-		if known {
-			_ = w.Write(rec)
+		if slices.ContainsFunc(row, isNumber) {
+			s.T, s.X = append(s.T, g.at(i).Unix()), append(s.X, row)
 		}
 	}
-	w.Flush()
-	return cmp.Or(w.Error(), f.Close())
+	return s
 }

@@ -1,0 +1,57 @@
+package timetable
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestVariationsGiveTheSameSeries(t *testing.T) {
+	const want = "[cpu] [1769817600 1769864400] [[1.5] [2048]]"
+	for name, text := range map[string]string{
+		"clean":          "timestamp,cpu\n1769817600,1.5\n1769864400,2048\n",
+		"spaces and CR":  "TimeStamp, cpu\r1769817600, 1.5\r\r1769864400, 2048",
+		"milliseconds":   "time\tcpu\n1769817600000\t1.5\n1769864400999\t2048\n",
+		"nanoseconds":    "_time|cpu\n1769817600000000000|1.5\n1769864400000000000|2048\n",
+		"newest first":   "timestamp,cpu,\n2026-01-31T14:00:00+01:00,2048,\n,,\n2026-01-31T00:00:00Z,1.5,\n",
+		"German":         "Zeit;cpu\n31.01.2026 00:00;1,5\n31.01.2026 13:00;2.048\n",
+		"American":       "Date,Time,cpu\n1/31/26,12:00 AM,1.5%\n1/31/26,1:00 PM,\"2,048\"\n",
+		"dashboard":      "\ufeffsep=,\r\n\"Time\",\"cpu\"\r\n2026-01-31 00:00:00,1.5 B\r\n2026-01-31 09:30:00-0330,2 KiB\r\n",
+		"title":          "Host metrics\nDate,2026-02-01\n\ncpu,timestamp\n1.5,31 Jan 2026\n2048,31 Jan 2026 13:00\n",
+		"spreadsheet":    "timestamp,cpu\n46053,1.5\n46053.5416667,2048\n",
+		"UTF-16":         "\xff\xfe" + strings.Join(strings.Split("ts,cpu\n1769817600,1.5\n1769864400,2048\n", ""), "\x00") + "\x00",
+		"one named host": "host,time,cpu\na,1769817600,1.5\na,1769864400,2048\n",
+	} {
+		got, err := Read([]byte(text), Options{})
+		if err != nil || len(got.Series) != 1 || got.Warnings != nil || fmt.Sprint(got.Metrics, got.Series[0].T, got.Series[0].X) != want {
+			t.Errorf("%s: %v, %v", name, got, err)
+		}
+	}
+}
+
+func TestProblemsAreReported(t *testing.T) {
+	for text, want := range map[string]string{
+		"time,a\n01/02/2026,1\n":               "--date-order",
+		"time,a\n13/02/2026,1\n02/14/2026,1\n": "different date orders",
+		"time;a\n1;1,234\n":                    "--decimal",
+		"1769817600,1\n1769817660,2\n":         "no header",
+		"time,a\n1,\"2\n2,3\n3,4\n":            "line 2: a quote is not closed",
+		"time,rack,a\n1,x,1\n1,y,2\n":          `--by "rack"`,
+		"time,a\n1,1\n2,oops\n3,n/a\n":         `not numbers: 2 (line 3: "oops")`,
+		"time,a\n1,1\n2,1\n1,1\n2,1\n3,1\n":    "repeats an earlier row: 2",
+		"time,a\n1,1\n2,1\nTotal,2\n":          "no valid time: 1",
+	} {
+		if got, err := Read([]byte(text), Options{}); !strings.Contains(fmt.Sprint(got.Warnings, err), want) {
+			t.Errorf("%q: %v, %v; want %s", text, got, err, want)
+		}
+	}
+}
+
+func TestOptionsResolveAmbiguity(t *testing.T) {
+	o := Options{Zone: time.FixedZone("", 3600), DateOrder: "dmy", Decimal: "comma", TimeColumn: "when", SeriesColumn: "rack"}
+	got, err := Read([]byte("rack;when;a\n1;01/02/2026 01:00;1,234\n2;01/02/2026 01:00;2\n"), o)
+	if want := "[{1 [1769904000] [[1.234]]} {2 [1769904000] [[2]]}]"; err != nil || fmt.Sprint(got.Series) != want {
+		t.Errorf("%v, %v", got, err)
+	}
+}
