@@ -41,30 +41,27 @@ func tried() []int { return []int{10, 20, 40, 60, 80} }
 func (a *app) backtest() *cobra.Command {
 	var data, out, model, policy string
 	var train bool
+	var input backtestInput
 	var ready time.Duration
 	c := &cobra.Command{
-		Use: "backtest --data DIR", Short: "Run the detectors and the Failure Score over recorded series",
+		Use: "backtest --data FILE|DIR --out DIR", Short: "Run the detectors and the Failure Score over recorded series",
 		Long: "Computes the probability of a failure within the horizon for each row of recorded metrics. It uses the same code as\nagents and servers, never looks ahead, and needs no cluster.\n\n" +
-			"DIR contains data sets. Each is a directory with labels.json and series/NAME.csv[.gz], with a timestamp column (Unix seconds)\nand one column per metric. Scores are written to OUT/SET/SERIES.csv: timestamp, score (0 to 100), p (0 to 1).\nOUT/report.html plots them against the labelled incidents.\n\n" +
+			"The input is a CSV file with a time column and one column per metric, a directory of such files, or Prometheus (--from).\nA file that cannot be read is skipped, and the command then fails after writing the other scores.\n\n" +
+			"DIR may also contain data sets. Each is a directory with labels.json and series/NAME.csv[.gz], with a timestamp column\nand one column per metric. Scores are written to OUT/SET/SERIES.csv: timestamp, score (0 to 100), p (0 to 1).\nOUT/report.html plots them against the labelled incidents.\n\n" +
 			"With --policy, the planner is replayed for the group in that file, at several switchover thresholds. The output shows lead\ntimes, false positives and costs (policy.benefit, hourly_cost). Recommendations count as carried out.\n\n" +
 			"With --train, a model is trained on the labels and written to --model.",
-		Example: "  forestall backtest --data recorded --out scores\n  forestall backtest --data recorded --train --model ours.json.gz\n  forestall backtest --data recorded --model ours.json.gz --out scores\n  forestall backtest --data recorded --out scores --policy orders.yaml",
+		Example: "  forestall backtest --data export.csv --limit memory=100 --out scores\n  forestall backtest --from http://127.0.0.1:9090 --last 7d --out scores\n  forestall backtest --data recorded --out scores\n  forestall backtest --data recorded --train --model ours.json.gz\n  forestall backtest --data recorded --model ours.json.gz --out scores\n  forestall backtest --data recorded --out scores --policy orders.yaml",
 	}
 	f := c.Flags()
-	f.StringVar(&data, "data", "", "directory of data sets, or one data set")
+	f.StringVar(&data, "data", "", "CSV file, directory of CSV files or data sets, or one data set")
 	f.StringVar(&out, "out", "", "output directory for the scores")
 	f.StringVar(&model, "model", "", "model file; default: the built-in model")
 	f.StringVar(&policy, "policy", "", "file with one group spec and, optionally, its environments with their costs")
 	f.DurationVar(&ready, "ready", 5*time.Minute, "time to provision a standby")
 	f.BoolVar(&train, "train", false, "train a model on the labels and write it to --model")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		switch {
-		case data == "":
-			return usageError{errors.New("--data: name the folder with the recorded series")}
-		case train && model == "":
+		if train && model == "" {
 			return usageError{errors.New("--train: name the file for the model with --model")}
-		case !train && out == "":
-			return usageError{errors.New("--out: name a folder for the scores")}
 		}
 		group, err := a.policed(policy, ready)
 		if err != nil {
@@ -81,7 +78,7 @@ func (a *app) backtest() *cobra.Command {
 		var all []tested
 		var report backtest.Report
 		for _, dir := range sets {
-			t, err := a.backtestSet(cmd.Context(), learned, dir, out, group, &report)
+			t, err := a.backtestSet(cmd.Context(), learned, dir, out, group, &report, &input)
 			if err != nil {
 				return err
 			}
@@ -101,6 +98,7 @@ func (a *app) backtest() *cobra.Command {
 			}
 		})
 	}
+	input.extend(a, c, &data, &out)
 	c.AddCommand(a.backtestImport(), a.backtestAblation(), a.backtestSignals(), a.backtestShadow())
 	return c
 }
@@ -188,7 +186,7 @@ func drawPlans(w io.Writer, spec forestall.GroupSpec, all []tested) {
 	fmt.Fprintf(w, "An outage costs %s. A move costs %s and averts %.0f %% of outages, so it pays off above a score of %.2g.\n", b.OutageCost, b.MoveCost, 100*b.Efficacy, 100*float64(b.MoveCost)/(float64(b.OutageCost)*b.Efficacy))
 }
 
-func (a *app) backtestSet(ctx context.Context, l *consolidate.Learned, dir, out string, group *backtest.Case, report *backtest.Report) (tested, error) {
+func (a *app) backtestSet(ctx context.Context, l *consolidate.Learned, dir, out string, group *backtest.Case, report *backtest.Report, input *backtestInput) (tested, error) {
 	set, truth, err := backtest.OpenLabelled(dir) // the truth is drawn, and not read by what scores
 	if err != nil {
 		return tested{}, err
@@ -206,7 +204,7 @@ func (a *app) backtestSet(ctx context.Context, l *consolidate.Learned, dir, out 
 		}
 	}
 	took := time.Duration(0)
-	err = set.Each(func(s backtest.Series) error {
+	err = input.each(set, func(s backtest.Series) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
