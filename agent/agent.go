@@ -129,6 +129,7 @@ type Agent struct {
 	current  atomic.Pointer[Assignment] // in force
 	heard    atomic.Pointer[heard]      // nil: nothing was
 	incoming chan *forestallpb.Assignment
+	received received
 	watchers keeperOf[*watcher]
 	epochs   epochs
 }
@@ -201,7 +202,7 @@ func (a *Agent) run(ctx context.Context) error {
 		return err
 	}
 	a.epochs.guardian = guard
-	renews := &renewer{servers: a.servers, dial: a.dial}
+	renews := &renewer{servers: a.servers, dial: a.dial, crossSite: a.isCrossSite}
 	defer renews.conns.close() //nolint:errcheck // nothing is asked for any more
 	others := peersOf{&peers{a: a, guard: guard, servers: renews.stands}}
 	defer others.conns.close() //nolint:errcheck // as above
@@ -284,7 +285,7 @@ func (a *Agent) newUplink() *uplink {
 		hello: func(ctx context.Context) *forestallpb.Hello {
 			h := &forestallpb.Hello{
 				Node: string(a.cfg.Node), Cluster: a.node.Cluster, InstanceId: a.node.InstanceID,
-				Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAt, Deltas: true,
+				Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAt, Federates: true, Deltas: true,
 				Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots), //nolint:gosec // the configuration was checked
 			}
 			h.Holdings, h.Complete = a.holdings(ctx)
@@ -304,6 +305,7 @@ func (a *Agent) newUplink() *uplink {
 		},
 		applied: func() uint64 { return a.current.Load().Revision },
 		assign:  a.assign,
+		overlay: a.assignCrossSite,
 		order:   a.runner.Submit,
 		known:   a.runner.Ack,
 		results: a.runner.Results,
@@ -391,6 +393,7 @@ func (a *Agent) lookNow() {
 
 // assign hands the newest assignment over; one that waits gives way to it.
 func (a *Agent) assign(m *forestallpb.Assignment) {
+	a.received.local.Store(m)
 	for {
 		select {
 		case a.incoming <- m:
@@ -424,7 +427,7 @@ func (a *Agent) steer(ctx context.Context) error {
 				a.outbox.wake()
 			}
 		case m := <-a.incoming:
-			m = keeping(m, a.current.Load().message)
+			m = a.withCrossSite(keeping(m, a.current.Load().message))
 			next, err := readAssignment(m)
 			if err != nil {
 				a.log.Error("cannot decode the assignment; keeping the previous one", "err", err)

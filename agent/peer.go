@@ -59,7 +59,7 @@ func (a *Agent) listen() (l net.Listener, told string) {
 // serve answers on l until ctx ends.
 func (p *peers) serve(ctx context.Context, l net.Listener) error {
 	s := grpc.NewServer(
-		grpc.Creds(credentials.NewTLS(p.a.keeper.ServerConfig("h2"))),
+		grpc.Creds(credentials.NewTLS(p.a.peerServerTLS())),
 		grpc.MaxRecvMsgSize(4<<10), grpc.MaxConcurrentStreams(100), grpc.MaxHeaderListSize(16<<10),
 		grpc.ConnectionTimeout(5*time.Second), grpc.WaitForHandlers(true),
 		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10),
@@ -81,6 +81,9 @@ func (p *peers) caller(ctx context.Context) (forestall.NodeID, string, error) {
 	from, _ := peer.FromContext(ctx)
 	if from != nil {
 		if info, ok := from.AuthInfo.(credentials.TLSInfo); ok {
+			if info.State.ServerName == crossSiteName {
+				return crossSiteCaller(info.State)
+			}
 			if id, ok := tlsx.IdentityOf(info.State); ok && id.Role == tlsx.RoleAgent && id.Cluster == p.a.node.Cluster {
 				return forestall.NodeID(id.Name), tlsx.KeyID(info.State.VerifiedChains[0][0]), nil
 			}
@@ -148,7 +151,7 @@ type peersOf struct{ *peers }
 
 func (p peersOf) to(m lease.Member) (forestallpb.AgentPeerClient, error) {
 	c, err := p.conns.to(m, func() (*grpc.ClientConn, error) {
-		return connect(m.Peer, p.a.keeper.AgentConfig(string(m.Node), m.Key, "h2"), p.a.parts.Dial)
+		return connect(m.Peer, p.a.peerClientTLS(m), p.a.parts.Dial)
 	})
 	if err != nil {
 		return nil, err

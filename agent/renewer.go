@@ -21,6 +21,8 @@ import (
 type renewer struct {
 	servers func() []string // never empty
 	dial    func(address string) (*grpc.ClientConn, error)
+	// crossSite reports whether the federation log manages a group.
+	crossSite func(forestall.GroupID) bool
 
 	conns connections[string]
 
@@ -43,6 +45,7 @@ func (r *renewer) stands(ctx context.Context, group forestall.GroupID, epoch uin
 }
 
 func (r *renewer) question(ctx context.Context, req *forestallpb.RenewRequest) (lease.Answer, error) {
+	req.CrossSite = r.crossSite(forestall.GroupID(req.GetGroup()))
 	ctx, cancel := context.WithCancel(ctx)
 	servers := r.servers()
 	answers := make(chan answered, len(servers))

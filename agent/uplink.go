@@ -40,6 +40,7 @@ type uplink struct {
 	routers func() []forestall.RouterStatus
 	applied func() uint64 // revision of the assignment in force
 	assign  func(*forestallpb.Assignment)
+	overlay func(*forestallpb.Assignment) // from the federation log
 	order   func(forestall.Task) error
 	known   func(...forestall.TaskID) error // these results need not be sent again
 	results func() []forestall.TaskResult   // those that nobody acknowledged yet
@@ -281,6 +282,8 @@ func (s *session) receive(ctx context.Context) error {
 				continue
 			}
 			s.assign(m.Assignment)
+		case *forestallpb.ConnectResponse_CrossSite:
+			s.overlay(m.CrossSite)
 		case *forestallpb.ConnectResponse_Task:
 			t := convert.FromTask(m.Task)
 			if err := s.order(t); err != nil { // such as a full queue: the server asks again

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"net/http"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/credentials"
@@ -14,11 +15,15 @@ import (
 	apihttp "github.com/forestall/forestall/api/http"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/server/internal/wan"
 	"github.com/forestall/forestall/server/port"
 )
 
 // identify returns the caller of a gRPC call.
 func (s *Server) identify(ctx context.Context) (rpc.Caller, bool) {
+	if datacenter := wan.Caller(ctx); datacenter != "" {
+		return s.federation.peerCaller(datacenter)
+	}
 	p, found := peer.FromContext(ctx)
 	if !found {
 		return rpc.Caller{}, false
@@ -74,6 +79,9 @@ func (s *Server) proved(cs tls.ConnectionState) (rpc.Caller, bool) {
 // revoked reports whether the newest token of that name ended what c may do. This
 // server may not have heard yet that a newer one was made, or that c has used it.
 func (s *Server) revoked(c rpc.Caller) bool {
+	if c.Datacenter != "" { // its own datacenter checks the credentials
+		return !s.crossSite && !slices.Contains(forestall.Accesses, s.federation.record().Access[c.Datacenter])
+	}
 	if s.grantEnded(c) {
 		return true
 	}

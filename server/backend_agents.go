@@ -22,6 +22,8 @@ func (b backend) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink
 		return stream.Send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Redirect{Redirect: &forestallpb.Redirect{Address: addr}}})
 	}
 	c := rpc.CallerOf(stream.Context())
+	stream, end := b.federation.tap(node, stream)
+	defer end()
 	err := b.agents.serve(node, c.Key, b.node.State, func(h *forestallpb.Hello) error { return b.admit(stream.Context(), node, c, h) }, stream)
 	if denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied; denied && b.agents.news(node, err) {
 		b.noteRefusal(stream.Context(), "agent "+string(node), err.Error())
@@ -35,6 +37,9 @@ func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestal
 	s, err := b.node.Read(ctx, consensus.Linearizable)
 	if err != nil {
 		return nil, err
+	}
+	if renewedElsewhere(s, req) {
+		return nil, errElsewhere
 	}
 	c := rpc.CallerOf(ctx)
 	if _, known := s.Node(node); !known && unheardOf(s, c) { // who writes there does as if nobody had answered

@@ -31,6 +31,9 @@ func (b backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.Gro
 	if err := checkSpecChange(b.node.State(), spec); err != nil {
 		return rpc.Applied{}, b.refuse(ctx, w, err)
 	}
+	if !b.crossSite && b.federation.spans(spec) {
+		return b.federation.applyGroup(ctx, w, spec)
+	}
 	s, err := b.change(ctx, w, fsm.PutGroup{Spec: spec, IfIndex: w.Etag})
 	if err != nil {
 		return rpc.Applied{}, err

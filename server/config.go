@@ -52,6 +52,10 @@ type Config struct {
 	// Servers lists the API addresses (host:port) of running servers, for use with
 	// join_token.
 	Servers []string `json:"servers,omitempty"`
+	// Witness is true for a server that only breaks ties between federated datacenters. Its
+	// join_token comes from `forestall federation token`, and it needs no certificates or
+	// gossip address. Default: false.
+	Witness bool `json:"witness,omitempty"`
 	// Storage is the Raft log backend: bolt or wal (experimental). Default: bolt.
 	Storage string `json:"storage,omitempty"`
 	// Profile selects the Raft election timeout: lan (1 s) or fast (500 ms). Default: lan.
@@ -98,6 +102,8 @@ func (c Config) Check() error {
 	fault := func(field, value, remedy string) {
 		faults = append(faults, &forestall.FieldError{Field: field, Value: value, Remedy: remedy})
 	}
+	c = c.asWitness()
+	c.checkWitness(fault)
 	if c.Schema != SchemaConfig {
 		fault("schema", c.Schema, "this release reads "+SchemaConfig)
 	}

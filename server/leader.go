@@ -42,6 +42,7 @@ type around struct {
 	self         forestall.ServerID
 	quorumAtRisk bool
 	clocks       map[forestall.ServerID]time.Duration // ahead of ours, beyond doubt
+	federation   []forestall.Alert
 }
 
 // run leads until ctx ends.
@@ -115,7 +116,7 @@ func (l *leader) tell(now time.Time) {
 		state: s, view: v, decisions: decisions, routes: l.seen.RouteFaults(now), clocks: servers.clocks, leader: servers.self,
 		quorumAtRisk: servers.quorumAtRisk, host: l.seen.Host, now: now,
 	}.alerts()
-	current, l.alerting = lasting(current, l.alerting, now)
+	current, l.alerting = lasting(append(current, servers.federation...), l.alerting, now)
 	current = append(current, l.surveyed.alerts()...)
 	select {
 	case <-l.alerts: // an older picture that nobody has looked at is of no use

@@ -44,6 +44,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/internal/inbox"
+	"github.com/forestall/forestall/server/internal/wan"
 	"github.com/forestall/forestall/server/lease"
 	"github.com/forestall/forestall/server/port"
 	"github.com/forestall/forestall/server/reconcile"
@@ -76,6 +77,9 @@ type Server struct {
 	inbox     inbox.Inbox
 	checking  singleflight.Group
 	ui        fs.FS
+
+	federation *federation
+	crossSite  bool // this Server runs the federation log; see openLog
 }
 
 // Parts lets in-process tests replace a server's external dependencies. The zero value
@@ -86,6 +90,8 @@ type Parts struct {
 	Port   func(*port.Config)
 	Raft   func(*consensus.Config)
 	Gossip func(*gossip.Config)
+	// FederationRaft is like Raft, for the federation log.
+	FederationRaft func(*consensus.Config)
 	// Webhooks is the client that posts alerts. The default is http.DefaultClient.
 	Webhooks *http.Client
 	// UI holds the files of the web UI. If it is nil, the server has no UI.
@@ -96,6 +102,7 @@ type Parts struct {
 // before it stops. A server whose Raft log or vote may be corrupt rejoins under a new
 // ID.
 func Run(ctx context.Context, cfg Config, log *slog.Logger, parts Parts) error {
+	cfg = cfg.asWitness()
 	for {
 		now := cfg.withSeeds().present()
 		s, err := open(now, log, parts)
@@ -147,6 +154,8 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	}
 	s.agents = newAgents(s.seen, s.wakeUp, s.addresses, log)
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, Log: log, Metrics: s.registry, Dial: parts.Dial}
+	s.federation = newFederation(s, parts)
+	pc.Extension = s.federation.network
 	if parts.Port != nil {
 		parts.Port(&pc)
 	}
@@ -230,6 +239,7 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { return handler.Run(ctx) })
 	g.Go(func() error { return s.port.Serve(ctx, grpcServer, handler) })
 	g.Go(func() error { return s.gossip.Run(ctx) })
+	g.Go(func() error { s.federation.run(ctx, grpcServer); return nil })
 	g.Go(func() error { return s.bootstrap(ctx) })
 	g.Go(func() error { return s.watchMembership(ctx) })
 	g.Go(func() error { s.renewOwn(ctx); return nil })
@@ -324,7 +334,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 		}),
 		state: s.node.State, lift: lift, seen: s.seen, metrics: s.metrics, since: since, log: s.log, wake: s.wake,
 		notify: newNotifier(s.identity.Identity().Cluster, s.cfg.Webhooks, s.webhooks, s.metrics.alerts, s.metrics.webhooks, s.log),
-		around: func() around { return around{s.cfg.ID, s.quorum().atRisk(), s.skews.sure()} },
+		around: func() around { return around{s.cfg.ID, s.quorum().atRisk(), s.skews.sure(), s.federationAlerts()} },
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return l.run(ctx) })
@@ -332,6 +342,10 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	g.Go(func() error { s.recordHistory(ctx); return nil })
 	g.Go(func() error { s.applyAlerts(ctx); return nil })
 	g.Go(func() error { return s.observe(ctx) })
+	if s.crossSite { // the rest manages a datacenter's own servers, certificates and hosts
+		return g.Wait()
+	}
+	g.Go(func() error { return s.federation.lead(ctx) })
 	g.Go(func() error { return s.admitServers(ctx) })
 	g.Go(func() error { return s.watchServers(ctx) })
 	g.Go(func() error { s.tellWhoLeads(ctx, term); return nil })
@@ -371,6 +385,7 @@ func (s *Server) alertsNow() []forestall.Alert {
 // applied is called for each applied entry, in order.
 func (s *Server) applied(state fsm.State, events []forestall.Event) {
 	s.events.publish(state.Index(), events)
+	notify(s.federation.localChanged)
 }
 
 // wakeUp asks the leader loop for a round now; one that waits is enough.
@@ -453,6 +468,9 @@ func agentName(id forestall.NodeID) string    { return "agent." + string(id) }
 
 // Alive reports to autopilot whether gossip considers a server alive.
 func (s *Server) Alive(id forestall.ServerID) bool {
+	if s.crossSite {
+		return slices.ContainsFunc(s.federation.alive(), func(m wan.Member) bool { return m.ID() == string(id) })
+	}
 	return id == s.cfg.ID || s.gossip.Alive(serverName(id))
 }
 

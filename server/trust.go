@@ -101,6 +101,9 @@ func issue(ca *tlsx.CA, dir string, id tlsx.Identity, validity time.Duration) er
 // key from a running cluster. It does nothing if a certificate exists. options are
 // added to the connection's dial options.
 func Join(ctx context.Context, cfg Config, options ...grpc.DialOption) error {
+	if cfg.Witness {
+		return initWitness(cfg)
+	}
 	dir := cfg.tlsDir()
 	if cfg.JoinToken == "" || tlsx.HasIdentity(dir) {
 		return nil

@@ -135,6 +135,7 @@ func New(cfg Config) (*Handler, error) {
 	if err := errors.Join(
 		forestallpb.RegisterControlPlaneHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterMonitoringHandler(context.Background(), gateway, conn),
+		forestallpb.RegisterFederationHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterConsoleHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterScoringHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterCostHandler(context.Background(), gateway, conn),
@@ -243,6 +244,13 @@ func (h *Handler) known(next nethttp.Handler) nethttp.Handler {
 		if !ok {
 			fail(w, r, errNoCertificate)
 			return
+		}
+		if name := r.Header.Get("Forestall-Datacenter"); name != "" {
+			if err := forestall.CheckName("Forestall-Datacenter", name); err != nil {
+				fail(w, r, err)
+				return
+			}
+			ctx = metadata.AppendToOutgoingContext(ctx, "forestall-datacenter", name)
 		}
 		next.ServeHTTP(w, r.WithContext(ctx))
 	})

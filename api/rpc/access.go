@@ -46,6 +46,8 @@ type Caller struct {
 	Key    string    `json:"key,omitempty"`    // hex SHA-256 of the certificate's public key
 	// Token is the ID of the API token or session that the caller used, if any.
 	Token string `json:"token,omitempty"`
+	// Datacenter is where the caller was authenticated, if the call came through a federation.
+	Datacenter string `json:"datacenter,omitempty"`
 	// Scope limits the caller's role. It is nil if the role applies to the whole cluster.
 	Scope *forestall.AccessScope `json:"scope,omitempty"`
 }
@@ -174,6 +176,15 @@ var rules = map[string]rule{
 	forestallpb.Cost_PlanCost_FullMethodName:    {need: Viewer, where: leader},
 	forestallpb.Cost_CreateHost_FullMethodName:  {need: Operator, where: leader, write: true},
 	forestallpb.Cost_DestroyHost_FullMethodName: {need: Admin, where: leader, write: true},
+
+	forestallpb.Federation_GetFederation_FullMethodName:         {need: Viewer},
+	forestallpb.Federation_CreateFederationToken_FullMethodName: {need: Admin, where: leader, write: true},
+	forestallpb.Federation_JoinFederation_FullMethodName:        {need: Admin, where: leader, write: true},
+	forestallpb.Federation_AdmitDatacenter_FullMethodName:       {need: anybody, where: leader, write: true},
+	forestallpb.Federation_GrantFederation_FullMethodName:       {need: Admin, where: leader, write: true},
+	forestallpb.Federation_LeaveFederation_FullMethodName:       {need: Admin, where: leader, write: true},
+	forestallpb.Federation_RecoverFederation_FullMethodName:     {need: Admin, where: leader, write: true},
+	forestallpb.Federation_EvacuateDatacenter_FullMethodName:    {need: Operator, where: leader, write: true},
 
 	forestallpb.Enrollment_Enroll_FullMethodName: {need: anybody, where: leader, write: true},
 

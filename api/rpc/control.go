@@ -539,7 +539,7 @@ func (p *controlPlane) ListServers(context.Context, *forestallpb.ListServersRequ
 func (p *controlPlane) Plan(ctx context.Context, r *forestallpb.PlanRequest) (*forestallpb.PlanResponse, error) {
 	var spec *forestall.GroupSpec
 	if r.GetSpec() != nil {
-		s, err := groupSpec(r.GetSpec())
+		s, err := p.resolvedSpec(ctx, r.GetSpec())
 		if err != nil {
 			return nil, err
 		}

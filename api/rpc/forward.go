@@ -41,7 +41,7 @@ func (i *interceptor) elsewhere(ctx context.Context, r rule, req any, forwarded 
 
 // forward asks the leader on the caller's behalf and hands its answer on.
 func forward(ctx context.Context, conn grpc.ClientConnInterface, method string, r rule, req any) (any, error) {
-	resp, err := newResponse(method)
+	_, resp, err := newMessages(method)
 	if err != nil {
 		return nil, err
 	}
@@ -64,20 +64,24 @@ func onBehalf(ctx context.Context) context.Context {
 	return metadata.NewOutgoingContext(ctx, metadata.Pairs(callerHeader, CallerOf(ctx).header()))
 }
 
-// newResponse makes an empty answer of a method, by its descriptor.
-func newResponse(method string) (proto.Message, error) {
+// newMessages returns an empty request and response of a method.
+func newMessages(method string) (req, resp proto.Message, err error) {
 	service, name, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
 	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(service + "." + name))
 	if err != nil {
-		return nil, fmt.Errorf("forward %s: %w", method, err)
+		return nil, nil, fmt.Errorf("forward %s: %w", method, err)
 	}
 	m, ok := d.(protoreflect.MethodDescriptor)
 	if !ok {
-		return nil, fmt.Errorf("forward %s: unknown method", method)
+		return nil, nil, fmt.Errorf("forward %s: unknown method", method)
 	}
 	t, err := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName())
 	if err != nil {
-		return nil, fmt.Errorf("forward %s: %w", method, err)
+		return nil, nil, fmt.Errorf("forward %s: %w", method, err)
 	}
-	return t.New().Interface(), nil
+	in, err := protoregistry.GlobalTypes.FindMessageByName(m.Input().FullName())
+	if err != nil {
+		return nil, nil, fmt.Errorf("forward %s: %w", method, err)
+	}
+	return in.New().Interface(), t.New().Interface(), nil
 }

@@ -61,6 +61,17 @@ func (i *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 	}
 	ctx, cancel := bounded(ctx, rule)
 	defer cancel()
+	switch conn, err := i.route(ctx, info.FullMethod, rule, req); {
+	case err != nil:
+		return nil, err
+	case conn != nil:
+		return forward(i.abroad(ctx), conn, info.FullMethod, rule, req)
+	}
+	defer func() {
+		if err == nil && !forwarded {
+			i.addCrossSite(ctx, info.FullMethod, req, resp)
+		}
+	}()
 	if conn, err := i.elsewhere(ctx, rule, req, forwarded); err != nil || conn != nil {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", short(info.FullMethod), err)
@@ -76,7 +87,7 @@ func (i *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	if err != nil {
 		return err
 	}
-	return next(srv, stream{ss, ctx})
+	return i.routed(info, next)(srv, stream{ss, ctx})
 }
 
 // stream is a grpc.ServerStream whose context knows the caller.
@@ -153,19 +164,30 @@ func (i *interceptor) identify(ctx context.Context) (c Caller, forwarded bool, e
 	if len(claims) == 0 {
 		return c, false, nil
 	}
+	if c.Role == RoleDatacenter {
+		c, err = remoteUser(c, claims)
+		return c, false, err
+	}
 	secret := metadata.ValueFromIncomingContext(ctx, gatewayHeader)
 	gateway := i.cfg.GatewaySecret != "" && len(secret) == 1 && subtle.ConstantTimeCompare([]byte(secret[0]), []byte(i.cfg.GatewaySecret)) == 1
 	if !gateway && c.Role != RoleServer {
 		return c, false, fmt.Errorf("%w: %s may not forward calls on behalf of other clients", forestall.ErrPermissionDenied, c)
 	}
-	var claimed Caller
-	if len(claims) != 1 || json.Unmarshal([]byte(claims[0]), &claimed) != nil {
-		return c, false, fmt.Errorf("%w: metadata %s", forestall.ErrInvalid, callerHeader)
+	claimed, err := parseCaller(claims)
+	if err != nil {
+		return c, false, err
 	}
 	if !gateway && i.cfg.Backend.Revoked(claimed) { // which the other server had not heard yet
 		claimed.Access = ""
 	}
 	return claimed, !gateway, nil
+}
+
+func parseCaller(claims []string) (c Caller, err error) {
+	if len(claims) != 1 || json.Unmarshal([]byte(claims[0]), &c) != nil {
+		return c, fmt.Errorf("%w: metadata %s", forestall.ErrInvalid, callerHeader)
+	}
+	return c, nil
 }
 
 // Gateway returns ctx for a call over the in-process connection, on behalf of c.

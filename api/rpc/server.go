@@ -76,6 +76,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	if b, ok := cfg.Backend.(ScoringBackend); ok {
 		forestallpb.RegisterScoringServer(s, scoring{backend: b})
 	}
+	if b, ok := cfg.Backend.(FederationBackend); ok {
+		forestallpb.RegisterFederationServer(s, b.Federation())
+	}
 	forestallpb.RegisterEnrollmentServer(s, enrollment{backend: cfg.Backend})
 	forestallpb.RegisterAgentLinkServer(s, agentLink{backend: cfg.Backend})
 	grpc_health_v1.RegisterHealthServer(s, h)

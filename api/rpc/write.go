@@ -164,7 +164,7 @@ func (p *controlPlane) ApplyGroup(ctx context.Context, r *forestallpb.ApplyGroup
 	if err != nil {
 		return nil, err
 	}
-	spec, err := groupSpec(r.GetSpec())
+	spec, err := p.resolvedSpec(ctx, r.GetSpec())
 	if err != nil {
 		return nil, err
 	}

@@ -88,6 +88,8 @@ type Config struct {
 	// DeadAfter is how long a server must be unreachable before it is removed, subject to
 	// MinVoters. The default is 10 min.
 	DeadAfter time.Duration
+	// ManualVoters turns the automatic promotion and removal of servers off. See SetVoter.
+	ManualVoters bool
 }
 
 // closeTimeout bounds how long Run waits, at its end, for a disk that hangs.

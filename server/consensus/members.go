@@ -227,7 +227,9 @@ func (u *upkeep) start(ctx context.Context) {
 	u.mu.Lock()
 	u.missing = map[raft.ServerID]time.Time{}
 	u.mu.Unlock()
-	u.pilot.Start(ctx)
+	if !u.n.cfg.ManualVoters {
+		u.pilot.Start(ctx)
+	}
 }
 
 // stop waits, except for a change that the disk holds up.

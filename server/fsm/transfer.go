@@ -107,10 +107,13 @@ func (t *tx) takeHolds(scope forestall.ScopeKind, name string) []forestall.Hold 
 
 func (t *tx) importGroups(c ImportGroups) error {
 	tr, f := c.Transfer, t.Federation().Clone()
+	// A log takes its own export back if the other log has refused it.
+	own := tr.From == t.cluster.ID
+	f.Outgoing = slices.DeleteFunc(f.Outgoing, func(o Transfer) bool { return own && o.Index == tr.Index && o.To == tr.To })
 	switch {
 	case f.ID == "":
 		return no("import groups: this cluster is not federated")
-	case tr.Index <= f.Received[tr.From]:
+	case own && len(f.Outgoing) == len(t.Federation().Outgoing), !own && tr.Index <= f.Received[tr.From]:
 		return nil
 	case tr.LeaseTTL > t.cluster.LeaseTTL:
 		return no("a running group cannot be transferred from %s (lease_ttl %s) to %s (lease_ttl %s); create a new group instead", tr.From, tr.LeaseTTL, t.cluster.ID, t.cluster.LeaseTTL)
@@ -123,7 +126,7 @@ func (t *tx) importGroups(c ImportGroups) error {
 		if _, exists := t.Group(id); exists {
 			return fmt.Errorf("group %s in %s: %w", id, t.cluster.ID, forestall.ErrExists)
 		}
-		if faults := t.checkSpec(g.Spec); len(faults) > 0 && tr.From != t.cluster.ID {
+		if faults := t.checkSpec(g.Spec); len(faults) > 0 && !own {
 			return fmt.Errorf("group %s: %w: %w", id, forestall.ErrInvalid, faults)
 		}
 		t.putGroupRecord(g)
@@ -133,7 +136,7 @@ func (t *tx) importGroups(c ImportGroups) error {
 		t.emit(EventGroupChanged, info, forestall.Event{Group: id}, g, "group %s was transferred from the %s log", id, tr.From)
 	}
 	for _, r := range tr.Resources {
-		if n, _ := t.Node(r.Node); n.Environment != r.Environment && tr.From != t.cluster.ID {
+		if n, _ := t.Node(r.Node); n.Environment != r.Environment && !own {
 			return no("node %s, which runs %s, is not available to %s; see forestall federation status", r.Node, r.ID, t.cluster.ID)
 		}
 		t.putResource(r)

@@ -54,6 +54,7 @@ type Config struct {
 	Identity  *tlsx.Keeper // this server's certificate, which must have the server role
 	Log       *slog.Logger
 	Metrics   prometheus.Registerer // optional
+	Extension Extension             // optional
 
 	Listener net.Listener
 	Dial     func(ctx context.Context, network, address string) (net.Conn, error)
@@ -136,6 +137,7 @@ func (p *Port) Serve(ctx context.Context, rpc *grpc.Server, rest http.Handler) e
 			RaftProtocol: func(_ *http.Server, c *tls.Conn, _ http.Handler) { p.acceptRaft(c) },
 		},
 	}
+	p.extend(srv)
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
@@ -172,7 +174,7 @@ func (p *Port) expireAnonymous(ctx context.Context, conn net.Conn) context.Conte
 	}
 	var authenticated atomic.Bool
 	time.AfterFunc(strangersStay, func() {
-		if !authenticated.Load() && len(c.ConnectionState().VerifiedChains) == 0 && c.NetConn().Close() == nil {
+		if !authenticated.Load() && len(c.ConnectionState().PeerCertificates) == 0 && c.NetConn().Close() == nil {
 			p.refused.WithLabelValues("stranger").Inc()
 		}
 	})

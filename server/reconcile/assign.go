@@ -29,7 +29,7 @@ func (a Assignment) Equal(b Assignment) bool {
 type CommonAssignment struct {
 	// Groups lists the groups that every node routes.
 	Groups []*AssignedGroup
-	// Keep lists the groups that are in recovery. Nodes keep their previous
+	// Keep lists the groups that are in recovery or cross-site. Nodes keep their previous
 	// assignment for these groups.
 	Keep []forestall.GroupID
 }

@@ -93,7 +93,7 @@ func (a *Assigner) Update(s fsm.State) (nodes []forestall.NodeID, all bool) {
 		nodes = append(nodes, a.groups[id].nodes...)
 		all = all || a.everywhere[id] != before
 	}
-	if keep := kept(s); all || !slices.Equal(keep, a.common.Keep) {
+	if keep := append(kept(s), s.SharedGroups()...); all || !slices.Equal(keep, a.common.Keep) {
 		a.common, all = &CommonAssignment{Groups: slices.SortedFunc(maps.Values(a.everywhere), byID), Keep: keep}, true
 	}
 	slices.Sort(nodes)

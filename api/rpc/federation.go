@@ -1,0 +1,169 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// RoleDatacenter is the role of a server in another datacenter. It can only forward the calls
+// of its users, and its Access is the highest that they get.
+const RoleDatacenter = "datacenter"
+
+// datacenterHeader is the metadata that names the datacenter that should handle a call.
+const datacenterHeader = "forestall-datacenter"
+
+// FederationBackend is an optional part of a Backend. If it is implemented, the server offers
+// the Federation service and forwards calls to other datacenters.
+type FederationBackend interface {
+	Federation() forestallpb.FederationServer
+	// Datacenter returns the name of this server's datacenter.
+	Datacenter() string
+	// Route returns the connection on which to forward a call, or nil to handle it in this
+	// cluster. datacenter is the one that the client named, if any.
+	Route(ctx context.Context, datacenter, method string, req any) (grpc.ClientConnInterface, error)
+	// AddCrossSite adds the cross-site groups to this cluster's response, if it is a list or a
+	// status. Calls made with ctx carry the client's identity.
+	AddCrossSite(ctx context.Context, method string, req, resp proto.Message)
+	// ResolveSpec returns spec with the environment names under which it is stored.
+	ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (forestall.GroupSpec, error)
+}
+
+// remoteUser returns the identity of a user whose call another datacenter has forwarded.
+func remoteUser(peer Caller, claims []string) (Caller, error) {
+	user, err := parseCaller(claims)
+	switch {
+	case err != nil:
+		return peer, err
+	case user.Role != RoleOperator:
+		return peer, fmt.Errorf("%w: another datacenter can forward only the calls of users", forestall.ErrPermissionDenied)
+	case peer.Access.level() == 0:
+		return peer, fmt.Errorf("%w: users of %s have no access to this datacenter; its admin can run: forestall federation grant %s --access viewer", forestall.ErrPermissionDenied, peer.Name, peer.Name)
+	case user.Access.level() > peer.Access.level():
+		user.Access = peer.Access
+	}
+	user.Name, user.Datacenter = user.Name+"@"+peer.Name, peer.Name
+	return user, nil
+}
+
+// homeOnly reports whether a method exchanges credentials, which are valid only in the
+// caller's own datacenter.
+func homeOnly(method string, r rule) bool {
+	return r.need == anybody || method == forestallpb.Console_CreateSignInCode_FullMethodName || method == forestallpb.Console_SignOut_FullMethodName
+}
+
+func namedDatacenter(ctx context.Context) string {
+	return strings.Join(metadata.ValueFromIncomingContext(ctx, datacenterHeader), ",")
+}
+
+// route returns the connection to the datacenter or log that handles a call, or nil.
+func (i *interceptor) route(ctx context.Context, method string, r rule, req any) (grpc.ClientConnInterface, error) {
+	b, ok := i.cfg.Backend.(FederationBackend)
+	remote := CallerOf(ctx).Datacenter != ""
+	switch {
+	case remote && (homeOnly(method, r) || namedDatacenter(ctx) != ""):
+		return nil, fmt.Errorf("%s: %w: make this call in your own datacenter", short(method), forestall.ErrPermissionDenied)
+	case !ok || homeOnly(method, r):
+		return nil, nil
+	}
+	return b.Route(ctx, namedDatacenter(ctx), method, req)
+}
+
+// abroad marks the caller as one whose credentials this datacenter has checked.
+func (i *interceptor) abroad(ctx context.Context) context.Context {
+	c := CallerOf(ctx)
+	if b, ok := i.cfg.Backend.(FederationBackend); ok {
+		c.Datacenter = cmp.Or(c.Datacenter, b.Datacenter())
+	}
+	return context.WithValue(ctx, callerKey{}, c)
+}
+
+// addCrossSite completes a response on the server that the client called.
+func (i *interceptor) addCrossSite(ctx context.Context, method string, req, resp any) {
+	b, federates := i.cfg.Backend.(FederationBackend)
+	question, _ := req.(proto.Message)
+	answer, _ := resp.(proto.Message)
+	if c := CallerOf(ctx); federates && answer != nil && c.Role == RoleOperator && c.Datacenter == "" && namedDatacenter(ctx) == "" {
+		b.AddCrossSite(onBehalf(i.abroad(ctx)), method, question, answer)
+	}
+}
+
+// routed returns a handler that forwards a server stream if Route says so, and otherwise
+// calls next.
+func (i *interceptor) routed(info *grpc.StreamServerInfo, next grpc.StreamHandler) grpc.StreamHandler {
+	method := info.FullMethod
+	if info.IsClientStream || !strings.HasPrefix(method, "/forestall.") {
+		return next
+	}
+	return func(srv any, ss grpc.ServerStream) error {
+		req, resp, err := newMessages(method)
+		if err == nil {
+			err = ss.RecvMsg(req)
+		}
+		if err != nil {
+			return err
+		}
+		conn, err := i.route(ss.Context(), method, rules[method], req)
+		if err != nil {
+			return err
+		}
+		if conn == nil {
+			return next(srv, replayed{ss, req})
+		}
+		ctx, cancel := context.WithCancel(onBehalf(i.abroad(ss.Context())))
+		defer cancel()
+		remote, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
+		if err != nil {
+			return err
+		}
+		if err := remote.SendMsg(req); err != nil {
+			return err
+		}
+		if header, _ := remote.Header(); header != nil { // RecvMsg reports a failure
+			err = ss.SendHeader(header)
+		}
+		for err == nil && !i.cfg.Backend.Revoked(CallerOf(ss.Context())) {
+			if err = remote.RecvMsg(resp); err == nil {
+				err = ss.SendMsg(resp)
+			}
+		}
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		return cmp.Or(err, fmt.Errorf("%w: this access was revoked", forestall.ErrPermissionDenied))
+	}
+}
+
+// replayed is a server stream whose only request has already been read.
+type replayed struct {
+	grpc.ServerStream
+	request proto.Message
+}
+
+func (r replayed) RecvMsg(m any) error {
+	into, ok := m.(proto.Message)
+	if !ok {
+		return fmt.Errorf("cannot receive a %T", m)
+	}
+	proto.Merge(into, r.request)
+	return nil
+}
+
+// resolvedSpec is like groupSpec, and also resolves the names of environments.
+func (p *controlPlane) resolvedSpec(ctx context.Context, m *forestallpb.GroupSpec) (forestall.GroupSpec, error) {
+	spec, err := groupSpec(m)
+	if b, ok := p.backend.(FederationBackend); ok && err == nil {
+		return b.ResolveSpec(ctx, spec)
+	}
+	return spec, err
+}

@@ -1,0 +1,238 @@
+package server
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/gossip"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/wan"
+)
+
+// Groups that span datacenters live in the federation log, a second Raft group with voters at
+// every site. A second Server in the same process runs it with the same state machine, planner
+// and lease clock (docs/adr/0309).
+
+// federationLog is the name of that log, as a cluster ID and as a datacenter in API calls.
+const federationLog = "federation"
+
+// Tags of the WAN gossip pool.
+const (
+	tagMember     = "member" // wan.Member
+	tagGeneration = "generation"
+	tagSeed       = "seed"
+)
+
+// federation is a server's part in a federation. It is idle until the cluster joins one.
+type federation struct {
+	local   *Server
+	name    string // of this datacenter
+	network *wan.Network
+	raft    func(*consensus.Config) // see Parts.FederationRaft
+	log     atomic.Pointer[Server]  // runs the federation log; nil if it is not open
+	relay   relay
+	epochs  epochCache
+
+	localChanged, logChanged chan struct{}
+	changing                 chan struct{} // held while the leader joins, leaves or transfers groups
+}
+
+func newFederation(s *Server, parts Parts) *federation {
+	f := &federation{
+		local: s, name: s.identity.Identity().Cluster, raft: parts.FederationRaft,
+		localChanged: make(chan struct{}, 1), logChanged: make(chan struct{}, 1), changing: make(chan struct{}, 1),
+	}
+	f.network = &wan.Network{Certificate: s.identity.Certificate, Bundle: f.bundle, Dial: parts.Dial}
+	if parts.Dial == nil {
+		f.network.Dial = new(net.Dialer).DialContext
+	}
+	return f
+}
+
+// record returns this datacenter's federation record.
+func (f *federation) record() fsm.Federation { return f.local.node.State().Federation() }
+
+// state returns this server's copy of the federation log, which may be stale or empty.
+func (f *federation) state() fsm.State {
+	if log := f.log.Load(); log != nil {
+		return log.node.State()
+	}
+	return fsm.New()
+}
+
+func (f *federation) bundle(datacenter string) string {
+	d := f.record().Datacenter(datacenter)
+	if d == nil {
+		return ""
+	}
+	if datacenter == f.name {
+		if own, err := f.local.identity.TrustBundle(); err == nil {
+			return own
+		}
+	}
+	return d.CA
+}
+
+func notify(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// exclusively runs change while no other change of membership or transfer is running.
+func (f *federation) exclusively(ctx context.Context, change func() error) error {
+	select {
+	case f.changing <- struct{}{}:
+		defer func() { <-f.changing }()
+		return change()
+	case <-ctx.Done():
+		return fmt.Errorf("another change of the federation is running: %w", forestall.ErrBusy)
+	}
+}
+
+// run keeps the federation log open while the cluster is a member. A failure of that log never
+// stops the server, because local groups do not depend on it.
+func (f *federation) run(ctx context.Context, api *grpc.Server) {
+	defer f.network.Close()
+	for ctx.Err() == nil {
+		record := f.record()
+		session, end := context.WithCancel(ctx)
+		var running sync.WaitGroup
+		running.Go(func() {
+			for err := f.takePart(session, record, api); err != nil && session.Err() == nil; err = f.takePart(session, record, api) {
+				f.local.log.Error("the federation log failed on this server; local groups are not affected", "err", err)
+				pause(session, 5*time.Second)
+			}
+		})
+		// While the local log is being replayed, the record may be older than the files.
+		stored, _ := f.readMembership()
+		for now := record; ctx.Err() == nil && generationOf(now) == generationOf(record) && (record.Index >= stored.Index || now.Index < stored.Index); now = f.record() {
+			select {
+			case <-ctx.Done():
+			case <-f.localChanged:
+			}
+		}
+		end()
+		running.Wait()
+	}
+}
+
+func generationOf(r fsm.Federation) string {
+	return fmt.Sprintf("%s %d %s", r.ID, r.Generation, r.Seed)
+}
+
+// takePart serves one generation of the federation log until ctx ends.
+func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *grpc.Server) (err error) {
+	self, member, err := f.prepare(record)
+	if err != nil || !member || ctx.Err() != nil {
+		return err
+	}
+	defer func() {
+		if errors.Is(err, consensus.ErrDoubtful) {
+			err = errors.Join(err, f.setAside())
+		}
+	}()
+	key := sha256.Sum256([]byte(record.ID)) // memberlist requires a key; TLS protects the pool
+	pool, err := gossip.Open(gossip.Config{
+		Name: self.Datacenter + "." + self.Server, Cluster: federationLog, Bind: self.Address, Advertise: self.Address, Key: key[:],
+		Tags: map[string]string{tagMember: self.String(), tagGeneration: fmt.Sprint(record.Generation), tagSeed: record.Seed},
+		Log:  f.local.log.With("log", federationLog), Transport: f.network.Gossip(),
+	})
+	if err != nil {
+		return err
+	}
+	log, err := f.openLog(record, self, pool)
+	if err != nil {
+		return errors.Join(err, pool.Close())
+	}
+	f.log.Store(log)
+	defer f.log.Store(nil)
+
+	link := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second}))
+	forestallpb.RegisterFederationLinkServer(link, federationLink{log: log})
+	logAPI := log.crossSiteAPI()
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	defer link.Stop()
+	defer logAPI.Stop()
+	for protocol, server := range map[string]*grpc.Server{wan.API: api, wan.Log: logAPI, wan.Link: link} {
+		l := f.network.Listen(protocol)
+		defer l.Close()
+		running.Go(func() { _ = server.Serve(l) }) // returns when l is closed
+	}
+	running.Go(func() { _ = pool.Run(ctx) })
+	running.Go(func() { f.joinPool(ctx, pool) })
+	return log.node.Run(ctx, log.leadFederation)
+}
+
+// joinPool contacts the members' servers that the WAN pool does not list as alive.
+func (f *federation) joinPool(ctx context.Context, pool *gossip.Gossip) {
+	for ok := true; ok; ok = pause(ctx, 2*time.Second) {
+		alive := f.alive()
+		var joins sync.WaitGroup
+		for _, d := range f.record().Datacenters {
+			for _, address := range d.Servers {
+				if !slices.ContainsFunc(alive, func(m wan.Member) bool { return m.Address == address }) {
+					joins.Go(func() { _, _ = pool.Join([]string{address}) }) // the status shows unreachable datacenters
+				}
+			}
+		}
+		joins.Wait()
+	}
+}
+
+// pool returns the live members of the WAN pool that belong to the federation.
+func (f *federation) pool() []gossip.Member {
+	log, record := f.log.Load(), f.record()
+	if log == nil {
+		return nil
+	}
+	return slices.DeleteFunc(log.gossip.Members(), func(m gossip.Member) bool {
+		return m.Status != gossip.Alive || record.Datacenter(wan.ParseMember(m.Tags[tagMember]).Datacenter) == nil
+	})
+}
+
+func (f *federation) alive() (all []wan.Member) {
+	for _, m := range f.pool() {
+		all = append(all, wan.ParseMember(m.Tags[tagMember]))
+	}
+	return all
+}
+
+func (f *federation) reachable(datacenter string) bool {
+	return datacenter == f.name || slices.ContainsFunc(f.alive(), func(m wan.Member) bool { return m.Datacenter == datacenter })
+}
+
+// leader returns the leader of the federation log, or the zero value.
+func (f *federation) leader() wan.Member {
+	var address string
+	if log := f.log.Load(); log != nil {
+		_, address = log.node.Leader()
+	}
+	return wan.ParseMember(address)
+}
+
+// toLeader returns a connection to the leader of the federation log.
+func (f *federation) toLeader(protocol string) (*grpc.ClientConn, error) {
+	m := f.leader()
+	if m.Address == "" {
+		return nil, fmt.Errorf("%w: %s cannot reach a leader of the federation log; see forestall federation status", forestall.ErrUnavailable, f.name)
+	}
+	return f.network.Client(protocol, m.Datacenter, m.Address)
+}

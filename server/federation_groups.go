@@ -1,0 +1,255 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/wan"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// reclaimAfter is how long a group must have used only one datacenter before it returns to that
+// datacenter's log.
+const reclaimAfter = 15 * time.Second
+
+// ResolveSpec implements rpc.FederationBackend. Names without a datacenter belong to the one in
+// which the request was made.
+func (b backend) ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
+	f, s := b.federation, b.node.State()
+	switch {
+	case b.crossSite:
+		return crossSiteSpec(s, wan.Caller(ctx), spec)
+	case s.Federation().ID == "":
+		return spec, nil
+	}
+	spec = sites.Rename(func(e forestall.EnvironmentID) forestall.EnvironmentID {
+		if _, exists := s.Environment(e); exists {
+			return e
+		}
+		return f.unqualified(e)
+	}).Spec(spec)
+	if f.spans(spec) {
+		return spec.AcrossDatacenters()
+	}
+	return spec, spec.Validate()
+}
+
+func (f *federation) qualified(e forestall.EnvironmentID) forestall.EnvironmentID {
+	return sites.Qualified(f.name, e)
+}
+
+func (f *federation) unqualified(e forestall.EnvironmentID) forestall.EnvironmentID {
+	return forestall.EnvironmentID(strings.TrimPrefix(string(e), f.name+"."))
+}
+
+func crossSiteSpec(log fsm.State, from string, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
+	spec, err := sites.Resolve(log, from).Spec(spec).AcrossDatacenters()
+	if err != nil {
+		return spec, err
+	}
+	for i, e := range sites.Named(spec) {
+		if _, shared := log.Environment(e); !shared {
+			datacenter, name := sites.Split(log.Federation(), e)
+			field := "home"
+			if i > 0 {
+				field = fmt.Sprintf("standbys[%d].environment", i-1)
+			}
+			return spec, &forestall.FieldError{Field: field, Value: string(e), Remedy: fmt.Sprintf("use an environment that forestall datacenter list shows, or run in %s: forestall federation grant --share %s", datacenter, name)}
+		}
+	}
+	return spec, spec.Validate()
+}
+
+// spans reports whether a spec names another datacenter or depends on a cross-site group.
+func (f *federation) spans(spec forestall.GroupSpec) bool {
+	s := f.local.node.State()
+	return slices.ContainsFunc(spec.DependsOn, s.Shares) || slices.ContainsFunc(sites.Named(spec), func(e forestall.EnvironmentID) bool {
+		_, own := s.Environment(e)
+		datacenter, _ := sites.Split(s.Federation(), e)
+		return !own && datacenter != ""
+	})
+}
+
+// applyGroup creates a cross-site group, or turns a running local group into one.
+func (f *federation) applyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (out rpc.Applied, err error) {
+	err = f.exclusively(ctx, func() error {
+		if _, err := f.describe(ctx, f.leader(), &forestallpb.DescribeLogRequest{}); err != nil {
+			return err // an export would leave the group without a leader
+		}
+		log := f.state()
+		if spec, err = crossSiteSpec(log, f.name, spec); err != nil {
+			return err
+		}
+		put := fsm.PutGroup{Spec: spec, IfIndex: w.Etag}
+		exports, log, err := f.planExports(log, spec)
+		if err == nil {
+			log, err = sites.Try(log, put)
+		}
+		if err != nil {
+			return err
+		}
+		if !w.ValidateOnly {
+			for _, c := range exports {
+				if _, err := (backend{f.local}).change(ctx, rpc.Write{Caller: w.Caller}, c); err != nil {
+					return err
+				}
+				if err := f.completeExport(ctx); err != nil {
+					return err
+				}
+			}
+			res, err := f.propose(ctx, fsm.Request{ID: w.RequestID, Actor: w.Caller.Name, Commands: []fsm.Command{put}})
+			if err := errors.Join(err, res.Err, f.follow(ctx)); err != nil {
+				return err
+			}
+			if now := f.state(); now.Index() >= res.Index {
+				log = now
+			}
+		}
+		out.Group, _ = log.Group(spec.ID)
+		now := time.Now().UTC()
+		view := f.local.seen.View(f.local.node.State(), now)
+		out.Departures, out.Plan = conf.Departures(spec), scheduler.Decide(scheduler.Snap(log, view, out.Group, now))
+		return nil
+	})
+	return out, err
+}
+
+// planExports returns the commands that export the local groups that spec involves, and the
+// federation log as it would be with them.
+func (f *federation) planExports(log fsm.State, spec forestall.GroupSpec) (exports []fsm.Command, _ fsm.State, _ error) {
+	local := f.local.node.State()
+	var covered []forestall.GroupID
+	for _, id := range append([]forestall.GroupID{spec.ID}, spec.DependsOn...) {
+		if _, own := local.Group(id); !own || slices.Contains(covered, id) {
+			continue
+		}
+		c := fsm.ExportGroups{Group: id, To: federationLog}
+		after, err := sites.Try(local, c)
+		if err != nil {
+			return nil, log, err
+		}
+		tr := after.Federation().Outgoing[0]
+		tr.Index += uint64(len(exports))
+		if err := f.checkRelayed(local, tr); err != nil {
+			return nil, log, err
+		}
+		if log, err = sites.Try(log, fsm.ImportGroups{Transfer: sites.Rename(f.qualified).Transfer(tr)}); err != nil {
+			return nil, log, err
+		}
+		exports, covered = append(exports, c), append(covered, local.UnitOf(id)...)
+	}
+	return exports, log, nil
+}
+
+// checkRelayed refuses a transfer that a node of the groups could not follow.
+func (f *federation) checkRelayed(local fsm.State, tr fsm.Transfer) error {
+	for _, g := range tr.Groups {
+		if _, err := g.Spec.AcrossDatacenters(); err != nil && len(tr.Groups) > 1 {
+			return fmt.Errorf("group %s, which depends_on links with this one: %w", g.Spec.ID, err)
+		}
+		for n := range local.Nodes() {
+			l := g.Spec.Listen
+			routes := l != nil && (len(l.Nodes) == 0 || slices.Contains(l.Nodes, n.ID)) && f.local.agents.Connected(n.ID)
+			hosts := slices.ContainsFunc(tr.Resources, func(r forestall.Resource) bool { return r.Node == n.ID })
+			if (routes || hosts) && !f.relay.relays(n.ID) {
+				return fmt.Errorf("%w: node %s runs or routes %s but is not connected to the federation; share its environment (forestall federation grant --share %s), start or upgrade its agent, and check forestall federation status",
+					forestall.ErrRefused, n.ID, g.Spec.ID, n.Environment)
+			}
+		}
+	}
+	return nil
+}
+
+// importRequest has the same ID at each attempt, so a refusal is final. Only then may the source
+// take the groups back.
+func importRequest(tr fsm.Transfer) fsm.Request {
+	return fsm.Request{ID: fmt.Sprintf("import-%s-%d", bundleDigest(tr.From), tr.Index), Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.ImportGroups{Transfer: tr}}}
+}
+
+func forgetTransfer(r *fsm.Federation, tr fsm.Transfer) {
+	r.Outgoing = slices.DeleteFunc(r.Outgoing, func(o fsm.Transfer) bool { return o.Index == tr.Index && o.To == tr.To })
+}
+
+// completeExport passes exported groups to the federation log.
+func (f *federation) completeExport(ctx context.Context) error {
+	outgoing := f.record().Outgoing
+	if len(outgoing) == 0 {
+		return nil
+	}
+	tr := outgoing[0]
+	res, err := f.propose(ctx, importRequest(sites.Rename(f.qualified).Transfer(tr)))
+	if err == nil && res.Err != nil {
+		err = f.local.commit(ctx, fsm.ActorLeader, fsm.ImportGroups{Transfer: tr})
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(res.Err, f.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
+		forgetTransfer(r, tr)
+		r.Synced = max(r.Synced, res.Index)
+		return nil
+	}))
+}
+
+// reclaim moves groups that have used only this datacenter for the given time back to the local
+// log. since holds when each was first found so.
+func (f *federation) reclaim(ctx context.Context, since map[forestall.GroupID]time.Time, after time.Duration) error {
+	if err := f.completeImport(ctx); err != nil {
+		return err
+	}
+	log := f.state()
+	maps.DeleteFunc(since, func(id forestall.GroupID, _ time.Time) bool { return !sites.Confined(log, id, f.name) })
+	var refusals []error
+	for g := range log.Groups() {
+		id := g.Spec.ID
+		if !sites.Confined(f.state(), id, f.name) {
+			continue
+		}
+		if since[id].IsZero() {
+			since[id] = time.Now()
+		}
+		if time.Since(since[id]) < after {
+			continue
+		}
+		c := fsm.ExportGroups{Group: id, To: f.name}
+		trial, err := sites.Try(f.state(), c)
+		if outgoing := trial.Federation().Outgoing; err == nil {
+			_, err = sites.Try(f.local.node.State(), fsm.ImportGroups{Transfer: sites.Rename(f.unqualified).Transfer(outgoing[len(outgoing)-1])})
+		}
+		if err != nil {
+			refusals = append(refusals, err)
+		} else if err := errors.Join(f.commit(ctx, fsm.ActorLeader, c), f.completeImport(ctx)); err != nil {
+			return err
+		}
+	}
+	return errors.Join(refusals...)
+}
+
+// completeImport takes the groups that the federation log has exported to this datacenter.
+func (f *federation) completeImport(ctx context.Context) error {
+	for _, tr := range f.state().Federation().Outgoing {
+		if tr.To != f.name {
+			continue
+		}
+		res, err := f.local.node.Propose(ctx, importRequest(sites.Rename(f.unqualified).Transfer(tr)))
+		if err == nil && res.Err != nil {
+			err = f.commit(ctx, fsm.ActorLeader, fsm.ImportGroups{Transfer: tr})
+		}
+		if err != nil {
+			return err
+		}
+		return f.changeLog(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error { forgetTransfer(r, tr); return nil })
+	}
+	return nil
+}

@@ -1,0 +1,292 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/sites"
+)
+
+// federationAPI implements the Federation service.
+type federationAPI struct {
+	forestallpb.UnimplementedFederationServer
+	*federation
+}
+
+// Federation implements rpc.FederationBackend.
+func (b backend) Federation() forestallpb.FederationServer {
+	return federationAPI{federation: b.federation}
+}
+
+var errNotFederated = fmt.Errorf("%w: this cluster is not federated; see forestall federation --help", forestall.ErrRefused)
+
+// checkDatacenterName rejects a name that is reserved, taken or ambiguous in DATACENTER.ENVIRONMENT.
+func checkDatacenterName(name string, taken ...fsm.Datacenter) error {
+	if err := forestall.CheckName("datacenter", name); err != nil {
+		return err
+	}
+	if name == federationLog || name == "all" || len(name) > 40 {
+		return &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "use a cluster name of up to 40 characters, other than all and federation"}
+	}
+	for _, d := range taken {
+		if strings.HasPrefix(name+".", d.Name+".") || strings.HasPrefix(d.Name, name+".") {
+			return fmt.Errorf("datacenter %s: %w in the federation; each cluster needs its own name (forestall-server init -cluster), or remove the old member: forestall federation leave %s", d.Name, forestall.ErrExists, d.Name)
+		}
+	}
+	return nil
+}
+
+// checkGrant validates the rights in a request.
+func (f *federation) checkGrant(access string, share []string) error {
+	s := f.local.node.State()
+	if access != "" && access != "none" && !slices.Contains(forestall.Accesses, access) {
+		return &forestall.FieldError{Field: "access", Value: access, Remedy: "use none, " + strings.Join(forestall.Accesses, ", ")}
+	}
+	for _, e := range retype[forestall.EnvironmentID](share) {
+		if _, ok := s.Environment(e); !ok {
+			return &forestall.FieldError{Field: "share", Value: string(e), Remedy: "use an environment of " + f.name + "; see forestall environment list"}
+		}
+		if err := forestall.CheckName("share", string(f.qualified(e))); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(s.MayWrite(fsm.PutFederation{}), checkDatacenterName(f.name))
+}
+
+func share(r *fsm.Federation, environments []string) {
+	r.Environments = slices.Compact(slices.Sorted(slices.Values(append(r.Environments, retype[forestall.EnvironmentID](environments)...))))
+}
+
+func (a federationAPI) CreateFederationToken(ctx context.Context, r *forestallpb.CreateFederationTokenRequest) (*forestallpb.CreateFederationTokenResponse, error) {
+	name, ttl, w := r.GetDatacenter(), cmp.Or(r.GetTtl().AsDuration(), time.Hour), rpc.Write{Caller: rpc.CallerOf(ctx)}
+	self, err := a.describeSelf()
+	if err := cmp.Or(err, a.checkGrant(r.GetAccess(), r.GetShare()), checkDatacenterName(name, self), checkDatacenterName(name, a.record().Datacenters...)); err != nil {
+		return nil, err
+	}
+	if ttl < time.Second || ttl > 7*24*time.Hour {
+		return nil, &forestall.FieldError{Field: "ttl", Value: ttl.String(), Remedy: "use 1s to 168h"}
+	}
+	access := cmp.Or(r.GetAccess(), string(rpc.Viewer))
+	err = a.exclusively(ctx, func() error {
+		return a.changeLocal(ctx, w.Caller.Name, fmt.Sprintf("%s was invited to the federation with access %s", name, access), func(record *fsm.Federation) error {
+			record.Access[name] = access
+			if share(record, r.GetShare()); record.ID != "" {
+				return nil
+			}
+			record.ID, record.Generation, record.Seed, record.Datacenters = token(16), 1, a.newID(), []fsm.Datacenter{self}
+			return errors.Join(a.setAside(), a.writeMembership(membership{generationOf(*record), record.Seed, record.Index + 1}))
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	if !a.await(ctx, func() bool { return a.record().Synced > 0 }) {
+		return nil, fmt.Errorf("%w: the federation log has not started; see the log of server %s", forestall.ErrUnavailable, a.record().Seed)
+	}
+	_, secret, err := backend{a.local}.CreateToken(ctx, w, fsm.RoleDatacenter, name+"-"+token(3), "", ttl)
+	return &forestallpb.CreateFederationTokenResponse{Secret: secret, Servers: self.Servers}, err
+}
+
+// invitee returns the datacenter that a token was created for.
+func invitee(t tlsx.JoinToken) string { return t.ID[:max(0, strings.LastIndexByte(t.ID, '-'))] }
+
+// await reports whether done became true in time.
+func (*federation) await(ctx context.Context, done func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+	for !done() {
+		if !pause(ctx, 100*time.Millisecond) {
+			return false
+		}
+	}
+	return true
+}
+
+func (a federationAPI) JoinFederation(ctx context.Context, r *forestallpb.JoinFederationRequest) (*forestallpb.JoinFederationResponse, error) {
+	out := &forestallpb.JoinFederationResponse{}
+	return out, a.exclusively(ctx, func() error {
+		if a.record().ID != "" {
+			return fmt.Errorf("%w: %s is already in a federation; leave it first: forestall federation leave", forestall.ErrRefused, a.name)
+		}
+		if err := a.checkGrant(r.GetAccess(), r.GetShare()); err != nil {
+			return err
+		}
+		joined, err := a.requestAdmission(ctx, r)
+		if err != nil {
+			return err
+		}
+		for _, d := range joined.Datacenters {
+			out.Datacenters = append(out.Datacenters, d.Name)
+		}
+		return a.changeLocal(ctx, cmp.Or(rpc.CallerOf(ctx).Name, fsm.ActorLeader), "joined the federation of "+strings.Join(out.Datacenters, ", "), func(record *fsm.Federation) error {
+			record.ID, record.Generation, record.Seed, record.Datacenters = joined.ID, joined.Generation, joined.Seed, joined.Datacenters
+			record.Synced = joined.Synced
+			for _, d := range joined.Datacenters {
+				if d.Name != a.name && !d.Witness {
+					record.Access[d.Name] = cmp.Or(r.GetAccess(), string(rpc.Viewer))
+				}
+			}
+			share(record, r.GetShare())
+			return nil
+		})
+	})
+}
+
+func (f *federation) requestAdmission(ctx context.Context, r *forestallpb.JoinFederationRequest) (joined fsm.Federation, err error) {
+	t, err := tlsx.ParseToken(r.GetToken())
+	if err != nil {
+		return joined, &forestall.FieldError{Field: "token", Remedy: "copy the whole token from the output of forestall federation token"}
+	}
+	self, err := f.describeSelf()
+	if err := cmp.Or(err, checkAddresses(r.GetServers())); err != nil {
+		return joined, err
+	}
+	c, err := client.Dial(client.Config{Addresses: r.GetServers(), TLS: tlsx.PinnedConfig(t.CAHash, "h2"), Options: []grpc.DialOption{
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			return f.network.Dial(ctx, "tcp", address)
+		}),
+	}})
+	if err != nil {
+		return joined, err
+	}
+	defer c.Close()
+	res, err := c.Federation().AdmitDatacenter(ctx, &forestallpb.AdmitDatacenterRequest{
+		Token: r.GetToken(), Name: self.Name, Ca: []byte(self.CA), Servers: self.Servers, Witness: self.Witness, Rules: uint32(f.local.node.State().Cluster().Rules),
+	})
+	if err != nil {
+		return joined, admissionError(strings.Join(r.GetServers(), ", "), err)
+	}
+	err = json.Unmarshal(res.GetFederation(), &joined)
+	return joined, err
+}
+
+func checkAddresses(servers []string) error {
+	if len(servers) == 0 || slices.ContainsFunc(servers, func(s string) bool { _, _, err := net.SplitHostPort(s); return err != nil }) {
+		return &forestall.FieldError{Field: "servers", Value: strings.Join(servers, ","), Remedy: "list the servers' addresses as host:port"}
+	}
+	return nil
+}
+
+// AdmitDatacenter checks everything before it uses the token. The same cluster may repeat the
+// call if the response was lost.
+func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.AdmitDatacenterRequest) (*forestallpb.AdmitDatacenterResponse, error) {
+	d := fsm.Datacenter{Name: r.GetName(), CA: string(r.GetCa()), Servers: r.GetServers(), Witness: r.GetWitness()}
+	t, err := tlsx.ParseToken(r.GetToken())
+	stored, known := a.local.node.State().Token(t.ID)
+	if err != nil || !known || !t.Matches(stored.Hash) || stored.Role != fsm.RoleDatacenter || a.record().Access[invitee(t)] == "" {
+		return nil, fmt.Errorf("%w: the token is mistyped, revoked or not a federation token; create one in %s: forestall federation token NAME", forestall.ErrPermissionDenied, a.name)
+	}
+	add := func(record *fsm.Federation) error {
+		if old := record.Datacenter(d.Name); old != nil && old.CA == d.CA {
+			return nil
+		}
+		err := checkDatacenterName(d.Name, record.Datacenters...)
+		record.Datacenters = append(record.Datacenters, d)
+		return err
+	}
+	if err := cmp.Or(add(new(a.record().Clone())), checkAddresses(d.Servers)); err != nil {
+		return nil, err
+	}
+	switch invited, need := invitee(t), max(a.state().Cluster().Rules, fsm.Federated); {
+	case invited != d.Name:
+		return nil, fmt.Errorf("%w: the token invites %s, but this cluster is named %s; create one with: forestall federation token %s", forestall.ErrPermissionDenied, invited, d.Name, d.Name)
+	case fsm.Rules(r.GetRules()) < need:
+		return nil, fmt.Errorf("%w: incompatible version: the federation requires cluster feature version %d, but %s has %d; upgrade its servers", forestall.ErrRefused, need, d.Name, r.GetRules())
+	case tlsx.CheckBundle(r.GetCa()) != nil:
+		return nil, &forestall.FieldError{Field: "ca", Remedy: "send the cluster's CA certificates as PEM"}
+	}
+	actor := "datacenter " + d.Name
+	if err := a.local.commit(ctx, actor, fsm.UseToken{ID: t.ID, Hash: t.Hash(), Role: fsm.RoleDatacenter, By: holder(d.Name, bundleDigest(d.CA))}); err != nil {
+		return nil, err
+	}
+	if err := a.changeLog(ctx, actor, d.Name+" joined the federation", add); err != nil {
+		return nil, err
+	}
+	if !a.await(ctx, func() bool { return a.record().Datacenter(d.Name) != nil }) {
+		return nil, fmt.Errorf("%w: the new member list has not arrived; repeat the command", forestall.ErrUnavailable)
+	}
+	record := a.record()
+	b, err := json.Marshal(fsm.Federation{ID: record.ID, Generation: record.Generation, Seed: record.Seed, Datacenters: record.Datacenters, Synced: record.Synced})
+	return &forestallpb.AdmitDatacenterResponse{Federation: b}, err
+}
+
+func (a federationAPI) GrantFederation(ctx context.Context, r *forestallpb.GrantFederationRequest) (*forestallpb.GrantFederationResponse, error) {
+	name, unshare := r.GetDatacenter(), retype[forestall.EnvironmentID](r.GetUnshare())
+	switch record := a.record(); {
+	case record.ID == "":
+		return nil, errNotFederated
+	case (name == "") != (r.GetAccess() == ""):
+		return nil, &forestall.FieldError{Field: "access", Value: r.GetAccess(), Remedy: "give a datacenter together with its access"}
+	case name == a.name || name != "" && record.Datacenter(name) == nil:
+		return nil, &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "name another member; see forestall datacenter list"}
+	}
+	for _, e := range unshare {
+		if !slices.Contains(a.record().Environments, e) {
+			return nil, &forestall.FieldError{Field: "unshare", Value: string(e), Remedy: "use an environment that " + a.name + " shares"}
+		}
+	}
+	if err := cmp.Or(a.checkGrant(r.GetAccess(), r.GetShare()), a.checkUnused(func(e forestall.EnvironmentID) bool { return slices.Contains(unshare, a.unqualified(e)) })); err != nil {
+		return nil, err
+	}
+	message := fmt.Sprintf("federation rights changed: shared %v, unshared %v", r.GetShare(), unshare)
+	if name != "" {
+		message += fmt.Sprintf(", access of %s: %s", name, r.GetAccess())
+	}
+	return &forestallpb.GrantFederationResponse{}, a.changeLocal(ctx, rpc.CallerOf(ctx).Name, message, func(record *fsm.Federation) error {
+		if name != "" {
+			record.Access[name] = r.GetAccess()
+		}
+		share(record, r.GetShare())
+		record.Environments = slices.DeleteFunc(record.Environments, func(e forestall.EnvironmentID) bool { return slices.Contains(unshare, e) })
+		return nil
+	})
+}
+
+// checkUnused returns an error if a cross-site group uses a matching environment.
+func (f *federation) checkUnused(matches func(forestall.EnvironmentID) bool) error {
+	log, record := f.state(), f.record()
+	if len(record.Shared) > 0 && log.Index() < record.Synced || len(record.Outgoing) > 0 {
+		return fmt.Errorf("%w: this server's copy of the federation log is not current", forestall.ErrUnavailable)
+	}
+	for g := range log.Groups() {
+		if used := sites.Used(log, g); slices.ContainsFunc(used, matches) {
+			return fmt.Errorf("%w: cross-site group %s uses %s; first confine the group to one datacenter: change its spec, and remove its other resources with forestall group standby remove",
+				forestall.ErrRefused, g.Spec.ID, used[slices.IndexFunc(used, matches)])
+		}
+	}
+	return nil
+}
+
+// errNoAdmission means that a join may succeed later.
+var errNoAdmission = fmt.Errorf("%w: no server admitted this cluster", forestall.ErrRefused)
+
+// admissionError rewords the other cluster's error, which a client would otherwise attribute to
+// its own servers.
+func admissionError(servers string, err error) error {
+	switch code := status.Code(err); {
+	case code == codes.Unimplemented:
+		return fmt.Errorf("%w: incompatible version: the servers at %s do not support federation; upgrade them", forestall.ErrRefused, servers)
+	case strings.Contains(err.Error(), "does not match the join token"):
+		return fmt.Errorf("%w: the token was not issued by the cluster at %s", forestall.ErrRefused, servers)
+	case code == codes.Unavailable || code == codes.DeadlineExceeded:
+		return fmt.Errorf("%w at %s: %s", errNoAdmission, servers, err.Error())
+	}
+	return fmt.Errorf("%w by %s: %s", forestall.ErrRefused, servers, err.Error())
+}

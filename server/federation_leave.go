@@ -1,0 +1,148 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/wan"
+)
+
+func (a federationAPI) LeaveFederation(ctx context.Context, r *forestallpb.LeaveFederationRequest) (*forestallpb.LeaveFederationResponse, error) {
+	name, actor := cmp.Or(r.GetDatacenter(), a.name), rpc.CallerOf(ctx).Name
+	return &forestallpb.LeaveFederationResponse{}, a.exclusively(ctx, func() error {
+		record := a.record()
+		switch {
+		case record.ID == "":
+			return errNotFederated
+		case record.Datacenter(name) == nil:
+			return fmt.Errorf("datacenter %q: %w; see forestall datacenter list", name, forestall.ErrUnknown)
+		case name == a.name && !r.GetForce():
+			if err := a.reclaim(ctx, map[forestall.GroupID]time.Time{}, 0); err != nil {
+				return err
+			}
+		}
+		// With force, the state machine decides which resources of a lost datacenter it can forget.
+		if lost := r.GetForce() && !a.reachable(name); !lost {
+			if err := a.checkUnused(func(e forestall.EnvironmentID) bool { return a.state().DatacenterOf(e) == name }); err != nil {
+				return err
+			}
+		}
+		others := slices.ContainsFunc(record.Datacenters, func(d fsm.Datacenter) bool { return d.Name != name && !d.Witness })
+		if name != a.name || others && !r.GetForce() {
+			if err := a.remove(ctx, actor, name); err != nil || name != a.name {
+				return err
+			}
+		}
+		return a.changeLocal(ctx, actor, "left the federation", func(record *fsm.Federation) error {
+			*record = fsm.Federation{Index: record.Index}
+			return nil
+		})
+	})
+}
+
+// remove takes a datacenter's environments and votes away, and then its membership.
+func (f *federation) remove(ctx context.Context, actor, name string) error {
+	err := changeRecord(ctx, f.state, func(c fsm.PutFederation) error {
+		log, commands := f.state(), []fsm.Command{c}
+		for n := range log.Nodes() {
+			if log.DatacenterOf(n.Environment) == name {
+				commands = append(commands, fsm.DeleteNode{ID: n.ID, Gone: !f.reachable(name)})
+			}
+		}
+		for e := range log.Environments() {
+			if log.DatacenterOf(e.ID) == name {
+				commands = append(commands, fsm.DeleteEnvironment{ID: e.ID})
+			}
+		}
+		return f.commit(ctx, actor, commands...)
+	}, func(r *fsm.Federation) error {
+		if d := r.Datacenter(name); d != nil {
+			d.Leaving = true
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	// A server that has been removed no longer receives the log, so it asks the others.
+	if !f.await(ctx, func() bool { return f.removed(ctx, name) }) {
+		return fmt.Errorf("%w: the servers of %s are still members of the federation log; repeat the command", forestall.ErrUnavailable, name)
+	}
+	return nil
+}
+
+// removed reports whether a server of another datacenter knows that name has no votes left.
+func (f *federation) removed(ctx context.Context, name string) bool {
+	if name != f.name {
+		return f.record().Datacenter(name) == nil
+	}
+	return slices.ContainsFunc(f.alive(), func(m wan.Member) bool {
+		if m.Datacenter == name {
+			return false
+		}
+		r, err := f.describe(ctx, m, &forestallpb.DescribeLogRequest{})
+		if err != nil {
+			return errors.Is(err, forestall.ErrPermissionDenied)
+		}
+		return len(r.GetMembers()) > 0 && !slices.ContainsFunc(r.GetMembers(), func(id string) bool { return wan.ParseMember(id).Datacenter == name })
+	})
+}
+
+// RecoverFederation starts a new generation of the log from the newest local copy. The lost
+// datacenter cannot continue the old generation, because it has no majority there.
+func (a federationAPI) RecoverFederation(ctx context.Context, r *forestallpb.RecoverFederationRequest) (*forestallpb.RecoverFederationResponse, error) {
+	lost, record := r.GetLost(), a.record()
+	switch {
+	case record.ID == "":
+		return nil, errNotFederated
+	case record.Datacenter(lost) == nil || lost == a.name:
+		return nil, &forestall.FieldError{Field: "lost", Value: lost, Remedy: "name the other datacenter; see forestall datacenter list"}
+	case strings.TrimSpace(r.GetReason()) == "":
+		return nil, &forestall.FieldError{Field: "reason", Remedy: "give a reason for the event log"}
+	case a.leader().Address != "":
+		return nil, fmt.Errorf("%w: the federation log has a leader (%s) and needs no recovery", forestall.ErrRefused, a.leader().Name())
+	case len(a.copies(ctx, lost, record.Datacenter(lost).Servers)) > 0:
+		return nil, fmt.Errorf("%w: a server of %s is responding, so that datacenter is not lost", forestall.ErrRefused, lost)
+	}
+	newest, complete := sites.Newest(a.copies(ctx, a.name, a.local.addresses()))
+	if !complete {
+		return nil, fmt.Errorf("%w: the responding servers of %s have less than half of the votes (%s), so the others may have continued without them; bring another voter back, or use forestall-agent break-glass",
+			forestall.ErrRefused, a.name, strings.Join(newest.Voters, ", "))
+	}
+	err := a.changeLocal(ctx, rpc.CallerOf(ctx).Name, fmt.Sprintf("the federation log continues without %s: %.1024s", lost, r.GetReason()), func(next *fsm.Federation) error {
+		if next.Generation == record.Generation {
+			next.Generation, next.Seed = next.Generation+1, newest.ID
+		}
+		return nil
+	})
+	if err == nil && !a.await(ctx, func() bool { return a.leader().Address != "" }) {
+		err = fmt.Errorf("%w: the federation log has no leader yet; see the log of server %s", forestall.ErrOutcomeUnknown, newest.ID)
+	}
+	return &forestallpb.RecoverFederationResponse{}, err
+}
+
+// copies describes the log on each responding server of a datacenter.
+func (f *federation) copies(ctx context.Context, datacenter string, addresses []string) []sites.Copy {
+	all := make([]sites.Copy, len(addresses))
+	var calls sync.WaitGroup
+	for i, address := range addresses {
+		calls.Go(func() {
+			if r, err := f.describe(ctx, wan.Member{Datacenter: datacenter, Address: address}, &forestallpb.DescribeLogRequest{}); err == nil {
+				all[i] = sites.Copy{ID: r.GetId(), Term: r.GetLastTerm(), Index: r.GetLastIndex(), Voters: r.GetVoters()}
+			}
+		})
+	}
+	calls.Wait()
+	return slices.DeleteFunc(all, func(c sites.Copy) bool { return c.ID == "" })
+}

@@ -1,0 +1,170 @@
+package server
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/sites"
+)
+
+// lead is the local leader's work for the federation. It keeps the two logs in step and relays
+// for the agents.
+func (f *federation) lead(ctx context.Context) error {
+	if f.local.cfg.Witness {
+		if err := f.joinAsWitness(ctx); err != nil {
+			return err
+		}
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	repeat := func(interval time.Duration, what string, work func() error) {
+		running.Go(func() {
+			for pause(ctx, interval) {
+				if f.record().ID == "" {
+					pause(ctx, time.Second)
+				} else if err := work(); err != nil {
+					f.local.log.Debug("federation: "+what+" was interrupted", "err", err)
+				}
+			}
+		})
+	}
+	repeat(100*time.Millisecond, "the relay", func() error { return f.relayTo(ctx, f.leader()) })
+	var published [2]uint64
+	repeat(250*time.Millisecond, "publishing", func() (err error) {
+		if now := [2]uint64{f.local.node.State().Index(), f.state().Index()}; now != published {
+			if err = f.publish(ctx); err == nil {
+				published = now
+			}
+		}
+		return err
+	})
+	confined := map[forestall.GroupID]time.Time{}
+	repeat(time.Second, "upkeep", func() error {
+		return errors.Join(f.publishSelf(ctx), f.exclusively(ctx, func() error {
+			return errors.Join(f.completeExport(ctx), f.reclaim(ctx, confined, reclaimAfter))
+		}))
+	})
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-f.logChanged:
+		case <-time.After(time.Second):
+		}
+		if err := f.follow(ctx); err != nil && ctx.Err() == nil {
+			f.local.log.Warn("the federation record was not updated", "err", err)
+		}
+	}
+}
+
+// changeRecord commits a change of a federation record, and repeats it after a conflict.
+func changeRecord(ctx context.Context, state func() fsm.State, commit func(fsm.PutFederation) error, change func(*fsm.Federation) error) error {
+	for {
+		old := state().Federation()
+		next := old.Clone()
+		if err := change(&next); err != nil || reflect.DeepEqual(next, old.Clone()) {
+			return err
+		}
+		if err := commit(fsm.PutFederation{Federation: next}); !errors.Is(err, forestall.ErrConflict) || !pause(ctx, 100*time.Millisecond) {
+			return err
+		}
+	}
+}
+
+// changeLocal changes this datacenter's record.
+func (f *federation) changeLocal(ctx context.Context, actor, message string, change func(*fsm.Federation) error) error {
+	return changeRecord(ctx, f.local.node.State, func(c fsm.PutFederation) error {
+		c.Message, c.EpochFloor = message, f.state().Cluster().EpochFloor
+		return f.local.commit(ctx, actor, c)
+	}, change)
+}
+
+// changeLog changes the record of the federation log.
+func (f *federation) changeLog(ctx context.Context, actor, message string, change func(*fsm.Federation) error) error {
+	if !f.state().Federation().Log {
+		return fmt.Errorf("%w: this server has no copy of the federation log yet", forestall.ErrUnavailable)
+	}
+	return changeRecord(ctx, f.state, func(c fsm.PutFederation) error {
+		c.Message = message
+		return f.commit(ctx, actor, c)
+	}, change)
+}
+
+// follow copies the member list and the names of the cross-site groups to the local log. It also
+// adopts a newer generation, which another datacenter began while this one was lost.
+func (f *federation) follow(ctx context.Context) error {
+	if f.record().ID == "" {
+		return nil
+	}
+	return f.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
+		*r = sites.Follow(f.local.node.State(), f.state())
+		for _, m := range f.pool() {
+			if generation, _ := strconv.ParseUint(m.Tags[tagGeneration], 10, 64); generation > r.Generation && r.ID != "" {
+				r.Generation, r.Seed = generation, m.Tags[tagSeed]
+			}
+		}
+		return nil
+	})
+}
+
+// publish copies the shared environments and their nodes to the federation log.
+func (f *federation) publish(ctx context.Context) error {
+	local, log := f.local.node.State(), f.state()
+	if d := log.Federation().Datacenter(f.name); d == nil || d.Leaving {
+		return nil
+	}
+	commands, _ := sites.Publish(local, log)
+	if floor := local.Cluster().EpochFloor; floor > log.Cluster().EpochFloor {
+		commands = append(commands, fsm.PutFederation{Federation: log.Federation(), EpochFloor: floor})
+	}
+	for batch := range slices.Chunk(commands, 256) {
+		if err := f.commit(ctx, fsm.ActorLeader, batch...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *federation) describeSelf() (fsm.Datacenter, error) {
+	ca, err := f.local.identity.TrustBundle()
+	return fsm.Datacenter{Name: f.name, CA: ca, Servers: f.local.addresses(), Witness: f.local.cfg.Witness}, err
+}
+
+// publishSelf keeps this datacenter's trust bundle and addresses current in the federation log.
+func (f *federation) publishSelf(ctx context.Context) error {
+	self, err := f.describeSelf()
+	if err != nil {
+		return err
+	}
+	trusts := map[string]string{}
+	for _, d := range f.record().Datacenters {
+		trusts[d.Name] = bundleDigest(d.CA)
+	}
+	return f.changeLog(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
+		if d := r.Datacenter(f.name); d != nil && !d.Leaving {
+			d.CA, d.Servers, d.Trusts = self.CA, self.Servers, trusts
+		}
+		return nil
+	})
+}
+
+func bundleDigest(bundle string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(bundle))) }
+
+// lacking returns the other datacenters that have not stored this one's trust bundle yet.
+func (f *federation) lacking(bundle []byte) (names []string) {
+	for _, d := range f.record().Datacenters {
+		if d.Name != f.name && d.Trusts[f.name] != bundleDigest(string(bundle)) {
+			names = append(names, d.Name)
+		}
+	}
+	return names
+}

@@ -1,0 +1,158 @@
+// Package wan connects the servers of federated datacenters. Its protocols share the
+// server's TLS port and are selected by ALPN. Each peer is verified against the trust
+// bundle of the datacenter that its certificate names, so one datacenter's CA cannot
+// vouch for another's servers.
+package wan
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/peer"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/tlsx"
+)
+
+// The ALPN names of the protocols.
+const (
+	API  = "forestall-wan-api/1"  // the datacenter's API
+	Log  = "forestall-wan-log/1"  // the API of the federation log
+	Link = "forestall-wan-link/1" // the FederationLink service
+
+	raftProtocol   = "forestall-wan-raft/1"
+	streamProtocol = "forestall-wan-gossip/1"
+	packetProtocol = "forestall-wan-packets/1"
+)
+
+const dialTimeout = 3 * time.Second
+
+// Network is one server's end of the connections between datacenters. Set its exported
+// fields before use. It is safe for concurrent use.
+type Network struct {
+	Certificate func() *tls.Certificate
+	// Bundle returns the PEM trust bundle of a member, or "" for any other name.
+	Bundle func(datacenter string) string
+	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
+
+	mu        sync.Mutex // guards all below
+	listeners map[string]*Listener
+	clients   map[target]*grpc.ClientConn
+	closed    bool
+}
+
+// target identifies a service. An empty datacenter accepts any member.
+type target struct{ protocol, datacenter, address, name string }
+
+// Protocols returns the ALPN names that Serve accepts.
+func (*Network) Protocols() []string {
+	return []string{API, Log, Link, raftProtocol, streamProtocol, packetProtocol}
+}
+
+// TLS returns the configuration for incoming connections.
+func (n *Network) TLS() *tls.Config { return n.config("", n.Protocols()...) }
+
+func (n *Network) config(datacenter string, protocols ...string) *tls.Config {
+	return tlsx.FederationConfig(n.Certificate, n.Bundle, func(id tlsx.Identity, _ *x509.Certificate) bool {
+		return id.Role == tlsx.RoleServer && (datacenter == "" || datacenter == id.Cluster)
+	}, protocols...)
+}
+
+// Serve passes a verified connection to its listener, and returns when it is closed.
+func (n *Network) Serve(c *tls.Conn) {
+	state := c.ConnectionState()
+	n.mu.Lock()
+	l := n.listeners[state.NegotiatedProtocol]
+	n.mu.Unlock()
+	id, err := tlsx.CertificateIdentity(state.PeerCertificates[0])
+	if err != nil || l == nil || l.name != state.ServerName {
+		return
+	}
+	accepted := l.own(c, id.Cluster)
+	select {
+	case l.queue <- accepted:
+		<-accepted.closed
+	case <-accepted.closed:
+	}
+}
+
+func (n *Network) dial(ctx context.Context, to target) (*tls.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	raw, err := n.Dial(ctx, "tcp", to.address)
+	if err != nil {
+		return nil, err
+	}
+	config := n.config(to.datacenter, to.protocol)
+	config.ServerName = to.name
+	c := tls.Client(raw, config)
+	if err := c.HandshakeContext(ctx); err != nil {
+		return nil, errors.Join(err, raw.Close())
+	}
+	return c, nil
+}
+
+// Client returns a shared gRPC connection to a server of a datacenter.
+func (n *Network) Client(protocol, datacenter, address string) (*grpc.ClientConn, error) {
+	to := target{protocol: protocol, datacenter: datacenter, address: address}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.closed {
+		return nil, fmt.Errorf("this server is shutting down: %w", forestall.ErrUnavailable)
+	}
+	if c := n.clients[to]; c != nil {
+		return c, nil
+	}
+	c, err := grpc.NewClient("passthrough:///"+address,
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // the dialer has done the TLS handshake
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return n.dial(ctx, to) }),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: dialTimeout}),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff: backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second}, MinConnectTimeout: dialTimeout,
+		}))
+	if err != nil {
+		return nil, err
+	}
+	if n.clients == nil {
+		n.clients = map[target]*grpc.ClientConn{}
+	}
+	n.clients[to] = c
+	return c, nil
+}
+
+// Close closes the connections returned by Client.
+func (n *Network) Close() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.closed = true
+	for _, c := range n.clients {
+		_ = c.Close()
+	}
+}
+
+// peerAddress is the remote address of an accepted connection.
+type peerAddress struct {
+	net.Addr
+	datacenter string
+}
+
+// Caller returns the datacenter of the server that made a gRPC call, or "" if the call
+// did not arrive through a Listener.
+func Caller(ctx context.Context) string {
+	if p, ok := peer.FromContext(ctx); ok {
+		if a, ok := p.Addr.(peerAddress); ok {
+			return a.datacenter
+		}
+	}
+	return ""
+}

@@ -1,0 +1,71 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/gossip"
+	"github.com/forestall/forestall/internal/tlsx"
+)
+
+// A witness is a cluster of one server that has no users or agents. It creates its own CA, and
+// joins a federation like any datacenter.
+
+// asWitness fills in the settings that a witness does not need in its file.
+func (c Config) asWitness() Config {
+	if c.Witness {
+		c.Gossip, c.BootstrapExpect = cmp.Or(c.Gossip, "127.0.0.1:0"), cmp.Or(c.BootstrapExpect, 1)
+	}
+	return c
+}
+
+func (c Config) checkWitness(fault func(field, value, remedy string)) {
+	if c.Witness && (c.BootstrapExpect > 1 || len(c.Join) > 0) {
+		fault("witness", "true", "remove join and bootstrap_expect; a witness is a single server")
+	}
+	if c.Witness && gossip.Wildcard(c.advertise()) {
+		fault("advertise", c.Advertise, "use the host:port at which the datacenters reach the witness")
+	}
+}
+
+// initWitness creates the certificates of a witness that has none.
+func initWitness(cfg Config) error {
+	dir, name := cfg.tlsDir(), string(cfg.ID)
+	if tlsx.HasIdentity(dir) {
+		return nil
+	}
+	ca, err := tlsx.NewCA(name)
+	if err != nil {
+		return err
+	}
+	key := make([]byte, gossip.KeySize)
+	_, err = rand.Read(key)
+	if err := errors.Join(err, os.MkdirAll(dir, 0o700), ca.Save(dir), gossip.SaveKey(dir, key)); err != nil {
+		return err
+	}
+	return issue(ca, dir, tlsx.Identity{Cluster: name, Role: tlsx.RoleServer, Name: name}, tlsx.ServerValidity)
+}
+
+// joinAsWitness retries while no server responds. A rejected token stops the server.
+func (f *federation) joinAsWitness(ctx context.Context) error {
+	cfg := f.local.cfg
+	for f.record().ID == "" && ctx.Err() == nil {
+		attempt, cancel := context.WithTimeout(ctx, 30*time.Second)
+		_, err := federationAPI{federation: f}.JoinFederation(attempt, &forestallpb.JoinFederationRequest{Token: cfg.JoinToken, Servers: cfg.Servers})
+		cancel()
+		switch {
+		case errors.Is(err, errNoAdmission):
+			f.local.log.Warn("cannot join the federation yet", "err", err)
+			pause(ctx, 2*time.Second)
+		case err != nil:
+			return fmt.Errorf("join the federation with join_token and servers: %w", err)
+		}
+	}
+	return nil
+}
