@@ -27,9 +27,9 @@ type Capabilities struct {
 	Rollouts bool `json:"rollouts,omitempty"`
 	// FixedMembers is true if the spec lists the group's resources, which already exist.
 	// The planner adopts them and never creates others. See GroupSpec.Members.
-	FixedMembers bool `json:"fixed_members,omitempty"`
+	FixedMembers bool `json:"-"`
 	// Unmanaged is true if the driver never starts or stops a resource.
-	Unmanaged bool `json:"unmanaged,omitempty"`
+	Unmanaged bool `json:"-"`
 	// RoleCommands is true if activation has effects outside the route, so that a resource
 	// must be deactivated when traffic leaves it.
 	RoleCommands bool `json:"-"`
