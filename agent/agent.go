@@ -560,6 +560,7 @@ func (a *Agent) sample(ctx context.Context) error {
 			}
 		}
 		a.reportHost(now, targets)
+		a.reportAsGuest(now)
 		if now.Sub(kept) >= keepUsualEvery {
 			kept = now
 			a.keepUsual()

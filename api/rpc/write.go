@@ -243,16 +243,17 @@ func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartO
 	ask := Ask{
 		Group: forestall.GroupID(r.GetGroup()), Kind: forestall.OperationKind(r.GetKind()), Source: forestall.ResourceID(r.GetSource()),
 		Destination: forestall.ResourceID(r.GetDestination()), Environment: forestall.EnvironmentID(r.GetEnvironment()), Alone: r.GetAlone(), Undo: r.GetUndo(),
-		AcceptDataLoss: r.GetAcceptDataLoss(), PoweredOff: forestall.NodeID(r.GetPoweredOff()),
+		AcceptDataLoss: r.GetAcceptDataLoss(), PoweredOff: forestall.NodeID(r.GetPoweredOff()), Node: forestall.NodeID(r.GetNode()),
 	}
 	if err := check(
 		given("group", r.GetGroup(), "specify the group"),
 		given("reason", r.GetReason(), "give a reason for the audit log"),
 		oneOf("kind", ask.Kind, forestall.PreProvision, forestall.Switchover, forestall.Failover, forestall.Failback,
-			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Restart, forestall.RollingRestart, forestall.Rollout),
+			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Restart, forestall.RollingRestart, forestall.Rollout, forestall.Migrate),
 		weights(&ask, r.GetWeights()),
 		alone(ask),
 		failoverOptions(ask),
+		vmDestination(ask),
 	); err != nil {
 		return nil, err
 	}
@@ -279,6 +280,17 @@ func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartO
 	}
 	out.Decision, err = decision(d)
 	return out, err
+}
+
+// vmDestination checks that a node is the destination only of operations that move a VM.
+func vmDestination(ask Ask) error {
+	switch {
+	case ask.Node != "" && ask.Kind != forestall.Migrate && ask.Kind != forestall.Failover:
+		return &forestall.FieldError{Field: "node", Value: string(ask.Node), Remedy: "omit it: it applies only to the migration or failover of a VM"}
+	case ask.Destination != "" && (ask.Node != "" || ask.Kind == forestall.Migrate):
+		return &forestall.FieldError{Field: "destination", Value: string(ask.Destination), Remedy: "omit it: node gives the destination of a VM"}
+	}
+	return nil
 }
 
 // failoverOptions rejects the options of a failover in other operations.

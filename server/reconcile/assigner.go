@@ -126,6 +126,9 @@ func (a *Assigner) updateNodes(s fsm.State) (groups []forestall.GroupID) {
 	for id, g := range a.groups {
 		for i := range g.resources {
 			r := &g.resources[i]
+			if guest := g.spec.GuestNode(r.Resource); guest != "" && slices.ContainsFunc(joined, func(n forestall.Node) bool { return n.ID == guest }) {
+				groups = append(groups, id)
+			}
 			if r.vantage == nil {
 				continue
 			}
@@ -181,6 +184,11 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 			}
 			nodes = append(nodes, probers(r, resources, cached.vantage)...)
 		}
+		if guest := g.Spec.GuestNode(r); guest != "" && !slices.Contains(nodes, guest) {
+			if _, joined := s.Node(guest); joined {
+				nodes = append(nodes, guest)
+			}
+		}
 		for _, n := range nodes {
 			shares[n] = share{append(shares[n].resources, cached.AssignedResource), shares[n].group}
 		}
@@ -196,7 +204,7 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 }
 
 func (c cachedGroup) update(s fsm.State, g forestall.Group, resources []forestall.Resource) cachedGroup {
-	hosted := AssignedGroup{ID: g.Spec.ID, Leased: g.Spec.WriterPolicy != forestall.Multi}
+	hosted := AssignedGroup{ID: g.Spec.ID, Leased: g.Spec.Leased()}
 	if hosted.Leased {
 		hosted.Members = Members(s, resources)
 	}

@@ -15,6 +15,8 @@ interface Props {
 interface Request {
   kind: string;
   destination?: string;
+  source?: string;
+  node?: string;
   environment?: string;
   accept_data_loss?: boolean;
   powered_off?: string;
@@ -24,31 +26,45 @@ interface Request {
 export function GroupActions({ group }: Props) {
   const id = group.spec?.id;
   const driver = useDrivers().data?.drivers?.find((d) => d.driver === group.spec?.driver);
+  const standbys = !group.spec?.libvirt || group.spec.writer_policy === "multi";
   const away = group.resources?.some((r) => r.state === "Active" && r.environment !== group.spec?.home);
   return (
     <>
-      <Action name="Switchover" subject={id}>
-        <Move group={group} kind="switchover">
-          Moves the traffic to a standby without losing writes.
-        </Move>
-      </Action>
+      {group.spec?.libvirt && (
+        <Action name="Migrate" subject={id}>
+          <Migrate group={group} />
+        </Action>
+      )}
+      {standbys && (
+        <Action name="Switchover" subject={id}>
+          <Move group={group} kind="switchover">
+            Moves the traffic to a standby without losing writes.
+          </Move>
+        </Action>
+      )}
       <Action name="Failover" subject={id}>
         <Move group={group} kind="failover" mayLoseData={driver?.holds_data}>
-          Fences the active instance and promotes a standby. Prefer a switchover while the active instance works.
+          {standbys
+            ? "Fences the active instance and promotes a standby. Prefer a switchover while the active instance works."
+            : "Powers the VM off and boots it on another hypervisor. Prefer a migration while the VM works."}
         </Move>
       </Action>
       {away && (
         <Action name="Failback" subject={id}>
           <Move group={group} kind="failback">
-            Switches over to a standby in the home environment.
+            {standbys
+              ? "Switches over to a standby in the home environment."
+              : "Migrates the VM to the home environment."}
           </Move>
         </Action>
       )}
-      <Action name="Drill" subject={id}>
-        <Move group={group} kind="drill">
-          Tests a copy of a standby. Traffic is not affected.
-        </Move>
-      </Action>
+      {standbys && (
+        <Action name="Drill" subject={id}>
+          <Move group={group} kind="drill">
+            Tests a copy of a standby. Traffic is not affected.
+          </Move>
+        </Action>
+      )}
       <Action name="Add standby" subject={id}>
         <AddStandby group={group} />
       </Action>
@@ -120,6 +136,34 @@ function Start({
         </Loaded>
       )}
     </Confirm>
+  );
+}
+
+function Migrate({ group }: Props) {
+  const active = group.resources?.filter((r) => r.role === "writer" || r.role === "serving") ?? [];
+  const [source, setSource] = useState(active[0]?.id ?? "");
+  const [node, setNode] = useState("");
+  const { home, standbys = [], libvirt } = group.spec ?? {};
+  const environments = [home, ...standbys.map((r) => r.environment), ...(libvirt?.migration?.environments ?? [])];
+  const nodes = useQuery({ queryKey: ["nodes"], queryFn: () => call(api.GET("/v1/nodes")) }).data?.nodes ?? [];
+  const from = active.find((r) => r.id === source)?.node;
+  const others = nodes.filter((n) => n.id !== from && environments.includes(n.environment)).map((n) => n.id ?? "");
+  return (
+    <Start group={group} request={{ kind: "migrate", source, node }}>
+      <Text>Moves the running VM without a reboot. If the migration fails, the VM stays where it is.</Text>
+      <NativeSelect
+        label="VM"
+        data={active.map((r) => ({ value: r.id ?? "", label: `${r.id} on ${r.node}` }))}
+        value={source}
+        onChange={(event) => setSource(event.target.value)}
+      />
+      <NativeSelect
+        label="Hypervisor"
+        data={[{ value: "", label: "Best available" }, ...others]}
+        value={node}
+        onChange={(event) => setNode(event.target.value)}
+      />
+    </Start>
   );
 }
 

@@ -12,7 +12,7 @@ export function OperationTimeline({ operation = {}, waiting }: Message<"GetOpera
       <Group gap="xs">
         <Status of={operation.state} />
         <Status of={operation.outcome?.label} />
-        <Text fw={600}>{[operation.source, operation.destination].filter(Boolean).join(" → ")}</Text>
+        <Text fw={600}>{[operation.source, operation.destination ?? operation.node].filter(Boolean).join(" → ")}</Text>
       </Group>
       <Hint>
         Requested by {operation.requested_by} at <Time at={operation.created_at} />

@@ -3,6 +3,7 @@ import { use, type ReactNode } from "react";
 import { useDrivers, useEnvironments } from "../api/queries";
 import { Hint, Panel } from "../components/basics";
 import { CheckField, DraftContext, LinesField, ListField, read, SelectField, TextField, write } from "./fields";
+import { LibvirtFields } from "./LibvirtFields";
 
 const Row = ({ children }: { children: ReactNode }) => <div className="tiles fields">{children}</div>;
 
@@ -30,6 +31,7 @@ const driverFields: Record<string, ReactNode> = {
       </Row>
     </>
   ),
+  libvirt: <LibvirtFields />,
   postgres: (
     <Row>
       <TextField
@@ -79,7 +81,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
       next.delete(driver);
       write(next, "driver", chosen?.driver);
       write(next, "kind", chosen?.kinds?.[0]);
-      write(next, "writer_policy", chosen?.holds_data ? undefined : "multi");
+      write(next, "writer_policy", chosen?.holds_data || name === "libvirt" ? undefined : "multi");
       write(next, "instances", undefined);
     });
   const changeProbe = (probe: string, type: string) =>
@@ -150,7 +152,10 @@ export function GroupForm({ exists }: { exists: boolean }) {
         </ListField>
       </Panel>
       <Panel title="Pre-provisioning rules">
-        <Hint>When and where standbys are created. Without a standby, the group cannot move.</Hint>
+        <Hint>
+          When and where standbys are created.{" "}
+          {driver === "libvirt" ? "A live migration needs none." : "Without a standby, the group cannot move."}
+        </Hint>
         <ListField field="standbys" label="Rule" initial={{ environment: away[0], when: { always: true } }}>
           {(rule) => (
             <Stack gap="sm">

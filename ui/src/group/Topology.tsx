@@ -30,6 +30,11 @@ export function Topology({ group, thresholds }: { group: Message<"Group">; thres
                       Role {r.role}
                       {r.role === "standby" && ` (${r.tier})`} · {r.node} · {r.address}
                     </Hint>
+                    {r.vm?.cpus && (
+                      <Text>
+                        Domain {r.vm.domain} · {r.vm.cpus} vCPU · {quantity(Number(r.vm.memory), "bytes")}
+                      </Text>
+                    )}
                     {r.replication && <Replication {...r.replication} />}
                     <Score score={scores?.find((s) => s.resource === r.id)} thresholds={thresholds} />
                     <PendingChanges resource={r} />

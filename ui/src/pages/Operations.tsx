@@ -27,7 +27,7 @@ export function OperationTable({ operations, empty }: { operations?: Message<"Op
             <Status of={op.state} /> {op.state === "running" && op.step}
           </>
         ),
-        Resources: (op) => [op.source, op.destination].filter(Boolean).join(" → "),
+        Resources: (op) => [op.source, op.destination ?? op.node].filter(Boolean).join(" → "),
         "Requested by": (op) => op.requested_by,
         Started: (op) => <Time at={op.created_at} />,
       }}
