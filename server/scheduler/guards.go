@@ -37,6 +37,9 @@ func survivor() []check { return []check{ready, room, rested} }
 // are shown. Autonomy comes last: where only it vetoes, the rest is in order.
 func (k *situation) guardsFor(p proposal) []check {
 	all := k.guardsOf(p)
+	if moves(p.kind) && k.distance(p.source, p.dest) > 0 {
+		all = append([]check{crossSite}, all...)
+	}
 	if k.fixed() && p.kind != "" {
 		all = append([]check{supported}, all...)
 	}

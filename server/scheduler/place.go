@@ -285,7 +285,7 @@ func (k *situation) best(kind forestall.OperationKind, source *Member, env ...fo
 		return nil
 	}
 	return slices.MinFunc(all, func(a, b *Member) int {
-		return cmp.Or(cmp.Compare(vetoes(a), vetoes(b)), release(a)-release(b), k.site(a).Risk-k.site(b).Risk, cmp.Compare(k.scoreOf(a), k.scoreOf(b)), cmp.Compare(a.Resource.ID, b.Resource.ID))
+		return cmp.Or(cmp.Compare(vetoes(a), vetoes(b)), k.distance(source, a)-k.distance(source, b), release(a)-release(b), k.site(a).Risk-k.site(b).Risk, cmp.Compare(k.scoreOf(a), k.scoreOf(b)), cmp.Compare(a.Resource.ID, b.Resource.ID))
 	})
 }
 

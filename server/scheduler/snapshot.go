@@ -32,6 +32,7 @@ type Snapshot struct {
 	Streaks    []Streak                              `json:"streaks,omitempty"`    // recent runs of automatic failovers
 	Asked      *Asked                                `json:"asked,omitempty"`      // an operator's request; nil for an automatic decision
 	Unit       *Unit                                 `json:"unit,omitempty"`       // dependent groups; nil if there are none
+	Federation *Federation                           `json:"federation,omitempty"` // nil unless the group is cross-site
 	Sizing     *Sizing                               `json:"sizing,omitempty"`     // nil unless the group uses capacity management
 }
 
@@ -234,7 +235,7 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 	spec.Process, spec.Probes, spec.Listen, spec.Metrics = nil, nil, nil, forestall.MetricsSpec{}
 	spec.Libvirt = plannerLibvirt(spec.Libvirt)
 	in := Snapshot{
-		Planner: Version, Now: c.now, Spec: spec,
+		Planner: Version, Now: c.now, Spec: spec, Federation: federationOf(c.state),
 		Status: Status{
 			Epoch: g.Epoch, Routed: len(g.Route.Endpoints) > 0, Legacy: !c.state.Has(fsm.Availability),
 			MovedAt: g.MovedAt, CoolDownUntil: g.CoolDownUntil, DrilledAt: g.DrilledAt, Held: g.Sync.Held,
