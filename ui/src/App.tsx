@@ -13,6 +13,7 @@ import { Overview } from "./pages/Overview";
 
 const GroupPage = lazy(() => import("./group/GroupPage"));
 const OperationPage = lazy(() => import("./pages/OperationPage"));
+const Datacenters = lazy(() => import("./pages/Datacenters"));
 const EditorPage = lazy(() => import("./editor/EditorPage"));
 
 export function App({ signInError }: { signInError?: string }) {
@@ -40,6 +41,7 @@ export function App({ signInError }: { signInError?: string }) {
                   <Route path="/operations" component={Operations} />
                   <Route path="/rollouts" component={Rollouts} />
                   <Route path="/nodes" component={Nodes} />
+                  <Route path="/datacenters" component={Datacenters} />
                   <Route path="/models" component={Models} />
                   <Route path="/events" component={Events} />
                   <Route>

@@ -1,4 +1,5 @@
 import createClient from "openapi-fetch";
+import { forwarded } from "./datacenter";
 import type { components, paths } from "./schema";
 
 type Schemas = components["schemas"];
@@ -38,7 +39,8 @@ export const hasStatus = (error: unknown, status: number) => error instanceof Ap
 
 // The deadlines are slightly longer than the server's own, so its error wins if it is reachable.
 export const api = createClient<paths>({
-  fetch: (request) => fetch(request, { signal: AbortSignal.timeout(request.method === "GET" ? 6_000 : 35_000) }),
+  fetch: (request) =>
+    fetch(forwarded(request), { signal: AbortSignal.timeout(request.method === "GET" ? 6_000 : 35_000) }),
 });
 
 /** Returns the response of a call, or throws an ApiError. */

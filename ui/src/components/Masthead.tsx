@@ -7,12 +7,14 @@ import { useWatch } from "../api/watch";
 import { clock } from "../format";
 import logo from "../logo.svg";
 import { Notice } from "./basics";
+import { DatacenterNotice } from "./DatacenterNotice";
 
 const pages = {
   "/": "Overview",
   "/operations": "Operations",
   "/rollouts": "Rollouts",
   "/nodes": "Nodes",
+  "/datacenters": "Datacenters",
   "/models": "Models",
   "/events": "Events",
 };
@@ -66,6 +68,7 @@ export function Masthead() {
           </Group>
         </Group>
       </Container>
+      <DatacenterNotice />
       {stale && (
         <Notice tone="bad" title="The data on this page is stale">
           {stale}
