@@ -110,7 +110,7 @@ func (p picture) alerts() []forestall.Alert {
 		if seen.Since.After(since) {
 			since = seen.Since
 		}
-		if !seen.Connected && p.now.Sub(since) > silentAfter {
+		if !seen.Connected && p.now.Sub(since) > silentAfter && !p.state.Parked(n.ID) {
 			add("AgentSilent", warning, forestall.Alert{Node: n.ID, Subject: string(n.ID)}, "the agent on %s is not reporting", n.ID)
 		}
 	}

@@ -14,7 +14,11 @@ import (
 )
 
 func (b backend) ApplyEnvironment(ctx context.Context, w rpc.Write, e forestall.Environment) (forestall.Environment, error) {
-	s, err := b.change(ctx, w, fsm.PutEnvironment{Environment: e, IfIndex: w.Etag})
+	etag, err := b.checkProvider(ctx, w, e)
+	if err != nil {
+		return forestall.Environment{}, err
+	}
+	s, err := b.change(ctx, w, fsm.PutEnvironment{Environment: e, IfIndex: etag})
 	if err != nil {
 		return forestall.Environment{}, err
 	}

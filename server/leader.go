@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/capacity"
 	"github.com/forestall/forestall/server/reconcile"
 )
 
@@ -23,6 +24,7 @@ const backgroundShare = 50
 // lives in Raft, what it saw dies with it.
 type leader struct {
 	surveyed surveyResult
+	capacity *capacity.Controller
 	rounds   *reconcile.Loop
 	state    func() fsm.State
 	lift     uint64 // of the state when it began: see fsm.Cluster
@@ -118,6 +120,7 @@ func (l *leader) tell(now time.Time) {
 	}.alerts()
 	current, l.alerting = lasting(append(current, servers.federation...), l.alerting, now)
 	current = append(current, l.surveyed.alerts()...)
+	current = append(current, l.capacity.Alerts()...)
 	select {
 	case <-l.alerts: // an older picture that nobody has looked at is of no use
 	default:

@@ -37,6 +37,7 @@ import (
 	"github.com/forestall/forestall/internal/conf"
 	"github.com/forestall/forestall/internal/gossip"
 	"github.com/forestall/forestall/internal/netlimit"
+	"github.com/forestall/forestall/internal/provider"
 	"github.com/forestall/forestall/internal/tlsx"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/consensus"
@@ -77,6 +78,7 @@ type Server struct {
 	inbox     inbox.Inbox
 	checking  singleflight.Group
 	ui        fs.FS
+	provider  provider.Func
 
 	federation *federation
 	crossSite  bool // this Server runs the federation log; see openLog
@@ -96,6 +98,8 @@ type Parts struct {
 	Webhooks *http.Client
 	// UI holds the files of the web UI. If it is nil, the server has no UI.
 	UI fs.FS
+	// Provider replaces the host providers of all environments.
+	Provider provider.Func
 }
 
 // Run serves until ctx is done or a fatal error occurs. A leader transfers leadership
@@ -128,7 +132,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, log: log, registry: prometheus.NewRegistry(), events: newBroker(), ui: parts.UI,
+		cfg: cfg, log: log, registry: prometheus.NewRegistry(), events: newBroker(), ui: parts.UI, provider: parts.Provider,
 		wake: make(chan struct{}, 1), peers: &peers{dial: parts.Dial, conns: map[string]*grpc.ClientConn{}}, webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
 	}
 	var undo []func()
@@ -337,6 +341,8 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 		around: func() around { return around{s.cfg.ID, s.quorum().atRisk(), s.skews.sure(), s.federationAlerts()} },
 	}
 	g, ctx := errgroup.WithContext(ctx)
+	l.capacity = s.newCapacityController(l.rounds.Commit)
+	g.Go(func() error { l.capacity.Run(ctx); return nil })
 	g.Go(func() error { return l.run(ctx) })
 	g.Go(func() error { power.Run(ctx); return nil })
 	g.Go(func() error { s.recordHistory(ctx); return nil })

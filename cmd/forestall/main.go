@@ -121,7 +121,7 @@ func (a *app) root() *cobra.Command {
 		return nil
 	}
 	cmd.AddCommand(
-		a.group(), a.environment(), a.resource(), a.operation(), a.rollout(), a.model(), a.node(), a.server(),
+		a.group(), a.environment(), a.resource(), a.operation(), a.rollout(), a.model(), a.node(), a.host(), a.cost(), a.server(),
 		a.snapshot(), a.maintenance(), a.pause(), a.killSwitch(), a.storm(),
 		a.doctor(), a.preflight(), a.simulate(), a.backtest(), a.dev(), a.status(), a.events(), a.plan(), a.explain(), a.token(), a.login(), a.ui(), a.config(), a.version(), completion(),
 	)

@@ -311,7 +311,7 @@ var table = []row{
 	{
 		from:  "internal/provider/...",
 		may:   []string{".", "internal/..."},
-		third: []string{"github.com/digitalocean/go-libvirt", "libvirt.org/go/libvirtxml"},
+		third: []string{"github.com/digitalocean/go-libvirt", "github.com/google/uuid", "libvirt.org/go/libvirtxml"},
 		why:   "host providers make no decisions; the AWS SDK stays in its own program",
 	},
 	{

@@ -1,0 +1,163 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+func (a *app) cost() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "cost [GROUP]", Short: "Show the cost of standbys, or what a change would cost", Args: cobra.MaximumNArgs(1),
+		Long: "Show what standby capacity costs, the saving against always-on standbys and the reason for each standby.\n" +
+			"With any of its flags, compare a proposal with the current plan and show the cost of each availability level.\nThis command changes nothing.",
+		Example: "  forestall cost\n  forestall cost shop --curve\n  forestall cost shop --availability 99.999 --spend-limit 0.2\n  forestall cost -f shop.yaml",
+	}
+	f := cmd.Flags()
+	curve := f.Bool("curve", false, "show the cost of each availability level")
+	file := f.StringP("filename", "f", "", "what if this group spec were applied; - for standard input")
+	availability := f.Float64("availability", 0, "what if the optimiser had this target, in percent")
+	limit := f.Float64("spend-limit", 0, "what if policy.spend_limit were this amount; 0 means unlimited")
+	rate := f.Int32("requests-per-second", 0, "what if minimum.requests_per_second were this rate")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		q := &forestallpb.PlanCostRequest{Group: cmp.Or(args...), Availability: *availability}
+		if f.Changed("spend-limit") {
+			q.SpendLimit = limit
+		}
+		if f.Changed("requests-per-second") {
+			q.RequestsPerSecond = rate
+		}
+		if *file != "" {
+			if q.Spec, err = a.proposedSpec(*file, q.GetGroup()); err != nil {
+				return err
+			}
+		}
+		proposes := *file != "" || f.Changed("availability") || q.SpendLimit != nil || q.RequestsPerSecond != nil
+		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			if proposes || *curve {
+				r, err := c.Cost.PlanCost(ctx, q)
+				if err != nil {
+					return err
+				}
+				return a.show(r, func(w io.Writer) { drawCostPlan(w, r, proposes) })
+			}
+			r, err := c.Cost.GetCost(ctx, &forestallpb.GetCostRequest{Group: q.GetGroup()})
+			if err != nil {
+				return err
+			}
+			return a.show(r, func(w io.Writer) { drawCost(w, r, len(args) > 0) })
+		})
+	}
+	return cmd
+}
+
+// proposedSpec returns the file's only group, or the one named id.
+func (a *app) proposedSpec(file, id string) (*forestallpb.GroupSpec, error) {
+	docs, err := a.documents(file)
+	if err != nil {
+		return nil, err
+	}
+	var found []int
+	for i, d := range docs {
+		if d.Group == nil {
+			fmt.Fprintln(a.err, "ignoring an environment in the file; the plan uses the applied environments")
+		} else if id == "" || string(d.Group.ID) == id {
+			found = append(found, i)
+		}
+	}
+	if len(found) != 1 {
+		return nil, usageError{fmt.Errorf("%s has %d matching groups; name one of its groups: forestall cost GROUP -f %[1]s", file, len(found))}
+	}
+	return convert.Message(*docs[found[0]].Group, &forestallpb.GroupSpec{})
+}
+
+func money(amount float64) string { return strings.TrimSuffix(fmt.Sprintf("%.3f", amount), "0") }
+
+func availabilityText(p float64) string { return when(p > 0, decimal(p)+" %") }
+
+func saving(actual, alwaysOn float64) string {
+	text := fmt.Sprintf("%s, against %s for always-on standbys", money(actual), money(alwaysOn))
+	switch {
+	case alwaysOn == 0:
+		return text
+	case actual > alwaysOn:
+		return fmt.Sprintf("%s (%.0f %% more)", text, 100*(actual/alwaysOn-1))
+	}
+	return fmt.Sprintf("%s (%.0f %% saved)", text, 100*(1-actual/alwaysOn))
+}
+
+func drawCost(w io.Writer, r *forestallpb.GetCostResponse, detailed bool) {
+	section := func(header string, rows [][]string) {
+		if len(rows) > 0 {
+			fmt.Fprintln(w)
+			table(w, header, rows)
+		}
+	}
+	total := r.GetTotal()
+	facts(w, "Cluster, per hour", saving(total.GetHourlyCost(), total.GetAlwaysOnHourlyCost()), "Since "+cmp.Or(stamp(total.GetSince()), "the start"), saving(total.GetSpent(), total.GetAlwaysOnSpent()))
+	if total.GetHourlyCost()+total.GetAlwaysOnHourlyCost() == 0 {
+		fmt.Fprintln(w, "No standby has a price; set hourly_cost on an environment or a standby rule.")
+	}
+	var environments, groups, standbys [][]string
+	for _, e := range r.GetEnvironments() {
+		environments = append(environments, []string{
+			e.GetEnvironment(), e.GetProvider(), number(e.GetHosts()), number(e.GetSpareHosts()), money(e.GetSpend().GetHourlyCost()),
+			money(e.GetBilledHourlyCost()), when(e.GetSpendLimit() > 0, money(e.GetSpendLimit())), e.GetProblem(),
+		})
+	}
+	for _, g := range r.GetGroups() {
+		groups = append(groups, []string{
+			g.GetGroup(), money(g.GetHourlyCost()), money(g.GetAlwaysOnHourlyCost()), when(g.GetSpendLimit() > 0, money(g.GetSpendLimit())),
+			availabilityText(g.GetTargetAvailability()), availabilityText(g.GetExpectedAvailability()), g.GetPlan(),
+		})
+		for _, s := range g.GetStandbys() {
+			standbys = append(standbys, []string{s.GetResource(), s.GetNode(), s.GetTier(), money(s.GetHourlyCost()), s.GetReason()})
+		}
+	}
+	section("ENVIRONMENT PROVIDER HOSTS SPARES STANDBY/H BILLED/H LIMIT PROBLEM", environments)
+	section("GROUP COST/H ALWAYS-ON LIMIT TARGET EXPECTED PLAN", groups)
+	section("STANDBY NODE TIER COST/H REASON", standbys)
+	drawCostNotes(w, r.GetGroups(), detailed)
+}
+
+func drawCostNotes(w io.Writer, groups []*forestallpb.GroupCost, detailed bool) {
+	for _, g := range groups {
+		if detailed && len(g.GetInputs()) > 0 {
+			fmt.Fprintf(w, "\nEstimates:\n  %s\n", strings.Join(g.GetInputs(), "\n  "))
+		}
+		if g.GetProblem() != "" {
+			fmt.Fprintf(w, "\n%s: %s\n", g.GetGroup(), g.GetProblem())
+		}
+	}
+}
+
+func drawCostPlan(w io.Writer, r *forestallpb.PlanCostResponse, proposes bool) {
+	const header = "TARGET CLUSTER-COST/H EXPECTED DOWNTIME/YEAR UNMET PLAN"
+	row := func(p *forestallpb.CostPoint, first ...string) []string {
+		return append(first, availabilityText(p.GetTargetAvailability()), money(p.GetHourlyCost()), availabilityText(p.GetExpectedAvailability()), span(p.GetDowntimePerYear()), number(p.GetUnmetGroups()), p.GetPlan())
+	}
+	rows := [][]string{row(r.GetCurrent(), "current")}
+	if proposes {
+		rows = append(rows, row(r.GetProposed(), "proposed"))
+	}
+	table(w, "CASE "+header, rows)
+	drawCostNotes(w, r.GetGroups(), false)
+	if len(r.GetCurve()) == 0 {
+		fmt.Fprintln(w, "\nThere is no standby rule to optimise.")
+		return
+	}
+	rows = nil
+	for _, p := range r.GetCurve() {
+		rows = append(rows, row(p))
+	}
+	fmt.Fprintln(w, "\nCost against risk, with optimize: true and without spend limits:")
+	table(w, header, rows)
+}

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+func (a *app) host() *cobra.Command {
+	list := &cobra.Command{
+		Use: "list", Short: "List the hosts that providers have created", Example: "  forestall host list",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.Cost.GetCost(ctx, &forestallpb.GetCostRequest{})
+				if err != nil {
+					return err
+				}
+				for _, e := range r.GetEnvironments() {
+					if e.GetProblem() != "" {
+						fmt.Fprintln(a.err, e.GetProblem())
+					}
+				}
+				return a.show(&forestallpb.GetCostResponse{Hosts: r.GetHosts()}, func(w io.Writer) { drawHosts(w, r.GetHosts()...) })
+			})
+		},
+	}
+	return noun("host", "Manage the hosts that an environment's provider creates", "  forestall host list", list, a.hostCreate(), a.hostDestroy())
+}
+
+func drawHosts(w io.Writer, hosts ...*forestallpb.ManagedHost) {
+	var rows [][]string
+	for _, h := range hosts {
+		rows = append(rows, []string{
+			h.GetId(), h.GetEnvironment(), h.GetSize(), h.GetState(), age(h.GetSince()), fmt.Sprintf("%d/%d", h.GetUsed(), h.GetSlots()), money(h.GetHourlyCost()), h.GetReason(),
+		})
+	}
+	table(w, "HOST ENVIRONMENT SIZE STATE FOR SLOTS COST/H REASON", rows)
+}
+
+func (a *app) hostCreate() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "create ENVIRONMENT", Short: "Request a host; it is destroyed again if it stays empty", Example: "  forestall host create west --size small", Args: cobra.ExactArgs(1),
+	}
+	q := &forestallpb.CreateHostRequest{}
+	cmd.Flags().StringVar(&q.Size, "size", "", "name of the size; by default, the cheapest")
+	cmd.Flags().StringVar(&q.Reason, "reason", "manual request", "reason to record in the audit log")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		q.Environment, q.RequestId = args[0], rand.Text()
+		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			r, err := c.Cost.CreateHost(ctx, q)
+			if err != nil {
+				return err
+			}
+			fmt.Fprintln(a.err, "requested; forestall host list shows its progress")
+			return a.show(r, func(w io.Writer) { drawHosts(w, r.GetHost()) })
+		})
+	}
+	return cmd
+}
+
+func (a *app) hostDestroy() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "destroy NAME", Short: "Destroy a host that has no resources, including its disks", Example: "  forestall host destroy west-3f9a1c07be", Args: cobra.ExactArgs(1),
+	}
+	q := &forestallpb.DestroyHostRequest{}
+	cmd.Flags().BoolVar(&q.AcceptDataLoss, "accept-data-loss", false, "destroy the host even if it may hold data that Forestall no longer tracks")
+	cmd.Flags().StringVar(&q.Reason, "reason", "manual request", "reason to record in the audit log")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		q.Id, q.RequestId = args[0], rand.Text()
+		if err := a.confirm("destroy host " + args[0] + " and its disks"); err != nil {
+			return err
+		}
+		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			r, err := c.Cost.DestroyHost(ctx, q)
+			if err != nil {
+				return err
+			}
+			return a.show(r, func(w io.Writer) { drawHosts(w, r.GetHost()) })
+		})
+	}
+	return cmd
+}

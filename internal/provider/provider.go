@@ -1,0 +1,100 @@
+// Package provider defines the contract between the leader and the code that creates hosts.
+// The JSON forms of Request and Response are the public contract of the exec provider; see
+// docs/providers.md.
+package provider
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/forestall/forestall"
+)
+
+// Func performs one action. It may be called concurrently, but a leader makes only one
+// call at a time for each host.
+type Func func(context.Context, *forestall.HostProvider, Request) (Response, error)
+
+// Actions. All but Create may be repeated.
+const (
+	Create  = "create"
+	List    = "list"
+	Stop    = "stop"
+	Start   = "start"
+	Destroy = "destroy" // succeeds if the host does not exist
+)
+
+// Request asks for an action. Cluster, Environment and Host are the tags of a host, and a
+// provider must not touch a machine without them.
+type Request struct {
+	Action      string                  `json:"action"`
+	Cluster     string                  `json:"cluster"`
+	Environment forestall.EnvironmentID `json:"environment"`
+	Host        forestall.NodeID        `json:"host,omitempty"`
+	Instance    string                  `json:"instance,omitempty"` // the provider's ID, if it is known
+	Size        forestall.HostSize      `json:"size,omitzero"`
+	UserData    string                  `json:"user_data,omitempty"` // contains the join token
+	PageToken   string                  `json:"page_token,omitempty"`
+	EC2         *forestall.EC2Provider  `json:"ec2,omitempty"`
+}
+
+// Response is the result of an action.
+type Response struct {
+	Instance      string    `json:"instance,omitempty"`
+	Hosts         []Machine `json:"hosts,omitzero"` // not nil in response to List
+	NextPageToken string    `json:"next_page_token,omitempty"`
+	Error         *Error    `json:"error,omitempty"`
+}
+
+// Machine is a tagged host that exists at the provider.
+type Machine struct {
+	Host     forestall.NodeID `json:"host"`
+	Instance string           `json:"instance,omitempty"`
+	Size     string           `json:"size,omitempty"`
+	Stopped  bool             `json:"stopped,omitempty"`
+}
+
+// Error codes.
+const (
+	Throttled = "throttled" // nothing was done; the call is repeated later
+	Exhausted = "exhausted" // the size is not available
+	Failed    = "failed"
+)
+
+// Error is a failure that a provider classified.
+type Error struct {
+	Code    string `json:"code"`
+	Message string `json:"message"`
+}
+
+func (e *Error) Error() string { return e.Code + ": " + e.Message }
+
+// IsThrottled reports whether err asks the caller to slow down.
+func IsThrottled(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Code == Throttled
+}
+
+const maxPages = 10_000
+
+// ListAll returns all pages of r's environment, or an error. A partial list would make
+// hosts look lost.
+func (f Func) ListAll(ctx context.Context, p *forestall.HostProvider, r Request) ([]Machine, error) {
+	var all []Machine
+	r.Action = List
+	for range maxPages {
+		page, err := f(ctx, p, r)
+		switch {
+		case err != nil:
+			return nil, err
+		case page.Hosts == nil:
+			return nil, errors.New(`the response has no "hosts"; return an empty list if there are none`)
+		case page.NextPageToken == "":
+			return append(all, page.Hosts...), nil
+		case page.NextPageToken == r.PageToken:
+			return nil, errors.New("next_page_token did not change; omit it on the last page")
+		}
+		all, r.PageToken = append(all, page.Hosts...), page.NextPageToken
+	}
+	return nil, fmt.Errorf("more than %d pages", maxPages)
+}

@@ -1,0 +1,132 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/provider"
+	"github.com/forestall/forestall/internal/provider/libvirt"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/capacity"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+var _ rpc.CostBackend = backend{}
+
+func callProvider(ctx context.Context, p *forestall.HostProvider, r provider.Request) (provider.Response, error) {
+	switch p.Type {
+	case "libvirt":
+		return libvirt.Call(ctx, p, r)
+	case "ec2":
+		return provider.EC2(ctx, p, r)
+	}
+	return provider.Exec(ctx, p, r)
+}
+
+func (s *Server) newCapacityController(commit func(context.Context, ...fsm.Command) error) *capacity.Controller {
+	cfg := capacity.Config{
+		State: s.node.State, Routers: s.seen.Routers, Commit: commit, Provider: s.provider, CA: s.ca.CertificatePEM(), Servers: backend{s}.addresses, Log: s.log,
+		View: func(state fsm.State, now time.Time) scheduler.View { return s.seen.View(state, now) },
+	}
+	if cfg.Provider == nil {
+		cfg.Provider = callProvider
+	}
+	return capacity.New(cfg)
+}
+
+// checkProvider lets only an admin change a provider, which runs on the servers. It returns
+// the etag that keeps another user from reverting a concurrent change.
+func (b backend) checkProvider(ctx context.Context, w rpc.Write, e forestall.Environment) (uint64, error) {
+	old, _ := b.node.State().Environment(e.ID)
+	switch {
+	case w.Caller.May(rpc.Admin), old.Provider == nil && e.Provider == nil:
+		return w.Etag, nil
+	case reflect.DeepEqual(old.Provider, e.Provider):
+		return cmp.Or(w.Etag, old.Index), nil
+	}
+	return 0, b.refuse(ctx, w, fmt.Errorf("environment %s: %w: only an admin may add, change or remove a provider", e.ID, forestall.ErrPermissionDenied))
+}
+
+// GetCost implements rpc.CostBackend.
+func (b backend) GetCost(ctx context.Context, r *forestallpb.GetCostRequest) (*forestallpb.GetCostResponse, error) {
+	s, err := b.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return nil, err
+	}
+	now := time.Now().UTC()
+	return capacity.Report(s, b.seen.View(s, now), now, forestall.GroupID(r.GetGroup()))
+}
+
+// PlanCost implements rpc.CostBackend.
+func (b backend) PlanCost(ctx context.Context, r *forestallpb.PlanCostRequest) (*forestallpb.PlanCostResponse, error) {
+	before, err := b.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return nil, err
+	}
+	after, only, now := before, forestall.GroupID(r.GetGroup()), time.Now().UTC()
+	if r.GetSpec() != nil {
+		spec, err := convert.Record[forestall.GroupSpec](r.GetSpec())
+		if err := cmp.Or(err, spec.ValidateNew()); err != nil {
+			return nil, err
+		}
+		if only = cmp.Or(only, spec.ID); only != spec.ID {
+			return nil, &forestall.FieldError{Field: "group", Value: string(only), Remedy: "omit it, or use the spec's id"}
+		}
+		if after, err = b.change(ctx, rpc.Write{Caller: rpc.CallerOf(ctx), ValidateOnly: true}, fsm.PutGroup{Spec: spec}); err != nil {
+			return nil, err
+		}
+	}
+	return capacity.WhatIf(before, after, b.seen.View(before, now), now, only, r)
+}
+
+// CreateHost implements rpc.CostBackend.
+func (b backend) CreateHost(ctx context.Context, w rpc.Write, environment, name string) (*forestallpb.ManagedHost, error) {
+	e, ok := b.node.State().Environment(forestall.EnvironmentID(environment))
+	switch {
+	case !ok:
+		return nil, fmt.Errorf("environment %s: %w", environment, forestall.ErrUnknown)
+	case e.Provider == nil:
+		return nil, &forestall.FieldError{Field: "environment", Value: environment, Remedy: "add a provider to the environment first"}
+	}
+	cheapest := slices.MinFunc(e.Provider.Sizes, func(a, b forestall.HostSize) int { return cmp.Compare(a.HourlyCost, b.HourlyCost) })
+	size, ok := e.Provider.Size(cmp.Or(name, cheapest.Name))
+	if !ok {
+		return nil, &forestall.FieldError{Field: "size", Value: name, Remedy: "use a name from provider.sizes, such as " + cheapest.Name}
+	}
+	return b.putHost(ctx, w, capacity.NewHost(e.ID, size, cmp.Or(w.RequestID, token(16)), ""))
+}
+
+// DestroyHost implements rpc.CostBackend.
+func (b backend) DestroyHost(ctx context.Context, w rpc.Write, id string, acceptDataLoss bool) (*forestallpb.ManagedHost, error) {
+	s := b.node.State()
+	h, ok := s.Host(forestall.NodeID(id))
+	switch {
+	case !ok:
+		return nil, fmt.Errorf("host %s: %w: Forestall destroys only hosts that it created", id, forestall.ErrUnknown)
+	case h.Released():
+		return capacity.HostMessage(s, h), nil
+	case acceptDataLoss:
+		h.Kept, h.Unverified = "", false
+	}
+	h.State = fsm.HostDestroying
+	return b.putHost(ctx, w, h)
+}
+
+func (b backend) putHost(ctx context.Context, w rpc.Write, h fsm.Host) (*forestallpb.ManagedHost, error) {
+	h.Reason = "requested by " + w.Caller.Name + ": " + cmp.Or(w.Reason, "manual request")
+	s, err := b.change(ctx, w, fsm.PutHost{Host: h})
+	if err != nil {
+		return nil, err
+	}
+	h, _ = s.Host(h.ID)
+	return capacity.HostMessage(s, h), nil
+}
