@@ -16,6 +16,9 @@ import (
 // stale epoch, and an acknowledged write lost in a switchover. The zero value is ready
 // to use and safe for concurrent use. A nil *Data models resources without data.
 type Data struct {
+	// Cut reports whether replication between two addresses is interrupted. It may be nil.
+	Cut func(from, to string) bool
+
 	mu     sync.Mutex // guards what follows
 	copies map[forestall.ResourceID]*replica
 	epochs map[uint64]forestall.ResourceID // who wrote under it
@@ -106,9 +109,11 @@ func (d *Data) Faults() []string {
 	return slices.Clone(d.faults)
 }
 
+func (d *Data) cut(from, to *replica) bool { return d.Cut != nil && d.Cut(from.address, to.address) }
+
 func (d *Data) replicate(w *replica) {
 	for _, c := range d.copies {
-		if c != w && c.running && !c.writes && c.source == w.address {
+		if c != w && c.running && !c.writes && c.source == w.address && !d.cut(w, c) {
 			c.at = w.at
 		}
 	}
@@ -221,7 +226,7 @@ func (d *Data) look(o *forestall.Observed) {
 	state := forestall.DataState{Role: forestall.RoleStandby, Received: c.at, Replayed: c.at, Source: c.source}
 	followed := c.source == ""
 	for _, other := range d.copies {
-		followed = followed || other.address == c.source && other.writes && other.running
+		followed = followed || other.address == c.source && other.writes && other.running && !d.cut(other, c)
 	}
 	switch {
 	case c.writes && c.running:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -59,7 +60,7 @@ func (a *Agent) Start() {
 	log := a.c.log.logger(string(a.Node), a.noticed)
 	parts := agent.Parts{
 		Drivers: map[string]drivers.Driver{"process": a.Driver, "postgres": a.Driver}, // supports synchronous replication
-		Probes:  map[string]probes.Probe{"tcp": a.c.probe},
+		Probes:  map[string]probes.Probe{"tcp": a.probe},
 		Router: func(_ string, stands func(forestall.GroupID, uint64) bool, _ func(forestall.Route) routing.Advice) (agent.Router, error) {
 			a.Sink.mu.Lock()
 			defer a.Sink.mu.Unlock()
@@ -231,7 +232,8 @@ func (c *Cluster) Slow(id forestall.ResourceID, took func(time.Duration) time.Du
 }
 
 // probe passes when the resource runs anywhere, after as long as the test says.
-func (c *Cluster) probe(ctx context.Context, t probes.Target) probes.Result {
+func (a *Agent) probe(ctx context.Context, t probes.Target) probes.Result {
+	c := a.c
 	took := 5 * time.Millisecond
 	c.slow.mu.Lock()
 	if f := c.slow.took[t.Resource]; f != nil {
@@ -245,10 +247,12 @@ func (c *Cluster) probe(ctx context.Context, t probes.Target) probes.Result {
 		return probes.Result{Verdict: probes.Fail, Took: t.Spec.Timeout.D(), Reason: "no answer in time"}
 	case <-wait.C:
 	}
-	for _, a := range c.Agents {
-		if len(a.Driver.Processes(drivers.Ref{Resource: t.Resource})) > 0 {
-			return probes.Result{Verdict: probes.Pass, Took: took, Reason: fmt.Sprintf("answered in %s", took)}
-		}
+	passes := slices.ContainsFunc(c.Agents, func(host *Agent) bool { return len(host.Driver.Processes(drivers.Ref{Resource: t.Resource})) > 0 })
+	if c.reaches != nil {
+		passes = c.reaches(a.Node, t.Resource)
+	}
+	if passes {
+		return probes.Result{Verdict: probes.Pass, Took: took, Reason: fmt.Sprintf("answered in %s", took)}
 	}
 	return probes.Result{Verdict: probes.Fail, Took: took, Reason: "refused"}
 }

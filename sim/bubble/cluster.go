@@ -67,6 +67,8 @@ type Cluster struct {
 	dir  string
 	log  *journal
 	slow slow
+	// reaches replaces the check whether a probe from a node finds its target running.
+	reaches func(from forestall.NodeID, target forestall.ResourceID) bool
 
 	mu      sync.Mutex // guards what follows
 	faults  []string
@@ -79,12 +81,13 @@ type Cluster struct {
 type Server struct {
 	ID forestall.ServerID
 
-	c     *Cluster
-	host  *memnet.Host
-	cfg   server.Config
-	disk  *memdisk.Disk
-	state atomic.Pointer[fsm.State] // newest applied; nil: none since it started
-	term  atomic.Uint64             // that it leads; 0: it does not
+	c      *Cluster
+	host   *memnet.Host
+	cfg    server.Config
+	disk   *memdisk.Disk
+	state  atomic.Pointer[fsm.State] // newest applied; nil: none since it started
+	term   atomic.Uint64             // that it leads; 0: it does not
+	shared atomic.Pointer[fsm.State] // like state, for the federation log
 
 	mu     sync.Mutex // guards all below
 	cancel context.CancelFunc
@@ -241,6 +244,11 @@ func (s *Server) Start() {
 		Dial:   host.DialContext,
 		Port:   func(p *port.Config) { p.Listener = opened(host.Listen(apiPort)) },
 		Gossip: func(p *gossip.Config) { p.Transport = opened(host.Gossip(gossipPort)) },
+		FederationRaft: func(p *consensus.Config) {
+			p.Storage, p.Stores = consensus.Memory, volume(disk, p.ID)
+			next := p.OnApply
+			p.OnApply = func(state fsm.State, events []forestall.Event) { next(state, events); s.shared.Store(&state) }
+		},
 		Raft: func(p *consensus.Config) {
 			p.Storage, p.Stores = consensus.Memory, volume(disk, p.ID)
 			next := p.OnApply
@@ -280,6 +288,9 @@ func opened[T any](part T, err error) T {
 
 // noticed learns from the server's own log whether it leads.
 func (s *Server) noticed(message string, attrs map[string]slog.Value) {
+	if _, federation := attrs["log"]; federation {
+		return
+	}
 	switch message {
 	case "became leader":
 		term := attrs["term"].Uint64()
@@ -473,9 +484,10 @@ func (c *Cluster) Until(within time.Duration, what string, ok func() bool) {
 }
 
 // describe says how things stand, for a failure.
-func (c *Cluster) describe() string {
+func (c *Cluster) describe() string { return describeState(c.State()) }
+
+func describeState(state fsm.State) string {
 	var b strings.Builder
-	state := c.State()
 	for g := range state.Groups() {
 		fmt.Fprintf(&b, "\n%s: epoch %d, route %d", g.Spec.ID, g.Epoch, g.Route.Version)
 		for _, e := range g.Route.Endpoints {
@@ -498,6 +510,13 @@ func (c *Cluster) describe() string {
 
 // down ends everything and says what was wrong.
 func (c *Cluster) down() {
+	c.stop()
+	if c.t.Failed() {
+		c.t.Log("the log:\n" + c.log.String())
+	}
+}
+
+func (c *Cluster) stop() {
 	for _, s := range c.Servers {
 		c.Net.Rejoin(string(s.ID))
 	}
@@ -522,8 +541,5 @@ func (c *Cluster) down() {
 	defer c.mu.Unlock()
 	for _, f := range c.faults {
 		c.t.Error(f)
-	}
-	if c.t.Failed() {
-		c.t.Log("the log:\n" + c.log.String())
 	}
 }

@@ -32,6 +32,8 @@ const limit = 3 * time.Minute
 // suites are those that may see what goes wrong, the cheapest first.
 var suites = []suite{
 	{pkg: "server/lease"},
+	{pkg: "server/internal/sites"},
+	{pkg: "server/internal/wan"},
 	{pkg: "server/reconcile"},
 	{pkg: "scoring/calibrate"},
 	{pkg: "scoring/consolidate", drawn: true},

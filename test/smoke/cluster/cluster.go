@@ -4,6 +4,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -30,6 +31,7 @@ import (
 
 // Config describes the cluster that [Up] starts.
 type Config struct {
+	Name     string            // cluster name; default smoke
 	Bin      string            // folder of the built programs
 	Dir      string            // existing, dedicated directory for all state
 	Agents   map[string]string // environment of each node
@@ -80,7 +82,7 @@ func Up(ctx context.Context, cfg Config) (*Cluster, error) {
 	}
 	c.Addresses = ports[:len(ids)]
 	gossip := ports[len(ids):]
-	if out, err := c.Command("forestall-server", "init", "-cluster", "smoke", "-servers", strings.Join(ids[:], ","), "-out", c.path("trust")).CombinedOutput(); err != nil {
+	if out, err := c.Command("forestall-server", "init", "-cluster", cmp.Or(cfg.Name, "smoke"), "-servers", strings.Join(ids[:], ","), "-out", c.path("trust")).CombinedOutput(); err != nil {
 		return c, fmt.Errorf("make certificates: %w: %s", err, out)
 	}
 	for i, id := range ids {
