@@ -1,0 +1,182 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/test/smoke/cluster"
+)
+
+// Nodes and groups are spread evenly over these environments.
+var environments = [...]forestall.EnvironmentID{"east", "west", "north"}
+
+const patience = 5 * time.Minute
+
+// fleet is a running cluster with its agents.
+type fleet struct {
+	options
+	size    int
+	results *table
+
+	cluster    *cluster.Cluster
+	metricsOf  map[string]string // address by server ID
+	world      world
+	nodes      []*node
+	serverDir  string
+	agentsDir  string
+}
+
+func nodeID(i int) forestall.NodeID   { return forestall.NodeID(fmt.Sprintf("n%04d", i)) }
+func groupID(i int) forestall.GroupID { return forestall.GroupID(fmt.Sprintf("g%05d", i)) }
+
+func (f *fleet) groups() int { return 2 * f.size }
+
+func (f *fleet) start(ctx context.Context) (err error) {
+	if f.serverDir, err = os.MkdirTemp("", "forestall-scale-"); err != nil {
+		return err
+	}
+	// Real agents do not share a disk with each other or with the servers.
+	if f.agentsDir, err = os.MkdirTemp("/dev/shm", "forestall-scale-"); err != nil {
+		return err
+	}
+	ports, err := local.Ports(3)
+	if err != nil {
+		return err
+	}
+	cfg := cluster.Config{Bin: f.bin, Dir: f.serverDir, More: map[string]string{}}
+	f.metricsOf = map[string]string{"s1": ports[0], "s2": ports[1], "s3": ports[2]}
+	for id, address := range f.metricsOf {
+		cfg.More[id] = fmt.Sprintf("metrics: %q\n", address)
+	}
+	if f.cluster, err = cluster.Up(ctx, cfg); err != nil {
+		return err
+	}
+	if _, err := f.cluster.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "north"}}); err != nil {
+		return err
+	}
+	began := time.Now()
+	for i := range f.size {
+		if err := f.join(ctx, i); err != nil {
+			return err
+		}
+	}
+	err = f.untilMetrics(ctx, "all agents to connect", func(m metrics) bool { return int(m.sum("forestall_agents_connected")) == f.size })
+	f.results.add("all agents enrolled", "%.1f s", time.Since(began).Seconds())
+	return err
+}
+
+func (f *fleet) join(ctx context.Context, i int) error {
+	token, err := f.cluster.CreateToken(ctx, &forestallpb.CreateTokenRequest{Role: "agent", Environment: string(environments[i%3])})
+	if err != nil {
+		return err
+	}
+	n := &node{cfg: agent.DefaultConfig(), routes: map[forestall.GroupID]appliedRoute{}}
+	n.cfg.Node, n.cfg.Address = nodeID(i), fmt.Sprintf("127.1.%d.%d", i/250, i%250+1)
+	n.cfg.Peer = n.cfg.Address + ":7600"
+	n.cfg.DataDir, n.cfg.Slots = filepath.Join(f.agentsDir, string(n.cfg.Node)), 32
+	n.cfg.Servers, n.cfg.JoinToken = f.cluster.Addresses, token.GetSecret()
+	n.cfg.MemoryLimit, n.cfg.GCPercent = 12<<30, 400 // of this whole process
+	n.start(&f.world)
+	f.nodes = append(f.nodes, n)
+	return nil
+}
+
+func (f *fleet) stop() {
+	stopAll(f.nodes...)
+	if f.cluster != nil {
+		f.cluster.Down()
+	}
+	if err := errors.Join(os.RemoveAll(f.serverDir), os.RemoveAll(f.agentsDir)); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+	}
+}
+
+// spec returns group i. Every node routes group 0, and two nodes route each of the others.
+func (f *fleet) spec(i int) forestall.GroupSpec {
+	s := forestall.GroupSpec{
+		Schema: forestall.SchemaGroup, ID: groupID(i), Kind: forestall.Service, WriterPolicy: forestall.Multi, Home: environments[i%3],
+		Driver: "process", Process: &forestall.ProcessSpec{Command: []string{"fake"}},
+		Probes:   []forestall.ProbeSpec{{Name: "port", Type: "tcp"}},
+		Listen:   &forestall.ListenSpec{Address: fmt.Sprintf("127.0.0.1:%d", 10000+i%50000)},
+		Standbys: []forestall.StandbyRule{{Environment: environments[(i+1)%3], Tier: forestall.Hot, Count: 1}},
+		Policy:   forestall.Policy{Autonomy: forestall.Auto, DrillAge: new(forestall.Duration(0))},
+	}
+	s.Standbys[0].When.Always = true
+	if i%4 == 3 {
+		s.Kind, s.WriterPolicy = forestall.Database, forestall.Single
+	}
+	if i > 0 {
+		s.Listen.Nodes = []forestall.NodeID{nodeID(i % f.size), nodeID((i + 1) % f.size)}
+	}
+	return s
+}
+
+func (f *fleet) apply(ctx context.Context, spec forestall.GroupSpec) error {
+	m, err := convert.Message(spec, &forestallpb.GroupSpec{})
+	if err == nil {
+		_, err = f.cluster.ApplyGroup(ctx, &forestallpb.ApplyGroupRequest{Spec: m})
+	}
+	return err
+}
+
+func (f *fleet) applyGroups(ctx context.Context) error {
+	began := time.Now()
+	var clients errgroup.Group
+	clients.SetLimit(8)
+	for i := range f.groups() {
+		clients.Go(func() error { return f.apply(ctx, f.spec(i)) })
+	}
+	if err := clients.Wait(); err != nil {
+		return err
+	}
+	if err := f.untilServing(ctx); err != nil {
+		return err
+	}
+	f.results.add("all groups active", "%.1f s", time.Since(began).Seconds())
+	return f.untilSettled(ctx)
+}
+
+// down returns the groups that have no serving resource.
+func (f *fleet) down() (groups []forestall.GroupID) {
+	for i := range f.groups() {
+		if f.world.of(groupID(i)).active() == "" {
+			groups = append(groups, groupID(i))
+		}
+	}
+	return groups
+}
+
+func (f *fleet) untilServing(ctx context.Context) error {
+	err := local.Until(ctx, patience, "service in every group", func(context.Context) (bool, error) { return len(f.down()) == 0, nil })
+	if down := f.down(); err != nil && len(down) > 0 {
+		why, _ := f.cluster.Command("forestall", "explain", string(down[0])).CombinedOutput()
+		return fmt.Errorf("%w: %d groups are down:\n%s", err, len(down), why)
+	}
+	return err
+}
+
+func (f *fleet) untilSettled(ctx context.Context) error {
+	return f.untilMetrics(ctx, "an active instance and a standby in every group", func(m metrics) bool {
+		return m.sum("forestall_operations_running") == 0 &&
+			int(m.sum("forestall_resources", "Active")) >= f.groups() && int(m.sum("forestall_resources", "Standby")) >= f.groups()
+	})
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,106 @@
+// Command scale measures a cluster of three real server processes with up to thousands
+// of agents.
+//
+// The agents run in this process. They use the real enrolment, mTLS streams, evidence,
+// task, lease and guardian code. Their driver, probes and router are in memory, and they
+// neither read /proc nor gossip. Each agent accounts for two groups with a hot standby,
+// and a quarter of the groups have a single writer.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"text/tabwriter"
+	"time"
+)
+
+type options struct {
+	bin, profiles string
+	steady, soak  time.Duration
+	faults        int
+}
+
+func main() {
+	var o options
+	sizes := flag.String("agents", "10,100,1000", "comma-separated fleet sizes")
+	flag.StringVar(&o.bin, "bin", "bin", "directory of the built binaries")
+	flag.StringVar(&o.profiles, "profiles", "", "directory for the leader's CPU and heap profiles")
+	flag.DurationVar(&o.steady, "steady", 20*time.Second, "duration of the steady-state measurement")
+	flag.DurationVar(&o.soak, "soak", 0, "run a soak test with churn for this long, instead of the benchmark")
+	flag.IntVar(&o.faults, "faults", 100, "number of crashes for the fault-to-task latency; 0 measures only the steady state")
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx, o, *sizes)
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "scale:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, o options, sizes string) (err error) {
+	if o.bin, err = filepath.Abs(o.bin); err != nil {
+		return err
+	}
+	results := &table{cells: map[string][]string{}}
+	for size := range strings.SplitSeq(sizes, ",") {
+		n, err := strconv.Atoi(strings.TrimSpace(size))
+		if err != nil || n < 6 {
+			return fmt.Errorf("-agents %s: use numbers of at least 6", size)
+		}
+		if err := runSize(ctx, o, n, results); err != nil {
+			return fmt.Errorf("%d agents: %w", n, err)
+		}
+	}
+	return results.print()
+}
+
+func runSize(ctx context.Context, o options, size int, results *table) error {
+	f := &fleet{options: o, size: size, results: results}
+	defer f.stop()
+	results.add("agents", "%d", size)
+	steps := []func(context.Context) error{f.start, f.applyGroups, f.measureSteadyState}
+	switch {
+	case o.soak > 0:
+		steps = append(steps, f.runSoak)
+	case o.faults > 0:
+		steps = append(steps, f.measureFaults, f.measureRoutes, f.measureOverload, f.measureLeaderChange, f.measureMassFailure)
+	}
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return f.world.violations()
+}
+
+// table has one row per measure and one column per fleet size.
+type table struct {
+	rows  []string
+	cells map[string][]string
+}
+
+// add appends a cell to a row, and prints it as progress.
+func (t *table) add(row, format string, args ...any) {
+	if t.cells[row] == nil {
+		t.rows = append(t.rows, row)
+	}
+	cell := fmt.Sprintf(format, args...)
+	t.cells[row] = append(t.cells[row], cell)
+	fmt.Fprintf(os.Stderr, "%s  %s: %s\n", time.Now().Format(time.TimeOnly), row, cell)
+}
+
+func (t *table) print() error {
+	w := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
+	for _, row := range t.rows {
+		fmt.Fprintf(w, "%s\t%s\n", row, strings.Join(t.cells[row], "\t"))
+	}
+	return w.Flush()
+}

@@ -1,0 +1,214 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/local"
+)
+
+func (f *fleet) measureSteadyState(ctx context.Context) error {
+	leader, err := f.cluster.Leader(ctx, "")
+	if err != nil {
+		return err
+	}
+	before, err := f.scrape(ctx, leader)
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	if err := f.profileOrWait(ctx, leader); err != nil {
+		return err
+	}
+	after, err := f.scrape(ctx, leader)
+	if err != nil {
+		return err
+	}
+	rate := func(name string) float64 { return (after.sum(name) - before.sum(name)) / time.Since(began).Seconds() }
+	f.results.add("leader CPU", "%.3f cores", rate("process_cpu_seconds_total"))
+	f.results.add("leader memory (RSS)", "%.0f MB", after.sum("process_resident_memory_bytes")/1e6)
+	f.results.add("evidence items", "%.0f/s", rate("forestall_evidence_accepted_total"))
+	a, b := after.passes(), before.passes()
+	f.results.add("reconcile pass, mean", "%.2f ms", 1000*(a.GetSampleSum()-b.GetSampleSum())/float64(a.GetSampleCount()-b.GetSampleCount()))
+	return nil
+}
+
+func (f *fleet) profileOrWait(ctx context.Context, server string) error {
+	if f.profiles == "" {
+		return sleep(ctx, f.steady)
+	}
+	for name, path := range map[string]string{"cpu": fmt.Sprintf("profile?seconds=%.0f", f.steady.Seconds()), "heap": "heap"} {
+		profile, err := f.get(ctx, server, "/debug/pprof/"+path)
+		if err == nil {
+			err = os.WriteFile(filepath.Join(f.profiles, fmt.Sprintf("%s-%d.pprof", name, f.size)), profile, 0o600)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// measureFaults crashes one active instance after another, each in a different group, and
+// measures the time until the first task of its repair reaches a driver.
+func (f *fleet) measureFaults(ctx context.Context) error {
+	var took []time.Duration
+	for i := 1; i < min(f.faults+1, f.groups()); i++ {
+		l := f.world.of(groupID(i))
+		select {
+		case <-l.tasked:
+		default:
+		}
+		began := time.Now()
+		l.Kill(l.active())
+		select {
+		case at := <-l.tasked:
+			took = append(took, at.Sub(began))
+		case <-time.After(time.Minute):
+			return fmt.Errorf("%s was not repaired", groupID(i))
+		}
+		// In a small fleet, faults in quick succession would start storm mode.
+		if err := sleep(ctx, max(170*time.Millisecond, 13*time.Second/time.Duration(f.size))); err != nil {
+			return err
+		}
+	}
+	f.results.add("fault to task, p50 / p99", "%s", quantiles(took))
+	return f.untilSettled(ctx)
+}
+
+// measureRoutes changes the route that every node serves.
+func (f *fleet) measureRoutes(ctx context.Context) error {
+	var took []time.Duration
+	for i := range 5 {
+		spec := f.spec(0)
+		spec.Listen.Address = fmt.Sprintf("127.0.0.1:%d", 9000+i)
+		began := time.Now()
+		if err := f.apply(ctx, spec); err != nil {
+			return err
+		}
+		if err := local.Until(ctx, patience, "the new route on every node", func(context.Context) (bool, error) {
+			return !slices.ContainsFunc(f.nodes, func(n *node) bool { return n.route(spec.ID).Listen.Address != spec.Listen.Address }), nil
+		}); err != nil {
+			return err
+		}
+		for _, n := range f.nodes {
+			took = append(took, n.route(spec.ID).at.Sub(began))
+		}
+		if err := sleep(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+	f.results.add("route to every node, p50 / p99", "%s", quantiles(took))
+	return nil
+}
+
+// measureOverload floods the API with expensive reads for several lease periods, while
+// watchers do not read their streams.
+func (f *fleet) measureOverload(ctx context.Context) error {
+	fenced := f.world.fenced.Load()
+	flood, cancel := context.WithTimeout(ctx, 12*time.Second)
+	defer cancel()
+	var served atomic.Int64
+	var clients sync.WaitGroup
+	for range 50 {
+		if _, err := f.cluster.ControlPlaneClient.Watch(flood, &forestallpb.WatchRequest{}); err != nil {
+			return err
+		}
+	}
+	for range 400 {
+		clients.Go(func() {
+			for flood.Err() == nil {
+				if _, err := f.cluster.ListGroups(flood, &forestallpb.ListGroupsRequest{}); err == nil {
+					served.Add(1)
+				} else if sleep(flood, 100*time.Millisecond) != nil {
+					return
+				}
+			}
+		})
+	}
+	clients.Wait()
+	f.results.add("read flood: lists served, primaries fenced", "%d, %d", served.Load(), f.world.fenced.Load()-fenced)
+	return f.untilSettled(ctx)
+}
+
+// measureLeaderChange kills the leader, which makes all agents reconnect at once.
+func (f *fleet) measureLeaderChange(ctx context.Context) error {
+	leader, err := f.cluster.Leader(ctx, "")
+	if err != nil {
+		return err
+	}
+	fenced, began := f.world.fenced.Load(), time.Now()
+	f.cluster.Server(leader).Kill()
+	if _, err := f.cluster.Leader(ctx, leader); err != nil {
+		return err
+	}
+	elected := time.Since(began)
+	if err := f.untilMetrics(ctx, "a score for every group", func(m metrics) bool {
+		return len(m["forestall_failure_score_ratio"].GetMetric()) == f.groups()
+	}); err != nil {
+		return err
+	}
+	f.results.add("leader killed: new leader, all scores back", "%.1f s, %.1f s", elected.Seconds(), time.Since(began).Seconds())
+	if err := f.cluster.Server(leader).Start(); err != nil {
+		return err
+	}
+	if err := sleep(ctx, 12*time.Second); err != nil {
+		return err
+	}
+	f.results.add("leader killed: primaries fenced", "%d", f.world.fenced.Load()-fenced)
+	return f.untilSettled(ctx)
+}
+
+// measureMassFailure powers off one environment, a third of the fleet. That starts storm
+// mode, so the benchmark then does what an operator would.
+func (f *fleet) measureMassFailure(ctx context.Context) error {
+	var lost []*node
+	var ids []forestall.NodeID
+	for i := 0; i < f.size; i += len(environments) {
+		lost, ids = append(lost, f.nodes[i]), append(ids, nodeID(i))
+	}
+	stopAll(lost...)
+	f.world.powerOff(ids...)
+	began, down := time.Now(), f.down()
+	if err := f.untilMetrics(ctx, "storm mode", func(m metrics) bool { return m.sum("forestall_alert", "Storm") > 0 }); err != nil {
+		return err
+	}
+	alerted := time.Since(began)
+	if err := f.failOver(ctx); err != nil {
+		return err
+	}
+	err := f.untilServing(ctx)
+	f.results.add("third of fleet lost: groups down, alert, all serving", "%d, %.1f s, %.1f s", len(down), alerted.Seconds(), time.Since(began).Seconds())
+	return err
+}
+
+// failOver requests a failover for each group that is down, until all were accepted.
+func (f *fleet) failOver(ctx context.Context) error {
+	accepted := map[forestall.GroupID]bool{}
+	return local.Until(ctx, patience, "a failover of every failed group", func(ctx context.Context) (done bool, last error) {
+		for _, id := range f.down() {
+			if accepted[id] {
+				continue
+			}
+			_, err := f.cluster.StartOperation(ctx, &forestallpb.StartOperationRequest{Group: string(id), Kind: string(forestall.Failover), Reason: "site lost"})
+			if accepted[id] = err == nil; err != nil {
+				last = err
+			}
+		}
+		return last == nil, last
+	})
+}
+
+func quantiles(all []time.Duration) string {
+	slices.Sort(all)
+	rank := func(percent int) float64 { return all[(len(all)*percent+99)/100-1].Seconds() * 1000 }
+	return fmt.Sprintf("%.1f / %.1f ms", rank(50), rank(99))
+}

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent"
+	"github.com/forestall/forestall/agent/collect"
+	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/probes"
+	"github.com/forestall/forestall/routing"
+)
+
+// node is one in-process agent, and its router.
+type node struct {
+	cfg    agent.Config
+	cancel context.CancelFunc
+	done   chan struct{}
+
+	mu     sync.Mutex
+	routes map[forestall.GroupID]appliedRoute
+}
+
+type appliedRoute struct {
+	forestall.Route
+	at time.Time
+}
+
+func (n *node) start(w *world) {
+	ctx, cancel := context.WithCancel(context.Background())
+	n.cancel, n.done = cancel, make(chan struct{})
+	log, missing := slog.New(slog.DiscardHandler), filepath.Join(n.cfg.DataDir, "missing")
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(n.cfg.Address)}}
+	parts := agent.Parts{
+		Drivers: map[string]drivers.Driver{"process": w}, Probes: map[string]probes.Probe{"tcp": w.probe},
+		Log: log, Metrics: prometheus.NewRegistry(),
+		Router: func(string, func(forestall.GroupID, uint64) bool, func(forestall.Route) routing.Advice) (agent.Router, error) {
+			return n, nil
+		},
+		Guardian: func(dir string) (agent.Guardian, func(context.Context) error, error) {
+			g, err := guardian.New(guardian.Config{Dir: dir, Log: log, Stop: w.expire})
+			return g, g.Run, err
+		},
+		Dial:    func(ctx context.Context, address string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", address) },
+		Collect: func(c *collect.Config) { c.Proc, c.Sys, c.Kmsg = missing, missing, missing },
+	}
+	go func() {
+		defer close(n.done)
+		if err := agent.Run(ctx, n.cfg, parts); err != nil && ctx.Err() == nil {
+			fmt.Fprintf(os.Stderr, "agent %s: %v\n", n.cfg.Node, err)
+		}
+	}()
+}
+
+// stopAll stops agents together with their guardians.
+func stopAll(nodes ...*node) {
+	for _, n := range nodes {
+		n.cancel()
+	}
+	for _, n := range nodes {
+		<-n.done
+	}
+}
+
+func (n *node) route(group forestall.GroupID) appliedRoute {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.routes[group]
+}
+
+func (n *node) Run(ctx context.Context) error { <-ctx.Done(); return nil }
+
+func (n *node) Apply(_ context.Context, r forestall.Route) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if r.Version > n.routes[r.Group].Version {
+		n.routes[r.Group] = appliedRoute{r, time.Now()}
+	}
+	return nil
+}
+
+func (n *node) Remove(_ context.Context, group forestall.GroupID) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.routes, group)
+	return nil
+}
+
+func (n *node) Status() (all []forestall.RouterStatus) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, r := range n.routes {
+		st := forestall.RouterStatus{Group: r.Group, Version: r.Version}
+		for _, e := range r.Endpoints {
+			st.Endpoints = append(st.Endpoints, forestall.EndpointStatus{Resource: e.Resource})
+		}
+		all = append(all, st)
+	}
+	return all
+}

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+const soakSamples = 12
+
+// runSoak causes churn every second, and records the resource use of the servers and
+// agents at regular intervals.
+func (f *fleet) runSoak(ctx context.Context) error {
+	random, began := rand.New(rand.NewPCG(1, 1)), time.Now()
+	for step, samples := 0, 0; samples < soakSamples; step++ {
+		if err := f.churn(ctx, step, random); err != nil {
+			fmt.Fprintln(os.Stderr, "churn:", err)
+		}
+		if err := sleep(ctx, time.Second); err != nil {
+			return err
+		}
+		if time.Since(began) >= f.soak*time.Duration(samples+1)/soakSamples {
+			samples++
+			if err := f.sample(ctx, time.Since(began)); err != nil {
+				return err
+			}
+		}
+	}
+	return f.untilServing(ctx)
+}
+
+// churn replaces a short-lived group. Every few steps it also crashes an instance or
+// reboots a node.
+func (f *fleet) churn(ctx context.Context, step int, random *rand.Rand) error {
+	const lifetime = 20 // steps
+	if l := f.world.of(groupID(random.IntN(f.groups()))); step%3 == 0 {
+		l.Kill(l.active())
+	}
+	if step%60 == 59 {
+		n := f.nodes[random.IntN(f.size)]
+		stopAll(n)
+		f.world.powerOff(n.cfg.Node)
+		n.start(&f.world)
+	}
+	if step >= lifetime {
+		if _, err := f.cluster.DeleteGroup(ctx, &forestallpb.DeleteGroupRequest{Id: string(groupID(f.groups() + step - lifetime))}); err != nil {
+			return err
+		}
+	}
+	if step >= 5*lifetime {
+		f.world.workloads.Delete(groupID(f.groups() + step - 5*lifetime))
+	}
+	return f.apply(ctx, f.spec(f.groups()+step))
+}
+
+func (f *fleet) sample(ctx context.Context, at time.Duration) error {
+	leader, err := f.cluster.Leader(ctx, "")
+	if err != nil {
+		return err
+	}
+	m, err := f.scrape(ctx, leader)
+	if err != nil {
+		return err
+	}
+	runtime.GC()
+	var agents runtime.MemStats
+	runtime.ReadMemStats(&agents)
+	f.results.add("after "+at.Round(time.Second).String(),
+		"leader %s: RSS %.0f MB, heap goal %.0f MB, %.0f goroutines, %.0f descriptors, disk %.0f MB; all agents: heap %d MB, %d goroutines, disk %.1f MB",
+		leader, m.sum("process_resident_memory_bytes")/1e6, m.sum("go_memstats_next_gc_bytes")/1e6, m.sum("go_goroutines"), m.sum("process_open_fds"),
+		megabytes(filepath.Join(f.serverDir, leader)), agents.HeapAlloc/1e6, runtime.NumGoroutine(), megabytes(f.agentsDir))
+	return nil
+}
+
+// megabytes returns the size of the files below dir. Files may disappear meanwhile.
+func megabytes(dir string) (total float64) {
+	_ = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil && info.Mode().IsRegular() {
+			total += float64(info.Size()) / 1e6
+		}
+		return nil
+	})
+	return total
+}
