@@ -270,7 +270,7 @@ func (a *Agent) servers() []string {
 
 // dial makes a connection to a server, as this node.
 func (a *Agent) dial(address string) (*grpc.ClientConn, error) {
-	return connect(address, a.keeper.ClientConfig("h2"), a.parts.Dial)
+	return connect(address, tlsx.ForGRPC(a.keeper.ClientConfig("h2")), a.parts.Dial)
 }
 
 func (a *Agent) newUplink() *uplink {

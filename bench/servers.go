@@ -142,6 +142,7 @@ func commit(ctx context.Context, b *bench, args []string) error {
 	storage := b.String("storage", "bolt", "Raft log store: bolt or wal")
 	list := b.String("clients", "1,64", "comma-separated numbers of concurrent clients")
 	to := b.String("to", "any", "server to call: leader, or any (round robin, forwarded to the leader)")
+	etcd := b.String("etcd", "", "etcd program to measure in the same run")
 	if err := b.parse(args); err != nil {
 		return err
 	}
@@ -165,28 +166,38 @@ func commit(ctx context.Context, b *bench, args []string) error {
 			}
 			defer api.Close() //nolint:errcheck // nothing is left to lose
 		}
-		for _, n := range clients {
-			if _, _, err := storm(ctx, api, n, time.Second); err != nil { // connections, caches
-				return err
+		measure := func(system string, put writer) error {
+			for _, n := range clients {
+				if _, _, err := storm(ctx, put, n, time.Second); err != nil { // warm-up
+					return err
+				}
+				took, failed, err := storm(ctx, put, n, time.Duration(*seconds)*time.Second)
+				if err != nil {
+					return err
+				}
+				f := times(took)
+				f["system"], f["clients"], f["storage"], f["to"], f["failed"] = system, n, *storage, *to, failed
+				f["per_second"] = float64(len(took)) / float64(*seconds)
+				f["what"] = "latency of one small API write with three servers"
+				if err := b.print("commit", f); err != nil {
+					return err
+				}
 			}
-			took, failed, err := storm(ctx, api, n, time.Duration(*seconds)*time.Second)
-			if err != nil {
-				return err
-			}
-			f := times(took)
-			f["clients"], f["storage"], f["to"], f["failed"] = n, *storage, *to, failed
-			f["per_second"] = float64(len(took)) / float64(*seconds)
-			f["what"] = "latency of one small API write with three servers"
-			if err := b.print("commit", f); err != nil {
-				return err
-			}
+			return nil
 		}
-		return nil
+		err := measure("forestall", func(ctx context.Context, key string, n int64) error { return write(ctx, api, key, n) })
+		if err != nil || *etcd == "" {
+			return err
+		}
+		for _, server := range c.Servers { // a snapshot would compete with etcd
+			server.Kill()
+		}
+		return withEtcd(ctx, *etcd, c.Dir, func(put writer) error { return measure("etcd", put) })
 	})
 }
 
 // storm is n clients that write for a while.
-func storm(ctx context.Context, api forestallpb.ControlPlaneClient, n int, lasts time.Duration) (took []time.Duration, failed int, err error) {
+func storm(ctx context.Context, put writer, n int, lasts time.Duration) (took []time.Duration, failed int, err error) {
 	var next atomic.Int64
 	next.Store(time.Now().UnixNano() % 1e9)
 	var mu sync.Mutex // guards took, failed and err
@@ -197,7 +208,7 @@ func storm(ctx context.Context, api forestallpb.ControlPlaneClient, n int, lasts
 			var mine []time.Duration
 			for time.Now().Before(end) && ctx.Err() == nil {
 				began := time.Now()
-				if e := write(ctx, api, fmt.Sprintf("bench-%d", i), next.Add(1)); e != nil {
+				if e := put(ctx, fmt.Sprintf("bench-%d", i), next.Add(1)); e != nil {
 					mu.Lock()
 					failed, err = failed+1, e
 					mu.Unlock()

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -30,6 +31,9 @@ type agents struct {
 	servers func() []string // addresses of all there are
 
 	assigner reconcile.Assigner // used only by Assign
+	// ingesting limits how many routine reports are processed at once. This leaves CPU time
+	// for lease renewals and failovers, and slows agents down through flow control.
+	ingesting chan struct{}
 
 	mu       sync.Mutex // guards all below
 	term     uint64     // that we lead; 0: we do not
@@ -75,7 +79,7 @@ type session struct {
 }
 
 func newAgents(seen *evidence.Store, wake func(), servers func() []string, log *slog.Logger) *agents {
-	return &agents{seen: seen, wake: wake, servers: servers, log: log, sessions: map[forestall.NodeID]*session{}, tasks: map[forestall.TaskID]forestall.Task{}, callers: map[forestall.GroupID]*callers{}}
+	return &agents{ingesting: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), seen: seen, wake: wake, servers: servers, log: log, sessions: map[forestall.NodeID]*session{}, tasks: map[forestall.TaskID]forestall.Task{}, callers: map[forestall.GroupID]*callers{}}
 }
 
 // lead opens the door for a term; 0 shuts it, and every session is told to go
@@ -228,6 +232,10 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 		case *forestallpb.ConnectRequest_Report:
 			r := m.Report
 			now := time.Now().UTC()
+			routine := !slices.ContainsFunc(r.GetEvidence(), (*forestallpb.Evidence).GetHard)
+			if routine {
+				a.ingesting <- struct{}{}
+			}
 			evs, obs, off := clock.read(r, now)
 			me.skew.Store(int64(off))
 			if off != 0 && !warned {
@@ -242,12 +250,15 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 				a.seen.ReportHost(me.node, convert.FromHostReport(h))
 			}
 			a.seen.Report(me.node, now, evs, obs, routers)
+			if routine {
+				<-a.ingesting
+			}
 			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now)}}})
 			news := before.hear(s(), r.GetAssignment(), obs, routers)
 			if news {
 				a.seen.Hurry(operating(s(), me.node, routers)...)
 			}
-			if news || slices.ContainsFunc(evs, func(e forestall.Evidence) bool { return e.Hard }) {
+			if news || !routine {
 				a.wake()
 			}
 		case *forestallpb.ConnectRequest_Task:

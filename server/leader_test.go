@@ -74,7 +74,7 @@ func TestHoweverManyAlertsThereAreTheLeadersRoundDoesNotWaitForThem(t *testing.T
 				if took := time.Since(began); took != 0 {
 					t.Fatalf("the round waited %s", took)
 				}
-				time.Sleep(tickEvery)
+				time.Sleep(reconcile.TickEvery)
 				synctest.Wait()
 			}
 			cancel()

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/singleflight"
@@ -151,8 +152,9 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	}
 	undo = append(undo, func() { _ = s.lock.Close() })
 	s.certifyAddresses()
-	s.peers.tls = s.identity.ClientConfig("h2")
+	s.peers.tls = tlsx.ForGRPC(s.identity.ClientConfig("h2"))
 	s.metrics = newMetrics(s.registry)
+	s.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	if s.seen, err = evidence.NewStore(s.registry); err != nil {
 		return nil, err
 	}
@@ -286,7 +288,7 @@ func (s *Server) plainMetrics(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	srv := netlimit.Server(promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4}))
+	srv := netlimit.Server(withProfiles(promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4})))
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()
 	if err := srv.Serve(netlimit.Listener(l, 64, nil)); !errors.Is(err, http.ErrServerClosed) {

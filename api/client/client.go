@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	retry "github.com/forestall/forestall/internal/backoff"
+	"github.com/forestall/forestall/internal/tlsx"
 )
 
 // Config contains the parameters for [Dial].
@@ -77,7 +78,7 @@ func Dial(cfg Config) (*Client, error) {
 	servers.InitialState(resolver.State{Addresses: addresses})
 	options := append([]grpc.DialOption{
 		grpc.WithResolvers(servers),
-		grpc.WithTransportCredentials(credentials.NewTLS(cfg.TLS)),
+		grpc.WithTransportCredentials(credentials.NewTLS(tlsx.ForGRPC(cfg.TLS))),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
 		grpc.WithDisableRetry(), // ours know what may be repeated
 		grpc.WithConnectParams(grpc.ConnectParams{

@@ -27,11 +27,12 @@ type interceptor struct {
 	requests *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec
 	panics   prometheus.Counter
+	limits   admission
 }
 
 func newInterceptor(cfg Config) *interceptor {
 	i := &interceptor{
-		cfg: cfg,
+		cfg: cfg, limits: newAdmission(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_api_requests_total", Help: "Number of completed API calls, by method and result.",
 		}, []string{"method", "code"}),
@@ -78,6 +79,11 @@ func (i *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 		}
 		return forward(ctx, conn, info.FullMethod, rule, req)
 	}
+	limit := i.limits.unary(info.FullMethod, rule)
+	if err := limit.enter(ctx); err != nil {
+		return nil, err
+	}
+	defer limit.leave()
 	return next(ctx, req)
 }
 
@@ -87,6 +93,11 @@ func (i *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	if err != nil {
 		return err
 	}
+	limit := i.limits.stream(rules[info.FullMethod])
+	if err := limit.enter(ctx); err != nil {
+		return err
+	}
+	defer limit.leave()
 	return i.routed(info, next)(srv, stream{ss, ctx})
 }
 

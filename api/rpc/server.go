@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -21,9 +22,9 @@ const (
 	ReadDeadline = 5 * time.Second  // default deadline for reads
 	MaxRequest   = 1 << 20          // maximum request size in bytes
 	maxStreams   = 200              // of one connection
-	maxHeader    = 16 << 10         // maximum request size in bytes
-	maxRequestID = 64               // maximum request size in bytes
-	maxReason    = 1024             // maximum request size in bytes
+	maxHeader    = 16 << 10         // bytes
+	maxRequestID = 64               // bytes
+	maxReason    = 1024             // bytes
 	maxTokenTTL  = 7 * 24 * time.Hour
 )
 
@@ -49,6 +50,9 @@ type Config struct {
 func New(cfg Config) (*grpc.Server, *health.Server) {
 	i := newInterceptor(cfg)
 	s := grpc.NewServer(
+		grpc.Creds(terminatedTLS{insecure.NewCredentials()}),
+		grpc.ReadBufferSize(0),                                                         // TLS buffers already
+		grpc.StaticStreamWindowSize(MaxRequest), grpc.StaticConnWindowSize(MaxRequest), // avoids a ping per message
 		grpc.UnaryInterceptor(i.unary),
 		grpc.StreamInterceptor(i.stream),
 		grpc.MaxConcurrentStreams(maxStreams),
@@ -57,7 +61,6 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 		grpc.ConnectionTimeout(10*time.Second),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			Time: 30 * time.Second, Timeout: 10 * time.Second, MaxConnectionIdle: 5 * time.Minute,
-			MaxConnectionAge: 30 * time.Minute, MaxConnectionAgeGrace: time.Minute,
 		}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
 	)

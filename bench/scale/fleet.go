@@ -29,12 +29,12 @@ type fleet struct {
 	size    int
 	results *table
 
-	cluster    *cluster.Cluster
-	metricsOf  map[string]string // address by server ID
-	world      world
-	nodes      []*node
-	serverDir  string
-	agentsDir  string
+	cluster   *cluster.Cluster
+	metricsOf map[string]string // address by server ID
+	world     world
+	nodes     []*node
+	serverDir string
+	agentsDir string
 }
 
 func nodeID(i int) forestall.NodeID   { return forestall.NodeID(fmt.Sprintf("n%04d", i)) }

@@ -51,7 +51,9 @@ func (n *node) start(w *world) {
 			g, err := guardian.New(guardian.Config{Dir: dir, Log: log, Stop: w.expire})
 			return g, g.Run, err
 		},
-		Dial:    func(ctx context.Context, address string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", address) },
+		Dial: func(ctx context.Context, address string) (net.Conn, error) {
+			return dialer.DialContext(ctx, "tcp", address)
+		},
 		Collect: func(c *collect.Config) { c.Proc, c.Sys, c.Kmsg = missing, missing, missing },
 	}
 	go func() {

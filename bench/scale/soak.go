@@ -50,7 +50,7 @@ func (f *fleet) churn(ctx context.Context, step int, random *rand.Rand) error {
 		n.start(&f.world)
 	}
 	if step >= lifetime {
-		if _, err := f.cluster.DeleteGroup(ctx, &forestallpb.DeleteGroupRequest{Id: string(groupID(f.groups() + step - lifetime))}); err != nil {
+		if _, err := f.cluster.DeleteGroup(ctx, &forestallpb.DeleteGroupRequest{Id: string(groupID(f.groups() + step - lifetime)), Disposition: forestallpb.Disposition_DISPOSITION_STOP}); err != nil {
 			return err
 		}
 	}

@@ -22,6 +22,10 @@ var table = []row{
 		why: "runs the optimiser over a simulated year",
 	},
 	{
+		from: "bench/scale", may: []string{".", "agent/...", "drivers", "drivers/fake", "probes", "routing", "test/smoke/cluster", "api/...", "internal/..."}, third: []string{anyone},
+		why: "runs many agents in one process against real servers",
+	},
+	{
 		from: "bench/...", may: []string{".", "bench/db", "test/faults", "test/history", "test/smoke/cluster", "api/...", "internal/..."}, third: []string{anyone},
 		why: "measures the built programs from outside",
 	},

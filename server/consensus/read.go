@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
 )
@@ -28,6 +30,10 @@ const readTimeout = 5 * time.Second
 
 // verifyQueue bounds linearizable reads that wait for the next round.
 const verifyQueue = 4096
+
+// maxVerifyRounds is the sustained number of heartbeat rounds per second. Above it, more
+// callers share each round, so the cost does not grow with the number of leases.
+const maxVerifyRounds = 100
 
 // verification is somebody who waits for a quorum's word.
 type verification struct{ answer chan error }
@@ -97,6 +103,7 @@ func (n *Node) Confirm(ctx context.Context) error {
 
 // verify runs rounds: whoever came before a round began shares it.
 func (n *Node) verify(ctx context.Context) {
+	pace := rate.NewLimiter(maxVerifyRounds, maxVerifyRounds)
 	for {
 		var round []*verification
 		select {
@@ -107,6 +114,7 @@ func (n *Node) verify(ctx context.Context) {
 			}
 			return
 		case v := <-n.verifies:
+			time.Sleep(pace.Reserve().Delay())
 			round = n.waiting(append(round, v))
 		}
 		err := n.verifyRound()

@@ -38,8 +38,9 @@ func (s *Store) View(state State, now time.Time) scheduler.View {
 	s.mu.Lock()
 	groups := slices.Collect(maps.Keys(s.groups))
 	s.mu.Unlock()
+	nodes := s.ViewNodes(state.Nodes(), now)
 	v := s.ViewGroups(groups, now)
-	v.Nodes = s.ViewNodes(state.Nodes(), now)
+	v.Nodes = nodes
 	return v
 }
 

@@ -3,7 +3,8 @@
 // All connections use TLS 1.3 and are routed by their ALPN protocol.
 // "forestall-raft/1" goes to the Raft transport and is restricted to this cluster's
 // servers. "h2" and "http/1.1" go to gRPC or REST depending on the content type, with
-// or without a client certificate. Authorization is left to the handlers.
+// or without a client certificate. "forestall-grpc/1" goes to gRPC directly.
+// Authorization is left to the handlers.
 package port
 
 import (
@@ -119,7 +120,9 @@ func (p *Port) Close() error { return errors.Join(p.raft.Close(), p.listener.Clo
 // Serve accepts connections until ctx ends, then lets running calls finish for
 // a few seconds and closes everything. It may be called once.
 func (p *Port) Serve(ctx context.Context, rpc *grpc.Server, rest http.Handler) error {
-	config := p.cfg.Identity.ServerConfig(RaftProtocol, "h2", "http/1.1")
+	config := p.cfg.Identity.ServerConfig(RaftProtocol, tlsx.GRPCProtocol, "h2", "http/1.1")
+	acceptGRPC, stopGRPC := p.serveGRPC(rpc)
+	defer stopGRPC()
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
@@ -134,7 +137,8 @@ func (p *Port) Serve(ctx context.Context, rpc *grpc.Server, rest http.Handler) e
 		ErrorLog:          log.New(debugWriter{p.cfg.Log}, "", 0),
 		ConnContext:       p.expireAnonymous,
 		TLSNextProto: map[string]func(*http.Server, *tls.Conn, http.Handler){
-			RaftProtocol: func(_ *http.Server, c *tls.Conn, _ http.Handler) { p.acceptRaft(c) },
+			RaftProtocol:      func(_ *http.Server, c *tls.Conn, _ http.Handler) { p.acceptRaft(c) },
+			tlsx.GRPCProtocol: acceptGRPC,
 		},
 	}
 	p.extend(srv)
@@ -143,6 +147,7 @@ func (p *Port) Serve(ctx context.Context, rpc *grpc.Server, rest http.Handler) e
 		defer close(stopped)
 		<-ctx.Done()
 		_ = p.raft.Close()
+		defer time.AfterFunc(grpcDrain, stopGRPC).Stop()
 		stop(srv)
 	}()
 	err := srv.Serve(tls.NewListener(p.listener, config))

@@ -35,7 +35,7 @@ type Config struct {
 	Bin      string            // folder of the built programs
 	Dir      string            // existing, dedicated directory for all state
 	Agents   map[string]string // environment of each node
-	More     map[string]string // extra agent configuration lines, by node
+	More     map[string]string // extra configuration lines, by node or server ID
 	Storage  string            // optional Raft storage backend
 	Profile  string            // optional Raft timeout profile
 	LeaseTTL string            // optional writer lease duration
@@ -97,7 +97,7 @@ func Up(ctx context.Context, cfg Config) (*Cluster, error) {
 				text += key + ": " + value + "\n"
 			}
 		}
-		if _, err := c.StartServer(id, text); err != nil {
+		if _, err := c.StartServer(id, text+cfg.More[id]); err != nil {
 			return c, err
 		}
 	}

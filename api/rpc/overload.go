@@ -1,0 +1,94 @@
+package rpc
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// maxQueueTime is how long a call may wait for its turn.
+const maxQueueTime = 2 * time.Second
+
+// admission limits the calls that run at once, so that users' requests cannot delay lease
+// renewals and failovers. Each class has its own limit, so one cannot starve another.
+type admission struct {
+	lists, reads, writes, interventions, streams *limit
+}
+
+func newAdmission() admission {
+	return admission{
+		lists: newLimit("list requests", 2, 128), reads: newLimit("reads", 16, 512), writes: newLimit("writes", 256, 512),
+		interventions: newLimit("manual operations", 16, 512), streams: newLimit("watches", 1024, 0),
+	}
+}
+
+// unary returns the limit of a call, or nil for the cluster's own traffic.
+func (a admission) unary(method string, r rule) *limit {
+	switch name := short(method); {
+	case r.need == agentOnly, r.need == serverOnly, !strings.HasPrefix(method, "/forestall."):
+		return nil
+	case r.write && (strings.HasSuffix(name, "Operation") || strings.HasSuffix(name, "Hold")):
+		return a.interventions
+	case r.write:
+		return a.writes
+	case method == forestallpb.ControlPlane_ListGroups_FullMethodName, method == forestallpb.ControlPlane_ListResources_FullMethodName,
+		method == forestallpb.ControlPlane_ListNodes_FullMethodName, method == forestallpb.ControlPlane_ListOperations_FullMethodName,
+		method == forestallpb.ControlPlane_ListDecisions_FullMethodName:
+		return a.lists // their cost grows with the fleet
+	}
+	return a.reads
+}
+
+// stream is like unary for a streaming call.
+func (a admission) stream(r rule) *limit {
+	if r.need.level() == 0 {
+		return nil
+	}
+	return a.streams
+}
+
+// limit is a semaphore with a bounded queue. A nil limit admits everything.
+type limit struct {
+	name       string
+	running    chan struct{}
+	waiting    atomic.Int64
+	maxWaiting int64
+}
+
+func newLimit(name string, running, waiting int) *limit {
+	return &limit{name: name, running: make(chan struct{}, running), maxWaiting: int64(waiting)}
+}
+
+// enter waits for a turn. If it succeeds, the caller must call leave.
+func (l *limit) enter(ctx context.Context) error {
+	if l == nil {
+		return nil
+	}
+	select {
+	case l.running <- struct{}{}:
+		return nil
+	default:
+	}
+	defer l.waiting.Add(-1)
+	if l.waiting.Add(1) <= l.maxWaiting {
+		select {
+		case l.running <- struct{}{}:
+			return nil
+		case <-ctx.Done():
+		case <-time.After(maxQueueTime):
+		}
+	}
+	return fmt.Errorf("%w: the server is overloaded with %s (limit: %d running, %d waiting); nothing was changed, retry later",
+		forestall.ErrUnavailable, l.name, cap(l.running), l.maxWaiting)
+}
+
+func (l *limit) leave() {
+	if l != nil {
+		<-l.running
+	}
+}

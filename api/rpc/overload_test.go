@@ -1,0 +1,47 @@
+package rpc
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+func TestOverloadRefusesAtOnceAndSparesLeasesAndFailovers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAdmission()
+		enter := func(method string) error { return a.unary(method, rules[method]).enter(t.Context()) }
+		flooded := []string{
+			forestallpb.ControlPlane_ListGroups_FullMethodName, forestallpb.ControlPlane_GetGroup_FullMethodName, forestallpb.ControlPlane_ApplyGroup_FullMethodName,
+		}
+		for _, method := range flooded {
+			for range 1000 {
+				go func() { _ = enter(method) }()
+			}
+		}
+		synctest.Wait()
+		began := time.Now()
+		for _, method := range flooded {
+			if err := enter(method); !errors.Is(err, forestall.ErrUnavailable) || !strings.Contains(err.Error(), "overloaded") {
+				t.Errorf("%s: %v", method, err)
+			}
+		}
+		for _, method := range []string{forestallpb.AgentLink_Renew_FullMethodName, forestallpb.ControlPlane_StartOperation_FullMethodName} {
+			if err := enter(method); err != nil {
+				t.Errorf("%s: %v", method, err)
+			}
+		}
+		if waited := time.Since(began); waited != 0 {
+			t.Errorf("the calls waited %s", waited)
+		}
+		time.Sleep(maxQueueTime + time.Second)
+		a.lists.leave()
+		if err := enter(flooded[0]); err != nil {
+			t.Errorf("after the flood: %v", err)
+		}
+	})
+}
