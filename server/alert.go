@@ -153,6 +153,8 @@ func lasts(name string) time.Duration {
 		return evidence.TTL
 	case nodeAtRisk, seriesMissing:
 		return 30 * time.Second
+	case "DatacenterUnreachable", "FederationLeaderLost":
+		return 10 * time.Second
 	case unitApart:
 		return 15 * time.Minute // the groups before it take their time to soak
 	}
