@@ -123,7 +123,7 @@ func (r record) grant(ctx context.Context, ref drivers.Ref) error {
 	if ref.MayWrite == nil {
 		return fmt.Errorf("%s may start only under a lease: %w", r.Unit, forestall.ErrRefused)
 	}
-	if err := cmp.Or(os.MkdirAll(permitDir, 0o755), os.WriteFile(r.pending(), nil, 0o600), ref.MayWrite(ctx)); err != nil {
+	if err := cmp.Or(os.MkdirAll(permitDir, 0o755), os.WriteFile(r.pending(), []byte(r.Unit), 0o600), ref.MayWrite(ctx)); err != nil {
 		return err
 	}
 	return os.Rename(r.pending(), r.permit())
@@ -155,7 +155,12 @@ func (d *Driver) removeGate(ctx context.Context, r record) error {
 // so the expiry of its lease is never used as proof.
 func Stop(ctx context.Context, dir string) error {
 	r, err := stateFile.Read(owned.PlaceOf(dir))
-	if err != nil || !r.Gated {
+	if err != nil { // the permit also names the unit
+		r = record{Entry: owned.Entry{Resource: forestall.ResourceID(filepath.Base(dir))}}
+		name, permitErr := os.ReadFile(r.permit())
+		r.Unit, r.Gated = string(name), permitErr == nil
+	}
+	if !r.Gated {
 		return err
 	}
 	var systemd manager

@@ -1,0 +1,57 @@
+package scheduler
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+func TestPlansForListedMembers(t *testing.T) {
+	pending := func(in *Snapshot) {
+		in.Members = in.Members[:1]
+		in.Adoptees = []Adoptee{{ID: "shop-2", Environment: "west", Standby: true}, {ID: "shop-3", Environment: "west", Standby: true}}
+	}
+	quarantined := func(in *Snapshot) {
+		m := &in.Members[1]
+		m.Role, m.Phase, m.PhaseSince = forestall.RoleNone, forestall.Quarantine, in.Now.Add(-24*time.Hour)
+	}
+	database := func(in *Snapshot) { in.Spec.Kind, in.Spec.WriterPolicy = forestall.Database, forestall.Single }
+	asked := func(kind forestall.OperationKind) func(*Snapshot) {
+		return func(in *Snapshot) { in.Asked = &Asked{By: "operator", Kind: kind, AcceptDataLoss: true} }
+	}
+	fenceDevice := func(in *Snapshot) { in.Places[0].Nodes[0].Fence = "fence_ipmilan" }
+	type changes = []func(*Snapshot)
+	for name, c := range map[string]struct {
+		changes changes
+		want    forestall.OperationKind
+		dest    forestall.ResourceID
+	}{
+		"a standby is never surplus": {nil, "", ""},
+		"observe adopts":             {changes{pending, func(in *Snapshot) { in.Spec.Policy.Autonomy = forestall.Observe }}, forestall.PreProvision, "shop-2"},
+		"a broken member does not block the next": {changes{pending, func(in *Snapshot) {
+			in.Attempts = []Attempt{{Kind: forestall.PreProvision, Failures: 1, Destinations: []forestall.ResourceID{"shop-2"}}}
+		}}, forestall.PreProvision, "shop-3"},
+		"a crash causes no restart":              {changes{killed}, forestall.Failover, "shop-2"},
+		"no replacement is created":              {changes{killed, func(in *Snapshot) { in.Members = in.Members[:1] }}, "", ""},
+		"an unlisted standby is released":        {changes{func(in *Snapshot) { in.Spec.External.Endpoints[1].Address = "c:80" }}, forestall.Deprovision, "shop-2"},
+		"a former source rejoins":                {changes{quarantined}, forestall.PreProvision, "shop-2"},
+		"a former primary waits for an operator": {changes{quarantined, database}, "", ""},
+		"an operator readmits it":                {changes{quarantined, database, asked(forestall.PreProvision)}, forestall.PreProvision, "shop-2"},
+		"no failover without a fence":            {changes{database, killed, asked(forestall.Failover)}, "", ""},
+		"failover with power fencing":            {changes{database, killed, fenceDevice, asked(forestall.Failover)}, forestall.Failover, "shop-2"},
+		"no switchover of a single writer":       {changes{database, fenceDevice, asked(forestall.Switchover)}, "", ""},
+	} {
+		in := base()
+		in.Spec.Driver, in.Spec.Standbys = "external", nil
+		in.Spec.External = &forestall.ExternalSpec{Endpoints: []forestall.ExternalEndpoint{{Name: "1", Address: "a:80"}, {Name: "2", Address: "b:80", Standby: true}}}
+		in.Members[0] = carrier("shop-1", "east", 20)
+		in.Members[0].Address, in.Members[1].Address, in.Members[1].Tier = "a:80", "b:80", forestall.Hot
+		for _, change := range c.changes {
+			change(&in)
+		}
+		if d := Decide(in); d.Operation != c.want || c.want != "" && d.Destination != c.dest {
+			t.Errorf("%s: %q of %s: %s", name, d.Operation, d.Destination, d.Reason)
+		}
+	}
+}
