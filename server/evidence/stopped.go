@@ -1,0 +1,21 @@
+package evidence
+
+import (
+	"maps"
+
+	"github.com/forestall/forestall"
+)
+
+// discardStopped drops the evidence that only shows that m was stopped on purpose.
+// Otherwise a warm standby would count as failed, and so would a resource whose
+// activation completes before its next status check.
+func (r *resource) discardStopped(m forestall.Resource) {
+	if m.Role == forestall.RoleStandby && m.Tier == forestall.Warm {
+		maps.DeleteFunc(r.evidence, func(k key, _ forestall.Evidence) bool { return probing(k.signal) })
+	}
+	justActivated := r.standby // unlike a timestamp, this needs no common clock
+	r.standby = m.Role == forestall.RoleStandby
+	if m.Carries() && m.Phase == forestall.Steady && r.observed.Running == "no" && (justActivated || r.observed.At.Before(m.PhaseSince)) {
+		r.observed.Running = "unknown"
+	}
+}
