@@ -3,6 +3,8 @@
 package smoke
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"testing"
@@ -27,6 +29,12 @@ func TestReadme(t *testing.T) {
 		switch {
 		case strings.HasPrefix(command, "bin/forestall dev --serve"):
 			r.serves(command)
+		case strings.HasPrefix(command, "cat > web.yaml"):
+			web := httptest.NewServer(http.FileServer(http.Dir(t.TempDir())))
+			t.Cleanup(web.Close)
+			at := web.Listener.Addr().String()
+			r.ports[at] = at
+			r.shell("you", strings.Replace(s.text, "127.0.0.1:80", at, 1))
 		case strings.HasPrefix(command, "curl "):
 			if got := r.shell("you", command); !strings.Contains(got, "Directory listing") {
 				t.Errorf("the group does not answer as soon as apply --wait says that it is served: %s", got)
