@@ -18,7 +18,6 @@ import (
 
 	"github.com/coreos/go-systemd/v22/dbus"
 
-	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/procset"
 )
@@ -142,7 +141,7 @@ func (u unit) startable() error {
 	default:
 		return u.programsExist()
 	}
-	return fmt.Errorf("unit %s %s: %w", u.text("Id"), problem, forestall.ErrRefused)
+	return fmt.Errorf("unit %s %s", u.text("Id"), problem)
 }
 
 func (u unit) programsExist() error {
@@ -151,7 +150,7 @@ func (u unit) programsExist() error {
 			continue
 		}
 		if _, err := exec.LookPath(c[0]); errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("unit %s cannot start because %s does not exist; install the program: %w", u.text("Id"), c[0], forestall.ErrRefused)
+			return fmt.Errorf("unit %s cannot start because %s does not exist; install the program", u.text("Id"), c[0])
 		}
 	}
 	return nil

@@ -62,6 +62,9 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	o.Ready = o.ReadyWhy == ""
 	if ref.Spec.WriterPolicy == forestall.Single {
 		o.Data = &forestall.DataState{}
+		if u.active() {
+			o.Data.Role = forestall.RoleWriter
+		}
 		if err := r.checkGate(u); err != nil {
 			o.Data.Unfenceable = err.Error()
 		}

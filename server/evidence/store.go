@@ -117,6 +117,7 @@ type resource struct {
 	recent       []int                  // permille, newest first
 	scoredAt     time.Time              // the second of the newest of recent
 	bornAt       time.Time              // of its present life; what was seen before speaks of another
+	standby      bool                   // as of the last tick
 	toldAt       time.Time              // of the newest that its own agent said; at first, when it was first known
 }
 

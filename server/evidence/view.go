@@ -52,6 +52,7 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 				s.resources[m.ID] = r
 			}
 			maps.DeleteFunc(r.evidence, func(_ key, e forestall.Evidence) bool { return now.Sub(e.At) > gone })
+			r.discardStopped(m)
 			s.failing(r, now)
 			r.describe(m, spec, members)
 			list := r.list()

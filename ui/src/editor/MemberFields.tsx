@@ -1,6 +1,8 @@
 import { Stack, Text } from "@mantine/core";
+import { useQuery } from "@tanstack/react-query";
 import { use, type ReactNode } from "react";
-import { useDrivers, useNodes } from "../api/queries";
+import { api, call } from "../api/client";
+import { useDrivers } from "../api/queries";
 import { CheckField, DraftContext, LinesField, ListField, read, SelectField, TextField } from "./fields";
 
 // Fields of the drivers whose spec lists existing members.
@@ -31,7 +33,8 @@ interface MembersProps {
 }
 
 function Members({ field, label, defaultNode, children }: MembersProps) {
-  const nodes = useNodes().data?.nodes?.map((n) => n.id ?? "") ?? [];
+  const query = useQuery({ queryKey: ["nodes"], queryFn: () => call(api.GET("/v1/nodes")) });
+  const nodes = query.data?.nodes?.map((n) => n.id ?? "") ?? [];
   return (
     <ListField field={field} label={label} initial={{}}>
       {(member) => (
