@@ -255,7 +255,9 @@ func drawScore(w io.Writer, s *forestallpb.FailureScore) {
 		rows = append(rows, []string{"  " + c.GetSignal(), bar(c.GetPercent()), percent(c.GetPercent()), c.GetReason()})
 	}
 	table(w, "", rows)
-	if f := s.GetToFailure(); f != nil {
+	if f := s.GetToFailure(); f != nil && f.GetUpper().AsDuration() == 0 {
+		fmt.Fprintln(w, "  failure expected now: a limit has been reached")
+	} else if f != nil {
 		fmt.Fprintf(w, "  failure expected in about %s (%s to %s)\n", span(f.GetMedian()), span(f.GetLower()), span(f.GetUpper()))
 	}
 	if x := s.GetShadow(); x != nil {

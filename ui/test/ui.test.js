@@ -260,6 +260,10 @@ test("web UI against a real cluster", async (t) => {
       await page.getByRole("table").first().waitFor();
       await inspect(name.toLowerCase());
     }
+    await visit("Nodes");
+    await button("Run checks").click();
+    await page.getByRole("cell", { name: "host 127.0.0.1" }).waitFor();
+    await inspect("checks");
     await button("Dark theme").click();
     await page.setViewportSize({ width: 390, height: 800 });
     for (const [name, path] of Object.entries({ overview: "", editor: "groups/shop/edit", group: "groups/shop" })) {

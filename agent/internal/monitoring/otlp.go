@@ -124,6 +124,8 @@ func (sig *signal) accepts(m *metrics.Metric) error {
 	switch sum := m.GetSum(); {
 	case m.GetSummary() != nil:
 		return fmt.Errorf("OTLP metric %s is a summary; export a histogram or a gauge", sig.OTLP)
+	case sum.GetIsMonotonic() && sig.Type == forestall.SignalLatency:
+		return fmt.Errorf("OTLP metric %s is a counter; latency needs a histogram or a gauge", sig.OTLP)
 	case sum != nil && !isCumulative(sum.GetAggregationTemporality()) && !(sig.isRate() && sum.GetIsMonotonic()):
 		return fmt.Errorf("OTLP metric %s reports only changes; export it with cumulative temporality", sig.OTLP)
 	}

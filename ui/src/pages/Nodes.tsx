@@ -4,6 +4,7 @@ import { Holds, SetHold } from "../actions/holds";
 import { api, call } from "../api/client";
 import { useEnvironments, useStatus } from "../api/queries";
 import { Loaded, Page, Panel, Status, Time, To, useParam } from "../components/basics";
+import { Checks } from "../components/Checks";
 import { DataTable } from "../components/DataTable";
 import { NodeWatched, riskyNode } from "../components/Watched";
 
@@ -41,7 +42,7 @@ export function Nodes() {
               empty={
                 search
                   ? "No node matches the search."
-                  : "No agent has joined. Create a join token with forestall token create --environment NAME, then start forestall-agent with it."
+                  : "No agent has joined. Create a join token with forestall token create --environment NAME, then run forestall-agent join with it."
               }
               columns={{
                 Node: (n) => <b>{n.id}</b>,
@@ -83,6 +84,7 @@ export function Nodes() {
           )}
         </Loaded>
       </Panel>
+      <Checks />
     </Page>
   );
 }
