@@ -37,7 +37,7 @@ func Dial(ctx context.Context, uri string) (*Conn, error) {
 	if err != nil {
 		return nil, errors.New("invalid libvirt URI; use one such as " + DefaultURI)
 	}
-	dialer, err := dialerFor(u)
+	dialer, err := dialerFor(ctx, u)
 	if err != nil {
 		return nil, err
 	}
@@ -45,6 +45,9 @@ func Dial(ctx context.Context, uri string) (*Conn, error) {
 		remedy := "check that libvirtd is installed, running and listening there"
 		if errors.Is(err, fs.ErrPermission) {
 			remedy = "run as root or as a member of the libvirt group"
+		}
+		if tunnel, ok := dialer.(*sshDialer); ok {
+			err, remedy = tunnel.explain(err), "check that this user can connect with virsh without a prompt"
 		}
 		return nil, fmt.Errorf("connect to libvirt at %s://%s%s: %w; %s", u.Scheme, u.Host, u.Path, cmp.Or(ctx.Err(), err), remedy)
 	}
@@ -95,7 +98,7 @@ func dialContext(ctx context.Context, d socket.Dialer) (net.Conn, error) {
 
 // dialerFor selects the transport. go-libvirt's own URI handling hides the socket,
 // which Conn needs to enforce deadlines.
-func dialerFor(u *url.URL) (socket.Dialer, error) {
+func dialerFor(ctx context.Context, u *url.URL) (socket.Dialer, error) {
 	_, transport, _ := strings.Cut(u.Scheme, "+")
 	query := u.Query()
 	take := func(name string) string {
@@ -115,24 +118,15 @@ func dialerFor(u *url.URL) (socket.Dialer, error) {
 		}
 		d = dialers.NewTLS(u.Hostname(), options...)
 	case transport == "ssh":
-		var options []dialers.SSHOption
-		add := func(value string, option func(string) dialers.SSHOption) {
-			if value != "" {
-				options = append(options, option(value))
-			}
+		var err error
+		if d, err = newSSHDialer(ctx, u, take("keyfile"), take("known_hosts")); err != nil {
+			return nil, err
 		}
-		home, _ := os.UserHomeDir()
-		add(cmp.Or(take("known_hosts"), cmp.Or(home, "/root")+"/.ssh/known_hosts"), dialers.UseKnownHostsFile)
-		add(u.Port(), dialers.UseSSHPort)
-		add(u.User.Username(), dialers.UseSSHUsername)
-		add(take("keyfile"), dialers.UseKeyFile)
-		add(take("socket"), dialers.WithRemoteSocket)
-		d = dialers.NewSSH(u.Hostname(), options...)
 	default:
 		return nil, fmt.Errorf("unsupported libvirt transport %q; use unix, tcp, tls or ssh", transport)
 	}
 	for name := range query {
-		return nil, fmt.Errorf("unsupported libvirt URI parameter %q; use socket, pkipath (tls), or keyfile and known_hosts (ssh)", name)
+		return nil, fmt.Errorf("unsupported libvirt URI parameter %q; use socket (unix), pkipath (tls), or keyfile and known_hosts (ssh)", name)
 	}
 	return d, nil
 }

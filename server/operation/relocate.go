@@ -279,6 +279,8 @@ func (r run) startVM() Step {
 		return *pending
 	case bad != "":
 		return r.fail("%s is now assigned to %s, but is not confirmed to work there: %s", r.src.ID, r.op.Node, bad)
+	case !r.v.Seen[r.src.ID].At.After(r.op.StepSince) && r.waited() < freshFor:
+		return wait("waiting for the first report from %s", r.op.Node)
 	}
 	var c []fsm.Command
 	// Fresh evidence decides the health. The guest may have a new DHCP lease.

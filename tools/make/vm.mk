@@ -9,6 +9,7 @@ demo-vm: build deps-vm ## Show a degrading hypervisor, a leaking guest and a los
 	$(VM_TEST) ./test/vm -run Demo
 
 test-vm: build deps-vm ## Test the libvirt driver: conformance, interrupted migrations, standbys and fencing (root)
+	@tools/unstarted.sh /usr/sbin/sshd:openssh-server:ssh
 	$(VM_TEST) ./test/lab/libvirt ./drivers/libvirt ./test/vm -skip Bench
 
 test-vm-short: build deps-vm ## Kill the leader, an agent and libvirtd during migrations, then fence a lost host (root)

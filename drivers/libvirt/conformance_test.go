@@ -1,0 +1,183 @@
+//go:build smoke
+
+package libvirt
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/conformance"
+	lab "github.com/forestall/forestall/test/lab/libvirt"
+)
+
+func TestMain(m *testing.M) {
+	if err := lab.Isolate(); err != nil {
+		log.Fatal(err)
+	}
+	m.Run()
+}
+
+// template has no operating system, which saves dozens of boots. QEMU's own network stack
+// accepts connections on the host's address while the domain runs. test/vm has real guests.
+const template = `<domain type='qemu' xmlns:qemu='http://libvirt.org/schemas/domain/qemu/1.0'>
+  <memory unit='MiB'>32</memory>
+  <os><type arch='x86_64' machine='pc'>hvm</type></os>
+  <devices>%s</devices>
+  <qemu:commandline><qemu:arg value='-netdev'/><qemu:arg value='user,id=net,hostfwd=tcp:${ip}:%d-:80'/></qemu:commandline>
+</domain>`
+
+type fixture struct {
+	*lab.Lab
+	host *lab.Host
+	port int
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newFixture(t *testing.T) *fixture {
+	dir, err := os.MkdirTemp("", "vm") // short enough for the daemon's socket
+	check(t, err)
+	l, err := lab.Start(t.Context(), dir, 1)
+	t.Cleanup(func() { l.Stop(); check(t, os.RemoveAll(dir)) })
+	check(t, err)
+	return &fixture{l, l.Hosts[0], 9000}
+}
+
+func (f *fixture) template(t *testing.T, devices string) string {
+	file := filepath.Join(t.TempDir(), "template.xml")
+	check(t, os.WriteFile(file, fmt.Appendf(nil, template, devices, f.port), 0o600))
+	return file
+}
+
+func (f *fixture) ref(t *testing.T, name string) drivers.Ref {
+	f.port++
+	return drivers.Ref{
+		Group: "app", Resource: forestall.ResourceID(name), Epoch: 1, Dir: filepath.Join(t.TempDir(), name), VM: forestall.VMTask{IP: f.host.IP},
+		Spec: forestall.GroupSpec{ID: "app", Kind: forestall.VM, Driver: "libvirt", Home: "east", Libvirt: &forestall.LibvirtSpec{
+			URI: "qemu+unix:///system?socket=" + f.host.Dir + "/run/libvirt/libvirt-sock", Storage: forestall.StorageShared, Pool: "shared",
+			Image: f.Image, Template: f.template(t, ""), Port: f.port, Addresses: []string{f.host.IP}, StopGrace: forestall.Duration(time.Millisecond),
+		}},
+	}
+}
+
+func (f *fixture) qemu(ref drivers.Ref) []int {
+	return f.host.PIDs("/usr/bin/qemu-system-x86_64 -name guest=" + string(ref.Resource) + ",")
+}
+
+func (f *fixture) virsh(t *testing.T, args ...string) string {
+	t.Helper()
+	out, err := f.host.Run(t.Context(), append([]string{"virsh"}, args...)...)
+	check(t, err)
+	return out
+}
+
+func (f *fixture) expect(t *testing.T, domains string, volumes int) {
+	t.Helper()
+	files, err := os.ReadDir(f.Shared)
+	check(t, err)
+	if got := f.virsh(t, "list", "--all", "--name"); got != domains || len(files) != 1+volumes {
+		t.Errorf("the host has the domains %q and the files %v", got, files)
+	}
+}
+
+func TestConformance(t *testing.T) {
+	f := newFixture(t)
+	bad := f.ref(t, "bad").Spec
+	bad.Libvirt.Image = ""
+	conformance.Run(t, conformance.Subject{
+		New:       func(*testing.T) drivers.Driver { return &Driver{} },
+		Ref:       f.ref,
+		Instances: func(_ *testing.T, ref drivers.Ref) int { return len(f.qemu(ref)) },
+		Crash: func(t *testing.T, _ drivers.Driver, ref drivers.Ref) {
+			state := func() string { return f.virsh(t, "domstate", string(ref.Resource)) }
+			conformance.Until(t, "running", func() bool { return state() == "running" })
+			check(t, syscall.Kill(f.qemu(ref)[0], syscall.SIGKILL))
+			conformance.Until(t, "shut off", func() bool { return state() == "shut off" })
+		},
+		BadSpecs: map[string]forestall.GroupSpec{"a spec without an image": bad},
+	})
+	f.expect(t, "", 0)
+}
+
+func TestMissingPrerequisiteChangesNothing(t *testing.T) {
+	f := newFixture(t)
+	type spec = *forestall.LibvirtSpec
+	device := func(xml string) func(spec) { return func(l spec) { l.Template = f.template(t, xml) } }
+	for want, edit := range map[string]func(spec){
+		"check that libvirtd is installed":    func(l spec) { l.URI += ".missing" },
+		"copy it into an active storage pool": func(l spec) { l.Image += ".missing" },
+		"put the file on every hypervisor":    func(l spec) { l.Template += ".missing" },
+		"storage pool missing":                func(l spec) { l.Pool = "missing" },
+		"enable KVM":                          func(l spec) { l.Template = "" },
+		"not valid domain XML":                device("<"),
+		"bridge br9 does not exist":           device("<interface type='bridge'><source bridge='br9'/></interface>"),
+		"libvirt network lan":                 device("<interface type='network'><source network='lan'/></interface>"),
+		"every VM would write to":             device("<disk type='file'><source file='/data.img'/><target dev='vdc'/></disk>"),
+	} {
+		ref := f.ref(t, "app-1")
+		edit(ref.Spec.Libvirt)
+		if _, err := new(Driver).Provision(t.Context(), ref); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		f.expect(t, "", 0)
+	}
+}
+
+func TestForeignDomainIsNeverDeleted(t *testing.T) {
+	f, d := newFixture(t), &Driver{}
+	run := func(ref drivers.Ref, verbs ...func(context.Context, drivers.Ref) (drivers.Result, error)) {
+		for _, verb := range verbs {
+			_, err := verb(t.Context(), ref)
+			check(t, err)
+		}
+	}
+	ref := f.ref(t, "theirs")
+	run(ref, d.Activate, d.Release)
+	if _, err := d.Provision(t.Context(), ref); err == nil || !strings.Contains(err.Error(), "already named") {
+		t.Errorf("creating a VM with the same name: %v", err)
+	}
+	run(ref, d.Fence, d.Deprovision)
+	ref.VM.Adopt, ref.Spec.Libvirt.Adopt = true, &forestall.LibvirtAdopt{Domain: "theirs", Address: f.host.IP}
+	run(ref, d.Provision, d.Deprovision)
+	if len(f.qemu(ref)) != 1 {
+		t.Fatal("a failed creation or an abandoned adoption stopped the domain")
+	}
+	run(ref, d.Provision, d.Activate, d.Deprovision)
+	f.expect(t, "theirs", 2)
+}
+
+func TestFrozenDaemonProvesNothing(t *testing.T) {
+	f, d := newFixture(t), &Driver{}
+	ref := f.ref(t, "app-1")
+	_, err := d.Activate(t.Context(), ref)
+	check(t, err)
+	check(t, syscall.Kill(f.host.PIDs("libvirtd")[0], syscall.SIGSTOP))
+	if o, err := d.Monitor(t.Context(), ref); err != nil || o.Running != "unknown" {
+		t.Errorf("Monitor returned %+v, %v", o, err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	d.Sample(ctx, ref, func(got drivers.Telemetry) {
+		if cancel(); got.Missing["libvirt"] == "" {
+			t.Errorf("Sample reported %+v", got)
+		}
+	})
+	ctx, cancel = context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if res, err := d.Fence(ctx, ref); err == nil || res.Empty {
+		t.Errorf("Fence returned %+v, %v", res, err)
+	}
+}

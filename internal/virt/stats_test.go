@@ -1,0 +1,29 @@
+package virt
+
+import (
+	"maps"
+	"testing"
+	"time"
+)
+
+func TestSamplerComputesRatesAndSkipsResetCounters(t *testing.T) {
+	var s Sampler
+	for i, step := range []struct {
+		delay float64 // cumulative nanoseconds
+		want  map[string]float64
+	}{
+		{5e9, map[string]float64{"guest.memory.used": 600 << 10}},
+		{6e9, map[string]float64{"guest.memory.used": 600 << 10, "hypervisor.cpu.steal": 0.5}},
+		{1e9, map[string]float64{"guest.memory.used": 600 << 10}},
+	} {
+		got := map[string]float64{}
+		for _, x := range s.convert(map[string]float64{
+			"state.state": 1, "balloon.available": 1000, "balloon.usable": 400, "vcpu.current": 1, "vcpu.maximum": 2, "vcpu.0.delay": step.delay,
+		}, time.Unix(int64(2*i), 0)) {
+			got[x.Series] = x.Value
+		}
+		if !maps.Equal(got, step.want) {
+			t.Errorf("reading %d: got %v, want %v", i, got, step.want)
+		}
+	}
+}

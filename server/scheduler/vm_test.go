@@ -1,0 +1,63 @@
+package scheduler
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+func TestVMDecisions(t *testing.T) {
+	type edit = func(*Snapshot)
+	hypervisor := func(in *Snapshot) { in.Members[0].Score.Hypervisor = true }
+	single := func(in *Snapshot) {
+		in.Members, in.Spec.Standbys, in.Spec.WriterPolicy = in.Members[:1], nil, forestall.Single
+		in.Members[0].Role = forestall.RoleWriter
+	}
+	hung := func(in *Snapshot) {
+		in.Members[0].Health = forestall.Broken
+		in.Members[0].Seen = &Seen{Running: "yes", At: noon, FailingFrom: []forestall.NodeID{"west-1"}}
+	}
+	lost := func(in *Snapshot) {
+		hung(in)
+		in.Members[0].Seen.Running, in.Places[0].Nodes[0].Connected = "unknown", false
+	}
+	fence := func(in *Snapshot) { in.Places[0].Nodes[0].Fence = "fence_ipmilan" }
+	ask := func(a Asked) edit { return func(in *Snapshot) { in.Asked = &a } }
+	for name, c := range map[string]struct {
+		edits []edit
+		want  forestall.OperationKind
+		veto  string
+	}{
+		"hypervisor at risk":            {[]edit{single, hypervisor}, forestall.Migrate, ""},
+		"hypervisor at risk, standby":   {[]edit{hypervisor}, forestall.Migrate, ""},
+		"guest at risk":                 {[]edit{single}, "", ""},
+		"guest at risk, standby":        {nil, forestall.Switchover, ""},
+		"destination at risk":           {[]edit{single, hypervisor, func(in *Snapshot) { in.Places[1].Nodes[0].Risk = 80 }}, "", "destination-healthier"},
+		"destination full":              {[]edit{single, hypervisor, func(in *Snapshot) { in.Places[1].Nodes[0].Used = 4 }}, "", "destination-capacity"},
+		"failed migration, standby":     {[]edit{hypervisor, func(in *Snapshot) { in.Attempts = []Attempt{{Kind: forestall.Migrate, Failures: 1, EndedAt: noon}} }}, forestall.Switchover, ""},
+		"crashed":                       {[]edit{single, killed}, forestall.Restart, ""},
+		"rebooting guest":               {[]edit{single, hung, fence}, "", ""},
+		"lost host":                     {[]edit{single, lost, fence}, forestall.Failover, ""},
+		"lost host, no fence":           {[]edit{single, lost}, "", "writer-policy"},
+		"lost host, local disks":        {[]edit{single, lost, fence, func(in *Snapshot) { in.Spec.Libvirt.Storage = forestall.StorageLocal }}, "", "movable"},
+		"lost host, moved with virsh":   {[]edit{single, lost, fence, func(in *Snapshot) { in.Members[0].VM.Definition = "" }}, "", "movable"},
+		"manual failover without proof": {[]edit{single, lost, ask(Asked{Kind: forestall.Failover})}, "", "writer-policy"},
+		"manual failover, powered off":  {[]edit{single, lost, ask(Asked{Kind: forestall.Failover, PoweredOff: "east-1"})}, forestall.Failover, ""},
+		"manual switchover":             {[]edit{single, ask(Asked{Kind: forestall.Switchover})}, forestall.Migrate, ""},
+		"unknown node":                  {[]edit{single, ask(Asked{Kind: forestall.Migrate, Node: "north-1"})}, "", "destination-capacity"},
+		"failback": {[]edit{single, func(in *Snapshot) {
+			in.Members[0].Score, in.Spec.Home, in.Status.MovedAt = spare("", "").Score, "west", noon.Add(-2*time.Hour)
+		}}, forestall.Migrate, ""},
+	} {
+		in := base()
+		in.Spec.Kind, in.Spec.Driver, in.Spec.Libvirt = forestall.VM, "libvirt", &forestall.LibvirtSpec{Storage: forestall.StorageShared}
+		in.Members[0].VM = forestall.VMInfo{Domain: "shop", Definition: "stored"}
+		for _, edit := range c.edits {
+			edit(&in)
+		}
+		if d := Decide(in); d.Operation != c.want || firstVeto(d) != c.veto {
+			t.Errorf("%s: got %q with veto %q, want %q with %q: %s", name, d.Operation, firstVeto(d), c.want, c.veto, d.Reason)
+		}
+	}
+}
