@@ -121,6 +121,7 @@ func (r *resource) describeGaps(list *coverage) {
 		return slices.ContainsFunc(*list, func(w forestall.WatchedSeries) bool { return strings.HasPrefix(w.Series, prefix) })
 	}
 	switch {
+	case has(forestall.GuestSignals), has("hypervisor."): // a VM's emulator is not sampled
 	case len(r.processes.known) == 0:
 		list.note("processes", forestall.NotWatched, "the resource has no running process on this node")
 	case !has("memory."):

@@ -98,7 +98,7 @@ func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 				return err
 			}
 			for _, m := range moves {
-				fmt.Fprintf(a.err, "%s group %s from %s to %s\n", map[bool]string{true: "would move", false: "moves"}[dry], m.GetGroup(), m.GetSource(), m.GetDestination())
+				fmt.Fprintf(a.err, "%s group %s from %s to %s\n", map[bool]string{true: "would move", false: "moves"}[dry], m.GetGroup(), m.GetSource(), m.GetDestination()+when(m.GetDestination() == "", "another node by live migration"))
 			}
 			if len(moves) > 0 {
 				ask = cmp.Or(ask, fmt.Sprintf("move %s away from %s", counted(len(moves), "group"), strings.TrimSpace(kind+" "+name)))

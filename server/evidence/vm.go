@@ -15,7 +15,9 @@ func fromHypervisor(s forestall.FailureScore) bool {
 		switch {
 		case strings.HasPrefix(c.Signal, forestall.GuestSignals):
 			guest += c.Percent
-		case c.Cause == forestall.CauseHost && (strings.HasPrefix(c.Signal, "host.") || strings.HasPrefix(c.Signal, "hypervisor.")):
+		case c.Cause != forestall.CauseHost:
+		case strings.HasPrefix(c.Signal, "host."), strings.HasPrefix(c.Signal, "hypervisor."),
+			strings.HasPrefix(c.Signal, "stall."): // CPU steal is a VM's only stall series
 			host += c.Percent
 		}
 	}

@@ -90,7 +90,7 @@ func (l *Loop) finished(op forestall.Operation) {
 	if dst, _ := l.cfg.State().Resource(op.Destination); op.NoReturn && dst.Role == forestall.RoleWriter && dst.Health == forestall.Unknown {
 		l.cfg.Seen.Reborn(dst.ID, op.EndedAt) // its promotion started it, so earlier reports show it as stopped
 	}
-	if (op.Kind == forestall.Restart || op.Relocates()) && op.State == forestall.Succeeded {
+	if (op.Kind == forestall.Restart || op.Kind == forestall.Failover && op.Relocates()) && op.State == forestall.Succeeded {
 		l.cfg.Seen.Reborn(op.Source, op.EndedAt)
 	}
 	if dst, ok := l.cfg.State().Resource(op.Destination); ok && op.State == forestall.Succeeded && op.Kind == forestall.PreProvision {

@@ -47,6 +47,9 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 			op, _ := s.Operation(g.Operation)
 			p, released[r.Group] = g.Spec.WithDefaults().Policy, fsm.HandsBack(op) != "" || g.Recovery != nil
 			policies[r.Group], restarting[fsm.Restarting(op)] = p, true
+			if op.Relocates() && op.NoReturn { // its new node has not reported yet
+				restarting[op.Source] = true
+			}
 			if g.Spec.WriterPolicy == forestall.Multi {
 				writing[r.Group] = true
 			}
