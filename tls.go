@@ -48,8 +48,8 @@ func (s GroupSpec) validateSecurityOptions(f *faults) {
 	}
 	if p := s.Postgres; p != nil && p.TLS != "" {
 		oneOf(f, "postgres.tls", p.TLS, TLSIssued)
-		if p.SSLMode == "disable" {
-			f.add("postgres.sslmode", p.SSLMode, "remove this field; postgres.tls encrypts connections between nodes")
+		if p.SSLMode != "" && p.SSLMode != "prefer" && p.SSLMode != "require" {
+			f.add("postgres.sslmode", p.SSLMode, "remove this field; with postgres.tls, replication is verified against the cluster's CA")
 		}
 		for _, name := range []string{"ssl", "ssl_cert_file", "ssl_key_file"} {
 			if value, set := p.Settings[name]; set {

@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/keyring"
 	"github.com/forestall/forestall/server/reconcile"
 )
 
@@ -28,7 +29,8 @@ type agents struct {
 	log     *slog.Logger
 	seen    *evidence.Store
 	wake    func()
-	servers func() []string // addresses of all there are
+	servers func() []string     // addresses of all there are
+	keys    func() keyring.Ring // nil means that agents get no keys
 
 	assigner reconcile.Assigner // used only by Assign
 	// ingesting limits how many routine reports are processed at once. This leaves CPU time
@@ -76,6 +78,9 @@ type session struct {
 	skew  atomic.Int64 // nanoseconds added to the agent's timestamps
 	// deltas is true if the agent accepts assignment deltas.
 	deltas bool
+	// keys and rootWorkloads are from the latest report.
+	keys          atomic.Uint64
+	rootWorkloads atomic.Bool
 }
 
 func newAgents(seen *evidence.Store, wake func(), servers func() []string, log *slog.Logger) *agents {
@@ -253,7 +258,7 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 			if routine {
 				<-a.ingesting
 			}
-			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now)}}})
+			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, KeysVersion: a.noteKeys(me, r), Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now)}}})
 			news := before.hear(s(), r.GetAssignment(), obs, routers)
 			if news {
 				a.seen.Hurry(operating(s(), me.node, routers)...)

@@ -8,6 +8,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/specref"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/reconcile"
@@ -115,10 +116,14 @@ func (e *assignmentEncoder) addResources(m *forestallpb.Assignment, resources []
 	}
 	for _, assigned := range resources {
 		r := assigned.Resource
-		if e.specs[r.ID] == nil {
-			e.specs[r.ID] = specJSON(assigned.Spec.For(r))
+		spec := e.specs[r.ID]
+		if r.Node == node {
+			spec = specJSON(assigned.Spec.For(r))
+		} else if spec == nil {
+			spec = specJSON(specref.ForProbing(assigned.Spec.For(r)))
+			e.specs[r.ID] = spec
 		}
-		m.Resources = append(m.Resources, &forestallpb.AssignedResource{Resource: convert.Resource(r), Spec: e.specs[r.ID], Own: r.Node == node})
+		m.Resources = append(m.Resources, &forestallpb.AssignedResource{Resource: convert.Resource(r), Spec: spec, Own: r.Node == node})
 	}
 }
 

@@ -65,11 +65,13 @@ func (s *Server) sessionCookie() string { return "forestall-session-" + s.identi
 // proved is who the peer of a connection has proved to be. A person whose access was
 // revoked may do nothing.
 func (s *Server) proved(cs tls.ConnectionState) (rpc.Caller, bool) {
-	id, ok := tlsx.IdentityOf(cs)
-	if !ok {
+	if _, ok := tlsx.IdentityOf(cs); !ok || s.identity.CheckIssuer(cs) != nil {
 		return rpc.Caller{}, false
 	}
-	c := rpc.Caller{Name: id.Name, Role: id.Role, Access: rpc.Access(id.Access), Key: tlsx.KeyID(cs.VerifiedChains[0][0]), Issued: tlsx.Issued(cs.VerifiedChains[0][0])}
+	c := certified(cs.VerifiedChains[0][0])
+	if _, removed := s.removedServer(c); removed {
+		c.Role = rpc.RoleRemoved
+	}
 	if s.revoked(c) {
 		c.Access = ""
 	}
@@ -82,7 +84,7 @@ func (s *Server) revoked(c rpc.Caller) bool {
 	if c.Datacenter != "" { // its own datacenter checks the credentials
 		return !s.crossSite && !slices.Contains(forestall.Accesses, s.federation.record().Access[c.Datacenter])
 	}
-	if s.grantEnded(c) {
+	if _, removed := s.removedServer(c); removed || s.grantEnded(c) {
 		return true
 	}
 	t, known := s.node.State().Token(c.Name)

@@ -34,7 +34,7 @@ func callProvider(ctx context.Context, p *forestall.HostProvider, r provider.Req
 
 func (s *Server) newCapacityController(commit func(context.Context, ...fsm.Command) error) *capacity.Controller {
 	cfg := capacity.Config{
-		State: s.node.State, Routers: s.seen.Routers, Commit: commit, Provider: s.provider, CA: s.ca.CertificatePEM(), Servers: backend{s}.addresses, Log: s.log,
+		State: s.node.State, Routers: s.seen.Routers, Commit: commit, Provider: s.provider, CA: s.keys().Bundle(), Servers: backend{s}.addresses, Log: s.log,
 		View: func(state fsm.State, now time.Time) scheduler.View { return s.seen.View(state, now) },
 	}
 	if cfg.Provider == nil {

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -16,12 +17,12 @@ import (
 )
 
 func (b backend) CreateToken(ctx context.Context, w rpc.Write, role, name string, env forestall.EnvironmentID, ttl time.Duration) (forestall.JoinToken, string, error) {
-	t, err := tlsx.NewToken(cmp.Or(name, token(6)), b.ca.CertificatePEM())
+	t, err := tlsx.NewToken(cmp.Or(name, token(6)), b.keys().Bundle())
 	if err != nil {
 		return forestall.JoinToken{}, "", err
 	}
 	now := time.Now().UTC()
-	j := forestall.JoinToken{ID: t.ID, Hash: t.Hash(), Role: role, Environment: env, CreatedBy: w.Caller.Name, CreatedAt: now, ExpiresAt: now.Add(ttl)}
+	j := forestall.JoinToken{ID: t.ID, Hash: t.Hash(), Role: role, Environment: env, Scope: w.Scope, CreatedBy: w.Caller.Name, CreatedAt: now, ExpiresAt: now.Add(ttl)}
 	s, err := b.change(ctx, w, fsm.PutToken{Token: j})
 	if err != nil {
 		return forestall.JoinToken{}, "", err
@@ -62,7 +63,7 @@ func (b backend) Enroll(ctx context.Context, from string, req *forestallpb.Enrol
 	} else if err := forestall.CheckName("name", req.GetName()); err != nil {
 		return nil, err
 	}
-	chain, key, err := b.sign(req, id) // before the token is used: a bad request must not use it up
+	chain, key, err := b.sign(req, id, j.Scope) // before the token is used: a bad request must not use it up
 	if err != nil {
 		return nil, err
 	}
@@ -77,13 +78,17 @@ func (b backend) Enroll(ctx context.Context, from string, req *forestallpb.Enrol
 	if _, err := b.change(ctx, w, commands...); err != nil {
 		return nil, err
 	}
-	out := &forestallpb.EnrollResponse{Certificate: chain, Ca: b.ca.CertificatePEM(), Cluster: s.ClusterID(), Environment: string(j.Environment), Servers: b.addresses()}
+	keys := b.keys()
+	out := &forestallpb.EnrollResponse{Certificate: chain, Ca: keys.Bundle(), Cluster: s.ClusterID(), Environment: string(j.Environment), Servers: b.addresses()}
 	if id.Role == tlsx.RoleOperator {
 		return out, nil
 	}
-	out.GossipKey, out.Gossip = b.gossipKey, b.gossipAddresses()
+	out.GossipKey, out.Gossip = keys.Gossip[0], b.gossipAddresses()
 	if j.Role == tlsx.RoleServer {
-		if out.CaKey, err = b.ca.KeyPEM(); err != nil {
+		if out.CaKey, err = keys.Signer().KeyPEM(); err == nil && keys.Revision > 0 {
+			out.Keyring, err = json.Marshal(keys)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}

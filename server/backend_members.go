@@ -77,7 +77,7 @@ func (b backend) RemoveServer(ctx context.Context, w rpc.Write, id forestall.Ser
 			return err
 		}
 	}
-	return b.node.RemoveServer(ctx, id)
+	return b.removeAndRevoke(ctx, w, id)
 }
 
 func (b backend) TransferLeadership(ctx context.Context, w rpc.Write, to forestall.ServerID) (forestall.ServerID, error) {

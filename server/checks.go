@@ -110,7 +110,7 @@ func (c *clusterCheck) checkServer(ctx context.Context, server consensus.Server)
 	var remote peer.Peer
 	var status *forestallpb.GetStatusResponse
 	asked := time.Now()
-	fresh := &peers{tls: c.identity.ClientConfig("h2"), dial: c.peers.dial, conns: map[string]*grpc.ClientConn{}} // shows the current certificate
+	fresh := &peers{credentials: c.identity.Credentials(), dial: c.peers.dial, conns: map[string]*grpc.ClientConn{}} // shows the current certificate
 	defer fresh.close()
 	conn, err := fresh.to(server.Address)
 	if err == nil {

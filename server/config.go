@@ -82,6 +82,11 @@ type Config struct {
 	Fencing []FenceDevice `json:"fencing,omitempty"`
 	// Web configures an additional listener for browsers and API tokens.
 	Web WebConfig `json:"web,omitzero"`
+	// OIDC configures single sign-on for the web UI and the CLI. Use the same settings on
+	// all servers.
+	OIDC OIDCConfig `json:"oidc,omitzero"`
+	// AuditRetention is how long this server keeps the audit log. Default: 400d.
+	AuditRetention forestall.Duration `json:"audit_retention,omitempty"`
 }
 
 // DefaultConfig returns the default configuration.
@@ -164,6 +169,10 @@ func (c Config) Check() error {
 	checkReceivers("alertmanagers", c.Alertmanagers, fault)
 	checkFailureDomain(c.FailureDomain, fault)
 	c.Web.check(fault)
+	c.OIDC.check(fault)
+	if c.AuditRetention != 0 && c.AuditRetention.D() < 24*time.Hour {
+		fault("audit_retention", c.AuditRetention.String(), "use at least 1d")
+	}
 	for i, d := range c.Fencing {
 		d.check(fmt.Sprintf("fencing[%d]", i), fault)
 	}

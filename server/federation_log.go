@@ -33,6 +33,7 @@ func (f *federation) openLog(record fsm.Federation, self wan.Member, pool *gossi
 	}
 	rc := f.raftConfig(self.ID(), func(state fsm.State, events []forestall.Event) {
 		s.events.publish(state.Index(), events)
+		f.local.auditEvents(events)
 		notify(f.logChanged)
 	})
 	s.cfg.ID, s.log, s.metrics = rc.ID, rc.Log, newMetrics(s.registry)

@@ -45,7 +45,7 @@ func findGrant(s fsm.State, secret string) (t forestall.JoinToken, ok bool) {
 }
 
 func grantee(t forestall.JoinToken) rpc.Caller {
-	c := rpc.Caller{Name: t.Grant.Name, Role: rpc.RoleOperator, Access: rpc.Access(t.Grant.Access), Key: t.Grant.Key, Issued: t.Grant.Issued, Token: t.ID}
+	c := rpc.Caller{Name: t.Grant.Name, Role: rpc.RoleOperator, Access: rpc.Access(t.Grant.Access), Key: t.Grant.Key, Issued: t.Grant.Issued, Token: t.ID, Scope: t.Scope}
 	if t.Role == forestall.TokenAPI { // tells it apart from a later token of the same name
 		c.Issued = t.CreatedAt
 	}
@@ -81,7 +81,7 @@ func (s *Server) grantEnded(c rpc.Caller) bool {
 // CreateAPIToken implements rpc.ConsoleBackend.
 func (b backend) CreateAPIToken(ctx context.Context, w rpc.Write, name string, access rpc.Access, ttl time.Duration) (forestall.JoinToken, string, error) {
 	t, secret := newGrant(forestall.TokenAPI, name, w.Caller.Name, forestall.Grant{Access: string(access)}, ttl)
-	t.Grant.Name = t.ID
+	t.Grant.Name, t.Scope = t.ID, w.Scope
 	_, err := b.change(ctx, w, fsm.PutToken{Token: t})
 	return t, secret, err
 }
@@ -90,6 +90,7 @@ func (b backend) CreateAPIToken(ctx context.Context, w rpc.Write, name string, a
 func (b backend) CreateSignInCode(ctx context.Context, c rpc.Caller) (forestall.JoinToken, string, error) {
 	grant := forestall.Grant{Name: c.Name, Access: string(c.Access), Key: c.Key, Issued: c.Issued.UTC()}
 	t, code := newGrant(forestall.TokenSignIn, token(6), c.Name, grant, signInCodeTTL)
+	t.Scope = c.Scope
 	_, err := b.change(ctx, rpc.Write{Caller: c}, fsm.PutToken{Token: t})
 	return t, code, err
 }
@@ -107,6 +108,7 @@ func (b backend) SignIn(ctx context.Context, code string) (forestall.JoinToken, 
 		return forestall.JoinToken{}, "", invalid
 	}
 	session, secret := newGrant(forestall.TokenSession, token(6), t.CreatedBy, *t.Grant, sessionTTL)
+	session.Scope = t.Scope
 	_, err = b.change(ctx, rpc.Write{Caller: grantee(t)}, fsm.DeleteToken{ID: t.ID}, fsm.PutToken{Token: session})
 	if errors.Is(err, forestall.ErrUnknown) {
 		err = invalid

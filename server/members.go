@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/durable"
 	"github.com/forestall/forestall/internal/gossip"
@@ -403,6 +404,9 @@ func (s *Server) isRemoved(ctx context.Context) bool {
 // membersBy is the member list of a server that knows a leader.
 func (s *Server) membersBy(ctx context.Context, m consensus.Server) ([]string, bool) {
 	r, err := s.statusOf(ctx, m)
+	if errors.Is(convert.FromError(err), forestall.ErrPermissionDenied) { // m has revoked this server
+		return nil, true
+	}
 	if err != nil || r.GetLeader() == "" {
 		return nil, false
 	}

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
 	"net"
 	"sync"
@@ -17,8 +16,8 @@ import (
 
 // peers keeps one connection to each server that calls are forwarded to.
 type peers struct {
-	tls  *tls.Config
-	dial func(ctx context.Context, network, address string) (net.Conn, error)
+	credentials credentials.TransportCredentials
+	dial        func(ctx context.Context, network, address string) (net.Conn, error)
 
 	mu     sync.Mutex // guards all below
 	conns  map[string]*grpc.ClientConn
@@ -37,7 +36,7 @@ func (p *peers) to(addr string) (*grpc.ClientConn, error) {
 	redial := backoff.DefaultConfig
 	redial.MaxDelay = 2 * time.Second // a server that was down for long may be the next leader
 	opts := []grpc.DialOption{
-		grpc.WithTransportCredentials(credentials.NewTLS(p.tls)),
+		grpc.WithTransportCredentials(p.credentials),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: redial, MinConnectTimeout: 10 * time.Second}),
 	}
 	if p.dial != nil {

@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/forestall/forestall"
 )
 
 func TestNobodyIsCalledThroughAServerThatStopped(t *testing.T) {
-	p := peers{conns: map[string]*grpc.ClientConn{}}
+	p := peers{credentials: insecure.NewCredentials(), conns: map[string]*grpc.ClientConn{}}
 	p.close()
 	if c, err := p.to("127.0.0.1:1"); !errors.Is(err, forestall.ErrUnavailable) {
 		t.Errorf("a connection that nobody closes: %v, %v", c, err)

@@ -26,7 +26,11 @@ func (b backend) reissue(ctx context.Context, c rpc.Caller, req *forestallpb.Enr
 		err = fmt.Errorf("%w: cannot renew under the name %s", forestall.ErrPermissionDenied, req.GetName())
 	case c.Token != "":
 		err = fmt.Errorf("%w: a token cannot be exchanged for a certificate", forestall.ErrPermissionDenied)
+	case len(b.keys().CAs) > 1 && !b.registered(b.keys(), c): // the old CA's key may have been stolen
+		err = fmt.Errorf("%w: the CA is being replaced and this key is not registered; afterwards, run forestall-server admin or log in again", forestall.ErrPermissionDenied)
 	case c.Role == rpc.RoleOperator:
+		c := c
+		c.Scope = nil // any scope suffices
 		err = c.MayView()
 	case c.Role == rpc.RoleAgent:
 		n, err = speaksFor(s, forestall.NodeID(c.Name), c.Key)
@@ -39,7 +43,7 @@ func (b backend) reissue(ctx context.Context, c rpc.Caller, req *forestallpb.Enr
 	if err != nil {
 		return nil, fmt.Errorf("renew the certificate of %s: %w", c, err)
 	}
-	chain, key, err := b.sign(req, id)
+	chain, key, err := b.sign(req, id, c.Scope)
 	if err != nil {
 		return nil, err
 	}
@@ -48,13 +52,16 @@ func (b backend) reissue(ctx context.Context, c rpc.Caller, req *forestallpb.Enr
 	}
 	b.log.Info("certificate renewed", "peer", c.String())
 	return &forestallpb.EnrollResponse{
-		Certificate: chain, Ca: b.ca.CertificatePEM(), Cluster: s.ClusterID(), Environment: string(n.Environment),
+		Certificate: chain, Ca: b.keys().Bundle(), Cluster: s.ClusterID(), Environment: string(n.Environment),
 	}, nil
 }
 
 // renewOwn keeps this server's own certificate from ending: it holds the CA.
 func (s *Server) renewOwn(ctx context.Context) {
 	s.identity.Renew(ctx, func(_ context.Context, request []byte) ([]byte, error) {
-		return s.ca.Reissue(request, s.identity.Certificate().Leaf, tlsx.ServerValidity)
+		if err := s.serves(); err != nil {
+			return nil, err
+		}
+		return s.keys().Signer().Reissue(request, s.identity.Certificate().Leaf, tlsx.ServerValidity)
 	})
 }

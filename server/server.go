@@ -46,6 +46,8 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/internal/inbox"
+	"github.com/forestall/forestall/server/internal/keyring"
+	"github.com/forestall/forestall/server/internal/sso"
 	"github.com/forestall/forestall/server/internal/wan"
 	"github.com/forestall/forestall/server/lease"
 	"github.com/forestall/forestall/server/port"
@@ -58,8 +60,11 @@ type Server struct {
 	log       *slog.Logger
 	registry  *prometheus.Registry
 	identity  *tlsx.Keeper
-	ca        *tlsx.CA
-	gossipKey []byte
+	ca        *tlsx.CA                     // as loaded at the start; see keys
+	gossipKey []byte                       // likewise
+	ring      atomic.Pointer[keyring.Ring] // nil until the first rotation
+	audit     *auditLog
+	sso       *sso.Client
 	port      *port.Port
 	node      *consensus.Node
 	gossip    *gossip.Gossip
@@ -133,7 +138,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, log: log, registry: prometheus.NewRegistry(), events: newBroker(), ui: parts.UI, provider: parts.Provider,
+		cfg: cfg, log: log, registry: prometheus.NewRegistry(), events: newBroker(), ui: parts.UI, audit: newAuditLog(cfg), sso: cfg.OIDC.client(), provider: parts.Provider,
 		wake: make(chan struct{}, 1), peers: &peers{dial: parts.Dial, conns: map[string]*grpc.ClientConn{}}, webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
 	}
 	var undo []func()
@@ -152,14 +157,15 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	}
 	undo = append(undo, func() { _ = s.lock.Close() })
 	s.certifyAddresses()
-	s.peers.tls = tlsx.ForGRPC(s.identity.ClientConfig("h2"))
+	s.peers.credentials = s.identity.Credentials()
 	s.metrics = newMetrics(s.registry)
 	s.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	if s.seen, err = evidence.NewStore(s.registry); err != nil {
 		return nil, err
 	}
 	s.agents = newAgents(s.seen, s.wakeUp, s.addresses, log)
-	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, Log: log, Metrics: s.registry, Dial: parts.Dial}
+	s.agents.keys = s.keys
+	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
 	s.federation = newFederation(s, parts)
 	pc.Extension = s.federation.network
 	if parts.Port != nil {
@@ -207,6 +213,9 @@ func (s *Server) trust() (err error) {
 	if id := s.identity.Identity(); id.Role != tlsx.RoleServer || id.Name != string(s.cfg.ID) {
 		return fmt.Errorf("the certificate in %s was issued to %s %s, but this is server %s", dir, id.Role, id.Name, s.cfg.ID)
 	}
+	if err := s.loadKeys(); err != nil {
+		return err
+	}
 	if s.ca, err = tlsx.LoadCA(dir); err != nil {
 		return err
 	}
@@ -216,6 +225,7 @@ func (s *Server) trust() (err error) {
 
 func (s *Server) run(ctx context.Context) error {
 	defer s.lock.Close() //nolint:errcheck // nothing is written to it
+	defer s.flushAudit()
 	secret := make([]byte, 16)
 	if _, err := rand.Read(secret); err != nil {
 		return err
@@ -249,6 +259,9 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { return s.bootstrap(ctx) })
 	g.Go(func() error { return s.watchMembership(ctx) })
 	g.Go(func() error { s.renewOwn(ctx); return nil })
+	g.Go(func() error { return s.followKeys(ctx) })
+	g.Go(func() error { s.writeAudit(ctx); return nil })
+	g.Go(func() error { s.replicateAudit(ctx); return nil })
 	g.Go(func() error { return s.tellHealth(ctx, health) })
 	g.Go(func() error { return s.node.Run(ctx, s.lead) })
 	g.Go(func() error { <-ctx.Done(); s.peers.close(); return nil })
@@ -355,6 +368,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	}
 	g.Go(func() error { return s.federation.lead(ctx) })
 	g.Go(func() error { return s.admitServers(ctx) })
+	g.Go(func() error { s.driveRotation(ctx); return nil })
 	g.Go(func() error { return s.watchServers(ctx) })
 	g.Go(func() error { s.tellWhoLeads(ctx, term); return nil })
 	return g.Wait()
@@ -393,6 +407,7 @@ func (s *Server) alertsNow() []forestall.Alert {
 // applied is called for each applied entry, in order.
 func (s *Server) applied(state fsm.State, events []forestall.Event) {
 	s.events.publish(state.Index(), events)
+	s.auditEvents(events)
 	notify(s.federation.localChanged)
 }
 
@@ -540,7 +555,7 @@ func (s *Server) gossipAddresses() []string {
 }
 
 // sign issues the certificate of one who joins, and says which key it is for.
-func (s *Server) sign(req *forestallpb.EnrollRequest, id tlsx.Identity) (chain []byte, key string, err error) {
+func (s *Server) sign(req *forestallpb.EnrollRequest, id tlsx.Identity, scope *forestall.AccessScope) (chain []byte, key string, err error) {
 	host, _, err := net.SplitHostPort(req.GetAddress())
 	if err != nil {
 		host = req.GetAddress()
@@ -557,7 +572,7 @@ func (s *Server) sign(req *forestallpb.EnrollRequest, id tlsx.Identity) (chain [
 		validity = tlsx.AgentValidity
 	}
 	id.Cluster = s.identity.Identity().Cluster
-	chain, err = s.ca.Issue(req.GetCsr(), id, names, ips, validity)
+	chain, err = s.keys().Signer().Issue(req.GetCsr(), id, names, ips, validity, scopeUnits(scope)...)
 	if err != nil {
 		return nil, "", fmt.Errorf("certificate request of %s: %w: %w", id.Name, forestall.ErrInvalid, err)
 	}

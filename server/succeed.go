@@ -150,7 +150,7 @@ func (s *Server) handOn(ctx context.Context, cfg Config, parts Parts, damage err
 		if err := os.MkdirAll(next.DataDir, 0o700); err != nil {
 			return next, err
 		}
-		reason := fmt.Sprintf("replaced by %s: %.300s", next.ID, damage)
+		reason := fmt.Sprintf("replaced by %s: %.300s", next.ID, strings.Join(strings.Fields(damage.Error()), " "))
 		if _, err := api.RemoveServer(ctx, &forestallpb.RemoveServerRequest{Id: string(s.cfg.ID), Reason: reason}); err != nil && !errors.Is(err, forestall.ErrUnknown) {
 			return next, err
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall/internal/gossip"
 	"github.com/forestall/forestall/internal/tlsx"
 	"github.com/forestall/forestall/internal/version"
+	"github.com/forestall/forestall/server/internal/keyring"
 )
 
 // InitTrust creates a new cluster's CA, gossip key and certificates, offline. It
@@ -135,6 +136,15 @@ func Join(ctx context.Context, cfg Config, options ...grpc.DialOption) error {
 	}
 	if err := gossip.SaveKey(dir, res.GetGossipKey()); err != nil {
 		return err
+	}
+	if len(res.GetKeyring()) > 0 {
+		ring, err := keyring.Parse(res.GetKeyring())
+		if err != nil {
+			return err
+		}
+		if err := ring.Save(dir); err != nil {
+			return err
+		}
 	}
 	return tlsx.SaveIdentity(dir, res.GetCa(), res.GetCertificate(), key)
 }

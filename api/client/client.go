@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -53,7 +54,10 @@ type Client struct {
 	Cost forestallpb.CostClient
 	// Monitoring has the calls for external alerts, scrape targets and installation checks.
 	Monitoring forestallpb.MonitoringClient
-	conn       *grpc.ClientConn
+	// Security has the calls for key rotation, approvals, the audit log and single sign-on.
+	Security forestallpb.SecurityClient
+	conn     *grpc.ClientConn
+	cas      *atomic.Pointer[[]string] // fingerprints from the latest response
 }
 
 // pause is between attempts; with its jitter five attempts take about 2 s.
@@ -76,6 +80,7 @@ func Dial(cfg Config) (*Client, error) {
 		addresses = append(addresses, resolver.Address{Addr: a})
 	}
 	servers.InitialState(resolver.State{Addresses: addresses})
+	cas := new(atomic.Pointer[[]string])
 	options := append([]grpc.DialOption{
 		grpc.WithResolvers(servers),
 		grpc.WithTransportCredentials(credentials.NewTLS(tlsx.ForGRPC(cfg.TLS))),
@@ -86,7 +91,7 @@ func Dial(cfg Config) (*Client, error) {
 			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second},
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second}),
-		grpc.WithChainUnaryInterceptor(retrying(cfg)),
+		grpc.WithChainUnaryInterceptor(retrying(cfg), noteCAs(cas)),
 		grpc.WithChainStreamInterceptor(translating),
 	}, cfg.Options...)
 	conn, err := grpc.NewClient("forestall:///servers", options...)
@@ -101,7 +106,9 @@ func Dial(cfg Config) (*Client, error) {
 		Scoring:            forestallpb.NewScoringClient(conn),
 		Cost:               forestallpb.NewCostClient(conn),
 		Monitoring:         forestallpb.NewMonitoringClient(conn),
+		Security:           forestallpb.NewSecurityClient(conn),
 		conn:               conn,
+		cas:                cas,
 	}, nil
 }
 

@@ -19,6 +19,8 @@ type Context struct {
 	CACert    string   `json:"ca_cert,omitempty"`   // CACert, Cert and Key are paths of PEM files
 	Cert      string   `json:"cert,omitempty"`
 	Key       string   `json:"key,omitempty"`
+	// TokenFile is a file with a session or an API token. It is used if Cert is empty.
+	TokenFile string `json:"token_file,omitempty"`
 }
 
 // Contexts is the content of ~/.config/forestall/config.yaml.
@@ -79,7 +81,7 @@ func LoadContext(flags Context, name string, getenv func(string) string) (Contex
 	if name != "" && !ok {
 		return Context{}, fmt.Errorf("context %q is not in %s", name, cmp.Or(path, "any file"))
 	}
-	for _, p := range []*string{&c.CACert, &c.Cert, &c.Key} {
+	for _, p := range []*string{&c.CACert, &c.Cert, &c.Key, &c.TokenFile} {
 		if *p != "" && !filepath.IsAbs(*p) {
 			*p = filepath.Join(filepath.Dir(path), *p)
 		}
@@ -98,6 +100,9 @@ func LoadContext(flags Context, name string, getenv func(string) string) (Contex
 
 // Config loads c's certificates and returns a configuration for [Dial].
 func (c Context) Config() (Config, error) {
+	if c.Cert == "" && c.TokenFile != "" {
+		return c.bearerConfig()
+	}
 	for _, f := range []struct{ name, value, set, flag string }{
 		{"server address", strings.Join(c.Addresses, ""), EnvAddr, "--addr"},
 		{"CA certificate", c.CACert, EnvCACert, "--cacert"},

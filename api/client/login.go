@@ -58,37 +58,44 @@ func Login(ctx context.Context, path string, addresses []string, token string, o
 		return fail(err)
 	}
 	own := Context{Addresses: r.GetServers(), CACert: filepath.Join(r.GetCluster(), "ca.crt"), Cert: filepath.Join(r.GetCluster(), "node.crt"), Key: filepath.Join(r.GetCluster(), "node.key")}
+	return k.Identity(), own, file.save(path, r.GetCluster(), own)
+}
+
+// save makes c the current context and writes the file.
+func (file Contexts) save(path, name string, c Context) error {
 	if file.Contexts == nil {
 		file.Contexts = map[string]Context{}
 	}
-	file.Current, file.Contexts[r.GetCluster()] = r.GetCluster(), own
+	file.Current, file.Contexts[name] = name, c
 	data, err := json.Marshal(file)
 	if err == nil {
 		data, err = yaml.JSONToYAML(data)
 	}
 	if err != nil {
-		return fail(err)
+		return err
 	}
-	return k.Identity(), own, durable.WriteFile(path, data, 0o600)
+	return durable.WriteFile(path, data, 0o600)
 }
 
 // Renew renews c's certificate once two thirds of its lifetime have passed. It only
 // does so if the certificate, key and CA are in one directory, as Login and
-// forestall-server write them.
+// forestall-server write them. It also follows a CA rotation that a call through by has shown.
 func (c Context) Renew(ctx context.Context, by *Client) error {
+	if c.Cert == "" && filepath.Dir(c.TokenFile) == filepath.Dir(c.CACert) {
+		return c.followRotation(ctx, by, nil)
+	}
 	dir := filepath.Dir(c.Cert)
 	if filepath.Base(c.Cert) != "node.crt" || c.Key != filepath.Join(dir, "node.key") {
 		return nil
 	}
 	k, err := tlsx.Load(dir, slog.New(slog.DiscardHandler))
+	if err == nil {
+		err = c.followRotation(ctx, by, k)
+	}
 	if err != nil || time.Now().Before(k.RenewAt()) {
 		return err
 	}
-	err = k.RenewNow(ctx, func(ctx context.Context, request []byte) ([]byte, error) {
-		r, err := by.Enrollment.Enroll(ctx, &forestallpb.EnrollRequest{Csr: request})
-		return r.GetCertificate(), err
-	})
-	if err != nil {
+	if err := k.RenewNow(ctx, by.reissue); err != nil {
 		return fmt.Errorf("%s expires at %s and was not renewed: %w", c.Cert, k.Certificate().Leaf.NotAfter.Format(time.RFC3339), err)
 	}
 	return nil

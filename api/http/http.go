@@ -136,6 +136,7 @@ func New(cfg Config) (*Handler, error) {
 		forestallpb.RegisterControlPlaneHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterMonitoringHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterFederationHandler(context.Background(), gateway, conn),
+		forestallpb.RegisterSecurityHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterConsoleHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterScoringHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterCostHandler(context.Background(), gateway, conn),
@@ -186,7 +187,9 @@ func (h *Handler) routes(gateway nethttp.Handler) nethttp.Handler {
 	mux.Handle("GET /{$}", nethttp.RedirectHandler("/ui/", nethttp.StatusFound))
 	mux.HandleFunc("GET /ui/", h.page)
 	mux.HandleFunc("GET /ui/assets/{name}", h.asset)
-	mux.Handle("POST /v1/session", h.signIn(gateway))
+	for _, route := range []string{"POST /v1/session", "GET /v1/oidc", "POST /v1/oidc:start", "POST /v1/oidc:finish"} {
+		mux.Handle(route, h.signIn(gateway))
+	}
 	mux.Handle("/v1/", h.known(gateway))
 	// A browser sends its certificate with any site's request.
 	return nethttp.NewCrossOriginProtection().Handler(mux)

@@ -16,6 +16,8 @@ const (
 	RoleServer   = "server"
 	RoleAgent    = "agent"
 	RoleOperator = "operator"
+	// RoleRemoved replaces RoleServer for a server that was removed. It has no access.
+	RoleRemoved = "removed server"
 )
 
 // Access is a user's permission level. Each level includes the lower ones.
@@ -216,8 +218,11 @@ func authorise(c Caller, method string) (rule, error) {
 	}
 }
 
-// MayView returns an error unless c has read access.
+// MayView returns an error unless c has read access to the whole cluster.
 func (c Caller) MayView() error {
+	if c.Limited(Viewer) {
+		return fmt.Errorf("%w: the access of %s is limited to: %s", forestall.ErrPermissionDenied, c.Name, c.Scope)
+	}
 	if c.May(Viewer) {
 		return nil
 	}
@@ -226,6 +231,8 @@ func (c Caller) MayView() error {
 
 func (c Caller) lacks(need Access) error {
 	switch {
+	case c.Role == "":
+		return fmt.Errorf("%s: %w: requires a user certificate with access %s or higher, or a valid token; if your session has expired, run forestall login --oidc", c, forestall.ErrPermissionDenied, need)
 	case c.Role != RoleOperator:
 		return fmt.Errorf("%s: %w: requires a user certificate with access %s or higher", c, forestall.ErrPermissionDenied, need)
 	case c.Access == "":

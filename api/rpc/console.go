@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/internal/specref"
 )
 
 const (
@@ -47,7 +48,12 @@ type console struct {
 
 func (c console) GetIdentity(ctx context.Context, _ *forestallpb.GetIdentityRequest) (*forestallpb.GetIdentityResponse, error) {
 	caller := CallerOf(ctx)
-	return &forestallpb.GetIdentityResponse{Name: caller.Name, Role: string(caller.Access), WebUrl: c.backend.WebURL()}, nil
+	out := &forestallpb.GetIdentityResponse{Name: caller.Name, Role: string(caller.Access), WebUrl: c.backend.WebURL()}
+	var err error
+	if caller.Scope != nil {
+		out.Scope, err = convert.Message(caller.Scope, &forestallpb.AccessScope{})
+	}
+	return out, err
 }
 
 func (c console) CreateSignInCode(ctx context.Context, _ *forestallpb.CreateSignInCodeRequest) (*forestallpb.CreateSignInCodeResponse, error) {
@@ -93,6 +99,9 @@ func (c console) CreateAPIToken(ctx context.Context, r *forestallpb.CreateAPITok
 	if ttl <= 0 || ttl > maxAPITokenTTL {
 		return nil, &forestall.FieldError{Field: "ttl", Value: ttl.String(), Remedy: "use a positive duration of at most 365 days (8760h)"}
 	}
+	if w.Scope, err = newScope(r.GetRole(), r.GetGroups(), r.GetEnvironments()); err != nil {
+		return nil, err
+	}
 	t, secret, err := c.backend.CreateAPIToken(ctx, w, r.GetName(), Access(r.GetRole()), ttl)
 	if err != nil {
 		return nil, err
@@ -131,6 +140,10 @@ func (c console) GetGroupDocument(ctx context.Context, r *forestallpb.GetGroupDo
 	g, err := c.group(ctx, Default, r.GetId())
 	if err != nil {
 		return nil, err
+	}
+	caller := CallerOf(ctx)
+	if !caller.May(Operator) || !caller.hasRole(Operator, func(b forestall.RoleBinding) bool { return b.HasGroup(g.Spec.ID) && b.HasEnvironment(g.Spec.Home) }) {
+		g.Spec = specref.Redact(g.Spec)
 	}
 	return &forestallpb.GetGroupDocumentResponse{Yaml: conf.EncodeGroup(g.Spec), Etag: g.Index}, nil
 }

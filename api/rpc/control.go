@@ -284,7 +284,8 @@ func (p *controlPlane) ListGroups(ctx context.Context, r *forestallpb.ListGroups
 		return nil, err
 	}
 	out := &forestallpb.ListGroupsResponse{Index: s.Index()}
-	groups, next, err := page(s.Groups(), func(g forestall.Group) string { return string(g.Spec.ID) }, r.GetPageSize(), r.GetPageToken(), everything)
+	groups, next, err := page(s.Groups(), func(g forestall.Group) string { return string(g.Spec.ID) }, r.GetPageSize(), r.GetPageToken(),
+		func(g forestall.Group) bool { return CallerOf(ctx).sees(s, g.Spec.ID) })
 	if err != nil {
 		return nil, err
 	}
@@ -299,8 +300,6 @@ func (p *controlPlane) ListGroups(ctx context.Context, r *forestallpb.ListGroups
 	}
 	return out, nil
 }
-
-func everything[T any](T) bool { return true }
 
 func (p *controlPlane) GetGroup(ctx context.Context, r *forestallpb.GetGroupRequest) (*forestallpb.GetGroupResponse, error) {
 	s, err := p.read(ctx, r.GetConsistency())
@@ -389,7 +388,9 @@ func (p *controlPlane) ListOperations(ctx context.Context, r *forestallpb.ListOp
 		all = slices.Values(s.OperationsOf(forestall.GroupID(r.GetGroup())))
 	}
 	list, next, err := page(newestFirst(all, operationKey), operationKey, r.GetPageSize(), r.GetPageToken(),
-		func(o forestall.Operation) bool { return !r.GetRunning() || !o.State.Final() })
+		func(o forestall.Operation) bool {
+			return (!r.GetRunning() || !o.State.Final()) && CallerOf(ctx).sees(s, o.Group)
+		})
 	if err != nil {
 		return nil, err
 	}
@@ -423,7 +424,7 @@ func (p *controlPlane) ListResources(ctx context.Context, r *forestallpb.ListRes
 	}
 	list, next, err := page(s.Resources(), func(r forestall.Resource) string { return string(r.ID) }, r.GetPageSize(), r.GetPageToken(),
 		func(res forestall.Resource) bool {
-			return (r.GetGroup() == "" || string(res.Group) == r.GetGroup()) && (r.GetNode() == "" || string(res.Node) == r.GetNode())
+			return (r.GetGroup() == "" || string(res.Group) == r.GetGroup()) && (r.GetNode() == "" || string(res.Node) == r.GetNode()) && CallerOf(ctx).sees(s, res.Group)
 		})
 	if err != nil {
 		return nil, err
@@ -605,7 +606,8 @@ func (p *controlPlane) ListDecisions(ctx context.Context, r *forestallpb.ListDec
 		all = slices.Values(s.DecisionsOf(forestall.GroupID(r.GetGroup())))
 	}
 	key := func(d forestall.Decision) string { return timeKey(d.At.UnixNano(), string(d.ID)) }
-	list, next, err := page(newestFirst(all, key), key, r.GetPageSize(), r.GetPageToken(), everything)
+	list, next, err := page(newestFirst(all, key), key, r.GetPageSize(), r.GetPageToken(),
+		func(d forestall.Decision) bool { return CallerOf(ctx).sees(s, d.Group) })
 	if err != nil {
 		return nil, err
 	}

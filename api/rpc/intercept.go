@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
@@ -28,6 +30,8 @@ type interceptor struct {
 	seconds  *prometheus.HistogramVec
 	panics   prometheus.Counter
 	limits   admission
+	security SecurityBackend // nil if the backend has none
+	failures sync.Map        // actor to *failureBudget
 }
 
 func newInterceptor(cfg Config) *interceptor {
@@ -44,6 +48,7 @@ func newInterceptor(cfg Config) *interceptor {
 			Name: "forestall_api_panics_total", Help: "Number of API calls whose handler panicked.",
 		}),
 	}
+	i.security, _ = cfg.Backend.(SecurityBackend)
 	cfg.Metrics.MustRegister(i.requests, i.seconds, i.panics)
 	return i
 }
@@ -56,17 +61,18 @@ func (i *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 			i.seconds.WithLabelValues(short(info.FullMethod)).Observe(time.Since(began).Seconds())
 		}
 	}()
-	ctx, rule, forwarded, err := i.admit(ctx, info.FullMethod)
+	ctx, rule, forwarded, err := i.admit(ctx, info.FullMethod, req)
 	if err != nil {
 		return nil, err
 	}
+	i.announceCAs(ctx)
 	ctx, cancel := bounded(ctx, rule)
 	defer cancel()
 	switch conn, err := i.route(ctx, info.FullMethod, rule, req); {
 	case err != nil:
 		return nil, err
 	case conn != nil:
-		return forward(i.abroad(ctx), conn, info.FullMethod, rule, req)
+		return i.enforceAbroad(ctx, conn, info.FullMethod, rule, req)
 	}
 	defer func() {
 		if err == nil && !forwarded {
@@ -84,12 +90,12 @@ func (i *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 		return nil, err
 	}
 	defer limit.leave()
-	return next(ctx, req)
+	return i.enforce(ctx, info.FullMethod, rule, req, next)
 }
 
 func (i *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) (err error) {
 	defer func() { err = i.finish(info.FullMethod, recover(), err) }()
-	ctx, _, _, err := i.admit(ss.Context(), info.FullMethod)
+	ctx, rule, _, err := i.admit(ss.Context(), info.FullMethod, nil)
 	if err != nil {
 		return err
 	}
@@ -98,7 +104,7 @@ func (i *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 		return err
 	}
 	defer limit.leave()
-	return i.routed(info, next)(srv, stream{ss, ctx})
+	return i.routed(info, i.filtered(info.FullMethod, rule, next))(srv, stream{ss, ctx})
 }
 
 // stream is a grpc.ServerStream whose context knows the caller.
@@ -129,14 +135,17 @@ func known(method string) bool {
 }
 
 // admit finds out who calls and whether they may.
-func (i *interceptor) admit(ctx context.Context, method string) (context.Context, rule, bool, error) {
+func (i *interceptor) admit(ctx context.Context, method string, req any) (context.Context, rule, bool, error) {
 	c, forwarded, err := i.identify(ctx)
 	if err != nil {
+		i.audit(c, method, nil, "", err)
 		return nil, rule{}, false, fmt.Errorf("%s: %w", method, err)
 	}
 	r, err := authorise(c, method)
 	if err != nil {
 		i.cfg.Log.Warn("an API call was refused", "method", method, "peer", c.From, "reason", err.Error())
+		m, _ := req.(proto.Message)
+		i.audit(c, method, m, "", err)
 		return nil, rule{}, false, err
 	}
 	if strings.HasPrefix(method, "/forestall.") { // of its health it may still speak

@@ -129,6 +129,8 @@ type Write struct {
 	Etag         uint64 // expected index of the object; 0 skips the check
 	ValidateOnly bool   // run all checks without making the change
 	Reason       string // for the audit log
+	// Scope limits the role of a token that the request creates.
+	Scope *forestall.AccessScope
 }
 
 // Applied is the result of applying a group spec.

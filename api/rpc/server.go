@@ -82,6 +82,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	if b, ok := cfg.Backend.(FederationBackend); ok {
 		forestallpb.RegisterFederationServer(s, b.Federation())
 	}
+	if i.security != nil {
+		forestallpb.RegisterSecurityServer(s, newSecurity(cfg.Backend, i.security))
+	}
 	forestallpb.RegisterEnrollmentServer(s, enrollment{backend: cfg.Backend})
 	forestallpb.RegisterAgentLinkServer(s, agentLink{backend: cfg.Backend})
 	grpc_health_v1.RegisterHealthServer(s, h)

@@ -58,7 +58,7 @@ func (c console) ListGroupSummaries(ctx context.Context, r *forestallpb.ListGrou
 	view, search := c.plane.statusView(s), strings.ToLower(strings.TrimSpace(r.GetSearch()))
 	var all []*rankedGroup
 	for g := range s.Groups() {
-		if !strings.Contains(string(g.Spec.ID), search) {
+		if !strings.Contains(string(g.Spec.ID), search) || !CallerOf(ctx).sees(s, g.Spec.ID) {
 			continue
 		}
 		if r.GetUnprotected() {

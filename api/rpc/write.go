@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/specref"
 )
 
 // given is an error unless value is there.
@@ -64,7 +65,7 @@ func write(ctx context.Context, r proto.Message) (Write, error) {
 	if t, ok := r.(interface{ GetReason() string }); ok {
 		w.Reason = t.GetReason()
 	}
-	if err := check(atMost("request_id", w.RequestID, maxRequestID), atMost("reason", w.Reason, maxReason)); err != nil {
+	if err := check(atMost("request_id", w.RequestID, maxRequestID), atMost("reason", w.Reason, maxReason), printable("reason", w.Reason)); err != nil {
 		return w, err
 	}
 	if err := understood(r.ProtoReflect()); err != nil {
@@ -128,6 +129,9 @@ func groupSpec(m *forestallpb.GroupSpec) (forestall.GroupSpec, error) {
 	spec, err := convert.Record[forestall.GroupSpec](m)
 	if err != nil {
 		return spec, err
+	}
+	if field := specref.RedactedField(spec); field != "" {
+		return spec, &forestall.FieldError{Field: field, Value: specref.Redacted, Remedy: "restore the value; this spec was exported by a viewer or copied from an event"}
 	}
 	return spec, spec.ValidateNew()
 }
@@ -569,6 +573,9 @@ func (p *controlPlane) CreateToken(ctx context.Context, r *forestallpb.CreateTok
 	}
 	if d := r.GetTtl().AsDuration(); d <= 0 || d > maxTokenTTL {
 		return nil, &forestall.FieldError{Field: "ttl", Value: d.String(), Remedy: fmt.Sprintf("use a positive duration of at most %s, such as 1h", maxTokenTTL)}
+	}
+	if w.Scope, err = newScope(r.GetRole(), r.GetGroups(), r.GetEnvironments()); err != nil {
+		return nil, err
 	}
 	t, secret, err := p.backend.CreateToken(ctx, w, r.GetRole(), r.GetName(), forestall.EnvironmentID(r.GetEnvironment()), r.GetTtl().AsDuration())
 	if err != nil {

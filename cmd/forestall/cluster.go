@@ -310,7 +310,7 @@ func (a *app) event(e *forestallpb.Event) error {
 
 // eventLine writes a row of a stream, which cannot know how wide the rows after it are.
 func (a *app) eventLine(row []string) error {
-	_, err := fmt.Fprintf(a.out, "%-9s %-9s %-9s %-22s %-16s %s\n", row[0], row[1], row[2], row[3], row[4], row[5])
+	_, err := fmt.Fprintf(a.out, "%-9s %-9s %-9s %-22s %-16s %-10s %s\n", row[0], row[1], row[2], row[3], row[4], row[5], escapeControls(row[6], ""))
 	return err
 }
 
@@ -321,7 +321,7 @@ func (a *app) eventHeader() {
 	}
 }
 
-const eventHeader = "REVISION TIME SEVERITY EVENT ABOUT MESSAGE"
+const eventHeader = "REVISION TIME SEVERITY EVENT ABOUT ACTOR MESSAGE"
 
 // eventRow has the time of the day only of what happened today.
 func eventRow(e *forestallpb.Event, now time.Time) []string {
@@ -329,20 +329,25 @@ func eventRow(e *forestallpb.Event, now time.Time) []string {
 	if at[:len(time.DateOnly)] == now.UTC().Format(time.DateOnly) {
 		at = e.GetAt().AsTime().Format(time.TimeOnly)
 	}
-	return []string{convert.RevisionOf(e).String(), at, e.GetSeverity(), e.GetType(), cmp.Or(e.GetResource(), e.GetGroup(), e.GetNode(), "-"), e.GetMessage()}
+	return []string{convert.RevisionOf(e).String(), at, e.GetSeverity(), e.GetType(), cmp.Or(e.GetResource(), e.GetGroup(), e.GetNode(), "-"), cmp.Or(e.GetActor(), "-"), e.GetMessage()}
 }
 
 func (a *app) token() *cobra.Command {
-	var role, name, environment string
+	var role, name string
 	var ttl time.Duration
 	create := &cobra.Command{Use: "create", Short: "Create a single-use join token for an agent, a server or a user", Example: "  forestall token create --role agent --environment west --ttl 1h\n  forestall token create --role viewer --name ann > ann.token"}
 	create.Flags().StringVar(&role, "role", "agent", "agent, server, or a user role: "+strings.Join(forestall.Accesses, ", "))
 	create.Flags().StringVar(&name, "name", "", "user name; required for user roles")
-	create.Flags().StringVar(&environment, "environment", "", "`ENVIRONMENT` of the agent's node")
+	environments := create.Flags().StringSlice("environment", nil, "`ENVIRONMENT` of the agent's node, or those to which a user's role is limited")
+	groups := create.Flags().StringSlice("group", nil, "limit a user's role to this `GROUP`; repeatable, and * matches any text")
 	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "time until the token expires")
 	create.RunE = func(cmd *cobra.Command, _ []string) error {
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			r, err := c.CreateToken(ctx, &forestallpb.CreateTokenRequest{Role: role, Name: name, Environment: environment, Ttl: durationpb.New(ttl), RequestId: rand.Text()})
+			req := &forestallpb.CreateTokenRequest{Role: role, Name: name, Groups: *groups, Environments: *environments, Ttl: durationpb.New(ttl), RequestId: rand.Text()}
+			if !slices.Contains(forestall.Accesses, role) {
+				req.Environment, req.Environments = strings.Join(*environments, ","), nil
+			}
+			r, err := c.CreateToken(ctx, req)
 			if err != nil {
 				return err
 			}
@@ -362,7 +367,7 @@ func (a *app) token() *cobra.Command {
 					var rows [][]string
 					for _, t := range r.GetTokens() {
 						by, _, used := strings.Cut(t.GetUsedBy(), " (") // by which key, -o json tells
-						rows = append(rows, []string{t.GetId(), cmp.Or(t.GetGrant().GetAccess(), t.GetRole()), t.GetEnvironment(), t.GetCreatedBy(), when(!used, stamp(t.GetExpiresAt())), by})
+						rows = append(rows, []string{t.GetId(), cmp.Or(when(t.GetRole() == forestall.Revoked, t.GetRole()), roleText(cmp.Or(t.GetGrant().GetAccess(), t.GetRole()), t.GetScope())), t.GetEnvironment(), t.GetCreatedBy(), when(!used, stamp(t.GetExpiresAt())), by})
 					}
 					table(w, "TOKEN ROLE ENVIRONMENT BY EXPIRES USED-BY", rows)
 				})

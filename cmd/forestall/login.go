@@ -21,40 +21,57 @@ type access struct {
 }
 
 func (a *app) login() *cobra.Command {
-	return &cobra.Command{
-		Use:   "login FILE",
-		Short: "Exchange a token from an admin for a client certificate",
+	cmd := &cobra.Command{
+		Use:   "login [FILE]",
+		Short: "Log in with a token from an admin, or through single sign-on",
 		Long: "FILE contains the token; use - for standard input. The private key is generated locally and never sent. The certificate\n" +
-			"becomes the current context in ~/.config/forestall/config.yaml. It is valid for 90 days and is renewed on use in the last 30.",
-		Example: "  forestall --addr 10.0.0.1:7400 login ann.token",
-		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			token, err := a.readFile(args[0])
-			if err != nil {
-				return usageError{err}
-			}
-			path := client.ContextFile(a.getenv)
-			if path == "" {
-				return usageError{errors.New("cannot store the certificate: set HOME or XDG_CONFIG_HOME")}
-			}
-			known, err := client.LoadContext(a.flags, a.context, a.getenv)
-			if err != nil {
-				return usageError{err}
-			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
-			defer cancel()
-			id, own, err := client.Login(ctx, path, known.Addresses, string(bytes.TrimSpace(token)))
-			if err != nil {
-				return err
-			}
-			for _, name := range []string{client.EnvAddr, client.EnvCACert, client.EnvCert, client.EnvKey, client.EnvContext} {
-				if a.getenv(name) != "" {
-					fmt.Fprintf(a.err, "%s overrides the new context; unset it\n", name)
-				}
-			}
-			return a.plain(access{Cluster: id.Cluster, Name: id.Name, Access: id.Access, Addresses: own.Addresses}, func(w io.Writer) {
-				fmt.Fprintf(w, "logged in as %s to cluster %s with role %s\n", id.Name, id.Cluster, id.Access)
-			})
-		},
+			"becomes the current context in ~/.config/forestall/config.yaml. It is valid for 90 days and is renewed on use in the last 30.\n\n" +
+			"With --oidc, you sign in through a browser instead, and get a session that lasts 12 hours.",
+		Example: "  forestall --addr 10.0.0.1:7400 login ann.token\n  forestall --addr 10.0.0.1:7400 --cacert ca.crt login --oidc",
+		Args:    cobra.MaximumNArgs(1),
 	}
+	oidc := cmd.Flags().Bool("oidc", false, "sign in through the cluster's OpenID Connect issuer")
+	port := cmd.Flags().Uint16("callback-port", 7450, "loopback port that receives the issuer's redirect")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *oidc == (len(args) == 1) {
+			return usageError{errors.New("give either a token FILE or --oidc")}
+		}
+		path := client.ContextFile(a.getenv)
+		if path == "" {
+			return usageError{errors.New("cannot store the certificate: set HOME or XDG_CONFIG_HOME")}
+		}
+		known, err := client.LoadContext(a.flags, a.context, a.getenv)
+		if err != nil {
+			return usageError{err}
+		}
+		var got access
+		if *oidc {
+			got, err = a.loginOIDC(cmd.Context(), path, known, *port)
+		} else {
+			got, err = a.loginToken(cmd.Context(), path, known, args[0])
+		}
+		if err != nil {
+			return err
+		}
+		for _, name := range []string{client.EnvAddr, client.EnvCACert, client.EnvCert, client.EnvKey, client.EnvContext} {
+			if a.getenv(name) != "" {
+				fmt.Fprintf(a.err, "%s overrides the new context; unset it\n", name)
+			}
+		}
+		return a.plain(got, func(w io.Writer) {
+			fmt.Fprintf(w, "logged in as %s to cluster %s with role %s\n", got.Name, got.Cluster, got.Access)
+		})
+	}
+	return cmd
+}
+
+func (a *app) loginToken(ctx context.Context, path string, known client.Context, file string) (access, error) {
+	token, err := a.readFile(file)
+	if err != nil {
+		return access{}, usageError{err}
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	id, own, err := client.Login(ctx, path, known.Addresses, string(bytes.TrimSpace(token)))
+	return access{Cluster: id.Cluster, Name: id.Name, Access: id.Access, Addresses: own.Addresses}, err
 }

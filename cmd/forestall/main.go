@@ -123,7 +123,7 @@ func (a *app) root() *cobra.Command {
 	cmd.AddCommand(
 		a.group(), a.environment(), a.resource(), a.operation(), a.rollout(), a.model(), a.node(), a.host(), a.cost(), a.server(),
 		a.snapshot(), a.maintenance(), a.pause(), a.killSwitch(), a.storm(),
-		a.doctor(), a.preflight(), a.simulate(), a.backtest(), a.dev(), a.status(), a.events(), a.plan(), a.explain(), a.token(), a.login(), a.ui(), a.config(), a.version(), completion(),
+		a.doctor(), a.preflight(), a.simulate(), a.backtest(), a.dev(), a.status(), a.events(), a.plan(), a.explain(), a.token(), a.login(), a.security(), a.approval(), a.audit(), a.ui(), a.config(), a.version(), completion(),
 	)
 	cmd.CompletionOptions.DisableDefaultCmd = true // ours has an example
 	strict(cmd)

@@ -32,9 +32,9 @@ func (a *app) show(m proto.Message, draw func(io.Writer)) error {
 		var b bytes.Buffer
 		draw(&b)
 		if a.watches && !a.draws {
-			return a.changes(b.String())
+			return a.changes(escapeControls(b.String(), "\n\t"))
 		}
-		_, err := a.out.Write(b.Bytes())
+		_, err := io.WriteString(a.out, escapeControls(b.String(), "\n\t"))
 		return err
 	}
 	if a.watches {
@@ -131,6 +131,7 @@ func table(w io.Writer, header string, rows [][]string) {
 	}
 	for _, r := range rows {
 		for i := range r {
+			r[i] = escapeControls(r[i], "")
 			if r[i] == "" {
 				r[i] = "-"
 			}
@@ -148,7 +149,7 @@ func facts(w io.Writer, pairs ...string) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for i := 0; i+1 < len(pairs); i += 2 {
 		if pairs[i+1] != "" {
-			fmt.Fprintf(t, "%s\t%s\n", pairs[i], pairs[i+1])
+			fmt.Fprintf(t, "%s\t%s\n", pairs[i], escapeControls(pairs[i+1], ""))
 		}
 	}
 	t.Flush() //nolint:errcheck // w is a buffer

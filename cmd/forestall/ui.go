@@ -37,6 +37,8 @@ func (a *app) createAPIToken() *cobra.Command {
 		Example: "  forestall token create-api deploy --role operator --ttl 90d > deploy.token",
 	}
 	role := cmd.Flags().String("role", "viewer", "role of the token: "+strings.Join(forestall.Accesses, ", "))
+	groups := cmd.Flags().StringSlice("group", nil, "limit the role to this `GROUP`; repeatable, and * matches any text")
+	environments := cmd.Flags().StringSlice("environment", nil, "limit the role to this `ENVIRONMENT`; repeatable")
 	ttl := cmd.Flags().String("ttl", "30d", "lifetime of the token, at most 365d")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		lifetime, err := forestall.ParseDuration(*ttl)
@@ -44,7 +46,7 @@ func (a *app) createAPIToken() *cobra.Command {
 			return usageError{fmt.Errorf("--ttl: %w", err)}
 		}
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			r, err := c.Console.CreateAPIToken(ctx, &forestallpb.CreateAPITokenRequest{Name: args[0], Role: *role, Ttl: durationpb.New(lifetime.D())})
+			r, err := c.Console.CreateAPIToken(ctx, &forestallpb.CreateAPITokenRequest{Name: args[0], Role: *role, Groups: *groups, Environments: *environments, Ttl: durationpb.New(lifetime.D())})
 			if err != nil {
 				return err
 			}

@@ -331,6 +331,11 @@ var table = []row{
 		why:   "parts of the server that do not depend on Raft or the planner",
 	},
 	{
+		from: "internal/specref",
+		may:  []string{"."},
+		why:  "finds the programs, files and secrets in group specs, for the API and the agent",
+	},
+	{
 		from: "internal/specdiff",
 		may:  []string{"."},
 		why:  "compares group specs for the API and the server",

@@ -85,9 +85,10 @@ type Event struct {
 
 // Gossip is the local member of a gossip pool. It is safe for concurrent use.
 type Gossip struct {
-	cfg    Config
-	serf   *serf.Serf
-	events chan serf.Event
+	cfg     Config
+	serf    *serf.Serf
+	events  chan serf.Event
+	keyring *memberlist.Keyring
 }
 
 // Open starts listening for gossip. The caller must then call Run or Close.
@@ -99,7 +100,7 @@ func Open(cfg Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open gossip: %w", err)
 	}
-	g := &Gossip{cfg: cfg, events: make(chan serf.Event, eventQueue)}
+	g := &Gossip{cfg: cfg, keyring: m.Keyring, events: make(chan serf.Event, eventQueue)}
 	c := serf.DefaultConfig()
 	c.NodeName = cfg.Name
 	c.Tags = cfg.Tags
@@ -136,7 +137,11 @@ func memberlistConfig(cfg Config) (*memberlist.Config, error) {
 	m := memberlist.DefaultLANConfig()
 	m.Name = cfg.Name
 	m.Label = cfg.Cluster
-	m.SecretKey = cfg.Key
+	keyring, err := memberlist.NewKeyring(nil, cfg.Key)
+	if err != nil {
+		return nil, err
+	}
+	m.Keyring = keyring
 	m.GossipVerifyIncoming, m.GossipVerifyOutgoing = true, true
 	// RequireNodeNames stays off: it refuses a join by address alone, and whom we
 	// join we do not know by name yet.

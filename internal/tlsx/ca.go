@@ -139,8 +139,8 @@ func (c *CA) KeyPEM() ([]byte, error) { return marshalKey(c.key) }
 // Issue signs a PEM certificate request for id, valid from now for validity. The
 // caller must authorize id. Names in the request are ignored, and a URI other than
 // id's is rejected. Issue returns the chain for node.crt: the new certificate followed
-// by the CA's.
-func (c *CA) Issue(requestPEM []byte, id Identity, dns []string, ips []net.IP, validity time.Duration) ([]byte, error) {
+// by the CA's. units become the subject's organizational units.
+func (c *CA) Issue(requestPEM []byte, id Identity, dns []string, ips []net.IP, validity time.Duration, units ...string) ([]byte, error) {
 	req, err := parseRequest(requestPEM)
 	if err != nil {
 		return nil, err
@@ -150,7 +150,7 @@ func (c *CA) Issue(requestPEM []byte, id Identity, dns []string, ips []net.IP, v
 			return nil, fmt.Errorf("certificate request: asks for %s, but only %s is allowed", u, id)
 		}
 	}
-	return c.sign(req.PublicKey, id, dns, ips, validity)
+	return c.sign(req.PublicKey, id, dns, ips, validity, units...)
 }
 
 // parseRequest reads a request and checks that who made it has the key.
@@ -179,10 +179,10 @@ func (c *CA) Reissue(requestPEM []byte, old *x509.Certificate, validity time.Dur
 	if err != nil {
 		return nil, fmt.Errorf("reissue: %w", err)
 	}
-	return c.Issue(requestPEM, id, old.DNSNames, old.IPAddresses, validity)
+	return c.Issue(requestPEM, id, old.DNSNames, old.IPAddresses, validity, old.Subject.OrganizationalUnit...)
 }
 
-func (c *CA) sign(key crypto.PublicKey, id Identity, dns []string, ips []net.IP, validity time.Duration) ([]byte, error) {
+func (c *CA) sign(key crypto.PublicKey, id Identity, dns []string, ips []net.IP, validity time.Duration, units ...string) ([]byte, error) {
 	if err := id.check(); err != nil {
 		return nil, err
 	}
@@ -202,7 +202,7 @@ func (c *CA) sign(key crypto.PublicKey, id Identity, dns []string, ips []net.IP,
 	now := time.Now()
 	t := &x509.Certificate{
 		SerialNumber: serial,
-		Subject:      pkix.Name{CommonName: id.Role + "/" + id.Name},
+		Subject:      pkix.Name{CommonName: id.Role + "/" + id.Name, OrganizationalUnit: units},
 		NotBefore:    now.Add(-skew), NotAfter: now.Add(validity),
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -16,18 +17,17 @@ import (
 // tickets are disabled, because a resumed session could outlive its certificate.
 func (k *Keeper) ServerConfig(protocols ...string) *tls.Config {
 	base := &tls.Config{
-		MinVersion: tls.VersionTLS13,
-		NextProtos: protocols,
-		ClientAuth: tls.VerifyClientCertIfGiven,
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			return k.Certificate(), nil
-		},
+		MinVersion:             tls.VersionTLS13,
+		NextProtos:             protocols,
+		ClientAuth:             tls.VerifyClientCertIfGiven,
+		GetCertificate:         k.certificateFor,
 		SessionTicketsDisabled: true,
 	}
 	base.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		_, roots, _ := k.current()
 		c := base.Clone()
 		c.GetConfigForClient, c.ClientCAs = nil, roots
+		k.admitRetired(c)
 		return c, nil
 	}
 	return base
@@ -38,7 +38,7 @@ func (k *Keeper) ServerConfig(protocols ...string) *tls.Config {
 // client certificate is reloaded when its files change; the CAs are not.
 func (k *Keeper) ClientConfig(protocols ...string) *tls.Config {
 	_, roots, id := k.current()
-	return clientConfig(roots, id.Cluster, protocols, func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	return clientConfig(roots, id.Cluster, withHints(protocols, k.Bundle()), func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		return k.Certificate(), nil
 	})
 }
@@ -93,7 +93,7 @@ func OperatorConfig(caPEM, chainPEM, keyPEM []byte, protocols ...string) (*tls.C
 	if !roots.AppendCertsFromPEM(caPEM) {
 		return nil, errors.New("CA certificate: no certificate found")
 	}
-	return clientConfig(roots, id.Cluster, protocols, func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	return clientConfig(roots, id.Cluster, withHints(protocols, caPEM), func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		return &cert, nil
 	}), nil
 }
@@ -127,6 +127,9 @@ func fingerprint(c *x509.Certificate) string {
 // PinnedConfig returns the configuration for an anonymous client that knows only the
 // CA's fingerprint. The peer must present a server certificate signed by that CA.
 func PinnedConfig(caHash string, protocols ...string) *tls.Config {
+	if len(protocols) > 0 {
+		protocols = append(slices.Clip(protocols), hint(caHash))
+	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		NextProtos: protocols,

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forestall/forestall/internal/durable"
@@ -51,8 +52,9 @@ func HasIdentity(dir string) bool {
 // again when they change. A change that cannot be read is logged and the last
 // good one stays in use. Keeper may be used concurrently.
 type Keeper struct {
-	dir string
-	log *slog.Logger
+	dir     string
+	log     *slog.Logger
+	history atomic.Pointer[History]
 
 	mu      sync.Mutex // guards all below; held while reading three small files
 	checked time.Time
@@ -60,6 +62,7 @@ type Keeper struct {
 	cert    *tls.Certificate
 	roots   *x509.CertPool
 	id      Identity
+	bundle  []byte // roots in PEM format
 }
 
 // Load reads the identity in dir.
@@ -168,6 +171,6 @@ func (k *Keeper) read() error {
 	if _, err := cert.Leaf.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}, CurrentTime: cert.Leaf.NotBefore.Add(skew)}); err != nil {
 		return fmt.Errorf("load %s of %s: it is not signed by its %s: %w", certFile, k.dir, caFile, err)
 	}
-	k.cert, k.roots, k.id = &cert, roots, id
+	k.cert, k.roots, k.id, k.bundle = &cert, roots, id, ca
 	return nil
 }

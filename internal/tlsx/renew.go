@@ -1,6 +1,7 @@
 package tlsx
 
 import (
+	"bytes"
 	"context"
 	"crypto"
 	"crypto/rand"
@@ -110,7 +111,7 @@ func (k *Keeper) fits(chainPEM []byte, key crypto.Signer) error {
 	if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}); err != nil {
 		return err
 	}
-	if !leaf.NotAfter.After(k.Certificate().Leaf.NotAfter) {
+	if old := k.Certificate().Leaf; !leaf.NotAfter.After(old.NotAfter) && bytes.Equal(leaf.AuthorityKeyId, old.AuthorityKeyId) {
 		return fmt.Errorf("it expires at %s, no later than the one in use", leaf.NotAfter.Format(time.RFC3339))
 	}
 	return nil

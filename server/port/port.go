@@ -59,6 +59,8 @@ type Config struct {
 
 	Listener net.Listener
 	Dial     func(ctx context.Context, network, address string) (net.Conn, error)
+	// AdmitRaft, if set, can reject the Raft connection of a verified server.
+	AdmitRaft func(tls.ConnectionState) error
 }
 
 // Port is an open port. Nothing is accepted before Serve runs.
@@ -220,7 +222,11 @@ func route(rpc *grpc.Server, rest http.Handler) http.Handler {
 // acceptRaft hands the connection of a server of our cluster to Raft and blocks
 // until Raft has closed it: net/http closes it when we return.
 func (p *Port) acceptRaft(c *tls.Conn) {
-	if err := tlsx.RequireServer(c.ConnectionState(), p.cfg.Identity.Identity().Cluster); err != nil {
+	err := tlsx.RequireServer(c.ConnectionState(), p.cfg.Identity.Identity().Cluster)
+	if err == nil && p.cfg.AdmitRaft != nil {
+		err = p.cfg.AdmitRaft(c.ConnectionState())
+	}
+	if err != nil {
 		p.refused.WithLabelValues("raft_identity").Inc()
 		p.cfg.Log.Warn("raft connection refused", "peer", c.RemoteAddr().String(), "err", err)
 		return

@@ -1,0 +1,5 @@
+package convert
+
+// CATrailer is the gRPC trailer that lists the fingerprints of the cluster's CAs,
+// starting with the one that signs. Servers send it once keys have been rotated.
+const CATrailer = "forestall-ca"

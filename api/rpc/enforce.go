@@ -1,0 +1,163 @@
+package rpc
+
+import (
+	"context"
+	"strings"
+	"unicode"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/convert"
+)
+
+// enforce runs a call on the server that handles it. It applies the caller's scope and
+// the approval policy, writes the audit log, and filters the response.
+func (i *interceptor) enforce(ctx context.Context, method string, r rule, request any, next grpc.UnaryHandler) (resp any, err error) {
+	req, _ := request.(proto.Message)
+	c, approver := CallerOf(ctx), ""
+	if r.need == agentOnly {
+		return next(ctx, req)
+	}
+	changes := r.changes(req)
+	defer func() {
+		if changes || resultOf(err) == resultDenied {
+			i.audit(c, method, req, approver, err)
+		}
+	}()
+	v := view{caller: c}
+	reviewed := changes && i.security != nil && needsApproval(c, r, req)
+	if c.Scope != nil || reviewed {
+		consistency := Stale
+		if changes && r.where == leader { // a new leader may not have applied the latest policy yet
+			consistency = Default
+		}
+		if v.state, err = i.cfg.Backend.Read(ctx, consistency); err != nil {
+			return nil, err
+		}
+	}
+	if err := checkScope(c, r.need, v.state, method, req); err != nil {
+		return nil, err
+	}
+	if reviewed && i.security.ApprovalRequired() && !unchanged(v.state, req) {
+		resp, approver, err = i.approved(ctx, method, req, next)
+	} else {
+		resp, err = next(ctx, req)
+	}
+	if m, ok := resp.(proto.Message); ok && err == nil && !r.write {
+		resp, _, err = v.filter(m)
+	}
+	return resp, err
+}
+
+// announceCAs tells a user's client which CAs are current, so that it can follow a rotation.
+func (i *interceptor) announceCAs(ctx context.Context) {
+	if i.security == nil || CallerOf(ctx).Role != RoleOperator {
+		return
+	}
+	if hashes := i.security.CAFingerprints(); len(hashes) > 0 {
+		if err := grpc.SetTrailer(ctx, metadata.MD{convert.CATrailer: hashes}); err != nil {
+			i.cfg.Log.Debug("cannot announce the CAs", "err", err)
+		}
+	}
+}
+
+// filteredStream applies a user's scope and role to a stream.
+type filteredStream struct {
+	grpc.ServerStream
+	i      *interceptor
+	method string
+	need   Access
+}
+
+func (s filteredStream) view() (v view, err error) {
+	if v.caller = CallerOf(s.Context()); v.caller.Scope != nil {
+		v.state, err = s.i.cfg.Backend.Read(s.Context(), Stale)
+	}
+	return v, err
+}
+
+func (s filteredStream) RecvMsg(m any) error {
+	if err := s.ServerStream.RecvMsg(m); err != nil {
+		return err
+	}
+	v, err := s.view()
+	if err != nil {
+		return err
+	}
+	req, _ := m.(proto.Message)
+	if err = checkScope(v.caller, s.need, v.state, s.method, req); err != nil {
+		s.i.audit(v.caller, s.method, req, "", err)
+	}
+	return err
+}
+
+func (s filteredStream) SendMsg(m any) error {
+	v, err := s.view()
+	if err != nil {
+		return err
+	}
+	out, visible, err := v.filter(m.(proto.Message))
+	if err != nil || !visible {
+		return err
+	}
+	return s.ServerStream.SendMsg(out)
+}
+
+// printable rejects text that could imitate other lines or control a terminal.
+func printable(field, value string) error {
+	if strings.ContainsFunc(value, func(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control) }) {
+		return &forestall.FieldError{Field: field, Value: "...", Remedy: "use one line without control characters"}
+	}
+	return nil
+}
+
+// filtered applies a user's scope and role on the server that handles a stream.
+func (i *interceptor) filtered(method string, r rule, next grpc.StreamHandler) grpc.StreamHandler {
+	return func(srv any, ss grpc.ServerStream) error {
+		if CallerOf(ss.Context()).Role == RoleOperator {
+			ss = filteredStream{ss, i, method, r.need}
+		}
+		return next(srv, ss)
+	}
+}
+
+// enforceAbroad forwards a call to another datacenter or to the federation log, which
+// applies the caller's scope. This datacenter's approval policy and audit log apply too.
+func (i *interceptor) enforceAbroad(ctx context.Context, conn grpc.ClientConnInterface, method string, r rule, request any) (resp any, err error) {
+	req, _ := request.(proto.Message)
+	c, approver, changes := CallerOf(ctx), "", r.changes(req)
+	send := func(ctx context.Context, req any) (any, error) { return forward(i.abroad(ctx), conn, method, r, req) }
+	if changes && i.security != nil && needsApproval(c, r, req) && i.security.ApprovalRequired() {
+		if home, err := i.elsewhere(ctx, r, req, ctx.Value(forwardedKey{}) != nil); err != nil {
+			return nil, err
+		} else if home != nil {
+			return forward(ctx, addressed{home, namedDatacenter(ctx)}, method, r, req)
+		}
+		resp, approver, err = i.approved(ctx, method, req, send)
+	} else {
+		resp, err = send(ctx, req)
+	}
+	if c.Role == RoleOperator && (changes || resultOf(err) == resultDenied) {
+		i.audit(c, method, req, approver, err)
+	}
+	return resp, err
+}
+
+// addressed passes on the datacenter that a client has named.
+type addressed struct {
+	grpc.ClientConnInterface
+	datacenter string
+}
+
+func (a addressed) Invoke(ctx context.Context, method string, req, resp any, opts ...grpc.CallOption) error {
+	return a.ClientConnInterface.Invoke(metadata.AppendToOutgoingContext(ctx, datacenterHeader, a.datacenter), method, req, resp, opts...)
+}
+
+// changes reports whether a request is a write and not only a validation.
+func (r rule) changes(req proto.Message) bool {
+	trial, ok := req.(interface{ GetValidateOnly() bool })
+	return r.write && (!ok || !trial.GetValidateOnly())
+}

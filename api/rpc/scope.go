@@ -1,0 +1,170 @@
+package rpc
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// Limited reports whether c has the given access only for some groups or environments.
+func (c Caller) Limited(need Access) bool {
+	return !c.hasRole(need, func(b forestall.RoleBinding) bool { return !b.Limited() })
+}
+
+// hasRole reports whether c has no scope, or a sufficient role for which covers is true.
+func (c Caller) hasRole(need Access, covers func(forestall.RoleBinding) bool) bool {
+	return c.Scope == nil || slices.ContainsFunc(c.Scope.Roles, func(b forestall.RoleBinding) bool {
+		return Access(b.Role).level() >= need.level() && (!b.Limited() || covers(b))
+	})
+}
+
+// sees reports whether c may read a group.
+func (c Caller) sees(s State, id forestall.GroupID) bool {
+	return c.hasRole(Viewer, func(b forestall.RoleBinding) bool { return limitedRole{b, s}.group(string(id)) })
+}
+
+// newScope returns the scope of a new token, or nil if its role is not limited.
+func newScope(role string, groups, environments []string) (*forestall.AccessScope, error) {
+	b := forestall.RoleBinding{Role: role, Groups: groups, Environments: environments}
+	if !b.Limited() {
+		return nil, nil
+	}
+	if err := b.Check(); err != nil {
+		return nil, err
+	}
+	return &forestall.AccessScope{Roles: []forestall.RoleBinding{b}}, nil
+}
+
+// checkScope returns an error unless one of c's roles covers all that the request affects.
+func checkScope(c Caller, need Access, s State, method string, req proto.Message) error {
+	if need == anybody || strings.HasPrefix(method, "/grpc.") || c.hasRole(need, func(b forestall.RoleBinding) bool { return limitedRole{b, s}.covers(req) }) {
+		return nil
+	}
+	call := strings.TrimSpace(path.Base(method) + " " + targetOf(req))
+	return fmt.Errorf("%s: %w: the access of %s is limited to: %s", call, forestall.ErrPermissionDenied, c.Name, c.Scope)
+}
+
+// limitedRole decides what a role that is limited to groups or environments covers.
+type limitedRole struct {
+	forestall.RoleBinding
+	state State
+}
+
+// covers denies every request that it does not list. Responses are filtered separately.
+func (l limitedRole) covers(req proto.Message) bool {
+	switch r := req.(type) {
+	case *forestallpb.GetStatusRequest, *forestallpb.ListEnvironmentsRequest, *forestallpb.ListGroupsRequest, *forestallpb.ListGroupSummariesRequest,
+		*forestallpb.ListNodesRequest, *forestallpb.GetNodeRequest, *forestallpb.ListServersRequest, *forestallpb.ListHoldsRequest,
+		*forestallpb.ListModelsRequest, *forestallpb.GetModelRequest, *forestallpb.ListDriversRequest, *forestallpb.ParseGroupDocumentRequest,
+		*forestallpb.GetIdentityRequest, *forestallpb.CreateSignInCodeRequest, *forestallpb.SignOutRequest, *forestallpb.GetSecurityStatusRequest,
+		*forestallpb.ListApprovalsRequest, *forestallpb.ReviewApprovalRequest, // their handlers check the scope of each request
+		*forestallpb.ReceiveAlertsRequest: // each group names its sender
+		return true
+	case *forestallpb.ListOperationsRequest, *forestallpb.ListResourcesRequest, *forestallpb.ListDecisionsRequest,
+		*forestallpb.ListEventsRequest, *forestallpb.WatchRequest:
+		return textOf(r, "group") == "" || l.group(textOf(r, "group"))
+	case *forestallpb.GetGroupRequest, *forestallpb.GetGroupDocumentRequest, *forestallpb.DeleteGroupRequest, *forestallpb.AcceptGroupRequest:
+		return l.group(textOf(r, "id"))
+	case *forestallpb.GetHistoryRequest:
+		return l.group(r.GetGroup())
+	case *forestallpb.ApplyGroupRequest:
+		return l.spec(r.GetSpec())
+	case *forestallpb.PlanRequest:
+		return (r.GetGroup() == "" || l.group(r.GetGroup())) && (r.GetSpec() == nil || l.spec(r.GetSpec()))
+	case *forestallpb.StartOperationRequest:
+		return l.start(r)
+	case *forestallpb.GetOperationRequest, *forestallpb.ApproveOperationRequest, *forestallpb.PauseOperationRequest, *forestallpb.CancelOperationRequest:
+		op, ok := l.state.Operation(forestall.OperationID(textOf(r, "id")))
+		return ok && l.group(string(op.Group))
+	case *forestallpb.ExplainRequest:
+		d, _ := l.state.Decision(forestall.DecisionID(r.GetSubject()))
+		return l.group(cmp.Or(string(d.Group), r.GetSubject()))
+	case *forestallpb.MarkOutcomeRequest:
+		op, _ := l.state.Operation(forestall.OperationID(r.GetSubject()))
+		d, _ := l.state.Decision(forestall.DecisionID(r.GetSubject()))
+		return l.group(string(cmp.Or(op.Group, d.Group)))
+	case *forestallpb.GetResourceRequest:
+		return l.resource(r.GetId())
+	case *forestallpb.SetHoldRequest, *forestallpb.LiftHoldRequest:
+		return l.hold(forestall.ScopeKind(textOf(r, "scope")), textOf(r, "name"))
+	case *forestallpb.ApplyEnvironmentRequest, *forestallpb.ClearStormRequest:
+		return l.wholeEnvironment(textOf(r, "environment"))
+	case *forestallpb.DeleteEnvironmentRequest:
+		return l.wholeEnvironment(r.GetId())
+	}
+	return false
+}
+
+// group reports whether the role covers a group's name and, if it exists, its home.
+func (l limitedRole) group(id string) bool {
+	g, exists := l.state.Group(forestall.GroupID(id))
+	return id != "" && l.HasGroup(forestall.GroupID(id)) && (!exists || l.HasEnvironment(g.Spec.Home))
+}
+
+func (l limitedRole) resource(id string) bool {
+	r, ok := l.state.Resource(forestall.ResourceID(id))
+	return ok && l.group(string(r.Group))
+}
+
+func (l limitedRole) wholeEnvironment(id string) bool {
+	return len(l.Groups) == 0 && l.HasEnvironment(forestall.EnvironmentID(id))
+}
+
+func (l limitedRole) node(id string) bool {
+	n, _ := l.state.Node(forestall.NodeID(id))
+	return l.HasEnvironment(n.Environment)
+}
+
+// spec requires every environment in which the group runs or would run, because a spec
+// decides which programs run there. It also requires the groups that it would move.
+func (l limitedRole) spec(spec *forestallpb.GroupSpec) bool {
+	ok := l.group(spec.GetId()) && l.HasEnvironment(forestall.EnvironmentID(spec.GetHome()))
+	for _, rule := range spec.GetStandbys() {
+		ok = ok && l.HasEnvironment(forestall.EnvironmentID(rule.GetEnvironment()))
+	}
+	for _, r := range l.state.ResourcesOf(forestall.GroupID(spec.GetId())) {
+		ok = ok && l.HasEnvironment(r.Environment)
+	}
+	for _, id := range spec.GetDependsOn() {
+		ok = ok && l.group(id)
+	}
+	eachMessage(spec.ProtoReflect(), func(m proto.Message) { // such as an adopted server
+		ok = ok && (textOf(m, "node") == "" || l.node(textOf(m, "node")))
+	})
+	return ok
+}
+
+// start allows the environments of the group's spec as destinations, so that a group's
+// operator can always fail it over.
+func (l limitedRole) start(r *forestallpb.StartOperationRequest) bool {
+	g, _ := l.state.Group(forestall.GroupID(r.GetGroup()))
+	to := forestall.EnvironmentID(r.GetEnvironment())
+	ok := l.group(r.GetGroup()) && (to == "" || l.HasEnvironment(to) || slices.ContainsFunc(g.Spec.Standbys, func(s forestall.StandbyRule) bool { return s.Environment == to }))
+	if kind := forestall.OperationKind(r.GetKind()); !r.GetAlone() && (kind == forestall.Switchover || kind == forestall.Failback) {
+		for _, id := range l.state.Units()[g.Spec.ID] {
+			ok = ok && l.group(string(id))
+		}
+	}
+	return ok
+}
+
+func (l limitedRole) hold(scope forestall.ScopeKind, name string) bool {
+	switch scope {
+	case forestall.ScopeGroup:
+		return l.group(name)
+	case forestall.ScopeResource:
+		return l.resource(name)
+	case forestall.ScopeEnvironment:
+		return l.wholeEnvironment(name)
+	case forestall.ScopeNode:
+		return len(l.Groups) == 0 && l.node(name)
+	}
+	return false
+}

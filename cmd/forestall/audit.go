@@ -1,0 +1,87 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+func (a *app) audit() *cobra.Command {
+	var since string
+	req := &forestallpb.ListAuditRecordsRequest{}
+	list := &cobra.Command{Use: "list", Short: "Show the latest changes and refusals, with their actors", Example: "  forestall audit list --actor ann --since 7d"}
+	list.Flags().Int32Var(&req.PageSize, "limit", 50, "maximum number of records, up to 1000")
+	list.RunE = func(cmd *cobra.Command, _ []string) error {
+		req.NewestFirst = true
+		r, err := a.auditPage(cmd.Context(), req, since)
+		if err != nil {
+			return err
+		}
+		return a.show(r, func(w io.Writer) {
+			var rows [][]string
+			for _, x := range slices.Backward(r.GetRecords()) {
+				details := []string{x.GetMessage(), when(x.GetReason() != "", "reason: "+x.GetReason()), when(x.GetApprover() != "", "approved by "+x.GetApprover())}
+				details = slices.DeleteFunc(details, func(s string) bool { return s == "" })
+				rows = append(rows, []string{stamp(x.GetAt()), x.GetActor(), x.GetAction(), x.GetTarget(), x.GetResult(), strings.Join(details, "; ")})
+			}
+			table(w, "TIME ACTOR ACTION TARGET RESULT DETAILS", rows)
+		})
+	}
+	export := &cobra.Command{Use: "export", Short: "Write the audit log as JSON lines, oldest first", Example: "  forestall audit export --since 2026-01-01 > audit.jsonl"}
+	export.RunE = func(cmd *cobra.Command, _ []string) error {
+		for req.PageSize = 500; ; {
+			r, err := a.auditPage(cmd.Context(), req, since)
+			for _, x := range r.GetRecords() {
+				if err := a.line(x); err != nil {
+					return err
+				}
+			}
+			if req.PageToken = r.GetNextPageToken(); req.GetPageToken() == "" {
+				return err
+			}
+		}
+	}
+	for _, cmd := range []*cobra.Command{list, export} {
+		cmd.Flags().StringVar(&since, "since", "", "earliest record: an age such as 7d, a date or an RFC 3339 time")
+		cmd.Flags().StringVar(&req.Actor, "actor", "", "only records of this actor")
+	}
+	return noun("audit", "Read and export the audit log", "  forestall audit list", list, export)
+}
+
+func (a *app) auditPage(ctx context.Context, req *forestallpb.ListAuditRecordsRequest, since string) (r *forestallpb.ListAuditRecordsResponse, err error) {
+	if since != "" && req.GetSince() == nil {
+		if req.Since, err = auditStart(since); err != nil {
+			return nil, err
+		}
+	}
+	err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
+		r, err = c.Security.ListAuditRecords(ctx, req)
+		return err
+	})
+	if missing := r.GetUnreachable(); len(missing) > 0 {
+		fmt.Fprintf(a.err, "warning: the latest records of %s could not be read\n", strings.Join(missing, ", "))
+	}
+	return r, err
+}
+
+func auditStart(text string) (*timestamppb.Timestamp, error) {
+	for _, layout := range []string{time.RFC3339, time.DateOnly} {
+		if t, err := time.Parse(layout, text); err == nil {
+			return timestamppb.New(t), nil
+		}
+	}
+	if age, err := forestall.ParseDuration(text); err == nil && age > 0 {
+		return timestamppb.New(time.Now().Add(-age.D())), nil
+	}
+	return nil, usageError{fmt.Errorf("--since %s: use an age such as 7d, a date such as 2026-01-31, or an RFC 3339 time", text)}
+}

@@ -1,0 +1,127 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// roleText describes a role and its limits.
+func roleText(role string, scope *forestallpb.AccessScope) string {
+	var s forestall.AccessScope
+	for _, b := range scope.GetRoles() {
+		s.Roles = append(s.Roles, forestall.RoleBinding{Role: b.GetRole(), Groups: b.GetGroups(), Environments: b.GetEnvironments()})
+	}
+	return cmp.Or(s.String(), role)
+}
+
+func (a *app) security() *cobra.Command {
+	shows := func(draw func(io.Writer, *forestallpb.GetSecurityStatusResponse)) func(*cobra.Command, []string) error {
+		return func(cmd *cobra.Command, _ []string) error {
+			r, err := a.securityStatus(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return a.show(r, func(w io.Writer) { draw(w, r) })
+		}
+	}
+	return noun("security", "Inspect and rotate the cluster's keys", "  forestall security status",
+		&cobra.Command{Use: "status", Short: "Show the keys, the approval policy and security warnings", Example: "  forestall security status", RunE: shows(drawSecurity)},
+		&cobra.Command{
+			Use: "ca", Short: "Print the cluster's CA certificates", Example: "  forestall security ca > forestall-ca.crt",
+			RunE: shows(func(w io.Writer, r *forestallpb.GetSecurityStatusResponse) { fmt.Fprint(w, r.GetCaBundle()) }),
+		},
+		a.rotate())
+}
+
+func (a *app) securityStatus(ctx context.Context) (r *forestallpb.GetSecurityStatusResponse, err error) {
+	err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
+		r, err = c.Security.GetSecurityStatus(ctx, &forestallpb.GetSecurityStatusRequest{})
+		return err
+	})
+	return r, err
+}
+
+func rotationStep(r *forestallpb.GetSecurityStatusResponse) string {
+	return r.GetRotation() + when(len(r.GetWaitingFor()) > 0, ", waiting for "+strings.Join(r.GetWaitingFor(), "; "))
+}
+
+func drawSecurity(w io.Writer, r *forestallpb.GetSecurityStatusResponse) {
+	facts(w, "CA", fmt.Sprintf("%.16s, valid until %s", r.GetCaFingerprint(), stamp(r.GetCaExpiresAt())), "gossip key", r.GetGossipKeyId(),
+		"last rotation", cmp.Or(when(r.GetRotatedAt() != nil, stamp(r.GetRotatedAt())), "never"), "rotation step", rotationStep(r),
+		"offline nodes", when(len(r.GetOutdatedNodes()) > 0, strings.Join(r.GetOutdatedNodes(), ", ")+" (they get the new keys when they reconnect)"),
+		"second-person approval", cmp.Or(when(r.GetApprovalRequired(), "on"), "off"), "single sign-on", cmp.Or(r.GetOidcIssuer(), "off"))
+	for _, warning := range r.GetWarnings() {
+		fmt.Fprintln(w, "warning:", warning)
+	}
+}
+
+func (a *app) rotate() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "rotate [ca|gossip]", Short: "Replace the CA and the gossip key, or one of them, without downtime",
+		Long: "Servers, agents and this command follow a rotation automatically. Other clients with a copy of ca.crt, such as curl,\n" +
+			"need the new one: use --grace, and give them the output of forestall security ca within that time.",
+		Example: "  forestall security rotate\n  forestall security rotate ca --grace 24h",
+		Args:    cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs), ValidArgs: []string{"ca", "gossip"},
+	}
+	grace := cmd.Flags().String("grace", "0s", "how long to publish the new CA before using it; repeat the command to change it")
+	reason := cmd.Flags().String("reason", "", "reason, for the audit log")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		wait, err := forestall.ParseDuration(*grace)
+		if err != nil {
+			return usageError{fmt.Errorf("--grace: %w", err)}
+		}
+		only := strings.Join(args, "")
+		req := &forestallpb.RotateKeysRequest{Ca: only != "gossip", Gossip: only != "ca", Grace: durationpb.New(wait.D()), Reason: *reason, RequestId: rand.Text()}
+		if req.GetCa() && wait == 0 {
+			if err := a.confirm("replace the CA now (clients such as curl and Prometheus will need the new ca.crt)"); err != nil {
+				return err
+			}
+		}
+		if err := a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			_, err := c.Security.RotateKeys(ctx, req)
+			return err
+		}); err != nil {
+			return err
+		}
+		return a.followRotation(cmd.Context(), wait > 0)
+	}
+	return cmd
+}
+
+// followRotation reports progress until the rotation ends or, with a grace period,
+// until it waits for nothing else.
+func (a *app) followRotation(ctx context.Context, grace bool) error {
+	deadline := time.After(cmp.Or(a.limit, 5*time.Minute))
+	for shown := ""; ; {
+		r, err := a.securityStatus(ctx)
+		if err != nil {
+			return err
+		}
+		if r.GetRotation() == "" || grace && len(r.GetWaitingFor()) == 1 {
+			return a.show(r, func(w io.Writer) { drawSecurity(w, r) })
+		}
+		if step := rotationStep(r); step != shown && len(r.GetWaitingFor()) > 0 {
+			shown = step
+			fmt.Fprintln(a.err, step)
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-deadline:
+			return hint{fmt.Errorf("the rotation is still running: %w", context.DeadlineExceeded), "see forestall security status"}
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package specref
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+)
+
+// shell is the program that runs PostgreSQL's command settings.
+const shell = "/bin/sh"
+
+// indirectRefs lists the programs and files that settings and environment variables
+// make a workload run or read.
+func indirectRefs(spec forestall.GroupSpec) (refs []Ref) {
+	scan := func(section string, values map[string]string) {
+		for _, key := range slices.Sorted(maps.Keys(values)) {
+			name, field, value := strings.ToLower(key), section+"."+key, values[key]
+			setting := section != "process.env"
+			switch {
+			case value == "":
+			case setting && strings.HasSuffix(name, "_command"):
+				refs = append(refs, Ref{Program, field, shell})
+			case strings.HasPrefix(key, "LD_"), key == "BASH_ENV", setting && (strings.Contains(name, "librar") || name == "loadmodule"):
+				for _, path := range strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(`,: "'`, r) }) {
+					if strings.Contains(path, "/") && (!strings.HasPrefix(path, "$libdir/") || strings.Contains(path, "..")) {
+						refs = append(refs, Ref{Program, field, path})
+					}
+				}
+			case setting && (strings.HasPrefix(name, "include") || strings.HasSuffix(name, "file") && strings.Contains(value, "/")):
+				refs = append(refs, Ref{File, field, value})
+			}
+		}
+	}
+	if spec.Process != nil {
+		scan("process.env", spec.Process.Env)
+	}
+	if spec.Postgres != nil {
+		scan("postgres.settings", spec.Postgres.Settings)
+	}
+	if spec.Redis != nil {
+		scan("redis.settings", spec.Redis.Settings)
+	}
+	return refs
+}

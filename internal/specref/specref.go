@@ -1,0 +1,186 @@
+// Package specref finds what a group spec names on a host, and the values in it that
+// may be secret. Spec fields declare both with struct tags:
+//
+//	names:"program"       a path, or a command whose arguments may be secret
+//	names:"file"          a path
+//	names:"unit"          an existing object, such as a systemd unit
+//	names:"user"          an operating system user
+//	names:"user,default"  likewise; if empty, the agent's workload user applies
+//	redact:"true"         text, or map values, that may be secret
+package specref
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+)
+
+// The kinds of references.
+const (
+	Program = "program"
+	File    = "file"
+	Unit    = "unit"
+	User    = "user"
+)
+
+// Redacted replaces values that may be secret.
+const Redacted = "[redacted]"
+
+// Ref is something on a host that a spec names.
+type Ref struct{ Kind, Field, Name string }
+
+// walk calls visit for each tagged field below v.
+func walk(v reflect.Value, path string, visit func(path string, tag reflect.StructTag, v reflect.Value)) {
+	switch v.Kind() {
+	case reflect.Pointer:
+		walk(v.Elem(), path, visit)
+	case reflect.Slice:
+		for i := range v.Len() {
+			walk(v.Index(i), fmt.Sprintf("%s[%d]", path, i), visit)
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			f := v.Type().Field(i)
+			tagged := f.Tag.Get("names")+f.Tag.Get("redact") != ""
+			if !f.IsExported() || !tagged && v.Field(i).IsZero() {
+				continue
+			}
+			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+			if name = strings.TrimPrefix(path+"."+name, "."); tagged {
+				visit(name, f.Tag, v.Field(i))
+			} else {
+				walk(v.Field(i), name, visit)
+			}
+		}
+	}
+}
+
+// Refs lists the programs, files, units and users that spec names.
+func Refs(spec forestall.GroupSpec) (refs []Ref) {
+	walk(reflect.ValueOf(spec), "", func(path string, tag reflect.StructTag, v reflect.Value) {
+		kind, _, _ := strings.Cut(tag.Get("names"), ",")
+		switch {
+		case kind == "" || v.Len() == 0:
+		case v.Kind() == reflect.String:
+			refs = append(refs, Ref{kind, path, v.String()})
+		case kind == Program:
+			refs = append(refs, Ref{kind, path, v.Index(0).String()})
+		default:
+			for _, item := range v.Seq2() {
+				refs = append(refs, Ref{kind, path, item.String()})
+			}
+		}
+	})
+	for i, p := range spec.Probes {
+		for _, name := range slices.Sorted(maps.Keys(p.Options)) {
+			if strings.HasSuffix(name, "_file") {
+				refs = append(refs, Ref{File, fmt.Sprintf("probes[%d].options.%s", i, name), p.Options[name]})
+			}
+		}
+	}
+	return append(refs, indirectRefs(spec)...)
+}
+
+// edit returns a deep copy of value whose tagged fields were passed to change.
+func edit[T any](value T, change func(path string, tag reflect.StructTag, v reflect.Value)) (out T) {
+	data, err := json.Marshal(value)
+	if err == nil {
+		err = json.Unmarshal(data, &out)
+	}
+	if err != nil {
+		panic(fmt.Sprintf("specref: copy %T: %v", value, err)) // specs are stored as JSON
+	}
+	walk(reflect.ValueOf(&out), "", change)
+	return out
+}
+
+// WithUser returns spec with user in each empty field that defaults to the workload user.
+func WithUser(spec forestall.GroupSpec, user string) forestall.GroupSpec {
+	if user == "" {
+		return spec
+	}
+	return edit(spec, func(_ string, tag reflect.StructTag, v reflect.Value) {
+		if tag.Get("names") == User+",default" && v.Len() == 0 {
+			v.SetString(user)
+		}
+	})
+}
+
+// Disable returns spec with a name that cannot exist in one field of [Refs].
+func Disable(spec forestall.GroupSpec, field string) forestall.GroupSpec {
+	const unusable = "/dev/null/not-allowed"
+	spec = edit(spec, func(path string, _ reflect.StructTag, v reflect.Value) {
+		switch key, inside := strings.CutPrefix(field, path+"."); {
+		case inside && v.Kind() == reflect.Map:
+			v.SetMapIndex(reflect.ValueOf(key), reflect.Value{})
+		case path == field && v.Kind() == reflect.Slice:
+			v.Set(reflect.ValueOf([]string{unusable}))
+		case path == field:
+			v.SetString(unusable)
+		}
+	})
+	for i, p := range spec.Probes {
+		if name, ok := strings.CutPrefix(field, fmt.Sprintf("probes[%d].options.", i)); ok {
+			p.Options[name] = unusable
+		}
+	}
+	return spec
+}
+
+// Redact returns a copy of a spec without the values that may be secret.
+func Redact[T any](spec T) T { return edit(spec, redactField) }
+
+// ForProbing returns what a node needs of a spec if it only probes the group.
+func ForProbing(spec forestall.GroupSpec) forestall.GroupSpec {
+	return edit(spec, func(path string, tag reflect.StructTag, v reflect.Value) {
+		if !UsedByProbes(path) {
+			redactField(path, tag, v)
+		}
+	})
+}
+
+// UsedByProbes reports whether the nodes that only probe a group use the field.
+func UsedByProbes(field string) bool {
+	return strings.HasPrefix(field, "probes[") || strings.HasPrefix(field, "postgres.password_") || field == "redis.password_file" || strings.HasPrefix(field, "external.snmp.")
+}
+
+func redactField(_ string, tag reflect.StructTag, v reflect.Value) {
+	command := tag.Get("names") == Program && v.Kind() == reflect.Slice
+	if !command && tag.Get("redact") == "" || v.Len() == 0 {
+		return
+	}
+	switch v.Kind() {
+	case reflect.Map:
+		for _, key := range v.MapKeys() {
+			v.SetMapIndex(key, reflect.ValueOf(Redacted))
+		}
+	case reflect.Slice:
+		for i := range v.Len() {
+			if !command || i > 0 {
+				v.Index(i).SetString(Redacted)
+			}
+		}
+	default:
+		v.SetString(Redacted)
+	}
+}
+
+// RedactedField returns the path of a field that Redact has changed, or "".
+func RedactedField(spec any) (field string) {
+	walk(reflect.ValueOf(spec), "", func(path string, _ reflect.StructTag, v reflect.Value) {
+		if v.Kind() == reflect.String {
+			v = reflect.ValueOf([]string{v.String()})
+		}
+		for _, item := range v.Seq2() {
+			if item.String() == Redacted {
+				field = path
+			}
+		}
+	})
+	return field
+}

@@ -1,0 +1,160 @@
+package server
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+const (
+	policyRecord   = "approval-policy"
+	approvalPrefix = "approval/"
+
+	eventApprovalPolicy    = "approval.policy"
+	eventApprovalRequested = "approval.requested"
+	eventApprovalReviewed  = "approval.reviewed"
+
+	approvalTTL  = 24 * time.Hour // of a request, and again of its approval
+	retryTime    = time.Minute    // in which a used approval covers retries of the same call
+	maxApprovals = 32             // open requests of one user
+)
+
+// approval is the replicated record of a request for approval.
+type approval struct {
+	rpc.Approval
+	Owner     string `json:"owner,omitempty"` // the creator, if the requester is an API token
+	Used      bool   `json:"used,omitempty"`
+	RequestID string `json:"request_id,omitempty"` // of the call that used it
+}
+
+func readApproval(record fsm.SecurityRecord) (a approval, ok bool) {
+	ok = json.Unmarshal(record.Value, &a) == nil && time.Now().Before(record.Expires)
+	a.Expires = record.Expires
+	return a, ok
+}
+
+// ApprovalRequired implements rpc.SecurityBackend.
+func (b backend) ApprovalRequired() bool {
+	return string(b.node.State().SecurityRecord(policyRecord).Value) == "true"
+}
+
+// SetApprovalPolicy implements rpc.SecurityBackend.
+func (b backend) SetApprovalPolicy(ctx context.Context, w rpc.Write, required bool) error {
+	state, err := b.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return err
+	}
+	if required && !b.hasSecondApprover(state, w.Caller) {
+		return fmt.Errorf("%w: no other user could approve your changes; first add one, who must log in: forestall token create --role approver --name NAME", forestall.ErrRefused)
+	}
+	record, message := state.SecurityRecord(policyRecord), "changes no longer require a second person's approval"
+	if record.Backup = true; required {
+		message = "changes now require a second person's approval"
+	}
+	return b.putSecurity(ctx, w, record, required, eventApprovalPolicy, message)
+}
+
+func (b backend) hasSecondApprover(state fsm.State, c rpc.Caller) bool {
+	approves := func(role string) bool { return role == string(rpc.Approver) || role == string(rpc.Admin) }
+	for t := range state.Tokens() {
+		if approves(t.Role) && t.UsedBy != "" && t.Scope == nil {
+			return true
+		}
+	}
+	return c.Name != forestall.FirstAdmin && !isAPIToken(c) ||
+		slices.ContainsFunc(b.cfg.OIDC.Roles, func(r OIDCRole) bool { return approves(r.Role) && !r.binding().Limited() })
+}
+
+func isAPIToken(c rpc.Caller) bool { return strings.HasPrefix(c.Name, forestall.TokenAPI+".") }
+
+// Approvals implements rpc.SecurityBackend.
+func (b backend) Approvals() (open []rpc.Approval) {
+	for _, record := range b.node.State().SecurityRecords(approvalPrefix) {
+		if a, ok := readApproval(record); ok && !a.Used {
+			open = append(open, a.Approval)
+		}
+	}
+	slices.SortStableFunc(open, func(x, y rpc.Approval) int { return x.Created.Compare(y.Created) })
+	return open
+}
+
+// UseApproval implements rpc.SecurityBackend.
+func (b backend) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approval, requestID string) (rpc.Approval, error) {
+	state, err := b.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return call, err
+	}
+	key := fmt.Sprintf("%s%x", approvalPrefix, sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q", c.Name, call.Method, call.Target, call.Request)))
+	w, record, now := rpc.Write{Caller: c}, state.SecurityRecord(key), time.Now().UTC()
+	a, exists := readApproval(record)
+	switch {
+	case exists && (a.Approver == "" || a.Used && requestID != "" && a.RequestID == requestID):
+		return a.Approval, nil
+	case exists && !a.Used:
+		a.Used, a.RequestID, record.Expires = true, requestID, now.Add(retryTime)
+		return a.Approval, b.putSecurity(ctx, w, record, a, "", "")
+	}
+	if own := slices.DeleteFunc(b.Approvals(), func(a rpc.Approval) bool { return a.Requester != c.Name }); len(own) >= maxApprovals {
+		return call, fmt.Errorf("%w: you have %d open requests; withdraw some with forestall approval reject", forestall.ErrRefused, len(own))
+	}
+	a = approval{Approval: call}
+	a.ID, a.Requester, a.Created, record.Expires = token(5), c.Name, now, now.Add(approvalTTL)
+	if t, ok := state.Token(c.Token); ok && isAPIToken(c) {
+		a.Owner = t.CreatedBy
+	}
+	return a.Approval, b.putSecurity(ctx, w, record, a, eventApprovalRequested, fmt.Sprintf("request %s by %s needs approval: %s", a.ID, c.Name, a))
+}
+
+func (b backend) findApproval(id string) (fsm.SecurityRecord, approval, error) {
+	for _, record := range b.node.State().SecurityRecords(approvalPrefix) {
+		if a, ok := readApproval(record); ok && a.ID == id {
+			return record, a, nil
+		}
+	}
+	return fsm.SecurityRecord{}, approval{}, fmt.Errorf("request %q: %w", id, forestall.ErrUnknown)
+}
+
+// RestoreApproval implements rpc.SecurityBackend.
+func (b backend) RestoreApproval(ctx context.Context, c rpc.Caller, used rpc.Approval) error {
+	record, a, err := b.findApproval(used.ID)
+	if err != nil || time.Until(used.Expires) <= retryTime { // a retry, whose first attempt may have succeeded
+		return err
+	}
+	a.Used, record.Expires = false, used.Expires
+	return b.putSecurity(ctx, rpc.Write{Caller: c}, record, a, "", "")
+}
+
+// person reduces an actor's name to the part that a user's certificate, single sign-on
+// account and name in another datacenter usually share.
+func person(name string) string {
+	name, _, _ = strings.Cut(strings.TrimPrefix(name, oidcPrefix), "@")
+	return strings.ToLower(name)
+}
+
+// ReviewApproval implements rpc.SecurityBackend.
+func (b backend) ReviewApproval(ctx context.Context, w rpc.Write, id string, approve bool) (rpc.Approval, error) {
+	record, a, err := b.findApproval(id)
+	switch reviewer := person(w.Caller.Name); {
+	case err != nil:
+	case !approve:
+		err = b.putSecurity(ctx, w, record, nil, eventApprovalReviewed, fmt.Sprintf("request %s by %s rejected: %s", id, a.Requester, a))
+	case isAPIToken(w.Caller):
+		err = fmt.Errorf("%w: an API token cannot approve a request", forestall.ErrPermissionDenied)
+	case reviewer == person(a.Requester) || reviewer == person(a.Owner):
+		err = fmt.Errorf("%w: request %s is your own or your API token's; another person must approve it", forestall.ErrPermissionDenied, id)
+	case a.Approver == "":
+		a.Approver, a.Expires = w.Caller.Name, time.Now().UTC().Add(approvalTTL)
+		record.Expires = a.Expires
+		err = b.putSecurity(ctx, w, record, a, eventApprovalReviewed, fmt.Sprintf("request %s by %s approved: %s", id, a.Requester, a))
+	}
+	return a.Approval, err
+}
