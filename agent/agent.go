@@ -132,6 +132,7 @@ type Agent struct {
 	received received
 	watchers keeperOf[*watcher]
 	epochs   epochs
+	keys     keySync
 }
 
 // Run runs the agent until ctx is cancelled or it fails, and waits for all of its
@@ -174,6 +175,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 		a.log.Warn("the last assignment is unreadable; waiting for the next", "err", err)
 		err = nil
 	}
+	a.keys.announced = make(chan uint64, 1)
 	a.current.Store(last)
 	a.outbox = newOutbox(parts.Metrics)
 	ec := evidence.Config{Node: cfg.Node, TTL: a.ttl()}
@@ -209,7 +211,7 @@ func (a *Agent) run(ctx context.Context) error {
 	leases := lease.New(guard, renews.renew, others, a.log, a.parts.Metrics)
 	if a.runner, err = act.New(act.Config{
 		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: &a.epochs, Leases: leases, Dir: a.home.dir,
-		Dirs: a.home.resource, Progress: a.told, Ask: a.parts.Ask, Log: a.log, Metrics: a.parts.Metrics,
+		Dirs: a.home.resource, Progress: a.told, Ask: a.parts.Ask, Restrict: a.cfg.restrict, Log: a.log, Metrics: a.parts.Metrics,
 	}); err != nil {
 		return err
 	}
@@ -249,9 +251,13 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.watchHardware(ctx) })
 	group.Go(func() error { return a.newUplink().Run(ctx) })
 	group.Go(func() error { a.keeper.Renew(ctx, a.renewal); return nil })
+	group.Go(func() error { a.followKeys(ctx); return nil })
 	group.Go(func() error { return a.serveStatus(ctx) })
 	group.Go(func() error { a.serveOTLP(ctx); return nil })
 	group.Go(func() error { return a.notify(ctx) })
+	if a.cfg.rootWorkloads() {
+		a.log.Warn("workloads run as root unless their spec names a user; set workload_user in the agent configuration")
+	}
 	a.log.Info("agent started", "node", a.cfg.Node, "environment", a.node.Environment, "reason", version.String())
 	return group.Wait()
 }
@@ -270,7 +276,7 @@ func (a *Agent) servers() []string {
 
 // dial makes a connection to a server, as this node.
 func (a *Agent) dial(address string) (*grpc.ClientConn, error) {
-	return connect(address, tlsx.ForGRPC(a.keeper.ClientConfig("h2")), a.parts.Dial)
+	return connectWith(address, a.keeper.Credentials(), a.parts.Dial)
 }
 
 func (a *Agent) newUplink() *uplink {
@@ -303,14 +309,15 @@ func (a *Agent) newUplink() *uplink {
 			a.saidOpen.Store(openSessions(st))
 			return st
 		},
-		applied: func() uint64 { return a.current.Load().Revision },
-		assign:  a.assign,
-		overlay: a.assignCrossSite,
-		order:   a.runner.Submit,
-		known:   a.runner.Ack,
-		results: a.runner.Results,
-		heard:   a.hear,
-		log:     a.log, up: up,
+		applied:  func() uint64 { return a.current.Load().Revision },
+		assign:   a.assign,
+		overlay:  a.assignCrossSite,
+		order:    a.runner.Submit,
+		known:    a.runner.Ack,
+		results:  a.runner.Results,
+		heard:    a.hear,
+		security: func() (uint64, bool) { return a.keys.installed.Load(), a.cfg.rootWorkloads() },
+		log:      a.log, up: up,
 	}
 }
 
@@ -329,6 +336,7 @@ type near struct {
 }
 
 func (a *Agent) hear(ack *forestallpb.ReportAck) {
+	a.keys.announce(ack.GetKeysVersion())
 	h := &heard{at: time.Now(), scores: map[forestall.ResourceID]float64{}, near: map[forestall.GroupID]near{}}
 	for _, e := range ack.GetScores() {
 		h.scores[forestall.ResourceID(e.GetResource())] = e.GetPercent()
@@ -484,7 +492,7 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 	if a.router != nil {
 		a.standing.Watch(ctx, next.leases())
 		for _, r := range next.Routes {
-			if err := a.router.Apply(ctx, r); err != nil {
+			if err := a.router.Apply(ctx, a.restrictRoute(r)); err != nil {
 				a.log.Warn("route not applied", "group", r.Group, "err", err)
 			}
 		}
@@ -504,7 +512,7 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 			}
 			w = newWatcher(a, as.Resource.ID, driver)
 		}
-		w.assign(as)
+		w.assign(a.usable(as))
 		own[id] = w
 	}
 	for id := range a.watchers.all() {

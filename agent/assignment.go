@@ -24,6 +24,8 @@ type Assigned struct {
 	Resource forestall.Resource
 	Spec     forestall.GroupSpec
 	Own      bool // true if the resource runs on this node; otherwise it is only probed
+
+	declared *forestall.GroupSpec // Spec before this node restricted it, or nil
 }
 
 // Assignment lists everything that this node monitors and routes. It replaces the

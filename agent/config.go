@@ -73,6 +73,8 @@ type Config struct {
 	// unless a spec names another. When it is set, specs cannot name root unless
 	// allow.users lists it. Default: the agent's user.
 	WorkloadUser string `json:"workload_user,omitempty"`
+	// Allow restricts the programs, users, files and units that group specs may name.
+	Allow Allow `json:"allow,omitzero"`
 	// HAProxy publishes routes to an HAProxy on this host.
 	HAProxy HAProxy `json:"haproxy,omitzero"`
 	// DNS serves routes as a DNS zone.
@@ -171,6 +173,10 @@ func (c Config) Check() error {
 		fault("restart_grace", c.RestartGrace.String(), "use 0s to 1h; the default is 5m")
 	}
 	c.checkMonitoring(fault)
+	c.Allow.check(fault)
+	if c.Allow.Users != nil && c.WorkloadUser == "" {
+		fault("workload_user", "", "set it together with allow.users; otherwise a spec that names no user runs as the agent")
+	}
 	c.HAProxy.check(fault)
 	c.DNS.check(fault)
 	c.XDS.check(fault)

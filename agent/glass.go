@@ -125,7 +125,7 @@ func (p *peers) around(ctx context.Context, as Assigned, epoch uint64, answer *f
 			known("%s is reachable and has no primary", m.Node)
 		}
 	}
-	seen, err := p.a.parts.Drivers[as.Spec.Driver].Monitor(ctx, as.ref(p.a))
+	seen, err := p.a.parts.Drivers[as.Spec.Driver].Monitor(ctx, p.a.usable(as).ref(p.a))
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot check the status of %s: %w", as.Resource.ID, err)

@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -52,6 +53,7 @@ type node struct {
 	Cluster     string                  `json:"cluster,omitempty"` // empty until joined
 	Environment forestall.EnvironmentID `json:"environment,omitempty"`
 	Gossip      []string                `json:"gossip,omitempty"` // addresses to join
+	CAs         []string                `json:"cas,omitempty"`    // fingerprints of the cluster's earlier CAs
 }
 
 // openHome makes the directory if need be and holds it alone.
@@ -120,7 +122,7 @@ func (h home) trust(ctx context.Context, cfg Config, n *node, dial dialer, log *
 			return nil, err
 		}
 	} else if text, err := cfg.token(); err == nil {
-		if err := h.sameCluster(text); err != nil {
+		if err := h.sameCluster(text, n.CAs); err != nil {
 			return nil, err
 		}
 	}
@@ -143,7 +145,7 @@ func (h home) trust(ctx context.Context, cfg Config, n *node, dial dialer, log *
 
 // sameCluster refuses a token of another cluster than the one already joined:
 // that is a mix-up, and the token would silently do nothing.
-func (h home) sameCluster(text string) error {
+func (h home) sameCluster(text string, earlier []string) error {
 	t, err := tlsx.ParseToken(text)
 	if err != nil {
 		return err
@@ -152,9 +154,9 @@ func (h home) sameCluster(text string) error {
 	if err != nil {
 		return fmt.Errorf("read the cluster's CA: %w", err)
 	}
-	if hash, err := tlsx.CAHash(ca); err != nil {
+	if _, err := tlsx.CAHash(ca); err != nil {
 		return fmt.Errorf("read the cluster's CA: %w", err)
-	} else if hash != t.CAHash {
+	} else if !slices.Contains(append(tlsx.Fingerprints(ca), earlier...), t.CAHash) {
 		return fmt.Errorf("the join token is for another cluster: remove the token to stay in the current cluster, or use an empty data directory to join the other one")
 	}
 	return nil
@@ -285,8 +287,12 @@ type dialer func(ctx context.Context, address string) (net.Conn, error)
 
 // connect makes a connection that dials lazily and notices a dead peer.
 func connect(address string, trust *tls.Config, dial dialer) (*grpc.ClientConn, error) {
+	return connectWith(address, credentials.NewTLS(trust), dial)
+}
+
+func connectWith(address string, creds credentials.TransportCredentials, dial dialer) (*grpc.ClientConn, error) {
 	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(credentials.NewTLS(trust)),
+		grpc.WithTransportCredentials(creds),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: false}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},

@@ -52,6 +52,10 @@ func (a *Agent) probe(ctx context.Context, p probing) {
 		a.log.Error("probe type not supported by this agent; skipping the probe", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Type)
 		return
 	}
+	if err := a.cfg.permitProbe(p); err != nil {
+		a.log.Error("skipping a probe", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Name, "err", err)
+		return
+	}
 	every := max(p.Probe.Interval.D(), 100*time.Millisecond)
 	wait := time.NewTimer(time.Duration(rand.Int64N(int64(every))))
 	defer wait.Stop()

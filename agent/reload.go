@@ -62,6 +62,9 @@ func (w *watcher) keepConfigured(ctx context.Context) {
 		case check = <-w.config.checks:
 		}
 		as := w.assigned()
+		if as.declared != nil {
+			as.Spec = *as.declared
+		}
 		r := as.Resource
 		if r.Role == forestall.RoleNone || r.Phase != forestall.Steady && r.Phase != forestall.Provisioning {
 			continue // an operation is starting or stopping it

@@ -32,21 +32,22 @@ var reconnect = backoff.Policy{Min: 100 * time.Millisecond, Max: time.Second}
 // outbox holds each second, and at once what must not wait; it receives the
 // assignment and tasks. Losing the stream loses nothing that the outbox keeps.
 type uplink struct {
-	host    *hostWatch      // nil if there are no host reports
-	servers func() []string // never empty
-	dial    func(address string) (*grpc.ClientConn, error)
-	hello   func(ctx context.Context) *forestallpb.Hello
-	outbox  *outbox
-	routers func() []forestall.RouterStatus
-	applied func() uint64 // revision of the assignment in force
-	assign  func(*forestallpb.Assignment)
-	overlay func(*forestallpb.Assignment) // from the federation log
-	order   func(forestall.Task) error
-	known   func(...forestall.TaskID) error // these results need not be sent again
-	results func() []forestall.TaskResult   // those that nobody acknowledged yet
-	heard   func(*forestallpb.ReportAck)
-	log     *slog.Logger
-	up      prometheus.Gauge
+	host     *hostWatch      // nil if there are no host reports
+	servers  func() []string // never empty
+	dial     func(address string) (*grpc.ClientConn, error)
+	hello    func(ctx context.Context) *forestallpb.Hello
+	outbox   *outbox
+	routers  func() []forestall.RouterStatus
+	applied  func() uint64 // revision of the assignment in force
+	assign   func(*forestallpb.Assignment)
+	overlay  func(*forestallpb.Assignment) // from the federation log
+	order    func(forestall.Task) error
+	known    func(...forestall.TaskID) error // these results need not be sent again
+	results  func() []forestall.TaskResult   // those that nobody acknowledged yet
+	heard    func(*forestallpb.ReportAck)
+	security func() (keysVersion uint64, rootWorkloads bool) // optional
+	log      *slog.Logger
+	up       prometheus.Gauge
 
 	term uint64 // highest that a leader told
 }
@@ -230,6 +231,9 @@ func (s *session) report(seq uint64, p parcel) error {
 	if s.host != nil && s.host.report.Load() != s.sentHost {
 		s.sentHost = s.host.report.Load()
 		r.Host = convert.HostReport(*s.sentHost)
+	}
+	if s.security != nil {
+		r.KeysVersion, r.RootWorkloads = s.security()
 	}
 	for _, e := range p.evidence {
 		r.Evidence = append(r.Evidence, convert.Evidence(e))

@@ -37,7 +37,10 @@ func (r *Runner) Reload(ctx context.Context, d drivers.Driver, ref drivers.Ref, 
 	}
 	defer release()
 	state := &forestall.ConfigState{Spec: ref.Spec.Digest()}
-	err := d.Check(ref.Spec)
+	var err error
+	if ref.Spec, err = r.restrict(ref.Spec); err == nil {
+		err = d.Check(ref.Spec)
+	}
 	if err == nil {
 		state.Pending, err = reload(ctx, d, ref)
 	}

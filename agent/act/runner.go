@@ -60,6 +60,9 @@ type Config struct {
 	Ask      Ask
 	Log      *slog.Logger
 	Metrics  prometheus.Registerer
+	// Restrict, if set, adapts a spec to the node. With an error, the node forbids the
+	// spec, and the result is safe only for monitoring and stopping.
+	Restrict func(forestall.GroupSpec) (forestall.GroupSpec, error)
 }
 
 // Bounds.
@@ -294,6 +297,9 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 		Dir: r.cfg.Dirs(t.Resource), Host: r.cfg.Host, Role: t.Role, Tier: t.Tier, Source: t.Source, From: t.From, How: t.How, MinPosition: t.MinPosition, VM: t.VM, Progress: r.progress(t.ID),
 	}
 	verb, err := r.verbOf(d, t)
+	if err == nil {
+		ref.Spec, err = r.specFor(t, ref.Spec)
+	}
 	if err == nil && !slices.Contains([]forestall.TaskVerb{forestall.VerbFence, forestall.VerbDeprovision, forestall.VerbRelease}, t.Verb) {
 		err = d.Check(ref.Spec)
 	}

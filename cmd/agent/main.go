@@ -32,6 +32,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/process"
 	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/internal/tlsx"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/probes/http"
 	"github.com/forestall/forestall/routing"
@@ -216,12 +217,16 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 		}, log)
 	}()
 	defer func() { cancel(); <-done }()
+	if err := useWorkloadUser(cfg.WorkloadUser); err != nil {
+		return err
+	}
+	issued := tlsx.WorkloadIn(cfg.DataDir)
 	return agent.Run(ctx, cfg, agent.Parts{
 		Drivers: newDrivers(cfg, log),
 		Probes:  allProbes(),
 		Ask:     http.Ask,
 		Router: func(file string, stands func(forestall.GroupID, uint64) bool, advise func(forestall.Route) routing.Advice) (agent.Router, error) {
-			own, err := proxy.New(proxy.Config{Node: cfg.Node, File: file, Authority: stands, Advise: advise, Log: log, Metrics: metrics})
+			own, err := proxy.New(proxy.Config{Node: cfg.Node, File: file, Authority: stands, Advise: advise, CertFile: issued.PairFile(), CAFile: issued.CAFile(), Log: log, Metrics: metrics})
 			if err != nil {
 				return nil, err
 			}

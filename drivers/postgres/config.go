@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/durable"
@@ -59,6 +60,11 @@ func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, e
 		set("ident_file", rules.ident)
 		set("cluster_name", string(ref.Resource))
 	}
+	if spec.TLS == forestall.TLSIssued {
+		set("ssl", "on")
+		set("ssl_cert_file", filepath.Join(p.Run(), issuedPair))
+		set("ssl_key_file", filepath.Join(p.Run(), issuedPair))
+	}
 	set("hot_standby", "on")
 	set("wal_log_hints", "on") // pg_rewind needs it, or checksums
 	set("recovery_target_timeline", "latest")
@@ -88,7 +94,7 @@ func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, e
 		}
 		set("primary_slot_name", slotName(ref.Resource))
 		set("primary_conninfo", conninfo("host", host, "port", strconv.Itoa(int(port)), "user", spec.User, "dbname", database, "application_name", string(ref.Resource),
-			"passfile", filepath.Join(p.Run(), passFile), "sslmode", spec.SSLMode, "connect_timeout", "2"))
+			"passfile", filepath.Join(p.Run(), passFile))+" "+sslOptions(ref)+" "+conninfo("connect_timeout", "2"))
 	}
 	if m.armed {
 		// The running server has the true one on its command line.
@@ -101,6 +107,9 @@ func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, e
 func (d *Driver) configure(ref drivers.Ref, p place, r record, a owned.Account, m mode) error {
 	ours, err := d.settings(ref, p, r, m)
 	if err != nil {
+		return err
+	}
+	if err := errors.Join(protectConf(p, a), installCertificate(ref.Spec.Postgres, p, a)); err != nil {
 		return err
 	}
 	if r.operatorRules() {
@@ -118,7 +127,7 @@ func (d *Driver) configure(ref drivers.Ref, p place, r record, a owned.Account, 
 		if was, err := os.ReadFile(path); err == nil && string(was) == f.content {
 			continue
 		}
-		if err := durable.WriteFile(path, []byte(f.content), 0o644); err != nil {
+		if err := durable.WriteFile(path, []byte(f.content), 0o640); err != nil {
 			return err
 		}
 	}

@@ -69,7 +69,11 @@ func there(ctx context.Context, ref drivers.Ref, address string, replication boo
 		settings = map[string]string{"replication": "true"}
 	}
 	var fresh pglogin.Opener // orders are rare: each asks for the password anew
-	return fresh.Open(ctx, loginOf(ref.Spec.Postgres), address, string(ref.Resource), settings)
+	login := loginOf(ref.Spec.Postgres)
+	if ref.Spec.Postgres.TLS == forestall.TLSIssued {
+		login.SSLMode, login.CAFile = "verify-full", placeOf(ref).workload().CAFile()
+	}
+	return fresh.Open(ctx, login, address, string(ref.Resource), settings)
 }
 
 func split(address string) (string, uint16, error) {

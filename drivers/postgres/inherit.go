@@ -143,6 +143,10 @@ func (d *Driver) checkHost(ctx context.Context, ref drivers.Ref, p place, data s
 		for _, name := range tlsFileSettings {
 			needed[name] = values[name]
 		}
+		if ref.Spec.Postgres.TLS != "" {
+			delete(needed, "ssl_cert_file")
+			delete(needed, "ssl_key_file")
+		}
 	}
 	if dir := values["log_directory"]; enabled(values["logging_collector"]) && filepath.IsAbs(dir) {
 		needed["log_directory"] = dir

@@ -14,7 +14,7 @@ func wantedBy(ref drivers.Ref) Wanted {
 	spec, listen := ref.Spec.Postgres, ref.Spec.Listen
 	return Wanted{
 		Role: spec.User, Sync: spec.Sync, MaxSlotWAL: spec.MaxSlotWAL, Async: spec.AdoptAsync,
-		Replica: ref.Source != "", PassesTLS: !listen.HoldsSessions() || listen.TLS == forestall.TLSPass,
+		Replica: ref.Source != "", PassesTLS: !listen.HoldsSessions() || listen.TLS == forestall.TLSPass || ref.Spec.BackendTLS() != "" && ref.Spec.BackendTLS() != forestall.BackendTLSDisable,
 	}
 }
 
@@ -62,7 +62,7 @@ func tlsFindings(f Facts, w Wanted) []Finding {
 	if w.PassesTLS || !requiresTLS(f.HBA) {
 		return nil
 	}
-	return []Finding{{Check: "hba.hostssl", Found: "pg_hba.conf admits remote clients only over TLS", Remedy: "set listen.tls: pass in the group spec; by default the router declines TLS, so no client could connect through it"}}
+	return []Finding{{Check: "hba.hostssl", Found: "pg_hba.conf admits remote clients only over TLS", Remedy: "set listen.tls: pass in the group spec, or terminate together with listen.backend_tls; by default the router declines TLS, so no client could connect through it"}}
 }
 
 // hostFileFindings names what every host must provide because Forestall does not copy it.

@@ -275,7 +275,7 @@ func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record
 	if err != nil {
 		return err
 	}
-	from := conninfo("host", host, "port", strconv.Itoa(int(port)), "user", ref.Spec.Postgres.User, "dbname", database, "sslmode", ref.Spec.Postgres.SSLMode, "application_name", string(ref.Resource))
+	from := conninfo("host", host, "port", strconv.Itoa(int(port)), "user", ref.Spec.Postgres.User, "dbname", database, "application_name", string(ref.Resource)) + " " + sslOptions(ref)
 	if _, err := run(d.command(ctx, ref, p, a, "pg_rewind", "-D", p.Data(), "--source-server", from, "--no-ensure-shutdown")); err != nil {
 		return err
 	}
@@ -426,7 +426,7 @@ func (d *Driver) baseBackup(ctx context.Context, ref drivers.Ref, p place, r *re
 	if err != nil {
 		return err
 	}
-	from := conninfo("host", host, "port", strconv.Itoa(int(port)), "user", ref.Spec.Postgres.User, "sslmode", ref.Spec.Postgres.SSLMode, "application_name", "pg_basebackup")
+	from := conninfo("host", host, "port", strconv.Itoa(int(port)), "user", ref.Spec.Postgres.User, "application_name", "pg_basebackup") + " " + sslOptions(ref)
 	cmd := d.command(ctx, ref, p, a, append([]string{
 		"pg_basebackup", "-D", p.copy(), "-d", from, "-X", "stream", "-c", "fast",
 		"-r", strconv.FormatInt(int64(ref.Spec.Postgres.CopyRate)>>10, 10), "--no-password", "--progress",

@@ -136,6 +136,9 @@ func reloadInputs(spec *forestall.PostgresSpec, p place, server procset.Proc, fi
 			files = append(files, word)
 		}
 	}
+	if spec.TLS == forestall.TLSIssued {
+		files = append(files, p.workload().PairFile())
+	}
 	var stamps []string
 	for _, file := range files {
 		if file != "" {

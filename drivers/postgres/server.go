@@ -105,7 +105,7 @@ func (d *Driver) layOut(ctx context.Context, ref drivers.Ref, p place) (owned.Ac
 	if err != nil {
 		return a, err
 	}
-	for dir, mode := range map[string]fs.FileMode{p.Run(): 0o700, p.Log(): 0o700, p.Conf(): 0o755} {
+	for dir, mode := range map[string]fs.FileMode{p.Run(): 0o700, p.Log(): 0o700} {
 		if err := os.MkdirAll(dir, mode); err != nil {
 			return a, err
 		}
@@ -113,7 +113,7 @@ func (d *Driver) layOut(ctx context.Context, ref drivers.Ref, p place) (owned.Ac
 			return a, err
 		}
 	}
-	if err := a.Own(p.Run()); err != nil {
+	if err := errors.Join(a.Own(p.Run()), protectConf(p, a)); err != nil {
 		return a, err
 	}
 	if err := os.Chmod(p.String(), 0o711); err != nil { // the account passes through, and reads nothing of ours

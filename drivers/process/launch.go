@@ -320,6 +320,11 @@ func environment(ref drivers.Ref, vars forestall.Variables) ([]string, error) {
 		env = append(env, k+"="+v)
 	}
 	slices.Sort(env)
+	secrets, err := readEnvFile(spec.EnvFile)
+	if err != nil {
+		return nil, err
+	}
+	env = append(env, secrets...) // os/exec uses the last value of a name
 	return append(env, owned.PlaceOf(ref.Dir).Marker(),
 		"FORESTALL_RESOURCE="+string(ref.Resource), "FORESTALL_GROUP="+string(ref.Group), "FORESTALL_TASK="+string(ref.Task),
 		fmt.Sprintf("FORESTALL_LIMIT_MEMORY_BYTES=%d", int64(spec.Limits.Memory)),

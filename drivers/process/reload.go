@@ -52,6 +52,10 @@ func launchConfigOf(ref drivers.Ref, port int) *launchConfig {
 	if spec.OSUser != "" {
 		set("process.os_user", spec.OSUser)
 	}
+	if spec.EnvFile != "" {
+		set("process.env_file", spec.EnvFile)
+		watch("process.env_file", spec.EnvFile)
+	}
 	set("process.limits.memory", spec.Limits.Memory)
 	set("process.limits.disk", spec.Limits.Disk)
 	set("process.limits.open_files", spec.Limits.OpenFiles)
@@ -78,6 +82,9 @@ func launchConfigOf(ref drivers.Ref, port int) *launchConfig {
 func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.PendingChange, error) {
 	r, err := book.Read(owned.PlaceOf(ref.Dir))
 	if err != nil || !r.alive() {
+		return nil, ref.Wrap("reload", err)
+	}
+	if _, err := readEnvFile(ref.Spec.Process.EnvFile); err != nil {
 		return nil, ref.Wrap("reload", err)
 	}
 	was, now := r.Launched, launchConfigOf(ref, r.Port)

@@ -14,8 +14,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"os/exec"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -24,6 +22,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/singleflight"
+
+	"github.com/forestall/forestall/internal/command"
 )
 
 // Login specifies the role, the database and the source of the password.
@@ -33,6 +33,7 @@ type Login struct {
 	PasswordFile    string
 	PasswordCommand []string      // prints the password; program and arguments, run without a shell
 	Timeout         time.Duration // connect timeout per address, in whole seconds; default 5s
+	CAFile          string        // CAs for sslmode verify-ca and verify-full; default: those of libpq
 }
 
 // ErrSecret means that the password could not be read, so no connection was attempted.
@@ -91,7 +92,11 @@ func (o *Opener) Open(ctx context.Context, l Login, address, name string, settin
 // Config returns a connection configuration for the application name. The caller sets
 // the host, port and password.
 func (l Login) Config(name string) (*pgx.ConnConfig, error) {
-	cfg, err := pgx.ParseConfig(fmt.Sprintf("host=localhost port=1 user=%s dbname=%s sslmode=%s passfile=/dev/null connect_timeout=%d target_session_attrs=any",
+	roots := ""
+	if l.CAFile != "" {
+		roots = "sslrootcert=" + quoted(l.CAFile) + " "
+	}
+	cfg, err := pgx.ParseConfig(roots + fmt.Sprintf("host=localhost port=1 user=%s dbname=%s sslmode=%s passfile=/dev/null connect_timeout=%d target_session_attrs=any",
 		quoted(l.User), quoted(l.Database), quoted(l.SSLMode), cmp.Or(l.Timeout, 5*time.Second)/time.Second))
 	if err != nil {
 		return nil, fmt.Errorf("connection settings: %w", err)
@@ -206,7 +211,7 @@ func (o *Opener) ask(ctx context.Context, l Login) (string, error) {
 func (o *Opener) runCommand(ctx context.Context, l Login) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, l.PasswordCommand[0], slices.Clone(l.PasswordCommand[1:])...)
+	cmd := command.FromSpec(ctx, l.PasswordCommand)
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output() // the output may be the secret, so no error quotes it
 	if err != nil {

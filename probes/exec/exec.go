@@ -42,7 +42,7 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 		return probes.Answer{}, probes.Unclear(errors.New("the probe has no command"))
 	}
 	out, errs := command.Output{Most: maxOutput}, command.Output{Most: maxOutput}
-	cmd := command.New(ctx, args)
+	cmd := command.FromSpec(ctx, args)
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err = cmd.Run()
 	said, figures := read(out.String())

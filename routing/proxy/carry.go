@@ -194,7 +194,7 @@ func (s *session) loginAhead(ctx context.Context, e *endpoint) (*ahead, error) {
 	if t == nil {
 		return nil, ctx.Err()
 	}
-	c, err := s.rt.p.cfg.Dial(ctx, address)
+	c, err := s.rt.dialBackend(ctx, address)
 	if err != nil {
 		t.end(false)
 		return nil, err

@@ -83,7 +83,7 @@ func (rt *route) dial(ctx context.Context, e *endpoint, turn chan struct{}, logi
 	if err == nil {
 		callOf(all).at.Store(e)
 		dctx, done := context.WithTimeout(ctx, rt.p.cfg.DialTimeout)
-		l.Conn, err = rt.p.cfg.Dial(dctx, l.address)
+		l.Conn, err = rt.dialBackend(dctx, l.address)
 		done()
 	}
 	if ctx.Err() != nil && all.Err() == nil {

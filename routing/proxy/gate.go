@@ -131,7 +131,7 @@ func (g *gate) call() {
 // left reports whether a client that is owed an answer has closed its connection:
 // nobody is to be logged in who is not there any more.
 func left(client net.Conn) bool {
-	c, ok := client.(syscall.Conn)
+	c, ok := transport(client).(syscall.Conn)
 	if !ok {
 		return false
 	}

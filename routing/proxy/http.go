@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/forestall/forestall"
 )
 
 // web answers the clients of a route with listen.protocol http: each request is
@@ -47,7 +49,7 @@ func newWeb(ctx context.Context, rt *route) *web {
 	w := &web{rt: rt, came: make(chan net.Conn), over: ctx.Done(), end: end, retries: retriesMax}
 	w.to = &http.Transport{DialContext: w.dial, DisableKeepAlives: true, DisableCompression: true}
 	w.beside = &http.Transport{DisableKeepAlives: true, DisableCompression: true, DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-		c, err := rt.p.cfg.Dial(ctx, address)
+		c, err := rt.dialBackend(ctx, address)
 		if err != nil {
 			return nil, err
 		}
@@ -80,8 +82,12 @@ func (buffers) Put(b []byte) { gulps.Put((*[gulp]byte)(b)) }
 // serve answers one client until its connection is closed.
 func (w *web) serve(c net.Conn) {
 	v := &visitor{Conn: c, gone: make(chan struct{})}
+	client := net.Conn(v)
+	if w.rt.spec().Listen.TLS == forestall.TLSTerminate {
+		client = w.rt.terminate(v, "http/1.1")
+	}
 	select {
-	case w.came <- v:
+	case w.came <- client:
 		<-v.gone
 	case <-w.over:
 		c.Close() //nolint:errcheck // closing is all that is wanted

@@ -164,6 +164,7 @@ func (rt *route) refuse(c net.Conn, reason string) {
 }
 
 func reset(c net.Conn) {
+	c = transport(c)
 	if t, ok := c.(*net.TCPConn); ok {
 		t.SetLinger(0) //nolint:errcheck // then it is closed the ordinary way
 	}

@@ -59,6 +59,9 @@ type Config struct {
 	// Listen and Dial replace the network in simulations. The default is TCP.
 	Listen func(address string) (net.Listener, error)
 	Dial   func(ctx context.Context, address string) (net.Conn, error)
+	// CertFile holds the certificate and key for routes without listen.cert_file. CAFile
+	// holds the CAs for routes without listen.backend_ca_file.
+	CertFile, CAFile string
 }
 
 // suspectFor is how long an endpoint that refused is tried after the others.

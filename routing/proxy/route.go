@@ -42,6 +42,8 @@ type route struct {
 	tries     int                   // in vain, since err
 	reads     uint64                // of which some are copied
 	again     time.Time             // when to try to listen again
+
+	tls routeTLS
 }
 
 // endpoint is one target. It outlives its place in the route while it has

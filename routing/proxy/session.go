@@ -13,8 +13,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/forestall/forestall"
 )
 
 // helloWithin is how long a client may take for its first message, as
@@ -73,11 +71,11 @@ type server struct {
 }
 
 // converse carries one client of a route with protocol postgres.
-func (rt *route) converse(ctx context.Context, client net.Conn) {
+func (rt *route) converse(ctx context.Context, raw net.Conn) {
 	spec := rt.spec().Listen
-	stop := context.AfterFunc(ctx, func() { client.SetReadDeadline(time.Now()) }) //nolint:errcheck // closed already
-	client.SetReadDeadline(time.Now().Add(helloWithin))                           //nolint:errcheck // as above
-	h, err := greet(client, spec.TLS == forestall.TLSPass)
+	stop := context.AfterFunc(ctx, func() { raw.SetReadDeadline(time.Now()) }) //nolint:errcheck // closed already
+	raw.SetReadDeadline(time.Now().Add(helloWithin))                           //nolint:errcheck // as above
+	client, h, err := rt.welcome(raw, spec.TLS)
 	stop()
 	switch {
 	case err != nil:
@@ -120,7 +118,8 @@ func (rt *route) converse(ctx context.Context, client net.Conn) {
 		return
 	}
 	s.server = s.attach(l)
-	if _, err := l.Write(h.raw); err != nil || !rt.join(ctx, l) {
+	if _, err := l.Write(h.raw); err != nil || !rt.join(ctx, l) || s.bridgeLogin(ctx, l) != nil {
+		rt.leave(l)
 		l.Close()      //nolint:errcheck // closing is all that is wanted
 		client.Close() //nolint:errcheck // as above
 		return
@@ -140,7 +139,7 @@ func (rt *route) converse(ctx context.Context, client net.Conn) {
 func (rt *route) warnTLS() {
 	rt.p.refused.WithLabelValues(string(rt.group), "tls").Inc()
 	if v := rt.spec().Version; rt.warnedTLS.Swap(v) != v {
-		rt.p.cfg.Log.Warn("a PostgreSQL login failed after the router declined TLS; if clients or pg_hba.conf require TLS, set listen.tls to pass", "group", rt.group)
+		rt.p.cfg.Log.Warn("a PostgreSQL login failed after the router declined TLS; if clients or pg_hba.conf require TLS, set listen.tls to pass or terminate", "group", rt.group)
 	}
 }
 
@@ -642,7 +641,7 @@ func (rt *route) cancel(ctx context.Context, h hello) {
 			raw = append(raw, key...)
 			dctx, done := context.WithTimeout(ctx, rt.p.cfg.DialTimeout)
 			defer done()
-			to, _ = rt.p.cfg.Dial(dctx, b.address) //nolint:errcheck // nil then: who cancels is never told
+			to, _ = rt.dialBackend(dctx, b.address) //nolint:errcheck // nil then: who cancels is never told
 			break
 		}
 	}

@@ -1,0 +1,61 @@
+package postgres
+
+import (
+	"bytes"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/tlsx"
+)
+
+// issuedPair is the server's copy of the node's certificate and key.
+const issuedPair = "server.pem"
+
+// workload returns the node's certificate directory. Resources are in DATA_DIR/resources.
+func (p place) workload() tlsx.Workload {
+	return tlsx.WorkloadIn(filepath.Dir(filepath.Dir(p.String())))
+}
+
+// sslOptions returns the connection options for replicating from another node.
+func sslOptions(ref drivers.Ref) string {
+	if spec := ref.Spec.Postgres; spec.TLS != forestall.TLSIssued {
+		return conninfo("sslmode", spec.SSLMode)
+	}
+	return conninfo("sslmode", "verify-full", "sslrootcert", placeOf(ref).workload().CAFile())
+}
+
+// installCertificate copies the node's certificate to where the server's user can read it.
+func installCertificate(spec *forestall.PostgresSpec, p place, a owned.Account) error {
+	if spec.TLS != forestall.TLSIssued {
+		return nil
+	}
+	installed, missing := readInside(p.Run(), issuedPair)
+	switch pair, err := os.ReadFile(p.workload().PairFile()); {
+	case err != nil && missing != nil:
+		return fmt.Errorf("postgres.tls: the agent has not received its workload certificate yet; see its log: %w", err)
+	case err != nil || bytes.Equal(pair, installed):
+		return nil
+	default:
+		return a.Write(p.Run(), issuedPair, pair)
+	}
+}
+
+// protectConf lets only the server's group read the configuration, whose settings may
+// be secret. New files inherit the group, so the server can read them at every moment.
+func protectConf(p place, a owned.Account) error {
+	if err := os.MkdirAll(p.Conf(), 0o750); err != nil {
+		return err
+	}
+	if !a.SwitchTo {
+		return os.Chmod(p.Conf(), 0o750)
+	}
+	if err := os.Chown(p.Conf(), -1, a.GID); err != nil {
+		return err
+	}
+	return os.Chmod(p.Conf(), 0o750|fs.ModeSetgid)
+}

@@ -1,0 +1,217 @@
+package proxy
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+const (
+	rereadEvery = time.Second // of certificate files
+	warnEvery   = time.Minute
+)
+
+// routeTLS is the TLS state of one route.
+type routeTLS struct {
+	certificate fileCache[*tls.Certificate]
+	backend     fileCache[*tls.Config]
+
+	mu     sync.Mutex // guards warned
+	warned time.Time
+}
+
+// fileCache holds a value that is parsed from files, and follows their changes.
+type fileCache[T any] struct {
+	mu      sync.Mutex
+	checked time.Time
+	content []byte
+	value   T
+}
+
+// get returns the last valid value, even with an error: files that are only half
+// renewed must not interrupt the service.
+func (c *fileCache[T]) get(parse func([]byte) (T, error), paths ...string) (T, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.content != nil && time.Since(c.checked) < rereadEvery {
+		return c.value, nil
+	}
+	c.checked = time.Now()
+	var content []byte
+	for _, path := range paths {
+		data, err := os.ReadFile(path)
+		if err != nil {
+			return c.value, err
+		}
+		content = append(append(content, bytes.TrimPrefix(data, []byte("\ufeff"))...), '\n')
+	}
+	if !bytes.Equal(content, c.content) {
+		value, err := parse(content)
+		if err != nil {
+			return c.value, fmt.Errorf("%s: %w", paths[0], err)
+		}
+		c.value, c.content = value, content
+	}
+	return c.value, nil
+}
+
+func (rt *route) warnAboutTLS(message string, err error) {
+	rt.tls.mu.Lock()
+	defer rt.tls.mu.Unlock()
+	if time.Since(rt.tls.warned) >= warnEvery {
+		rt.tls.warned = time.Now()
+		rt.p.cfg.Log.Warn(message, "group", rt.group, "err", err)
+	}
+}
+
+func (rt *route) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	l := rt.spec().Listen
+	cert, err := rt.tls.certificate.get(func(both []byte) (*tls.Certificate, error) {
+		pair, err := tls.X509KeyPair(both, both)
+		return &pair, err
+	}, cmp.Or(l.CertFile, rt.p.cfg.CertFile), cmp.Or(l.KeyFile, rt.p.cfg.CertFile))
+	if err != nil {
+		rt.warnAboutTLS("cannot load the router's certificate; check listen.cert_file and listen.key_file", err)
+	}
+	if cert == nil {
+		return nil, err
+	}
+	return cert, nil
+}
+
+func (rt *route) terminate(c net.Conn, protocol string) *tls.Conn {
+	return tls.Server(c, &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{protocol}, GetCertificate: rt.certificate, SessionTicketsDisabled: true})
+}
+
+// transport returns the connection below a client's TLS.
+func transport(c net.Conn) net.Conn {
+	if t, ok := c.(*tls.Conn); ok {
+		c = t.NetConn()
+	}
+	if p, ok := c.(*prefixed); ok {
+		c = p.Conn
+	}
+	return c
+}
+
+// prefixed is a connection from which some bytes are read again.
+type prefixed struct {
+	net.Conn
+	unread []byte
+}
+
+func (p *prefixed) Read(b []byte) (int, error) {
+	if len(p.unread) == 0 {
+		return p.Conn.Read(b)
+	}
+	n := copy(b, p.unread)
+	p.unread = p.unread[n:]
+	return n, nil
+}
+
+// encrypted is a TLS connection to a backend.
+type encrypted struct {
+	prefixed
+	tls *tls.Conn
+}
+
+// Close sends no TLS alert, which could block on a lost host and delay a route change.
+func (e *encrypted) Close() error      { return e.tls.NetConn().Close() }
+func (e *encrypted) CloseWrite() error { return e.tls.CloseWrite() }
+
+// dialBackend connects to an endpoint, with TLS if listen.backend_tls requires it.
+func (rt *route) dialBackend(ctx context.Context, address string) (net.Conn, error) {
+	raw, err := rt.p.cfg.Dial(ctx, address)
+	l := rt.spec().Listen
+	if err != nil || l.BackendTLS == "" || l.BackendTLS == forestall.BackendTLSDisable {
+		return raw, err
+	}
+	config, err := rt.backendConfig(l, address)
+	if err == nil && l.Protocol == forestall.ProtocolPostgres {
+		err = requestTLS(ctx, raw)
+	}
+	c := tls.Client(raw, config)
+	if err == nil {
+		err = c.HandshakeContext(ctx)
+	}
+	if err != nil {
+		if ctx.Err() == nil {
+			rt.warnAboutTLS("TLS to a backend failed; check listen.backend_tls and listen.backend_ca_file", fmt.Errorf("%s: %w", address, err))
+		}
+		return nil, errors.Join(err, raw.Close())
+	}
+	return &encrypted{prefixed{Conn: c}, c}, nil
+}
+
+func (rt *route) backendConfig(l forestall.ListenSpec, address string) (*tls.Config, error) {
+	host, _, _ := net.SplitHostPort(address)
+	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: host, InsecureSkipVerify: l.BackendTLS != forestall.BackendTLSVerifyFull}
+	if l.BackendTLS == forestall.BackendTLSRequire {
+		return config, nil
+	}
+	trust, err := rt.tls.backend.get(parseRoots, cmp.Or(l.BackendCAFile, rt.p.cfg.CAFile))
+	if trust == nil {
+		return nil, err
+	} else if err != nil {
+		rt.warnAboutTLS("cannot reload listen.backend_ca_file; keeping the previous CAs", err)
+	}
+	config.RootCAs, config.ClientSessionCache = trust.RootCAs, trust.ClientSessionCache
+	if config.InsecureSkipVerify {
+		config.VerifyConnection = func(cs tls.ConnectionState) error {
+			options := x509.VerifyOptions{Roots: trust.RootCAs, Intermediates: x509.NewCertPool()}
+			for _, c := range cs.PeerCertificates[1:] {
+				options.Intermediates.AddCert(c)
+			}
+			_, err := cs.PeerCertificates[0].Verify(options)
+			return err
+		}
+	}
+	return config, nil
+}
+
+// parseRoots gives each set of CAs its own session cache.
+func parseRoots(bundle []byte) (*tls.Config, error) {
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(bundle) {
+		return nil, errors.New("no PEM certificate found")
+	}
+	return &tls.Config{RootCAs: roots, ClientSessionCache: tls.NewLRUClientSessionCache(0)}, nil
+}
+
+// requestTLS sends PostgreSQL's SSLRequest and reads the response, but nothing after it.
+func requestTLS(ctx context.Context, c net.Conn) error {
+	stop := interruptOn(ctx, c)
+	var response [1]byte
+	_, err := c.Write(binary.BigEndian.AppendUint32([]byte{0, 0, 0, 8}, helloSSL))
+	if err == nil {
+		_, err = io.ReadFull(c, response[:])
+	}
+	if err == nil && response[0] != 'S' {
+		err = errors.New("the server does not offer TLS")
+	}
+	return cmp.Or(stop(), err)
+}
+
+// interruptOn ends I/O on c when ctx ends. stop returns an error if that has happened.
+func interruptOn(ctx context.Context, c net.Conn) (stop func() error) {
+	result := make(chan error, 1)
+	cancel := context.AfterFunc(ctx, func() { result <- errors.Join(ctx.Err(), c.SetDeadline(time.Now())) })
+	return func() error {
+		if cancel() {
+			return nil
+		}
+		return <-result
+	}
+}
