@@ -10,10 +10,12 @@ import { Models } from "./pages/Models";
 import { Nodes } from "./pages/Nodes";
 import { Operations, Rollouts } from "./pages/Operations";
 import { Overview } from "./pages/Overview";
+import { SingleSignOn } from "./security/SingleSignOn";
 
 const GroupPage = lazy(() => import("./group/GroupPage"));
 const OperationPage = lazy(() => import("./pages/OperationPage"));
 const Datacenters = lazy(() => import("./pages/Datacenters"));
+const SecurityPage = lazy(() => import("./security/SecurityPage"));
 const EditorPage = lazy(() => import("./editor/EditorPage"));
 
 export function App({ signInError }: { signInError?: string }) {
@@ -44,6 +46,7 @@ export function App({ signInError }: { signInError?: string }) {
                   <Route path="/datacenters" component={Datacenters} />
                   <Route path="/models" component={Models} />
                   <Route path="/events" component={Events} />
+                  <Route path="/security" component={SecurityPage} />
                   <Route>
                     <Page title="Page not found">
                       <To href="/">Go to the overview</To>
@@ -64,6 +67,7 @@ function SignIn({ error }: { error?: string }) {
     <Container component="main" size="xs" pt="15vh">
       <Page title="Sign in to Forestall">
         {error && <Notice tone="bad">{error}</Notice>}
+        <SingleSignOn />
         <Panel title="Get a one-time link">
           <Text>Run this command where the Forestall CLI is set up, then open the link that it prints.</Text>
           <Code block>forestall ui</Code>

@@ -17,6 +17,7 @@ const pages = {
   "/datacenters": "Datacenters",
   "/models": "Models",
   "/events": "Events",
+  "/security": "Security",
 };
 
 export function Masthead() {

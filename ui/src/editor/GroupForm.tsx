@@ -26,7 +26,8 @@ const driverFields: Record<string, ReactNode> = {
         />
         <TextField field="instances" label="Instances" numeric placeholder={1} />
         <TextField field="process.limits.memory" label="Memory limit" help="For example 512MiB." />
-        <TextField field="process.os_user" label="OS user" help="Default: the agent's user." />
+        <TextField field="process.os_user" label="OS user" help="Default: the agent's workload user." />
+        <TextField field="process.env_file" label="Secrets file" help="A file of NAME=VALUE lines on each node." />
         <TextField field="process.artifact" label="Release" help="The value of ${artifact}. Rollouts need it." />
       </Row>
     </>
@@ -34,6 +35,7 @@ const driverFields: Record<string, ReactNode> = {
   libvirt: <LibvirtFields />,
   postgres: (
     <Row>
+      <SelectField field="postgres.tls" label="Replication certificates" options={["issued"]} placeholder="none" />
       <TextField
         field="postgres.password_file"
         label="Password file"
@@ -125,6 +127,13 @@ export function GroupForm({ exists }: { exists: boolean }) {
             label="Protocol"
             options={["tcp", "http", "postgres"]}
             placeholder="tcp"
+          />
+          <SelectField field="listen.tls" label="Client TLS" options={["terminate", "pass"]} placeholder="none" />
+          <SelectField
+            field="listen.backend_tls"
+            label="Backend TLS"
+            options={["disable", "require", "verify-ca", "verify-full"]}
+            placeholder="automatic"
           />
         </Row>
         {driverFields[driver]}

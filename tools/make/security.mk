@@ -1,0 +1,17 @@
+.PHONY: test-security test-security-short test-oidc access-table
+
+test-security: test-security-short test-oidc ## Run all end-to-end security tests
+
+test-security-short: build ## Test TLS, agent restrictions and key rotation under load with real PostgreSQL (needs root)
+	go test -tags grpcnotrace,smoke -count=1 ./test/security
+
+ui/test/issuer/node_modules/.stamp: ui/test/issuer/package-lock.json
+	cd ui/test/issuer && npm ci --ignore-scripts --no-audit --no-fund
+	@touch $@
+
+test-oidc: ui/dist/app/index.html ui/test/issuer/node_modules/.stamp build ## Test single sign-on in Chromium and the CLI against a real issuer
+	@tools/apt-get.sh chromium:chromium
+	cd ui && node --test-reporter=spec test/security.test.js
+
+access-table: ## Regenerate docs/reference/access.md by calling every RPC with every role
+	go test -count=1 ./sim/bubble -run EveryRPCAgainstEveryRole -update-access

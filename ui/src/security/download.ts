@@ -1,0 +1,8 @@
+/** Saves text as a file. */
+export function download(name: string, parts: string[]) {
+  const link = document.createElement("a");
+  link.href = URL.createObjectURL(new Blob(parts));
+  link.download = name;
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+}
