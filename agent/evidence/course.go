@@ -36,9 +36,19 @@ func (s *series) addHistory(e *forestall.Evidence) {
 
 // flakiness tracks the intermittent failures of one probe.
 type flakiness struct {
-	course detect.Course
-	passed bool // at least once; earlier failures belong to the start-up
-	gap    int  // failures since the last pass
+	course  detect.Course
+	latency detect.Course // as of the last pass
+	passed  bool          // at least once; earlier failures belong to the start-up
+	gap     int           // failures since the last pass
+}
+
+// resumeLatency continues the course of a probe's latency after intermittent failures.
+// They are typically timeouts of a latency that is about to reach its limit.
+func (r *resource) resumeLatency(probe string, t float64) {
+	if f, s := r.probes[probe], r.series[probe]; f != nil && s != nil && s.trend != nil && f.gap > 0 && f.gap <= longestGap {
+		s.course = f.latency
+		s.observeCourse(t)
+	}
 }
 
 // intermittent adds a probe's verdict, and reports the share of failures if it is rising.
@@ -49,6 +59,9 @@ func (w *writer) intermittent(probe string, failed bool) {
 		w.r.probes[probe] = f
 	}
 	if failed {
+		if s := w.r.series[probe]; s != nil {
+			f.latency = s.course
+		}
 		f.gap++
 		return
 	}

@@ -294,13 +294,14 @@ func (p *Pipeline) ObserveProbe(id forestall.ResourceID, ps forestall.ProbeSpec,
 	w := writer{p: p, r: r, load: &r.load, t: at.Sub(p.origin).Seconds(), at: at, horizon: spec.Policy.Horizon.D(), id: id}
 	name := "probe." + ps.Name
 	if res.Verdict == probes.Fail {
+		w.intermittent(name, true)
 		r.drop(name) // what passes after it may be another life: how long it takes has no trend across that
 		w.add(forestall.Evidence{Signal: name, Value: 1, Measure: res.Took.Seconds(), Unit: "seconds", Reason: res.Reason})
-		w.intermittent(name, true)
 		return w.out
 	}
 	w.add(forestall.Evidence{Signal: name, Measure: res.Took.Seconds(), Unit: "seconds", Reason: res.Reason})
 	p.learn(r, w.t, at, &collect.Sample{Series: name, Value: res.Took.Seconds(), Unit: "seconds", Role: collect.RoleLatency}, spec.CallerTimeout.D())
+	r.resumeLatency(name, w.t)
 	forecast := func(name string) {
 		if s := r.series[name]; s != nil {
 			s.probe = true

@@ -26,12 +26,13 @@ type Term struct {
 	Signal string    `json:"signal"`
 	Family string    `json:"family"` // only the strongest term of a family counts
 	Class  string    `json:"class"`
-	Prior  float32   `json:"prior"`       // probability according to baseline/1
-	X      []float32 `json:"x,omitempty"` // features of the course; nil without one
+	Prior  float32   `json:"prior"`           // probability according to baseline/1
+	Floor  float32   `json:"floor,omitempty"` // see floor
+	X      []float32 `json:"x,omitempty"`     // features of the course; nil without one
 }
 
 // width is the length of Term.X.
-const width = 11
+const width = 16
 
 // leastPrior keeps the log odds finite for a course in which the forecaster sees no trend.
 const leastPrior = 0.02
@@ -74,13 +75,18 @@ func (c course) features(prior float64, horizon time.Duration) []float32 {
 	sustained := func(k int) float64 { // 1 unless the growth is slowing down
 		return min(1, c.slope(k)/c.slope(k+1))
 	}
+	// growing is near 1 while growth continues: at the time scale of the rise if that is
+	// short, or else over half a minute, which averages out noise.
+	age := min(1, c.consumed(2)/max(c.consumed(1), 0.01)) // near 0 for a jump, near 1 after minutes
+	growing := sustained(1) * (age + (1-age)*sustained(0))
+	level := age*c.consumed(1) + (1-age)*c.consumed(0)
 	x := [width]float64{
 		logit(prior) / 4,
-		c.consumed(1), c.consumed(2),
-		due(0), due(1), due(2),
-		sustained(0), sustained(1),
-		c.consumed(1) * due(1) * sustained(1),
-		c.consumed(0) * prior,
+		level, 3 * max(0, level-0.5), 3 * max(0, c.consumed(2)-0.5),
+		growing, 3 * growing * max(0, level-0.4), 3 * growing * growing * growing * max(0, level-0.55),
+		due(1), due(2), sustained(2), sustained(0),
+		age, 4 * max(0, 0.45-age),
+		3 * max(0, prior-0.6), level * prior,
 		-min(1, 4*(c.consumed(detect.CourseScales)-c.consumed(0))), // it was higher before, and survived
 	}
 	out := make([]float32, width)
@@ -99,6 +105,16 @@ func Rise(e *forestall.Evidence) (key string, share float64) {
 	return "", 0
 }
 
+// floor returns the least probability for a signal with a course, because the lab cannot
+// cover every series. A standby starts no later than with the baseline, and a nearly
+// certain forecast always counts. Short horizons are for faster faults than the lab has.
+func floor(prior float64, horizon time.Duration) float64 {
+	if prior >= 0.95 || horizon <= time.Minute {
+		return prior
+	}
+	return min(prior, 0.45)
+}
+
 func flaky(signal string) bool {
 	return strings.HasPrefix(signal, "probe.") && strings.HasSuffix(signal, ".failures.forecast")
 }
@@ -114,6 +130,9 @@ func (p *part) term(horizon time.Duration) Term {
 	case class != forecasts && class != "errors.rate":
 		t.Class = classLevel
 	case c != nil:
+		if t.Floor = float32(floor(p.p, horizon)); min(c[1], c[2]) >= 1 { // beyond the limit for half a minute
+			t.Floor = max(t.Floor, 0.95)
+		}
 		t.Prior = max(t.Prior, leastPrior)
 		t.Class, t.X = classUsage, c.features(float64(t.Prior), horizon)
 		if flaky(t.Signal) {

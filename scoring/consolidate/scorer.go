@@ -124,7 +124,7 @@ func (s *Scorer) margin(kind forestall.Kind, workload string, t Term) float64 {
 			z += dot(level[anyCourse], t.X)
 		}
 	}
-	return z + dot(s.Workloads[workload][t.Signal], nil)
+	return max(z, logit(float64(t.Floor))) + dot(s.Workloads[workload][t.Signal], nil)
 }
 
 // weigh returns the parts that count, strongest first, with the model's probabilities.
@@ -174,7 +174,7 @@ func anomalyPart(in *Input, evidence []forestall.Evidence, others []part) (part,
 	if e == nil || len(e.Signals) != detect.Width {
 		return part{}, false
 	}
-	p := part{family: "learned", cause: forestall.CauseHost, e: *e, p: min(1-1e-7, in.Anomaly.probability(e.Signals))}
+	p := part{family: "learned", cause: forestall.CauseHost, e: *e, p: min(1-1e-7, in.Anomaly.excess(e.Signals))}
 	if in.Load >= detect.Elevated {
 		p.cause = forestall.CauseWorkload
 	}

@@ -16,13 +16,30 @@ import (
 // Shadow is the part of a [Learned] model that runs in a cluster, alongside the base
 // model. A zero or nil Shadow makes no predictions.
 type Shadow struct {
-	version string
-	expert  *Expert
-	part    int // one more than the index of the only fold to use; 0 uses all
+	version    string
+	expert     *Expert
+	part       int // one more than the index of the only fold to use; 0 uses all
+	background float64
 }
 
 // Shadow returns p as an anomaly model. fold is as for [Expert.Raw].
-func (p *Expert) Shadow(fold int) *Shadow { return &Shadow{expert: p, part: fold + 1} }
+func (p *Expert) Shadow(fold int) *Shadow {
+	s := &Shadow{expert: p, part: fold + 1}
+	if p.Watch == Vector {
+		s.background = s.probability(make([]float32, detect.Width))
+	}
+	return s
+}
+
+// Background returns the prediction when nothing is anomalous. It is the incident rate of
+// the training data, not evidence about a resource, so the Failure Score excludes it.
+func (s *Shadow) Background() float64 { return s.background }
+
+// excess returns the part of the prediction that is above the background.
+func (s *Shadow) excess(signals []float32) float64 {
+	p := s.probability(signals)
+	return max(p*1e-6, (p-s.background)/(1-s.background)) // keeps the order of low values
+}
 
 func (s *Shadow) probability(signals []float32) float64 {
 	return s.expert.Probability(signals, s.part-1)
@@ -31,12 +48,13 @@ func (s *Shadow) probability(signals []float32) float64 {
 // Shadow selects the expert that fits agents' data: the metrics of a host and its
 // workload, with a horizon of detect.Ahead rows.
 func (l *Learned) Shadow() *Shadow {
-	s := &Shadow{version: l.Version}
+	s := new(Shadow)
 	if i := slices.IndexFunc(l.Experts, func(p Expert) bool {
 		return !p.Lone && p.Watch == Vector && p.Horizon == detect.Ahead*p.Step && slices.Contains(p.Types, string(forestall.VM))
 	}); i >= 0 {
-		s.expert = &l.Experts[i]
+		s = l.Experts[i].Shadow(-1)
 	}
+	s.version = l.Version
 	return s
 }
 

@@ -24,8 +24,8 @@ type Example struct {
 // Ridge penalties, as the precision of a normal prior on each correction. The more
 // specific a correction is, the more incidents it takes to move it.
 const (
-	sharedPenalty   = 0.02
-	classPenalty    = 0.5
+	sharedPenalty   = 0.01
+	classPenalty    = 0.1
 	kindPenalty     = 2
 	workloadPenalty = 4
 	signalPenalty   = 0.1
@@ -51,14 +51,10 @@ func Train(examples []Example, description string) (*Scorer, error) {
 }
 
 // Adapt returns a copy of s that is fitted to a cluster's examples. It changes only the
-// workloads that occur in them, mainly by learning how reliable each signal is.
+// workloads that occur in them, by learning how reliable each signal is.
 func (s *Scorer) Adapt(examples []Example, description string) (*Scorer, error) {
 	return fit(s, examples, description, func(e *Example, t *Term) []block {
-		blocks := []block{{workload: e.Workload, key: t.Signal, size: 1, penalty: signalPenalty}}
-		if t.X != nil {
-			blocks = append(blocks, block{workload: e.Workload, key: t.Class, size: 1 + width, penalty: workloadPenalty})
-		}
-		return blocks
+		return []block{{workload: e.Workload, key: t.Signal, size: 1, penalty: signalPenalty}}
 	})
 }
 

@@ -13,17 +13,19 @@ type Course struct {
 	mean [CourseScales]float64
 	peak float64 // highest recent value of mean[0]
 	at   float64
-	seen bool
+	seen int // samples, up to settling
 }
 
 // Observe adds the share of the limit that is used at t seconds.
 func (c *Course) Observe(t, used float64) {
 	const peakMemory = 3600 // seconds
+	const settling = 10     // samples in which a slow start-up is not taken as the baseline
 	dt := t - c.at
-	if c.at = t; !c.seen || dt < 0 {
-		c.mean, c.peak, c.seen = [CourseScales]float64{used, used, used, used, used}, used, true
+	if c.at = t; c.seen == 0 || dt < 0 || c.seen < settling && used < c.Base() {
+		c.mean, c.peak, c.seen = [CourseScales]float64{used, used, used, used, used}, used, c.seen+1
 		return
 	}
+	c.seen = min(c.seen+1, settling)
 	for k := range c.mean {
 		c.mean[k] += dt / (CourseLag(k) + dt) * (used - c.mean[k])
 	}

@@ -57,7 +57,7 @@ func (p *Pipeline) Score(set Set, s Series) (Scores, error) {
 	}
 	in := consolidate.Input{Kind: forestall.Kind(s.Type), Workload: p.Workload, Horizon: time.Duration(set.Horizon) * time.Second, Scorer: p.Scorer, Anomaly: model.Shadow(by)}
 	detectors := newDetectors(p.labels.Series[s.ID], s.Metrics, in.Horizon)
-	out := Scores{SeriesInfo: s.SeriesInfo}
+	out := Scores{SeriesInfo: s.SeriesInfo, Background: in.Anomaly.Background()}
 	for i, t := range s.T {
 		in.Now = time.Unix(t, 0)
 		x := w.Observe(t, s.X[i])

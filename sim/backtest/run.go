@@ -49,6 +49,9 @@ type Scores struct {
 	SeriesInfo
 	T []int64
 	P []float64 // probability of a failure within the horizon
+	// Background is the incident rate without any sign, according to the anomaly model. P
+	// excludes it, and the written column p includes it.
+	Background float64
 	// Cause and AnomalyOnly determine whether a score justifies a move. If they are nil,
 	// every score does.
 	Cause       []forestall.CauseClass
@@ -121,7 +124,7 @@ func (w *Writer) Write(s Scores) error {
 		}
 		b = append(strconv.AppendInt(b, t, 10), ',')
 		b = append(strconv.AppendFloat(b, 100*s.P[i], 'g', 7, 64), ',')
-		b = strconv.AppendFloat(b, s.P[i], 'g', 7, 64)
+		b = strconv.AppendFloat(b, s.Background+(1-s.Background)*s.P[i], 'g', 7, 64)
 		if s.Left != nil {
 			for _, v := range []float64{s.Left[i], s.Range[i].Least, s.Range[i].Most} {
 				b = strconv.AppendFloat(append(b, ','), v, 'f', 1, 64)
