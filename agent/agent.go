@@ -36,6 +36,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/gossip"
+	"github.com/forestall/forestall/internal/recording"
 	"github.com/forestall/forestall/internal/tlsx"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/probes"
@@ -114,6 +115,7 @@ type Agent struct {
 	standing *lease.Standing
 	evidence *evidence.Pipeline
 	unusual  *evidence.Unusual // only sample uses it
+	recorder *recording.Directory
 	outbox   *outbox
 	collect  *collect.Collector
 	host     hostWatch
@@ -180,6 +182,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 	a.outbox = newOutbox(parts.Metrics)
 	ec := evidence.Config{Node: cfg.Node, TTL: a.ttl()}
 	a.evidence, a.unusual = evidence.New(ec), evidence.NewUnusual(ec)
+	a.recorder = recording.NewDirectory(a.home.path("recordings"), cfg.Node, cfg.Record.D())
 	a.probed = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "forestall_probes_total", Help: "Number of probes run from this node, by verdict.",
 	}, []string{"verdict"})
@@ -518,7 +521,7 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 	for id := range a.watchers.all() {
 		if own[id] == nil {
 			a.outbox.forget(forestall.ResourceID(id))
-			a.evidence.Forget(forestall.ResourceID(id))
+			a.resetDetectors(forestall.ResourceID(id))
 			a.runner.Forget(forestall.ResourceID(id))
 		}
 	}
@@ -526,7 +529,7 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 	want := probings(next)
 	for _, old := range probers.all() {
 		if !slices.ContainsFunc(next.Resources, func(as Assigned) bool { return as.Resource.ID == old.Resource }) {
-			a.evidence.Forget(old.Resource)
+			a.resetDetectors(old.Resource)
 		}
 	}
 	probers.reconcile(ctx, want, func(x, y probing) bool { return reflect.DeepEqual(x, y) }, a.probe)
@@ -538,6 +541,11 @@ func (a *Agent) sample(ctx context.Context) error {
 	defer ticks.Stop()
 	a.loadUsual()
 	defer a.keepUsual()
+	var recorder sync.WaitGroup
+	defer recorder.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	recorder.Go(func() { a.recorder.Run(ctx.Done(), a.log) })
 	kept := time.Now()
 	var watchers []*watcher
 	var targets []collect.Target
@@ -560,9 +568,11 @@ func (a *Agent) sample(ctx context.Context) error {
 				spec = targets[i-1].Spec
 			}
 			b.At = b.At.UTC()
+			standby := i > 0 && !watchers[i-1].assigned().Resource.Carries()
+			a.recorder.Add(recording.Entry{At: b.At, Resource: b.Resource, Subject: recording.SubjectOf(spec), Standby: standby, Remote: b.Remote, Samples: b.Samples})
 			a.outbox.evidence(a.evidence.Observe(b, spec)...)
 			if i > 0 {
-				if e, ok := a.unusual.Observe(batches[0], b, watchers[i-1].assigned().Resource.Carries(), spec.Policy.Horizon.D()); ok {
+				if e, ok := a.unusual.Observe(batches[0], b, !standby, spec.Policy.Horizon.D()); ok {
 					a.outbox.evidence(e)
 				}
 			}

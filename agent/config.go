@@ -69,6 +69,9 @@ type Config struct {
 	// stopped with SIGTERM or SIGINT, up to 1h. It does not delay a failover. With 0s, a
 	// writer is stopped when its lease expires. Default: 5m.
 	RestartGrace forestall.Duration `json:"restart_grace"`
+	// Record is how long to keep raw telemetry in the recordings subdirectory of data_dir,
+	// for forestall backtest. Default: nothing is recorded.
+	Record forestall.Duration `json:"record,omitempty"`
 	// WorkloadUser is the user that runs services, exec probes and password commands
 	// unless a spec names another. When it is set, specs cannot name root unless
 	// allow.users lists it. Default: the agent's user.
@@ -168,6 +171,9 @@ func (c Config) Check() error {
 	}
 	if c.Watchdog != "" && !filepath.IsAbs(c.Watchdog) {
 		fault("watchdog", c.Watchdog, "use the absolute path of a watchdog device, such as /dev/watchdog")
+	}
+	if c.Record < 0 || c.Record.D() > 30*24*time.Hour {
+		fault("record", c.Record.String(), "use up to 720h, or omit it to record nothing")
 	}
 	if c.RestartGrace < 0 || c.RestartGrace.D() > time.Hour {
 		fault("restart_grace", c.RestartGrace.String(), "use 0s to 1h; the default is 5m")

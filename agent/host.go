@@ -58,7 +58,7 @@ func (a *Agent) reportHost(now time.Time, targets []collect.Target) {
 	for i := range targets {
 		t := &targets[i]
 		if p := worst.Within(t.Spec.Policy.Horizon.D()); p >= 0.001 && !t.Remote {
-			a.outbox.evidence(forestall.Evidence{
+			a.reportFact(forestall.Evidence{
 				Resource: t.Resource, Signal: "host.hardware.forecast", Value: p, Cause: forestall.CauseHost, Reason: worst.Reason,
 				Vantage: a.cfg.Node, At: now.UTC(), TTL: forestall.Duration(a.ttl()),
 			})

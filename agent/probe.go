@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/recording"
 	"github.com/forestall/forestall/probes"
 )
 
@@ -94,7 +95,11 @@ func (a *Agent) probe(ctx context.Context, p probing) {
 			a.ends.WithLabelValues(string(p.Group), string(p.Resource), p.Probe.Name).Set(float64(result.Ends.Unix()))
 		}
 		a.probed.WithLabelValues(string(result.Verdict)).Inc()
-		a.outbox.evidence(a.evidence.ObserveProbe(p.Resource, p.Probe, result, time.Now().UTC(), p.Spec)...)
+		now := time.Now().UTC()
+		if a.recorder != nil && !unclear {
+			a.recorder.Add(recording.Entry{At: now, Resource: p.Resource, Subject: recording.SubjectOf(p.Spec), Probe: recording.ProbeOf(p.Probe.Name, result)})
+		}
+		a.outbox.evidence(a.evidence.ObserveProbe(p.Resource, p.Probe, result, now, p.Spec)...)
 	}
 }
 

@@ -170,7 +170,7 @@ func (w *watcher) search(ref drivers.Ref, seen forestall.Observed) {
 	w.pids, w.target = pids, seen.Address
 	w.mu.Unlock()
 	if len(was)+len(pids) > 0 && !slices.ContainsFunc(was, func(pid int) bool { return slices.Contains(pids, pid) }) {
-		w.a.evidence.Forget(w.id)
+		w.a.resetDetectors(w.id)
 	}
 }
 
@@ -207,7 +207,7 @@ func (w *watcher) tellGone(as Assigned, seen forestall.Observed, expected bool) 
 	default:
 		return
 	}
-	w.a.outbox.evidence(e)
+	w.a.reportFact(e)
 }
 
 // sampled is what the collectors need to know.
