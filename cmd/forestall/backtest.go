@@ -39,7 +39,7 @@ type tested struct {
 func tried() []int { return []int{10, 20, 40, 60, 80} }
 
 func (a *app) backtest() *cobra.Command {
-	var data, out, model, policy string
+	var data, out, model, scoring, policy string
 	var train bool
 	var input backtestInput
 	var ready time.Duration
@@ -48,14 +48,16 @@ func (a *app) backtest() *cobra.Command {
 		Long: "Computes the probability of a failure within the horizon for each row of recorded metrics. It uses the same code as\nagents and servers, never looks ahead, and needs no cluster.\n\n" +
 			"The input is a CSV file with a time column and one column per metric, a directory of such files, or Prometheus (--from).\nA file that cannot be read is skipped, and the command then fails after writing the other scores.\n\n" +
 			"DIR may also contain data sets. Each is a directory with labels.json and series/NAME.csv[.gz], with a timestamp column\nand one column per metric. Scores are written to OUT/SET/SERIES.csv: timestamp, score (0 to 100), p (0 to 1).\nOUT/report.html plots them against the labelled incidents.\n\n" +
+			"If DIR contains agents' recordings (the agent setting record), the scores are those that the cluster computes.\n\n" +
 			"With --policy, the planner is replayed for the group in that file, at several switchover thresholds. The output shows lead\ntimes, false positives and costs (policy.benefit, hourly_cost). Recommendations count as carried out.\n\n" +
-			"With --train, a model is trained on the labels and written to --model.",
+			"With --train, an anomaly model is trained on the labels and written to --model.",
 		Example: "  forestall backtest --data export.csv --limit memory=100 --out scores\n  forestall backtest --from http://127.0.0.1:9090 --last 7d --out scores\n  forestall backtest --data recorded --out scores\n  forestall backtest --data recorded --train --model ours.json.gz\n  forestall backtest --data recorded --model ours.json.gz --out scores\n  forestall backtest --data recorded --out scores --policy orders.yaml",
 	}
 	f := c.Flags()
 	f.StringVar(&data, "data", "", "CSV file, directory of CSV files or data sets, or one data set")
 	f.StringVar(&out, "out", "", "output directory for the scores")
-	f.StringVar(&model, "model", "", "model file; default: the built-in model")
+	f.StringVar(&model, "model", "", "anomaly model file; default: the built-in model")
+	f.StringVar(&scoring, "scorer", "", "scoring model: baseline/1 or a file from model train --out; default: the built-in trained model")
 	f.StringVar(&policy, "policy", "", "file with one group spec and, optionally, its environments with their costs")
 	f.DurationVar(&ready, "ready", 5*time.Minute, "time to provision a standby")
 	f.BoolVar(&train, "train", false, "train a model on the labels and write it to --model")
@@ -67,18 +69,27 @@ func (a *app) backtest() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		var pipeline backtest.Pipeline
+		if pipeline.Scorer, err = scorer(scoring); err != nil {
+			return err
+		}
+		if group != nil {
+			pipeline.Workload = group.Spec.WithDefaults().Workload
+		}
 		sets, err := backtest.Sets(data)
-		if err != nil {
+		if !train && backtest.Recordings(data) != nil {
+			sets = []string{data}
+		} else if err != nil {
 			return usageError{err}
 		}
-		learned, err := a.learned(sets, model, train)
+		pipeline.Learned, err = a.learned(sets, model, train)
 		if err != nil || out == "" {
 			return err
 		}
 		var all []tested
 		var report backtest.Report
 		for _, dir := range sets {
-			t, err := a.backtestSet(cmd.Context(), learned, dir, out, group, &report, &input)
+			t, err := a.backtestSet(cmd.Context(), &pipeline, dir, out, group, &report, &input)
 			if err != nil {
 				return err
 			}
@@ -174,6 +185,9 @@ func drawPlans(w io.Writer, spec forestall.GroupSpec, all []tested) {
 			if p.Activate == t.Cheapest {
 				note = strings.TrimPrefix(note+", cheapest", ", ")
 			}
+			if n := p.Vetoes["cause"]; n > 0 {
+				note = strings.TrimPrefix(fmt.Sprintf("%s, %d blocked: anomalies only", note, n), ", ")
+			}
 			rows = append(rows, []string{
 				t.Set, fmt.Sprint(p.Activate), fmt.Sprintf("%d of %d", p.Averted, p.Troubles), lead, fmt.Sprint(p.Moves), fmt.Sprintf("%.2g", p.PerWeek(p.NeedlessMoves)),
 				fmt.Sprint(p.Standbys), fmt.Sprintf("%.2g", p.PerWeek(p.NeedlessStandbys)), p.Cost.String(), p.Idle.String(), note,
@@ -186,8 +200,8 @@ func drawPlans(w io.Writer, spec forestall.GroupSpec, all []tested) {
 	fmt.Fprintf(w, "An outage costs %s. A move costs %s and averts %.0f %% of outages, so it pays off above a score of %.2g.\n", b.OutageCost, b.MoveCost, 100*b.Efficacy, 100*float64(b.MoveCost)/(float64(b.OutageCost)*b.Efficacy))
 }
 
-func (a *app) backtestSet(ctx context.Context, l *consolidate.Learned, dir, out string, group *backtest.Case, report *backtest.Report, input *backtestInput) (tested, error) {
-	set, truth, err := backtest.OpenLabelled(dir) // the truth is drawn, and not read by what scores
+func (a *app) backtestSet(ctx context.Context, pipeline *backtest.Pipeline, dir, out string, group *backtest.Case, report *backtest.Report, input *backtestInput) (tested, error) {
+	set, truth, each, err := a.openScores(ctx, pipeline, dir, input)
 	if err != nil {
 		return tested{}, err
 	}
@@ -204,19 +218,14 @@ func (a *app) backtestSet(ctx context.Context, l *consolidate.Learned, dir, out 
 		}
 	}
 	took := time.Duration(0)
-	err = input.each(set, func(s backtest.Series) error {
+	err = each(func(scores backtest.Scores, values int, scoring time.Duration) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		began := time.Now()
-		scores, err := backtest.Score(l, set, s)
-		took += time.Since(began)
-		if err != nil {
-			return err
-		}
+		took += scoring
 		t.Series++
-		t.Rows += len(s.T)
-		t.Values += len(s.T) * len(s.Metrics)
+		t.Rows += len(scores.T)
+		t.Values += values
 		if a.draws {
 			fmt.Fprintf(a.err, "\r%s: %d of %d series", set.Name, t.Series, len(set.Series))
 		}

@@ -150,7 +150,15 @@ func NewStore(reg prometheus.Registerer) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	ships := []forestall.Model{{Version: consolidate.ModelFor("", "").Version, Standing: forestall.Acts, Origin: origin}, second}
+	scorer, err := consolidate.ShippedScorer()
+	if err != nil {
+		return nil, err
+	}
+	trained, err := ScoringModel(scorer, origin)
+	if err != nil {
+		return nil, err
+	}
+	ships := []forestall.Model{{Version: consolidate.ModelFor("", "").Version, Standing: forestall.Acts, Origin: origin}, second, trained}
 	s := &Store{learned: learned.Shadow(), ships: ships, metrics: metrics{
 		accepted: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "forestall_evidence_accepted_total", Help: "Number of evidence items accepted by the leader.",

@@ -30,11 +30,6 @@ func (l *Loop) models(ctx context.Context, now time.Time) {
 		return
 	}
 	var all []fsm.Command
-	for _, m := range l.cfg.Seen.Models() {
-		if _, known := s.Model(m.Version); !known {
-			all = append(all, fsm.PutModel{Model: m})
-		}
-	}
 	alarms := s.Alarms()
 	for _, m := range s.Models() {
 		if m.Standing != forestall.Promoted {
@@ -49,6 +44,9 @@ func (l *Loop) models(ctx context.Context, now time.Time) {
 		if err := l.Commit(ctx, c...); err != nil {
 			l.cfg.Log.Warn("model results not committed", "reason", fmt.Sprintf("%d of %T", len(c), c[0]), "err", err)
 		}
+	}
+	if missing := missingModels(s, l.cfg.Seen.Models()); missing != nil {
+		commit(missing...) // together, so that exactly one acts
 	}
 	for _, c := range all {
 		commit(c)

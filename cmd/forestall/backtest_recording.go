@@ -1,0 +1,66 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/forestall/forestall/scoring/consolidate"
+	"github.com/forestall/forestall/sim/backtest"
+)
+
+// scorer returns the scoring model that the --scorer flag names.
+func scorer(name string) (*consolidate.Scorer, error) {
+	shipped, err := consolidate.ShippedScorer()
+	switch {
+	case err != nil || name == "" || name == shipped.Version:
+		return shipped, err
+	case name == consolidate.Baseline:
+		return nil, nil
+	}
+	b, err := os.ReadFile(name)
+	if err == nil {
+		shipped, err = consolidate.ParseScorer(b)
+	}
+	if err != nil {
+		return nil, usageError{fmt.Errorf("--scorer: %w; use %s or a file from forestall model train --out", err, consolidate.Baseline)}
+	}
+	return shipped, nil
+}
+
+// scoreSource passes the scores of each series to add, with the number of values behind them.
+type scoreSource func(add func(scores backtest.Scores, values int, took time.Duration) error) error
+
+// openScores prepares to score a data set, or the agents' recordings at path.
+func (a *app) openScores(ctx context.Context, p *backtest.Pipeline, path string, input *backtestInput) (backtest.Set, backtest.Truth, scoreSource, error) {
+	files := backtest.Recordings(path)
+	if len(files) == 0 {
+		set, truth, err := backtest.OpenLabelled(path)
+		return set, truth, func(add func(backtest.Scores, int, time.Duration) error) error {
+			return input.each(set, func(s backtest.Series) error {
+				began := time.Now()
+				scores, err := p.Score(set, s)
+				if err != nil {
+					return err
+				}
+				return add(scores, len(s.T)*len(s.Metrics), time.Since(began))
+			})
+		}, err
+	}
+	began := time.Now()
+	set, truth, all, err := p.Play(ctx, files, func(at time.Time) {
+		if a.draws {
+			fmt.Fprintf(a.err, "\rreplaying %s", at.Format(time.DateTime))
+		}
+	})
+	took := time.Since(began)
+	return set, truth, func(add func(backtest.Scores, int, time.Duration) error) error {
+		for _, scores := range all {
+			if err := add(scores, len(scores.T), took/time.Duration(len(all))); err != nil {
+				return err
+			}
+		}
+		return nil
+	}, err
+}

@@ -1,0 +1,24 @@
+package reconcile
+
+import (
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/scoring/consolidate"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// missingModels returns the commands that register this release's models. The trained
+// model acts only in a new cluster: an upgrade never changes which model acts.
+func missingModels(s fsm.State, builtin []forestall.Model) (commands []fsm.Command) {
+	first := len(s.Models()) == 0
+	for _, m := range builtin {
+		if _, known := s.Model(m.Version); known {
+			continue
+		}
+		trained := m.Version != consolidate.Baseline
+		if m.Standing = forestall.InShadow; first && consolidate.IsScorer(m.Version) && trained == s.Has(fsm.ScoringModels) {
+			m.Standing = forestall.Acts
+		}
+		commands = append(commands, fsm.PutModel{Model: m})
+	}
+	return commands
+}
