@@ -159,7 +159,7 @@ func start(t *testing.T) lab {
 	l.write("secrets/env", "API_KEY="+secret+"\n", 0o600)
 	config := l.expand("workload_user: nobody\nallow: {programs: [{dir}/bin, {pg}, /usr/bin/touch], files: [{dir}/secrets]}\n")
 	l.Cluster, err = cluster.Up(t.Context(), cluster.Config{
-		Bin: bin, Dir: dir, Profile: "wan", LeaseTTL: "20s", Agents: map[string]string{"e1": "east", "w1": "west"}, More: map[string]string{"e1": config, "w1": config},
+		Bin: bin, Dir: dir, LeaseTTL: "20s", Agents: map[string]string{"e1": "east", "w1": "west"}, More: map[string]string{"e1": config, "w1": config},
 	})
 	t.Cleanup(func() {
 		if l.Down(); t.Failed() {
