@@ -342,7 +342,8 @@ type logWriter struct{ log *slog.Logger }
 func (w logWriter) Write(b []byte) (int, error) {
 	line := string(bytes.TrimSpace(b))
 	level := slog.LevelDebug
-	if strings.Contains(line, "[ERR]") {
+	// A port check, such as doctor's, connects and sends no label.
+	if strings.Contains(line, "[ERR]") && !strings.Contains(line, `stream with unacceptable label ""`) {
 		level = slog.LevelWarn
 	} else if strings.Contains(line, "[WARN]") {
 		level = slog.LevelInfo
