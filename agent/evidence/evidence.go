@@ -215,10 +215,10 @@ func (p *Pipeline) learnLoad(r *resource, t float64, samples []collect.Sample) {
 			errors += s.Value
 		}
 	}
+	r.countsErrors = known && slices.ContainsFunc(samples, func(s collect.Sample) bool { return s.Role == collect.RoleErrors })
 	if !known {
 		return
 	}
-	r.countsErrors = slices.ContainsFunc(samples, func(s collect.Sample) bool { return s.Role == collect.RoleErrors })
 	r.errors.Observe(t, errors, math.Max(requests, errors))
 	r.errorCourse.Observe(t, max(0, errors)/max(requests, errors, fewRequests)/failedShare)
 	if r.load.Observe(t, math.Max(requests, errors)) {

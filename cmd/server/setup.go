@@ -93,11 +93,10 @@ func (in *installation) load() (err error) {
 	if err != nil {
 		return fmt.Errorf("%w; to set up a new server, move %s away first", err, in.Config)
 	}
-	hash, err := tlsx.CAHash(ca)
-	if err == nil && in.Token != "" && !strings.HasSuffix(in.Token, hash) {
-		err = fmt.Errorf("this server belongs to another cluster than the token; to discard it, stop it and move %s, %s and %s away", in.Config, in.cfg.TLSDir, in.cfg.DataDir)
+	if token, err := tlsx.ParseToken(in.Token); err == nil && !slices.Contains(tlsx.Fingerprints(ca), token.CAHash) {
+		return fmt.Errorf("the token is for another cluster or an earlier CA; to discard this server, stop it and move %s, %s and %s away", in.Config, in.cfg.TLSDir, in.cfg.DataDir)
 	}
-	return err
+	return nil
 }
 
 // create sets up a new server. obtain provides its certificates. The configuration file
