@@ -130,7 +130,7 @@ func (rt *route) accept(ctx context.Context, l net.Listener) {
 			rt.asked.Add(1)
 			rt.carried.Add(1)
 		}
-		rt.p.conns.Go(func() {
+		rt.p.spawn(func() {
 			if protocol != forestall.ProtocolHTTP {
 				defer rt.carried.Add(-1)
 			}

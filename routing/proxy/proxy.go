@@ -78,6 +78,8 @@ type Proxy struct {
 	wake    chan chan struct{}     // to Run: routes changed; it closes what it gets when they are in force
 	closed  chan struct{}          // closed when Run takes no more
 	conns   sync.WaitGroup
+	work    chan func() // to an idle goroutine; see spawn
+	idle    atomic.Int64
 
 	file sync.Mutex // guards the file; taken after mu is let go
 
@@ -97,14 +99,14 @@ func New(cfg Config) (*Proxy, error) {
 		cfg.MaxConns = 16384
 	}
 	if cfg.Listen == nil {
-		cfg.Listen = func(address string) (net.Listener, error) { return net.Listen("tcp", address) }
+		cfg.Listen = listenTCP
 	}
 	if cfg.Dial == nil {
-		d := net.Dialer{KeepAlive: 15 * time.Second}
+		d := net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: keepAliveSeconds * time.Second, Interval: keepAliveSeconds * time.Second, Count: -1}}
 		cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) { return d.DialContext(ctx, "tcp", address) }
 	}
 	p := &Proxy{
-		cfg: cfg, wake: make(chan chan struct{}), closed: make(chan struct{}), routes: map[forestall.GroupID]*route{},
+		cfg: cfg, wake: make(chan chan struct{}), work: make(chan func()), closed: make(chan struct{}), routes: map[forestall.GroupID]*route{},
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_router_refused_connections_total",
 			Help: "Client connections or requests that the router refused, by group and reason (limit, hold_full, no_endpoint, protocol, tls, late).",

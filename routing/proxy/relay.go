@@ -35,12 +35,12 @@ func (rt *route) carry(ctx context.Context, client net.Conn, first []byte) {
 	var got int64
 	var cut bool
 	back := make(chan struct{})
-	go func() { // ends with the connection; back is waited for below
+	rt.p.spawn(func() { // ends with the connection; back is waited for below
 		defer close(back)
 		var err error
 		got, err = c.answer()
 		cut = got == 0 && cutShort(c.asking.Load(), err)
-	}()
+	})
 	sent := c.ask()
 	<-back
 	c.close()
