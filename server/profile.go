@@ -17,8 +17,8 @@ func withProfiles(metrics http.Handler) http.Handler {
 	})
 	mux.HandleFunc("GET /debug/pprof/profile", func(w http.ResponseWriter, r *http.Request) {
 		seconds, err := strconv.Atoi(r.FormValue("seconds"))
-		if err != nil || seconds < 1 || seconds > 60 {
-			http.Error(w, "seconds: use 1 to 60", http.StatusBadRequest)
+		if err != nil || seconds < 1 || seconds > 25 {
+			http.Error(w, "seconds: use 1 to 25", http.StatusBadRequest)
 			return
 		}
 		if err := pprof.StartCPUProfile(w); err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent"
@@ -62,7 +63,7 @@ func (f *fleet) start(ctx context.Context) (err error) {
 	if f.cluster, err = cluster.Up(ctx, cfg); err != nil {
 		return err
 	}
-	if _, err := f.cluster.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "north"}}); err != nil {
+	if _, err := f.cluster.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "north", FailureDomain: []string{"loopback", "north"}}}); err != nil {
 		return err
 	}
 	began := time.Now()
@@ -77,7 +78,7 @@ func (f *fleet) start(ctx context.Context) (err error) {
 }
 
 func (f *fleet) join(ctx context.Context, i int) error {
-	token, err := f.cluster.CreateToken(ctx, &forestallpb.CreateTokenRequest{Role: "agent", Environment: string(environments[i%3])})
+	token, err := f.cluster.CreateToken(ctx, &forestallpb.CreateTokenRequest{Role: "agent", Environment: string(environments[i%3]), Ttl: durationpb.New(time.Hour)})
 	if err != nil {
 		return err
 	}

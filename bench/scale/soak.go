@@ -43,6 +43,11 @@ func (f *fleet) churn(ctx context.Context, step int, random *rand.Rand) error {
 	if l := f.world.of(groupID(random.IntN(f.groups()))); step%3 == 0 {
 		l.Kill(l.active())
 	}
+	for _, env := range environments { // fails unless the churn has started storm mode
+		if step%60 == 30 {
+			_, _ = f.cluster.ClearStorm(ctx, &forestallpb.ClearStormRequest{Environment: string(env), Reason: "soak test"})
+		}
+	}
 	if step%60 == 59 {
 		n := f.nodes[random.IntN(f.size)]
 		stopAll(n)

@@ -201,7 +201,7 @@ var table = []row{
 	},
 	{
 		from:  "server/evidence",
-		may:   []string{".", "server/fsm", "server/scheduler", "scoring/consolidate", "internal/..."},
+		may:   []string{".", "server/fsm", "server/scheduler", "scoring/consolidate", "scoring/detect", "internal/..."},
 		third: []string{anyone},
 		why:   "stores agents' reports for the scheduler and makes no decisions",
 	},

@@ -103,6 +103,7 @@ type key struct {
 
 type resource struct {
 	reach
+	idle         idleScore
 	owner        forestall.NodeID
 	evidence     map[key]forestall.Evidence
 	observed     forestall.Observed

@@ -22,16 +22,18 @@ const gone = time.Minute
 // tick scores the existing groups, and drops those of the known ones that are not among them.
 func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []forestall.GroupID, now time.Time) {
 	type job struct {
-		in      consolidate.Input
-		group   forestall.GroupID
-		carries bool
-		values  map[string]float64 // of what carries work
-		report  consolidate.Report
-		inputs  scheduler.Inputs
-		policy  forestall.Policy // CoolDown and Suspicion
-		failed  time.Time        // since when it does; zero: it works
+		in        consolidate.Input
+		group     forestall.GroupID
+		carries   bool
+		reused    bool               // see idleScore
+		values    map[string]float64 // of what carries work
+		report    consolidate.Report
+		inputs    scheduler.Inputs
+		coolDown  time.Duration
+		suspicion forestall.Suspicion
+		failed    time.Time // since when it does; zero: it works
 	}
-	var jobs []job
+	jobs := make([]job, 0, 2*len(known))
 	groups := map[forestall.GroupID]bool{}
 	s.mu.Lock()
 	models := s.run(state.Models())
@@ -55,17 +57,24 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 			r.discardStopped(m)
 			s.failing(r, now)
 			r.describe(m, spec, members)
-			list := r.list()
 			j := job{group: g.Spec.ID, carries: m.Carries(), in: consolidate.Input{
-				Resource: m.ID, Kind: spec.Kind, Workload: spec.Workload, Horizon: spec.Policy.Horizon.D(), Evidence: list, Now: now,
+				Resource: m.ID, Kind: spec.Kind, Workload: spec.Workload, Horizon: spec.Policy.Horizon.D(), Now: now,
 				Learned: models.Learned, Promoted: models.Promoted, Scorer: models.Scorer, Candidates: models.Candidates, Anomaly: models.Anomaly,
 			}}
-			j.policy.CoolDown, j.policy.Suspicion = spec.Policy.CoolDown, spec.Policy.Suspicion
+			j.coolDown, j.suspicion = spec.Policy.CoolDown.D(), spec.Policy.Suspicion
 			if m.Health == forestall.Broken {
 				j.failed = m.HealthSince
 			}
+			if idle, newest := r.idleness(j.in, j.carries); r.idle.covers(&idle) {
+				j.reused, j.values, j.report, j.inputs = true, r.idle.values, r.report, r.inputs
+				j.report.Score.At = newest
+			} else {
+				if j.in.Evidence = r.list(); j.carries {
+					j.values = values(j.in.Evidence, now)
+				}
+				r.idle, r.idle.values = idle, j.values
+			}
 			if j.carries {
-				j.values = values(list, now)
 				peers = append(peers, consolidate.Peer{Resource: m.ID, Values: j.values})
 			}
 			jobs = append(jobs, j)
@@ -88,8 +97,10 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 	worst, shadow := map[forestall.GroupID]float64{}, map[[2]string]float64{}
 	for i := range jobs { // the long part, without the lock
 		j := &jobs[i]
-		j.report = consolidate.Consolidate(j.in)
-		j.inputs = inputs(j.values, j.report)
+		if !j.reused {
+			j.report = consolidate.Consolidate(j.in)
+			j.inputs = inputs(j.values, j.report)
+		}
 		if j.carries && j.report.Fresh > 0 { // of what nobody knows there is no number
 			worst[j.group] = math.Max(worst[j.group], j.report.Score.Percent/100)
 		}
@@ -102,7 +113,8 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, j := range jobs {
+	for i := range jobs {
+		j := &jobs[i]
 		r := s.resources[j.in.Resource]
 		if r == nil {
 			continue
@@ -127,9 +139,9 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 		s.keepExample(&j.in, &j.report)
 		r.recent = slices.Insert(r.recent, 0, permille(j.report.Score.Percent))
 		r.recent = r.recent[:min(len(r.recent), MaxRecent)]
-		l := look{id: j.in.Resource, failed: j.failed, horizon: j.in.Horizon, coolDown: j.policy.CoolDown.D()}
+		l := look{id: j.in.Resource, failed: j.failed, horizon: j.in.Horizon, coolDown: j.coolDown}
 		if j.carries {
-			l.called = calledAt(r, j.policy.Suspicion)
+			l.called = calledAt(r, j.suspicion)
 		}
 		c := s.calls[j.group]
 		if c == nil {

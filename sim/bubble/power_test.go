@@ -90,6 +90,7 @@ func TestPowerFencingSparesHostThatStillServes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newPowerLab(t, "on", forestall.KeepWriting)
 		web := byHand("web")
+		web.Listen.Address = "127.0.0.1:8081"
 		web.Instances = 2 // one on each node in east
 		l.Apply(web)
 		l.Until(time.Minute, "both instances", func() bool { return len(carriers(l.Group("web").Route)) == 2 })

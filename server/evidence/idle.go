@@ -1,0 +1,49 @@
+package evidence
+
+import (
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/scoring/consolidate"
+	"github.com/forestall/forestall/scoring/detect"
+)
+
+// idleScore is the last computed score of a resource whose evidence was all fresh and
+// indicated nothing. It stays valid until that changes, so most resources of a healthy
+// fleet are not scored again each second.
+type idleScore struct {
+	in      consolidate.Input // without the evidence
+	carries bool
+	items   int // number of evidence items; 0 if there is no such score
+	anomaly []float32
+	values  map[string]float64
+}
+
+// idleness describes the current evidence of r, and returns the time of the newest item.
+func (r *resource) idleness(in consolidate.Input, carries bool) (idle idleScore, newest time.Time) {
+	idle = idleScore{in: in, carries: carries, items: len(r.evidence)}
+	for _, e := range r.evidence {
+		if !indicatesNothing(&e) || !e.Fresh(in.Now, consolidate.Skew) {
+			return idleScore{}, newest
+		}
+		if e.Signal == detect.SignalUnusual {
+			idle.anomaly = e.Signals
+		} else if e.At.After(newest) {
+			newest = e.At
+		}
+	}
+	return idle, newest
+}
+
+func indicatesNothing(e *forestall.Evidence) bool {
+	return e.Value == 0 && !e.Hard && e.History == nil
+}
+
+// covers reports whether scoring next would give the same result as a.
+func (a *idleScore) covers(next *idleScore) bool {
+	x, y := &a.in, &next.in
+	return a.items > 0 && a.items == next.items && a.carries == next.carries && slices.Equal(a.anomaly, next.anomaly) &&
+		x.Kind == y.Kind && x.Workload == y.Workload && x.Horizon == y.Horizon && x.Scorer == y.Scorer && x.Anomaly == y.Anomaly &&
+		x.Promoted == y.Promoted && slices.Equal(x.Learned, y.Learned) && slices.Equal(x.Candidates, y.Candidates)
+}
