@@ -5,10 +5,13 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"path/filepath"
 	"slices"
 	"sync"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
@@ -35,11 +38,12 @@ var routineEvents = []string{
 // auditLog is this server's audit log and its position in the other servers' logs.
 type auditLog struct {
 	*audit.Log
-	copied sync.Map // server ID to an immutable map of offsets by file
+	copied    sync.Map      // server ID to an immutable map of offsets by file
+	anonymous *rate.Limiter // of records about unauthenticated HTTP requests
 }
 
 func newAuditLog(cfg Config) *auditLog {
-	return &auditLog{Log: audit.New(filepath.Join(cfg.DataDir, "audit"), cmp.Or(cfg.AuditRetention.D(), defaultAuditRetention))}
+	return &auditLog{anonymous: rate.NewLimiter(0.1, 1000), Log: audit.New(filepath.Join(cfg.DataDir, "audit"), cmp.Or(cfg.AuditRetention.D(), defaultAuditRetention))}
 }
 
 func (s *Server) addAudit(r audit.Record) {
@@ -74,6 +78,17 @@ func (b backend) Audit(m *forestallpb.AuditRecord) {
 		At: time.Now().UTC(), ID: string(b.cfg.ID) + "-" + token(4), Actor: m.GetActor(), Action: m.GetAction(), Target: m.GetTarget(),
 		Result: m.GetResult(), Message: m.GetMessage(), Reason: m.GetReason(), From: m.GetFrom(), Approver: m.GetApprover(),
 	})
+}
+
+// auditUnauthenticated records an HTTP request that is denied before it becomes an RPC.
+// It skips reads without a bearer token, which every signed-out browser makes.
+func (s *Server) auditUnauthenticated(r *http.Request) {
+	if (r.Method != http.MethodGet || r.Header.Get("Authorization") != "") && s.audit.anonymous.Allow() {
+		backend{s}.Audit(&forestallpb.AuditRecord{
+			Actor: "anonymous", Action: r.Method, Target: fmt.Sprintf("%.128s", r.URL.EscapedPath()), Result: "denied", From: r.RemoteAddr,
+			Message: "the credentials are missing, expired or revoked",
+		})
+	}
 }
 
 func (s *Server) flushAudit() bool {

@@ -42,6 +42,9 @@ func (s *Server) identify(ctx context.Context) (rpc.Caller, bool) {
 func (s *Server) callerOf(r *http.Request) (rpc.Caller, bool) {
 	c, ok := s.authenticate(r.Context(), r.TLS, apihttp.Secret(r, s.sessionCookie()))
 	c.From = r.RemoteAddr
+	if !ok {
+		s.auditUnauthenticated(r)
+	}
 	return c, ok
 }
 

@@ -29,7 +29,7 @@ const (
 
 // Each actor's failed calls are recorded up to this rate per second, and counted beyond
 // it, so that a client cannot fill the disk. Anonymous clients count as one actor.
-const failureRate, failureBurst = 0.1, 200
+const failureRate, failureBurst = 0.1, 1000
 
 type failureBudget struct {
 	mu      sync.Mutex

@@ -146,12 +146,10 @@ func (v view) redact(m proto.Message) error {
 		}
 	case *forestallpb.GroupSpec:
 		if !v.edits(m.GetId()) {
-			spec, err := convert.Record[forestall.GroupSpec](m)
-			if err == nil {
-				_, err = convert.Message(specref.Redact(spec), m)
-			}
-			return err
+			return redactMessage[forestall.GroupSpec](m)
 		}
+	case *forestallpb.HostProvider: // the caller is not an operator of the whole cluster
+		return redactMessage[forestall.HostProvider](m)
 	case *forestallpb.Operation:
 		if m.GetRollout().GetGate() != "" && !v.edits(m.GetGroup()) {
 			m.Rollout.Gate = specref.Redacted
@@ -162,6 +160,14 @@ func (v view) redact(m proto.Message) error {
 		v.redactConfig(m.GetResource().GetGroup(), m.GetObserved().GetConfig())
 	}
 	return nil
+}
+
+func redactMessage[T any](m proto.Message) error {
+	value, err := convert.Record[T](m)
+	if err == nil {
+		_, err = convert.Message(specref.Redact(value), m)
+	}
+	return err
 }
 
 // redactConfig hides the values of settings that are pending or were rejected.
@@ -179,14 +185,16 @@ func (v view) redactConfig(group string, config *forestallpb.ConfigState) {
 	}
 }
 
-// redactJSON redacts the group specs and rollout gates in a record.
+// redactJSON redacts the group specs, providers and rollout gates in a record.
 func redactJSON(record *structpb.Struct) (err error) {
 	for name, value := range record.GetFields() {
 		switch inner := value.GetStructValue(); {
 		case name == "gate" && value.GetStringValue() != "":
 			record.Fields[name] = structpb.NewStringValue(specref.Redacted)
 		case name == "spec" && inner != nil:
-			err = errors.Join(err, redactSpecJSON(inner))
+			err = errors.Join(err, redactSpecJSON[forestall.GroupSpec](inner))
+		case name == "provider" && inner != nil:
+			err = errors.Join(err, redactSpecJSON[forestall.HostProvider](inner))
 		case inner != nil:
 			err = errors.Join(err, redactJSON(inner))
 		}
@@ -197,8 +205,8 @@ func redactJSON(record *structpb.Struct) (err error) {
 	return err
 }
 
-func redactSpecJSON(record *structpb.Struct) error {
-	var spec forestall.GroupSpec
+func redactSpecJSON[T any](record *structpb.Struct) error {
+	var spec T
 	data, err := json.Marshal(record.AsMap())
 	if err == nil {
 		err = json.Unmarshal(data, &spec)
@@ -210,4 +218,12 @@ func redactSpecJSON(record *structpb.Struct) error {
 		return err
 	}
 	return record.UnmarshalJSON(data)
+}
+
+// notRedacted rejects a spec whose values were redacted, because applying it would lose them.
+func notRedacted(spec any) error {
+	if field := specref.RedactedField(spec); field != "" {
+		return &forestall.FieldError{Field: field, Value: specref.Redacted, Remedy: "restore the value; this spec was exported by a viewer or copied from an event"}
+	}
+	return nil
 }

@@ -64,11 +64,12 @@ func (l limitedRole) covers(req proto.Message) bool {
 		*forestallpb.ListNodesRequest, *forestallpb.GetNodeRequest, *forestallpb.ListServersRequest, *forestallpb.ListHoldsRequest,
 		*forestallpb.ListModelsRequest, *forestallpb.GetModelRequest, *forestallpb.ListDriversRequest, *forestallpb.ParseGroupDocumentRequest,
 		*forestallpb.GetIdentityRequest, *forestallpb.CreateSignInCodeRequest, *forestallpb.SignOutRequest, *forestallpb.GetSecurityStatusRequest,
+		*forestallpb.GetFederationRequest,
 		*forestallpb.ListApprovalsRequest, *forestallpb.ReviewApprovalRequest, // their handlers check the scope of each request
 		*forestallpb.ReceiveAlertsRequest: // each group names its sender
 		return true
 	case *forestallpb.ListOperationsRequest, *forestallpb.ListResourcesRequest, *forestallpb.ListDecisionsRequest,
-		*forestallpb.ListEventsRequest, *forestallpb.WatchRequest:
+		*forestallpb.ListEventsRequest, *forestallpb.WatchRequest, *forestallpb.GetCostRequest:
 		return textOf(r, "group") == "" || l.group(textOf(r, "group"))
 	case *forestallpb.GetGroupRequest, *forestallpb.GetGroupDocumentRequest, *forestallpb.DeleteGroupRequest, *forestallpb.AcceptGroupRequest:
 		return l.group(textOf(r, "id"))
@@ -78,6 +79,8 @@ func (l limitedRole) covers(req proto.Message) bool {
 		return l.spec(r.GetSpec())
 	case *forestallpb.PlanRequest:
 		return (r.GetGroup() == "" || l.group(r.GetGroup())) && (r.GetSpec() == nil || l.spec(r.GetSpec()))
+	case *forestallpb.PlanCostRequest:
+		return l.covers(&forestallpb.PlanRequest{Group: r.GetGroup(), Spec: r.GetSpec()})
 	case *forestallpb.StartOperationRequest:
 		return l.start(r)
 	case *forestallpb.GetOperationRequest, *forestallpb.ApproveOperationRequest, *forestallpb.PauseOperationRequest, *forestallpb.CancelOperationRequest:
@@ -94,7 +97,7 @@ func (l limitedRole) covers(req proto.Message) bool {
 		return l.resource(r.GetId())
 	case *forestallpb.SetHoldRequest, *forestallpb.LiftHoldRequest:
 		return l.hold(forestall.ScopeKind(textOf(r, "scope")), textOf(r, "name"))
-	case *forestallpb.ApplyEnvironmentRequest, *forestallpb.ClearStormRequest:
+	case *forestallpb.ApplyEnvironmentRequest, *forestallpb.ClearStormRequest, *forestallpb.CreateHostRequest:
 		return l.wholeEnvironment(textOf(r, "environment"))
 	case *forestallpb.DeleteEnvironmentRequest:
 		return l.wholeEnvironment(r.GetId())
@@ -128,6 +131,9 @@ func (l limitedRole) spec(spec *forestallpb.GroupSpec) bool {
 	ok := l.group(spec.GetId()) && l.HasEnvironment(forestall.EnvironmentID(spec.GetHome()))
 	for _, rule := range spec.GetStandbys() {
 		ok = ok && l.HasEnvironment(forestall.EnvironmentID(rule.GetEnvironment()))
+	}
+	for _, e := range spec.GetLibvirt().GetMigration().GetEnvironments() {
+		ok = ok && l.HasEnvironment(forestall.EnvironmentID(e))
 	}
 	for _, r := range l.state.ResourcesOf(forestall.GroupID(spec.GetId())) {
 		ok = ok && l.HasEnvironment(r.Environment)

@@ -15,7 +15,6 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/specref"
 )
 
 // given is an error unless value is there.
@@ -130,8 +129,8 @@ func groupSpec(m *forestallpb.GroupSpec) (forestall.GroupSpec, error) {
 	if err != nil {
 		return spec, err
 	}
-	if field := specref.RedactedField(spec); field != "" {
-		return spec, &forestall.FieldError{Field: field, Value: specref.Redacted, Remedy: "restore the value; this spec was exported by a viewer or copied from an event"}
+	if err := notRedacted(spec); err != nil {
+		return spec, err
 	}
 	return spec, spec.ValidateNew()
 }
@@ -142,6 +141,9 @@ func (p *controlPlane) ApplyEnvironment(ctx context.Context, r *forestallpb.Appl
 		return nil, err
 	}
 	e, err := convert.Record[forestall.Environment](r.GetEnvironment())
+	if err == nil {
+		err = notRedacted(e)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package specref
 
 import (
 	"maps"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -41,6 +42,21 @@ func indirectRefs(spec forestall.GroupSpec) (refs []Ref) {
 	}
 	if spec.Redis != nil {
 		scan("redis.settings", spec.Redis.Settings)
+	}
+	if l := spec.Libvirt; l != nil {
+		refs = slices.Concat(refs, uriRefs("libvirt.uri", l.URI), uriRefs("libvirt.migration.uri", l.Migration.URI))
+	}
+	return refs
+}
+
+// uriRefs lists the sockets and keys in the parameters of a libvirt URI.
+func uriRefs(field, uri string) (refs []Ref) {
+	_, query, _ := strings.Cut(uri, "?")
+	values, _ := url.ParseQuery(query) // the client ignores malformed parameters too
+	for _, name := range []string{"socket", "keyfile", "known_hosts", "pkipath"} {
+		for _, path := range values[name] {
+			refs = append(refs, Ref{File, field, path})
+		}
 	}
 	return refs
 }

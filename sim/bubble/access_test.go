@@ -196,6 +196,7 @@ func TestLimitedRoleReachesOnlyItsGroupsAndEnvironments(t *testing.T) {
 func readEverything(c *Cluster, api *client.Client, group string) string {
 	c.Until(time.Minute, "a decision", func() bool { return len(c.State().DecisionsOf(forestall.GroupID(group))) > 0 })
 	all := []proto.Message{
+		Call(c, api.ListEnvironments, &pb.ListEnvironmentsRequest{}), Call(c, api.Cost.GetCost, &pb.GetCostRequest{}), Call(c, api.Cost.PlanCost, &pb.PlanCostRequest{}),
 		Call(c, api.GetStatus, &pb.GetStatusRequest{}), Call(c, api.ListGroups, &pb.ListGroupsRequest{}), Call(c, api.ListEvents, &pb.ListEventsRequest{PageSize: 1000}),
 		Call(c, api.ListOperations, &pb.ListOperationsRequest{}), Call(c, api.ListResources, &pb.ListResourcesRequest{}), Call(c, api.ListHolds, &pb.ListHoldsRequest{}),
 		Call(c, api.ListDecisions, &pb.ListDecisionsRequest{}), Call(c, api.Plan, &pb.PlanRequest{}), Call(c, api.GetNode, &pb.GetNodeRequest{Id: "east-1"}),
@@ -220,6 +221,9 @@ func TestSecretsReachNoViewerEventLogOrProbingNode(t *testing.T) {
 		spec.Process.Env, spec.Process.Command = map[string]string{"PASSWORD": secret}, append(spec.Process.Command, "--token="+secret)
 		id := placed(c, spec)
 		active, _ := c.State().Resource(id)
+		Call(c, c.API.ApplyEnvironment, &pb.ApplyEnvironmentRequest{Environment: &pb.Environment{Id: "cloud", FailureDomain: []string{"cloud"}, Provider: &pb.HostProvider{
+			Type: "exec", Command: []string{"/nonexistent", secret}, Setup: "login " + secret, Sizes: []*pb.HostSize{{Name: "small", HourlyCost: 1}},
+		}}})
 		viewer := newUser(c, "vic", forestall.RoleBinding{Role: "viewer"})
 		places := map[string]string{
 			"a viewer's responses": readEverything(c, viewer, "shop"),
