@@ -159,6 +159,7 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 	if err != nil {
 		return errors.Join(err, pool.Close())
 	}
+	log.ca = f.local.ca // a leader reads it, but this log issues no certificates
 	f.log.Store(log)
 	defer f.log.Store(nil)
 
@@ -183,17 +184,17 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 
 // joinPool contacts the members' servers that the WAN pool does not list as alive.
 func (f *federation) joinPool(ctx context.Context, pool *gossip.Gossip) {
-	for ok := true; ok; ok = pause(ctx, 2*time.Second) {
-		alive := f.alive()
-		var joins sync.WaitGroup
+	for turn := 0; pause(ctx, 500*time.Millisecond); turn++ {
+		var missing []string
 		for _, d := range f.record().Datacenters {
-			for _, address := range d.Servers {
-				if !slices.ContainsFunc(alive, func(m wan.Member) bool { return m.Address == address }) {
-					joins.Go(func() { _, _ = pool.Join([]string{address}) }) // the status shows unreachable datacenters
-				}
-			}
+			missing = append(missing, d.Servers...)
 		}
-		joins.Wait()
+		for _, m := range f.alive() {
+			missing = slices.DeleteFunc(missing, func(address string) bool { return address == m.Address })
+		}
+		if len(missing) > 0 {
+			_, _ = pool.Join([]string{missing[turn%len(missing)]}) // the status shows unreachable datacenters
+		}
 	}
 }
 
