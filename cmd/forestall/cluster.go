@@ -65,6 +65,7 @@ func connected(r *forestallpb.GetStatusResponse) string {
 
 func drawStatus(w io.Writer, r *forestallpb.GetStatusResponse) {
 	facts(w, "cluster", r.GetCluster(), "leader", cmp.Or(r.GetLeader(), "none"), "term", number(r.GetTerm()), "index", number(r.GetIndex()), "quorum", quorum(r),
+		"federation", strings.Join(r.GetFederation(), "; "),
 		"groups", states(r), "protection", counts(r.GetProtectionStates()), "config", counts(r.GetConfigStates()), "nodes", connected(r),
 		"operations", number(r.GetOperationsRunning())+" running", "reported by", r.GetServer()+" "+r.GetVersion())
 	if len(r.GetServers()) > 0 {

@@ -66,6 +66,8 @@ type app struct {
 	losses  int            // of a watch, since it last heard something
 	before  []string       // what a watch showed last, see show
 	watches bool
+
+	datacenter string // see inDatacenter
 }
 
 // run executes one command line and returns the exit code.
@@ -102,6 +104,7 @@ func (a *app) root() *cobra.Command {
 	f.DurationVar(&a.timeout, "timeout", 20*time.Second, "timeout per API call; if set, also the total time that a command waits, with or without progress")
 	f.BoolVarP(&a.yes, "yes", "y", false, "skip the confirmation of disruptive or destructive actions")
 	f.StringVar(&a.context, "context", "", "context to use from ~/.config/forestall/config.yaml (FORESTALL_CONTEXT)")
+	f.StringVar(&a.datacenter, "datacenter", "", "federated datacenter to forward to, or all for lists (FORESTALL_DATACENTER)")
 	f.StringSliceVar(&a.flags.Addresses, "addr", nil, "server addresses, as host:port (FORESTALL_ADDR)")
 	f.StringVar(&a.flags.CACert, "cacert", "", "CA certificate, PEM file (FORESTALL_CACERT)")
 	f.StringVar(&a.flags.Cert, "cert", "", "client certificate, PEM file (FORESTALL_CERT)")
@@ -118,9 +121,10 @@ func (a *app) root() *cobra.Command {
 		case a.timeout <= 0:
 			return usageError{fmt.Errorf("--timeout %s: use a positive duration, such as 20s", a.timeout)}
 		}
-		return nil
+		return a.inDatacenter(cmd)
 	}
 	cmd.AddCommand(
+		a.federation(), a.datacenters(),
 		a.group(), a.environment(), a.resource(), a.operation(), a.rollout(), a.model(), a.node(), a.host(), a.cost(), a.server(),
 		a.snapshot(), a.maintenance(), a.pause(), a.killSwitch(), a.storm(),
 		a.doctor(), a.preflight(), a.simulate(), a.backtest(), a.dev(), a.status(), a.events(), a.plan(), a.explain(), a.token(), a.login(), a.security(), a.approval(), a.audit(), a.ui(), a.config(), a.version(), completion(),

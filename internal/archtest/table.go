@@ -325,6 +325,17 @@ var table = []row{
 		why:   "keeps the AWS SDK out of the server and the agent",
 	},
 	{
+		from: "server/internal/sites",
+		may:  []string{".", "server/fsm"},
+		why:  "federation policies are pure functions of the two logs",
+	},
+	{
+		from:  "server/internal/wan",
+		may:   []string{".", "internal/tlsx"},
+		third: []string{anyone},
+		why:   "transports between datacenters know nothing about groups",
+	},
+	{
 		from:  "server/internal/*",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},

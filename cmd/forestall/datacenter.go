@@ -1,0 +1,217 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+func (a *app) datacenters() *cobra.Command {
+	list := &cobra.Command{Use: "list", Short: "List the datacenters of the federation", Example: "  forestall datacenter list"}
+	list.RunE = func(cmd *cobra.Command, _ []string) error {
+		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+			r, err := f.GetFederation(ctx, &forestallpb.GetFederationRequest{})
+			return r, drawDatacenters(r), err
+		})
+	}
+	return noun("datacenter", "List and evacuate federated datacenters", "  forestall datacenter list\n  forestall datacenter evacuate east --dry-run", list, a.evacuate())
+}
+
+func drawDatacenters(r *forestallpb.GetFederationResponse) string {
+	if len(r.GetDatacenters()) == 0 {
+		return r.GetDatacenter() + " is not federated; see forestall federation --help"
+	}
+	var rows [][]string
+	for _, d := range r.GetDatacenters() {
+		state := cmp.Or(when(d.GetReachable(), "reachable"), "UNREACHABLE") + when(d.GetWitness(), ", witness") + when(d.GetEvacuated(), ", evacuated")
+		rows = append(rows, []string{d.GetName(), state, number(d.GetServers()), number(d.GetVoters()), d.GetAccess(), strings.Join(d.GetEnvironments(), ",")})
+	}
+	var w strings.Builder
+	table(&w, "DATACENTER STATE SERVERS VOTERS ACCESS-HERE SHARED", rows)
+	return w.String()
+}
+
+func drawEvacuation(steps []*forestallpb.EvacuationStep) string {
+	var rows [][]string
+	for _, s := range steps {
+		rows = append(rows, []string{s.GetGroup(), s.GetState(), s.GetDetail()})
+	}
+	var w strings.Builder
+	table(&w, "GROUP STATE DETAIL", rows)
+	return w.String()
+}
+
+func (a *app) evacuate() *cobra.Command {
+	var r forestallpb.EvacuateDatacenterRequest
+	c := &cobra.Command{
+		Use: "evacuate DATACENTER", Short: "Move all cross-site groups out of a datacenter, in dependency order", Args: cobra.ExactArgs(1),
+		Long:    "Move all cross-site groups out of a datacenter, one at a time and in dependency order. The evacuation runs on the\nservers and keeps the datacenter empty until you end it with --cancel. Exit code 4 means that a group is blocked.",
+		Example: "  forestall datacenter evacuate east --dry-run\n  forestall datacenter evacuate east --reason \"power work\"\n  forestall datacenter evacuate east --cancel",
+	}
+	c.Flags().StringVar(&r.Reason, "reason", "", "reason for the event log (required to start)")
+	c.Flags().BoolVar(&r.ValidateOnly, "dry-run", false, "show the plan and change nothing")
+	c.Flags().BoolVar(&r.Cancel, "cancel", false, "end the evacuation and roll back its running move; moved groups stay where they are")
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		r.Datacenter = args[0]
+		starts := !r.ValidateOnly && !r.Cancel
+		switch {
+		case r.ValidateOnly && r.Cancel:
+			return usageError{errors.New("give either --dry-run or --cancel")}
+		case starts && r.Reason == "":
+			return usageError{errors.New("--reason is required")}
+		case starts:
+			if err := a.confirm("move all cross-site groups out of " + args[0]); err != nil {
+				return err
+			}
+		}
+		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			out, err := c.Federation().EvacuateDatacenter(ctx, &r)
+			if err == nil && starts {
+				out, err = a.awaitEvacuation(cmd.Context(), c, args[0])
+			}
+			if err != nil {
+				return err
+			}
+			text := cmp.Or(when(r.Cancel, args[0]+" is in service\n"), drawEvacuation(out.GetSteps()))
+			err = a.show(out, func(w io.Writer) { fmt.Fprint(w, text) })
+			if s := firstStep(out, "blocked"); s != nil && err == nil {
+				err = hint{fmt.Errorf("%w: group %s cannot leave %s", forestall.ErrRefused, s.GetGroup(), args[0]), "remove the cause; a started evacuation then continues"}
+			}
+			return err
+		})
+	}
+	return c
+}
+
+func firstStep(r *forestallpb.EvacuateDatacenterResponse, state string) *forestallpb.EvacuationStep {
+	if i := slices.IndexFunc(r.GetSteps(), func(s *forestallpb.EvacuationStep) bool { return s.GetState() == state }); i >= 0 {
+		return r.GetSteps()[i]
+	}
+	return nil
+}
+
+// blockedWait is how long an evacuation may be blocked before the command gives up. A new standby
+// needs a few seconds to pass the guards.
+const blockedWait = 15 * time.Second
+
+func (a *app) awaitEvacuation(ctx context.Context, c *client.Client, name string) (last *forestallpb.EvacuateDatacenterResponse, err error) {
+	active := time.Now()
+	err = a.poll(ctx, a.limit, 0, "the evacuation of "+name+" has not finished", func(ctx context.Context) (_ progress, err error) {
+		f, err := c.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
+		if err == nil && f.GetLeader() != "" && !slices.ContainsFunc(f.GetDatacenters(), func(d *forestallpb.Datacenter) bool { return d.GetName() == name && d.GetEvacuated() }) {
+			return progress{}, fmt.Errorf("the evacuation of %s was cancelled", name)
+		}
+		if last, err = c.Federation().EvacuateDatacenter(ctx, &forestallpb.EvacuateDatacenterRequest{Datacenter: name, ValidateOnly: true}); err != nil {
+			return progress{}, err
+		}
+		step := cmp.Or(firstStep(last, "moving"), firstStep(last, "pending"))
+		if step != nil {
+			active = time.Now()
+		} else if step = firstStep(last, "blocked"); step == nil || time.Since(active) > blockedWait {
+			return progress{}, nil
+		}
+		count := map[string]int{}
+		for _, s := range last.GetSteps() {
+			count[s.GetState()]++
+		}
+		return progress{
+			waiting: fmt.Sprintf("%d of %d moved; %s: %s", count["moved"], len(last.GetSteps())-count["stays"], step.GetGroup(), step.GetDetail()),
+			timed:   count["moving"] > 0,
+		}, nil
+	})
+	if running, ok := errors.AsType[runningError](err); ok {
+		running.resume, running.stop = "forestall federation status", "forestall datacenter evacuate "+name+" --cancel"
+		return last, running
+	}
+	return last, err
+}
+
+// inDatacenter applies --datacenter to the command that is about to run.
+func (a *app) inDatacenter(cmd *cobra.Command) error {
+	name := cmp.Or(a.datacenter, a.getenv("FORESTALL_DATACENTER"))
+	switch err := forestall.CheckName("--datacenter", name); {
+	case name == "":
+	case err != nil:
+		return usageError{err}
+	case name != "all":
+		cmd.SetContext(client.InDatacenter(cmd.Context(), name))
+	case !slices.Contains([]string{"list", "status", "events"}, cmd.Name()) || cmd.Flags().Changed("watch") || cmd.Flags().Changed("follow"):
+		return usageError{errors.New("--datacenter all works only for list, status and events, without watching")}
+	default:
+		run := cmd.RunE
+		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			return a.everywhere(cmd, func() error { return run(cmd, args) })
+		}
+	}
+	return nil
+}
+
+// section is one datacenter's part of the output of --datacenter all.
+type section struct {
+	Datacenter string            `json:"datacenter"`
+	Reachable  bool              `json:"reachable"`
+	Error      string            `json:"error,omitempty"`
+	Results    []json.RawMessage `json:"results,omitempty"`
+}
+
+// everywhere runs a command for each datacenter, and for the cross-site groups if it lists
+// something of theirs. It marks the datacenters that do not respond.
+func (a *app) everywhere(cmd *cobra.Command, run func() error) error {
+	var sections []section
+	ctx, out, format := cmd.Context(), a.out, a.output
+	if err := a.call(ctx, func(ctx context.Context, c *client.Client) error {
+		r, err := c.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
+		sections = []section{{Datacenter: r.GetDatacenter(), Reachable: true}}
+		for _, d := range r.GetDatacenters() {
+			if !d.GetWitness() && d.GetName() != r.GetDatacenter() {
+				sections = append(sections, section{Datacenter: d.GetName(), Reachable: d.GetReachable()})
+			}
+		}
+		if len(r.GetGroups()) > 0 && !slices.Contains([]string{"node", "server", "environment", "token", "federation", "datacenter"}, cmd.Parent().Name()) {
+			sections = append(sections, section{Datacenter: "federation", Reachable: r.GetLeader() != ""})
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	for i := range sections {
+		s, text := &sections[i], new(bytes.Buffer)
+		if a.out, a.output = text, strings.Replace(format, "yaml", "json", 1); s.Reachable {
+			cmd.SetContext(client.InDatacenter(ctx, s.Datacenter))
+			if err := run(); err != nil {
+				s.Reachable, s.Error = !transient(err), err.Error()
+			}
+		}
+		if a.out = out; format == "table" {
+			fmt.Fprintf(out, "%s== %s%s ==\n%s%s", when(i > 0, "\n"), s.Datacenter, when(!s.Reachable, " (UNREACHABLE)"), text, when(s.Error != "", s.Error+"\n"))
+			continue
+		}
+		var result json.RawMessage
+		for results := json.NewDecoder(text); results.Decode(&result) == nil; result = nil {
+			s.Results = append(s.Results, result)
+		}
+	}
+	data, err := json.MarshalIndent(map[string]any{"datacenters": sections}, "", "  ")
+	switch {
+	case err != nil || format == "table":
+		return err
+	case format == "yaml":
+		return a.yaml(data)
+	}
+	_, err = fmt.Fprintf(out, "%s\n", data)
+	return err
+}
