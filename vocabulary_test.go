@@ -269,9 +269,10 @@ func TestLimitsOfAGroup(t *testing.T) {
 		{"standbys[0].environment", func(s *GroupSpec) { s.Standbys = []StandbyRule{{Environment: "east"}} }},
 		{"standbys[0].when.score", func(s *GroupSpec) { s.Standbys = []StandbyRule{{Environment: "west", When: StandbyWhen{Score: 101}}} }},
 		{"", func(s *GroupSpec) { s.Policy.Clear, s.Policy.PreProvision, s.Policy.Activate = 1, 2, 3 }},
-		{"standbys[0].size", func(s *GroupSpec) { s.Standbys = []StandbyRule{{Environment: "west", Size: "large"}} }},
+		{"standbys[0].max_count", func(s *GroupSpec) { s.Standbys = []StandbyRule{{Environment: "west", MaxCount: 2}} }},
+		{"standbys[0].minimum.availability", func(s *GroupSpec) { s.Standbys = []StandbyRule{{Environment: "west", Optimize: true}} }},
 		{"standbys[0].minimum.requests_per_second", func(s *GroupSpec) {
-			s.Standbys = []StandbyRule{{Environment: "west", Minimum: StandbyMinimum{RequestsPerSecond: 1}}}
+			s.Standbys = []StandbyRule{{Environment: "west", Minimum: StandbyMinimum{RequestsPerSecond: -1}}}
 		}},
 		{"standbys[0].minimum.availability", func(s *GroupSpec) {
 			s.Standbys = []StandbyRule{{Environment: "west", Minimum: StandbyMinimum{Availability: 99}}}

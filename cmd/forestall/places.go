@@ -60,6 +60,7 @@ func (a *app) environmentApply() *cobra.Command {
 	f.StringSliceVar(&e.FailureDomain, "failure-domain", nil, "failure domain, from largest to smallest: region,site,rack")
 	f.Int32Var(&e.Capacity, "capacity", 0, "maximum number of resources; 0 means the sum of its nodes' slots")
 	f.Float64Var(&e.HourlyCost, "hourly-cost", 0, "hourly cost of one resource")
+	f.Float64Var(&e.SpendLimit, "spend-limit", 0, "maximum hourly cost of hosts and standbys; 0 means unlimited; unchanged by default")
 	f.BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if file != "" && len(args) == 0 {
@@ -69,7 +70,22 @@ func (a *app) environmentApply() *cobra.Command {
 			return usageError{fmt.Errorf("specify either ENVIRONMENT with flags, or -f FILE")}
 		}
 		e.Id = args[0]
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error { return a.applyEnvironment(ctx, c, &e, dry) })
+		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			r, err := c.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{})
+			if err != nil {
+				return err
+			}
+			for _, old := range r.GetEnvironments() { // keep the settings that only a file can express
+				if old.GetId() != e.GetId() {
+					continue
+				}
+				e.Provider, e.WarmHourlyCost, e.ColdHourlyCost = old.GetProvider(), old.GetWarmHourlyCost(), old.GetColdHourlyCost()
+				if !f.Changed("spend-limit") {
+					e.SpendLimit = old.GetSpendLimit()
+				}
+			}
+			return a.applyEnvironment(ctx, c, &e, dry)
+		})
 	}
 	return c
 }

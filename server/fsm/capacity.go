@@ -222,6 +222,10 @@ func (t *tx) overlayCapacity(old State) {
 	addMissing(&t.hosts, old.hosts)
 	addMissing(&t.ledgers, old.ledgers)
 	addMissing(&t.usages, old.usages)
+	for _, u := range t.usages.list("") { // new servers number their operations from the start
+		u.Counted = min(u.Counted, t.seq)
+		t.usages.put(string(u.Group), u)
+	}
 }
 
 func addMissing[T any](to *table[T], from table[T]) {
