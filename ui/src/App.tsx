@@ -16,6 +16,7 @@ const GroupPage = lazy(() => import("./group/GroupPage"));
 const OperationPage = lazy(() => import("./pages/OperationPage"));
 const Datacenters = lazy(() => import("./pages/Datacenters"));
 const SecurityPage = lazy(() => import("./security/SecurityPage"));
+const CostPage = lazy(() => import("./cost/CostPage"));
 const EditorPage = lazy(() => import("./editor/EditorPage"));
 
 export function App({ signInError }: { signInError?: string }) {
@@ -44,6 +45,7 @@ export function App({ signInError }: { signInError?: string }) {
                   <Route path="/rollouts" component={Rollouts} />
                   <Route path="/nodes" component={Nodes} />
                   <Route path="/datacenters" component={Datacenters} />
+                  <Route path="/cost" component={CostPage} />
                   <Route path="/models" component={Models} />
                   <Route path="/events" component={Events} />
                   <Route path="/security" component={SecurityPage} />

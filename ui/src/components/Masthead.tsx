@@ -15,6 +15,7 @@ const pages = {
   "/rollouts": "Rollouts",
   "/nodes": "Nodes",
   "/datacenters": "Datacenters",
+  "/cost": "Cost",
   "/models": "Models",
   "/events": "Events",
   "/security": "Security",

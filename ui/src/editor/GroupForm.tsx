@@ -169,6 +169,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
           {(rule) => (
             <Stack gap="sm">
               <CheckField field={`${rule}.when.always`} label="Keep these standbys at all times" />
+              <CheckField field={`${rule}.optimize`} label="Keep the cheapest standbys that meet the minimum" />
               <Row>
                 <SelectField field={`${rule}.environment`} label="Environment" options={away} />
                 {read(document, `${rule}.when.always`) !== "true" && (
@@ -182,6 +183,8 @@ export function GroupForm({ exists }: { exists: boolean }) {
                 <SelectField field={`${rule}.tier`} label="Tier" options={["hot", "warm", "cold"]} placeholder="hot" />
                 <TextField field={`${rule}.count`} label="Count" numeric placeholder={1} />
                 <TextField field={`${rule}.minimum.availability`} label="Minimum availability (%)" numeric />
+                <TextField field={`${rule}.minimum.requests_per_second`} label="Minimum requests per second" numeric />
+                <TextField field={`${rule}.size`} label="Size" help="Default: the cheapest that meets the minimum." />
                 <TextField
                   field={`${rule}.hourly_cost`}
                   label="Hourly cost"
