@@ -1,0 +1,40 @@
+package provider
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/forestall/forestall"
+)
+
+func TestExecListsAllPagesOrFails(t *testing.T) {
+	for script, want := range map[string]string{
+		`grep -q page_token && echo '{"hosts":[{"host":"b"}]}' || echo '{"hosts":[{"host":"a","extra":1}],"next_page_token":"2"}'`: "2 <nil>",
+		`printf '\357\273\277{"hosts":[]}\r\n'`:                               "0 <nil>",
+		`echo '{"hosts":[{"host":"a"}],"next_page_token":"2"}'`:               "0 next_page_token did not change",
+		`echo '{"error":{"code":"throttled","message":"slow down"}}'; exit 1`: "0 throttled: slow down",
+		`echo '{"hosts":[]}'; echo denied >&2; exit 3`:                        "exit status 3: denied",
+		`echo Applying`: "send logs to standard error",
+		`true`:          `no "hosts"`,
+	} {
+		all, err := Func(Exec).ListAll(t.Context(), &forestall.HostProvider{Command: []string{"/bin/sh", "-c", script}}, Request{})
+		if got := fmt.Sprint(len(all), " ", err); !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q", script, got, want)
+		}
+	}
+}
+
+func TestUserDataQuotesSetupAndStopsIfItFails(t *testing.T) {
+	dir := t.TempDir() // the only program on the PATH is sh
+	if err := os.Symlink("/bin/sh", dir+"/sh"); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("/bin/sh", "-c", UserData("h1", forestall.HostSize{}, nil, "secret", "echo \"it's $FORESTALL_NODE\" '$HOME'\r\nexit 7\r\n"))
+	cmd.Env = []string{"PATH=" + dir}
+	if out, _ := cmd.CombinedOutput(); string(out) != "it's h1 $HOME\n" || cmd.ProcessState.ExitCode() != 7 {
+		t.Errorf("printed %q and exited with %d", out, cmd.ProcessState.ExitCode())
+	}
+}
