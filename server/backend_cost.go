@@ -34,7 +34,8 @@ func callProvider(ctx context.Context, p *forestall.HostProvider, r provider.Req
 
 func (s *Server) newCapacityController(commit func(context.Context, ...fsm.Command) error) *capacity.Controller {
 	cfg := capacity.Config{
-		State: s.node.State, Routers: s.seen.Routers, Commit: commit, Provider: s.provider, CA: s.keys().Bundle(), Servers: backend{s}.addresses, Log: s.log,
+		State: s.node.State, Routers: s.seen.Routers, Commit: commit, Provider: s.provider, Servers: backend{s}.addresses, Log: s.log,
+		CA:   func() []byte { return s.keys().Bundle() },
 		View: func(state fsm.State, now time.Time) scheduler.View { return s.seen.View(state, now) },
 	}
 	if cfg.Provider == nil {

@@ -5,6 +5,7 @@ package cost
 import (
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,7 +16,9 @@ import (
 	"github.com/forestall/forestall/internal/local"
 )
 
-const shortPolicy = "{autonomy: auto, horizon: 3m, hold_down: 3s, min_keep: 5s, drill_age: 0s, canary: {soak: 3s}, ramp: {soak: 2s, max_latency: 1000}}"
+var leak = flag.Duration("leak", 3*time.Minute, "time until a leaking service dies; raise it if guests boot slowly")
+
+const shortPolicy = "{autonomy: auto, hold_down: 3s, min_keep: 5s, drill_age: 0s, canary: {soak: 3s}, ramp: {soak: 2s, max_latency: 1000}}"
 
 func (s site) service(id, listen, rule string) *pb.Resource {
 	s.t.Helper()
@@ -43,7 +46,7 @@ policy: %s
 
 func (s site) inject(r *pb.Resource, fault string) {
 	s.t.Helper()
-	run(s.t, s.Command("shop", "inject", "--target", r.GetAddress(), "--fault", fault, "--seconds", "180"))
+	run(s.t, s.Command("shop", "inject", "--target", r.GetAddress(), "--fault", fault, "--seconds", fmt.Sprint(leak.Seconds())))
 }
 
 func TestDemo(t *testing.T) {
@@ -72,7 +75,7 @@ func TestDemo(t *testing.T) {
 
 	load := &local.Process{Name: "load", Log: s.Dir + "/load.log", Args: []string{repo(t, "bin/shop"), "load", "--target", router, "--rate", "20", "--timeout", "5s"}}
 	check(t, load.Start())
-	say("shop starts to leak memory under load. It would die in 180 s.")
+	say("shop starts to leak memory under load. It would die in " + leak.String() + ".")
 	s.inject(shop, "memory-leak")
 	s.untilHost("booting", "running")
 	say("A VM is booting.")

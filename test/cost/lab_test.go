@@ -48,7 +48,7 @@ func repo(t *testing.T, path string) string {
 
 func until(t *testing.T, what string, ok func(context.Context) (bool, error)) {
 	t.Helper()
-	check(t, local.Until(t.Context(), 6*time.Minute, what, func(ctx context.Context) (bool, error) {
+	check(t, local.Until(t.Context(), 2**leak, what, func(ctx context.Context) (bool, error) {
 		time.Sleep(200 * time.Millisecond)
 		return ok(ctx)
 	}))

@@ -46,7 +46,7 @@ type Config struct {
 	Commit  func(context.Context, ...fsm.Command) error
 	// Provider performs the actions of all provider types.
 	Provider provider.Func
-	CA       []byte // certificate in PEM form, for join tokens
+	CA       func() []byte // the current certificates in PEM form, for join tokens
 	Servers  func() []string
 	Log      *slog.Logger
 }

@@ -142,7 +142,7 @@ func (c *Controller) launch(ctx context.Context, o observation) {
 	case o.site.listErr != nil, o.site.listedAt.IsZero(), !c.mayCall(o.Host):
 		return
 	}
-	secret, err := tlsx.NewToken(o.TokenID(), c.CA)
+	secret, err := tlsx.NewToken(o.TokenID(), c.CA())
 	if err != nil {
 		c.abandon(ctx, o.Host, "cannot create a join token: "+err.Error())
 		return
