@@ -43,7 +43,7 @@ export function GroupActions({ group }: Props) {
         </Action>
       )}
       <Action name="Failover" subject={id}>
-        <Move group={group} kind="failover" mayLoseData={driver?.holds_data}>
+        <Move group={group} kind="failover" mayLoseData={driver?.holds_data || group.spec?.kind === "database"}>
           {standbys
             ? "Fences the active instance and promotes a standby. Prefer a switchover while the active instance works."
             : "Powers the VM off and boots it on another hypervisor. Prefer a migration while the VM works."}
@@ -66,16 +66,24 @@ export function GroupActions({ group }: Props) {
         </Action>
       )}
       <Action name="Add standby" subject={id}>
-        <AddStandby group={group} />
+        {group.spec?.external || group.spec?.systemd ? (
+          <Start group={group} request={{ kind: "pre-provision" }}>
+            <Text>Returns a listed member to service as a standby.</Text>
+          </Start>
+        ) : (
+          <AddStandby group={group} />
+        )}
       </Action>
-      <Action name="Restart" subject={id}>
-        <Start group={group} request={{ kind: "restart" }}>
-          <Text>
-            Restarts the resources one at a time, which applies pending changes.
-            {group.spec?.postgres && " Restarting the primary empties unlogged tables."}
-          </Text>
-        </Start>
-      </Action>
+      {!group.spec?.external && (
+        <Action name="Restart" subject={id}>
+          <Start group={group} request={{ kind: "restart" }}>
+            <Text>
+              Restarts the resources one at a time, which applies pending changes.
+              {group.spec?.postgres && " Restarting the primary empties unlogged tables."}
+            </Text>
+          </Start>
+        </Action>
+      )}
       {driver?.rollouts && (
         <Action name="Rollout" subject={id}>
           <Rollout group={group} />

@@ -3,11 +3,17 @@ import { use, type ReactNode } from "react";
 import { useDrivers, useEnvironments } from "../api/queries";
 import { Hint, Panel } from "../components/basics";
 import { CheckField, DraftContext, LinesField, ListField, read, SelectField, TextField, write } from "./fields";
+import { ExternalFields, SystemdFields } from "./MemberFields";
 import { LibvirtFields } from "./LibvirtFields";
 
 const Row = ({ children }: { children: ReactNode }) => <div className="tiles fields">{children}</div>;
 
+/** The list of members, for the drivers that have one instead of standby rules. */
+const memberLists: Record<string, string> = { external: "external.endpoints", systemd: "systemd.units" };
+
 const driverFields: Record<string, ReactNode> = {
+  external: <ExternalFields />,
+  systemd: <SystemdFields />,
   process: (
     <>
       <LinesField
@@ -85,6 +91,11 @@ export function GroupForm({ exists }: { exists: boolean }) {
       write(next, "kind", chosen?.kinds?.[0]);
       write(next, "writer_policy", chosen?.holds_data || name === "libvirt" ? undefined : "multi");
       write(next, "instances", undefined);
+      const members = memberLists[name];
+      if (members) {
+        write(next, members, [{}]);
+        next.delete("standbys");
+      }
     });
   const changeProbe = (probe: string, type: string) =>
     edit((next) => {
@@ -160,42 +171,53 @@ export function GroupForm({ exists }: { exists: boolean }) {
           )}
         </ListField>
       </Panel>
-      <Panel title="Pre-provisioning rules">
-        <Hint>
-          When and where standbys are created.{" "}
-          {driver === "libvirt" ? "A live migration needs none." : "Without a standby, the group cannot move."}
-        </Hint>
-        <ListField field="standbys" label="Rule" initial={{ environment: away[0], when: { always: true } }}>
-          {(rule) => (
-            <Stack gap="sm">
-              <CheckField field={`${rule}.when.always`} label="Keep these standbys at all times" />
-              <CheckField field={`${rule}.optimize`} label="Keep the cheapest standbys that meet the minimum" />
-              <Row>
-                <SelectField field={`${rule}.environment`} label="Environment" options={away} />
-                {read(document, `${rule}.when.always`) !== "true" && (
-                  <TextField
-                    field={`${rule}.when.score`}
-                    label="From a score of"
-                    numeric
-                    placeholder={read(document, "policy.preprovision") || defaults.preprovision}
+      {!memberLists[driver] && (
+        <Panel title="Pre-provisioning rules">
+          <Hint>
+            When and where standbys are created.{" "}
+            {driver === "libvirt" ? "A live migration needs none." : "Without a standby, the group cannot move."}
+          </Hint>
+          <ListField field="standbys" label="Rule" initial={{ environment: away[0], when: { always: true } }}>
+            {(rule) => (
+              <Stack gap="sm">
+                <CheckField field={`${rule}.when.always`} label="Keep these standbys at all times" />
+                <CheckField field={`${rule}.optimize`} label="Keep the cheapest standbys that meet the minimum" />
+                <Row>
+                  <SelectField field={`${rule}.environment`} label="Environment" options={away} />
+                  {read(document, `${rule}.when.always`) !== "true" && (
+                    <TextField
+                      field={`${rule}.when.score`}
+                      label="From a score of"
+                      numeric
+                      placeholder={read(document, "policy.preprovision") || defaults.preprovision}
+                    />
+                  )}
+                  <SelectField
+                    field={`${rule}.tier`}
+                    label="Tier"
+                    options={["hot", "warm", "cold"]}
+                    placeholder="hot"
                   />
-                )}
-                <SelectField field={`${rule}.tier`} label="Tier" options={["hot", "warm", "cold"]} placeholder="hot" />
-                <TextField field={`${rule}.count`} label="Count" numeric placeholder={1} />
-                <TextField field={`${rule}.minimum.availability`} label="Minimum availability (%)" numeric />
-                <TextField field={`${rule}.minimum.requests_per_second`} label="Minimum requests per second" numeric />
-                <TextField field={`${rule}.size`} label="Size" help="Default: the cheapest that meets the minimum." />
-                <TextField
-                  field={`${rule}.hourly_cost`}
-                  label="Hourly cost"
-                  numeric
-                  help="Default: the environment's."
-                />
-              </Row>
-            </Stack>
-          )}
-        </ListField>
-      </Panel>
+                  <TextField field={`${rule}.count`} label="Count" numeric placeholder={1} />
+                  <TextField field={`${rule}.minimum.availability`} label="Minimum availability (%)" numeric />
+                  <TextField
+                    field={`${rule}.minimum.requests_per_second`}
+                    label="Minimum requests per second"
+                    numeric
+                  />
+                  <TextField field={`${rule}.size`} label="Size" help="Default: the cheapest that meets the minimum." />
+                  <TextField
+                    field={`${rule}.hourly_cost`}
+                    label="Hourly cost"
+                    numeric
+                    help="Default: the environment's."
+                  />
+                </Row>
+              </Stack>
+            )}
+          </ListField>
+        </Panel>
+      )}
       <Panel title="Thresholds and policy">
         <Row>
           <TextField
