@@ -178,16 +178,38 @@ func follow(ctx context.Context, ref drivers.Ref, c *resp.Conn, source string) e
 
 // there looks at another server of the group.
 func there(ctx context.Context, ref drivers.Ref, at string) (state, error) {
-	word, err := password(ref.Spec.Redis.PasswordFile)
-	if err != nil {
-		return state{}, err
-	}
-	c, err := resp.Dial(ctx, at, self, word)
+	c, err := dialMember(ctx, ref, at)
 	if err != nil {
 		return state{}, err
 	}
 	defer c.Close()
 	return look(ctx, c)
+}
+
+func dialMember(ctx context.Context, ref drivers.Ref, address string) (*resp.Conn, error) {
+	word, err := password(ref.Spec.Redis.PasswordFile)
+	if err != nil {
+		return nil, err
+	}
+	return resp.Dial(ctx, address, self, word)
+}
+
+// streaming reports whether a linked replica has received a command from its source.
+// After a diskless full sync, the link is up as much as a second before the source
+// streams. An idle source is prompted with a message, which changes no data.
+func streaming(ctx context.Context, ref drivers.Ref, s state) bool {
+	if s.streamed {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, askFor/3)
+	defer cancel()
+	if c, err := dialMember(ctx, ref, s.source); err == nil {
+		defer c.Close()
+		if source, err := look(ctx, c); err == nil && source.offset <= s.offset {
+			_, _ = c.Do(ctx, "PUBLISH", "__forestall__:sync", "") // otherwise the source's periodic ping serves
+		}
+	}
+	return false
 }
 
 // behind is how much less than its source s has; false: the source does not say.
@@ -209,7 +231,7 @@ func caughtUp(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (sta
 		if err != nil || r.Source == "" {
 			return s, err
 		}
-		if s.linked && !s.syncing && !s.loading && s.source == r.Source {
+		if s.linked && !s.syncing && !s.loading && s.source == r.Source && streaming(ctx, ref, s) {
 			if lag, known := behind(ctx, ref, r, s); known && lag <= ref.Spec.Redis.MaxLag {
 				return s, nil
 			}
@@ -657,6 +679,8 @@ func (d *Driver) judge(ctx context.Context, ref drivers.Ref, p place, r record, 
 		why = "full synchronization in progress from " + r.Source
 	case !s.linked || s.source != r.Source:
 		why = fmt.Sprintf("not replicating from %s: %s", r.Source, p.lastWords())
+	case !streaming(ctx, ref, s):
+		why = "waiting for " + r.Source + " to start streaming"
 	default:
 		lag, known := behind(ctx, ref, r, s)
 		o.Data.LagBytes = lag

@@ -157,9 +157,7 @@ func TestRedisMovesWithoutALossAndIsReplacedWhenItIsKilled(t *testing.T) {
 	}
 
 	writes = add(t, listen, word, "killed")
-	// After a diskless full sync, Redis streams to a replica only from its next
-	// acknowledgement, which is sent once a second. The bound below holds from then on.
-	wait(t, 2*time.Second)
+	wait(t, 500*time.Millisecond)
 	killed := time.Now()
 	if err := syscall.Kill(redisOf(t, filepath.Join(dir, now.GetNode())), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
