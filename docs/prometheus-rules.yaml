@@ -64,6 +64,18 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations: {summary: "An agent is not reporting: forestall node list"}
+      - alert: ForestallFailureNotAverted
+        expr: max by (group) (forestall_alert{name="FailureNotAverted"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "No move can avert a predicted failure: forestall explain {{ $labels.group }}"}
+      - alert: ForestallNodeAtRisk
+        expr: max(forestall_alert{name="NodeAtRisk"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A node is at risk: forestall node list"}
+      - alert: ForestallSeriesMissing
+        expr: max by (group) (forestall_alert{name="SeriesMissing"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A configured metric is missing: forestall group describe {{ $labels.group }}"}
       - alert: ForestallRouteNotServed
         expr: max by (group) (forestall_alert{name="RouteNotServed"}) > 0
         labels: {severity: critical}

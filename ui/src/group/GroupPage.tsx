@@ -45,7 +45,11 @@ export default function GroupPage({ id }: { id: string }) {
           {status?.alert_list
             ?.filter((a) => a.group === id && (a.severity === "critical" || a.name === "SeriesMissing"))
             .map((a) => (
-              <Notice key={`${a.name} ${a.node} ${a.subject}`} tone={a.severity === "critical" ? "bad" : "warn"} title={a.name}>
+              <Notice
+                key={`${a.name} ${a.node} ${a.subject}`}
+                tone={a.severity === "critical" ? "bad" : "warn"}
+                title={a.name}
+              >
                 {a.summary}
               </Notice>
             ))}
