@@ -59,7 +59,7 @@ func TestBytes(t *testing.T) {
 			t.Errorf("%q is %d (%v), want %d", in, int64(got), err, int64(want))
 		}
 	}
-	for _, in := range []string{"", "MiB", "-1", "NaN", "Inf", "1e30", "64 Mib", "1PiB"} {
+	for _, in := range []string{"", "MiB", "-1", "NaN", "Inf", "1e30", "64 Mbit", "1PiB"} {
 		if got, err := ParseBytes(in); err == nil {
 			t.Errorf("%q is taken for %d", in, int64(got))
 		}
