@@ -689,7 +689,7 @@ func (w *world) invariants() {
 	if !w.raced && !g.Deleting && !held && exists && !reaches && w.newest().State != forestall.FailedOperation {
 		w.t.Fatalf("the route %s reaches nobody who is known to work, though somebody is\n%s", shares(g.Route), w.out.String())
 	}
-	if g.Operation == "" && weighted > max(1, g.Spec.Instances) {
+	if g.Operation == "" && weighted > g.Spec.WithDefaults().Instances {
 		w.t.Fatalf("nothing runs, and too many have weight: %s", shares(g.Route))
 	}
 	op := w.newest()
