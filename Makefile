@@ -163,17 +163,16 @@ sim-tell: ## Print the trace of the simulation scenario SEED
 	@go test ./sim -count=1 -v -run NothingThatMustNeverBe -sim.tell -sim.seed $(SEED)
 
 # The repository includes neither of these arguments. DATA is a directory of labelled
-# data sets, and JUDGE is the source directory of a Go program that evaluates scores.
-.PHONY: need-DATA need-JUDGE
-need-DATA need-JUDGE: need-%:
+# data sets; docs/benchmarks.md lists their sources.
+.PHONY: need-DATA
+need-DATA: need-%:
 	@test -d "$($*)" || { echo "$* must name a directory: make $(MAKECMDGOALS) $*=DIR" >&2; exit 2; }
 .PHONY: train eval eval-floor eval-carried
-train: need-DATA build ## Train the shipped model on the labelled data sets in DATA
+train: need-DATA build ## Train the shipped anomaly and wear models on the labelled data sets in DATA
 	bin/forestall backtest --data $(DATA) --train --model scoring/consolidate/learned.json.gz
-eval: need-DATA need-JUDGE build ## Score the data sets in DATA and evaluate the scores with the program in JUDGE
+eval: need-DATA build ## Score the data sets in DATA and evaluate the scores
 	bin/forestall backtest --data $(DATA) --out bin/scores
-	@cd $(JUDGE) && go build -o $(CURDIR)/bin/judge .
-	bin/judge -data $(DATA) -scores bin/scores -out bin/eval.json
+	go run ./test/eval -data $(DATA) -scores bin/scores -out bin/eval.json
 eval-floor: eval ## Run eval and fail if a result is below sim/backtest/testdata/floor.json
 	EVAL=$(CURDIR)/bin/eval.json go test -count=1 -v -run Floor ./sim/backtest
 eval-carried: need-DATA ## After eval, cross-validate the alarm thresholds on DATA
@@ -281,8 +280,8 @@ bench-balance: ## Compare adaptive load balancing with other algorithms under si
 SPEEDS ?= 30s,90s
 FAULTS ?= all
 KIT    ?= examples/shop
-.PHONY: faultlab
-faultlab: build ## Inject gradual faults that last SPEEDS (30s,90s) and record the metrics in bin/faultlab
+.PHONY: demo-faults
+demo-faults: build ## Inject gradual faults that last SPEEDS (30s,90s) and record the metrics in bin/faultlab
 	bin/forestall dev --kit $(KIT) --scenario $(FAULTS) --over $(SPEEDS) --record bin/faultlab --seed $(SEED)
 
 # Prints a table, and writes histories and JSON results to bin/bench-failover. A round

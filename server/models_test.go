@@ -74,7 +74,7 @@ func TestAPersonPromotesAModelOnceItWasRightMoreOften(t *testing.T) {
 	alone(t, func(t *testing.T, b backend, propose func(...fsm.Command)) {
 		ann := rpc.Write{Caller: rpc.Caller{Name: "ann"}, Reason: "it was right"}
 		var acting, learned string
-		for _, m := range b.seen.Models() {
+		for _, m := range b.seen.Models()[:2] {
 			propose(fsm.PutModel{Model: m})
 			acting, learned = learned, m.Version
 		}

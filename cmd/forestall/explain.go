@@ -266,7 +266,7 @@ func drawScore(w io.Writer, s *forestallpb.FailureScore) {
 			says = "scores " + percent(x.GetPercent()) + " %"
 		}
 		if x.GetPromoted() {
-			where = "promoted model"
+			where = "anomaly model"
 		}
 		fmt.Fprintf(w, "  %s %s %s: %s\n", where, x.GetModel(), says, x.GetReason())
 	}

@@ -26,8 +26,8 @@ type Example struct {
 const (
 	sharedPenalty   = 0.01
 	classPenalty    = 0.1
-	kindPenalty     = 2
-	workloadPenalty = 4
+	kindPenalty     = 15
+	workloadPenalty = 30
 	signalPenalty   = 0.1
 )
 

@@ -118,7 +118,7 @@ func TestAModelThatDoesWorseIsDemoted(t *testing.T) {
 	}
 	must("ann", fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
 	l.models(t.Context(), noon)
-	if len(s.Models()) != 2 {
+	if len(s.Models()) != 3 {
 		t.Fatalf("it knows %+v", s.Models())
 	}
 	learned := s.Models()[1]

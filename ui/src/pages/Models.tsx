@@ -12,6 +12,13 @@ export function Models() {
   return (
     <Page title="Models">
       <Hint>The active model computes the Failure Score. A shadow model is only evaluated, until it is promoted.</Hint>
+      <Group>
+        <Action name="Train" subject="a model">
+          <Confirm run={(body) => call(api.POST("/v1/models:train", { body }))}>
+            <Text>A new model learns from the predictions and outcomes in this cluster. It starts in shadow mode.</Text>
+          </Confirm>
+        </Action>
+      </Group>
       <Loaded query={query}>
         {({ models }) =>
           models?.map((model) => <Model key={model.version} model={model} />) ?? (
@@ -49,6 +56,13 @@ function Model({ model }: { model: Message<"Model"> }) {
         <Action name="Promote" subject={version} role="approver">
           <Confirm run={(body) => call(api.POST("/v1/models/{version}:promote", { params, body }))}>
             <Text>The model will contribute to the Failure Score of every group.</Text>
+          </Confirm>
+        </Action>
+      )}
+      {standing === "shadow" && !version.startsWith("learned/") && (
+        <Action name="Use" subject={version} role="approver">
+          <Confirm run={(body) => call(api.POST("/v1/models/{version}:use", { params, body }))}>
+            <Text>The model will compute the Failure Score of every group, regardless of its record.</Text>
           </Confirm>
         </Action>
       )}

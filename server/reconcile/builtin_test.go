@@ -1,0 +1,43 @@
+package reconcile
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+func TestTrainedModelActsInNewClustersOrWhenSelected(t *testing.T) {
+	baseline, trained := forestall.Model{Version: "baseline/1", Standing: forestall.Acts}, forestall.Model{Version: "trained/a", Standing: forestall.Acts}
+	for name, c := range map[string]struct {
+		rules         fsm.Rules
+		before, after []forestall.Model
+		want          string
+	}{
+		"new cluster":           {fsm.ScoringModels, nil, nil, trained.Version},
+		"old feature version":   {fsm.Models, nil, []forestall.Model{trained}, baseline.Version},
+		"upgraded":              {fsm.ScoringModels, []forestall.Model{baseline}, nil, baseline.Version},
+		"upgraded and selected": {fsm.ScoringModels, []forestall.Model{baseline}, []forestall.Model{trained}, trained.Version},
+		"baseline selected":     {fsm.ScoringModels, nil, []forestall.Model{baseline}, baseline.Version},
+		"baseline was evicted":  {fsm.ScoringModels, []forestall.Model{trained}, nil, trained.Version},
+	} {
+		s := fsm.New()
+		apply := func(actor string, commands ...fsm.Command) {
+			s, _, _ = s.Apply(s.Index()+1, fsm.Entry{At: noon, Requests: []fsm.Request{{Actor: actor, Commands: commands}}})
+		}
+		apply(fsm.ActorLeader, fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: c.rules})
+		for _, m := range c.before {
+			apply(fsm.ActorLeader, fsm.PutModel{Model: m})
+		}
+		apply(fsm.ActorLeader, missingModels(s, []forestall.Model{baseline, trained})...)
+		for _, m := range c.after {
+			apply("ann", fsm.PutModel{Model: m})
+		}
+		acting := slices.DeleteFunc(s.Models(), func(m forestall.Model) bool { return m.Standing != forestall.Acts })
+		if len(s.Models()) != 2 || len(acting) != 1 || acting[0].Version != c.want {
+			t.Errorf("%s: got %+v, want only %s to act", name, s.Models(), c.want)
+		}
+	}
+}

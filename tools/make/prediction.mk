@@ -1,0 +1,18 @@
+.PHONY: faultlab faultlab-train faultlab-record test-prediction test-prediction-short
+
+faultlab: ## Compare the trained model, baseline/1 and alert rules on the fault lab's recordings
+	go run ./test/faultlab/report
+
+faultlab-train: ## Train the shipped scoring model on the fault lab's recordings
+	go run ./test/faultlab/report -write scoring/consolidate/scorer.json
+
+faultlab-record: ## Record a fault lab session as root, for example RECORD='-out DIR -seed 7 -for 20m'
+	@tools/apt-get.sh javac:default-jdk-headless node:nodejs /usr/bin/python3:python3 /usr/sbin/nginx:nginx-light redis-server:redis-server pg_ctlcluster:postgresql /usr/sbin/snmpd:snmpd ip:iproute2
+	go build -o bin/faultlab-record ./test/faultlab/record
+	bin/faultlab-record $(RECORD)
+
+test-prediction: build ## Train, shadow and promote a model on a live cluster, and compare live scores with a backtest
+	go test -tags=grpcnotrace,smoke -count=1 -v ./test/prediction
+
+test-prediction-short: build ## Compare a live cluster's scores with a backtest of its recording
+	go test -tags=grpcnotrace,smoke -count=1 -short ./test/prediction
