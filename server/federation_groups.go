@@ -58,6 +58,9 @@ func crossSiteSpec(log fsm.State, from string, spec forestall.GroupSpec) (forest
 	if err != nil {
 		return spec, err
 	}
+	if spec.Monitoring != nil && len(spec.Monitoring.Alerts) > 0 {
+		return spec, &forestall.FieldError{Field: "monitoring.alerts", Remedy: "use monitoring.signals; Alertmanager alerts do not reach cross-site groups"}
+	}
 	for i, e := range sites.Named(spec) {
 		if _, shared := log.Environment(e); !shared {
 			datacenter, name := sites.Split(log.Federation(), e)

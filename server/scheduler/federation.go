@@ -30,8 +30,10 @@ func federationOf(s fsm.State) *Federation {
 	return out
 }
 
-func (k *situation) datacenter(m *Member) string {
-	if p := k.place(m.Environment); k.in.Federation != nil && p != nil {
+func (k *situation) datacenter(m *Member) string { return k.datacenterOf(m.Environment) }
+
+func (k *situation) datacenterOf(e forestall.EnvironmentID) string {
+	if p := k.place(e); k.in.Federation != nil && p != nil {
 		return path(*p)[0]
 	}
 	return ""
@@ -43,6 +45,51 @@ func (k *situation) distance(from, to *Member) int {
 		return 1
 	}
 	return 0
+}
+
+// The standby rules of a local group are alternatives. A cross-site group keeps the permanent
+// standbys of each datacenter's rules, because a local standby cannot replace a remote one.
+func (k *situation) countsPerSite() bool { return k.in.Federation != nil && !k.in.Spec.Optimized() }
+
+// ruleSite returns the datacenter in which a rule currently places its standbys.
+func (k *situation) ruleSite(r forestall.StandbyRule) string {
+	if k.shared(r.Environment) {
+		return k.datacenterOf(k.in.Spec.Home)
+	}
+	return k.datacenterOf(r.Environment)
+}
+
+// siteFloor returns the number of permanent standbys for a datacenter, or for all if site is "".
+func (k *situation) siteFloor(site string) (n int) {
+	largest := map[string]int{}
+	for _, r := range k.in.Spec.Standbys {
+		if named := k.datacenterOf(r.Environment); r.When.Always && k.kind(r) && (site == "" || k.ruleSite(r) == site) && r.Count > largest[named] {
+			n, largest[named] = n+r.Count-largest[named], r.Count
+		}
+	}
+	return n
+}
+
+// siteSurplus returns how many standbys a datacenter has beyond its floor.
+func (k *situation) siteSurplus(site string) int {
+	all := slices.Concat(k.standby, k.coming, slices.DeleteFunc(slices.Concat(k.lost, k.broken), func(m *Member) bool { return !k.recovering(m) }))
+	return len(slices.DeleteFunc(all, func(m *Member) bool { return k.datacenter(m) != site })) - k.siteFloor(site)
+}
+
+// needsStandby reports whether a rule has fewer standbys than it asks for.
+func (k *situation) needsStandby(r forestall.StandbyRule) bool {
+	if k.countsPerSite() && r.When.Always {
+		return k.siteSurplus(k.ruleSite(r)) < 0
+	}
+	return k.have() < r.Count
+}
+
+// floorStatus describes the standbys that a permanent rule lacks.
+func (k *situation) floorStatus(r forestall.StandbyRule) string {
+	if site := k.ruleSite(r); k.countsPerSite() {
+		return fmt.Sprintf("the group has %d of %d permanent standbys in %s", k.siteFloor(site)+k.siteSurplus(site), k.siteFloor(site), site)
+	}
+	return fmt.Sprintf("the group has %d of %d permanent standbys", k.have(), r.Count)
 }
 
 // crossSite checks a move to another datacenter.

@@ -46,7 +46,7 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 			options = append(options, option{r, home})
 		}
 		for _, other := range k.in.Spec.Standbys {
-			if !k.shared(other.Environment) {
+			if !k.shared(other.Environment) && k.ruleSite(other) == k.ruleSite(r) {
 				further = append(further, option{r, other.Environment})
 			}
 		}

@@ -289,7 +289,7 @@ func (k *situation) keepFloor() proposal {
 	rules := k.floorGap()
 	return k.adoptReplica(proposal{
 		act: true, kind: forestall.PreProvision, source: k.donor(), place: k.placeBy(rules, false),
-		why: fmt.Sprintf("the group has %d of %d permanent standbys", k.have(), rules[0].Count) + k.targetReason(),
+		why: k.floorStatus(rules[0]) + k.targetReason(),
 	})
 }
 
@@ -366,7 +366,7 @@ func (k *situation) surplus() *Member {
 	var pick *Member
 	for _, m := range k.removable() {
 		kept := k.away() && k.returns() && m.Environment == k.in.Spec.Home
-		if m.Claim != "" || kept || k.in.Now.Sub(later(m.PhaseSince, m.ReadyAt)) < k.pol.MinKeep.D() {
+		if m.Claim != "" || kept || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) <= 0 || k.in.Now.Sub(later(m.PhaseSince, m.ReadyAt)) < k.pol.MinKeep.D() {
 			continue
 		}
 		if pick == nil || k.old(m) && !k.old(pick) || k.old(m) == k.old(pick) && m.ReadyAt.After(pick.ReadyAt) {

@@ -230,6 +230,9 @@ func (k *situation) floor() int {
 			n = max(n, r.Count)
 		}
 	}
+	if k.countsPerSite() {
+		n = k.siteFloor("")
+	}
 	if k.away() && k.returns() {
 		n = max(n, len(k.at(k.in.Spec.Home)))
 	}
@@ -278,7 +281,7 @@ func (k *situation) wanted() []forestall.StandbyRule {
 func (k *situation) unmet(applies func(forestall.StandbyRule) bool) []forestall.StandbyRule {
 	var out []forestall.StandbyRule
 	for _, r := range k.in.Spec.Standbys {
-		if k.kind(r) && applies(r) && k.have() < r.Count {
+		if k.kind(r) && applies(r) && k.needsStandby(r) {
 			out = append(out, r)
 		}
 	}
