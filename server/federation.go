@@ -229,11 +229,13 @@ func (f *federation) leader() wan.Member {
 	return wan.ParseMember(address)
 }
 
+var errNoFederationLeader = fmt.Errorf("%w: no leader of the federation log is reachable; see forestall federation status", forestall.ErrUnavailable)
+
 // toLeader returns a connection to the leader of the federation log.
 func (f *federation) toLeader(protocol string) (*grpc.ClientConn, error) {
 	m := f.leader()
 	if m.Address == "" {
-		return nil, fmt.Errorf("%w: %s cannot reach a leader of the federation log; see forestall federation status", forestall.ErrUnavailable, f.name)
+		return nil, errNoFederationLeader
 	}
 	return f.network.Client(protocol, m.Datacenter, m.Address)
 }

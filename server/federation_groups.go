@@ -16,7 +16,6 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/sites"
 	"github.com/forestall/forestall/server/internal/wan"
-	"github.com/forestall/forestall/server/scheduler"
 )
 
 // reclaimAfter is how long a group must have used only one datacenter before it returns to that
@@ -120,9 +119,7 @@ func (f *federation) applyGroup(ctx context.Context, w rpc.Write, spec forestall
 			}
 		}
 		out.Group, _ = log.Group(spec.ID)
-		now := time.Now().UTC()
-		view := f.local.seen.View(f.local.node.State(), now)
-		out.Departures, out.Plan = conf.Departures(spec), scheduler.Decide(scheduler.Snap(log, view, out.Group, now))
+		out.Departures, out.CrossSite = conf.Departures(spec), true
 		return nil
 	})
 	return out, err

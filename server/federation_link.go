@@ -116,8 +116,7 @@ func (f *federation) commit(ctx context.Context, actor string, commands ...fsm.C
 // describe asks a server for its view of the federation log.
 func (f *federation) describe(ctx context.Context, m wan.Member, r *forestallpb.DescribeLogRequest) (*forestallpb.DescribeLogResponse, error) {
 	if m.Address == "" {
-		_, err := f.toLeader(wan.Link)
-		return nil, errors.Join(err, forestall.ErrNoLeader)
+		return nil, errNoFederationLeader
 	}
 	conn, err := f.network.Client(wan.Link, m.Datacenter, m.Address)
 	if err != nil {

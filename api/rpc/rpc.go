@@ -138,6 +138,9 @@ type Applied struct {
 	Group      forestall.Group
 	Departures []string           // non-default settings, each as "path: value (default value)"
 	Plan       forestall.Decision // what the planner would do under the new spec, now
+	// CrossSite is true if the group has just entered the federation log, whose leader has no
+	// reports about it yet. Plan is then empty.
+	CrossSite bool
 }
 
 // Deleted is the result of deleting a group.

@@ -187,6 +187,9 @@ func (p *controlPlane) ApplyGroup(ctx context.Context, r *forestallpb.ApplyGroup
 	if out.Group, err = p.statusView(before).group(a.Group); err != nil {
 		return nil, err
 	}
+	if a.CrossSite {
+		out.Group.Protection = nil
+	}
 	out.Plan, err = decision(a.Plan)
 	return out, err
 }
