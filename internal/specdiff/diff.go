@@ -24,7 +24,7 @@ func Changes(from, to forestall.GroupSpec) []Change {
 	changes := compare(location{}, reflect.ValueOf(from), reflect.ValueOf(to))
 	for i, c := range changes {
 		switch {
-		case c.Field == "instances" && to.Instances > from.Instances:
+		case c.Field == "instances" && (to.Instances > from.Instances || to.Capabilities().FixedMembers):
 			changes[i].Effect = Live
 		case c.Effect == Replace && c.From == "" && strings.HasPrefix(c.Field, "standbys["): // a new rule
 			changes[i].Effect = Live
