@@ -6,6 +6,7 @@ package prediction
 import (
 	"context"
 	"encoding/csv"
+	"errors"
 	"fmt"
 	"log"
 	"math"
@@ -63,6 +64,8 @@ writer_policy: multi
 home: east
 process: {command: [%q, serve, "${address}"]}
 metrics: {path: /metrics, limits: [{metric: cache, limit: 100}, {metric: queue, limit: 100}]}
+probes: [{name: port, type: tcp, interval: 4s, timeout: 4s}]
+caller_timeout: 30s
 policy: {horizon: %s}
 `
 
@@ -109,10 +112,14 @@ func (f fixture) fill(prefix, gauge, horizon string, n int) {
 	self, err := os.Executable()
 	f.check(err)
 	var groups errgroup.Group
-	groups.SetLimit(8)
+	groups.SetLimit(4)
 	for i := range n {
 		groups.Go(func() error {
-			r, err := f.Apply(f.t.Context(), fmt.Sprintf(spec, fmt.Sprint(prefix, gauge, i), self, horizon))
+			id := fmt.Sprint(prefix, gauge, i)
+			r, err := f.Apply(f.t.Context(), fmt.Sprintf(spec, id, self, horizon))
+			if errors.Is(err, context.DeadlineExceeded) { // Apply waits only half a minute
+				r, err = f.UntilServing(f.t.Context(), 3*time.Minute, id)
+			}
 			if err != nil {
 				return err
 			}
