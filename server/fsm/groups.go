@@ -239,16 +239,8 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	for _, r := range left {
 		t.dropResource(r, "its group was deleted; the resource keeps running")
 	}
-	for _, o := range t.OperationsOf(c.ID) {
-		t.delOperation(o)
-	}
-	for _, d := range lookUp(t.decisionsOf, t.decisions, under(c.ID)) {
-		t.delDecision(d)
-	}
 	unit := t.Units()[c.ID]
-	t.unindexGroup(c.ID)
-	t.groups.del(string(c.ID))
-	t.usages.del(string(c.ID))
+	t.forgetGroup(c.ID)
 	t.regroup(unit)
 	t.dropHolds(forestall.ScopeGroup, string(c.ID))
 	if len(left) > 0 {
@@ -257,6 +249,19 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	}
 	t.emit(EventGroupDeleted, info, forestall.Event{Group: c.ID}, g, "group %s deleted", c.ID)
 	return nil
+}
+
+// forgetGroup removes a group that has no resources, with its history and index entries.
+func (t *tx) forgetGroup(id forestall.GroupID) {
+	for _, o := range t.OperationsOf(id) {
+		t.delOperation(o)
+	}
+	for _, d := range lookUp(t.decisionsOf, t.decisions, under(id)) {
+		t.delDecision(d)
+	}
+	t.unindexGroup(id)
+	t.groups.del(string(id))
+	t.usages.del(string(id))
 }
 
 // whereabouts names resources with their nodes.

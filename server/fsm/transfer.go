@@ -79,15 +79,9 @@ func (t *tx) exportGroups(c ExportGroups) error {
 			tr.Holds = append(tr.Holds, t.takeHolds(forestall.ScopeResource, string(r.ID))...)
 			t.delResource(r)
 		}
-		for _, o := range t.OperationsOf(id) {
-			t.delOperation(o)
-		}
-		for _, d := range lookUp(t.decisionsOf, t.decisions, under(id)) {
-			t.delDecision(d)
-		}
 		g.LastDecision = ""
 		tr.Groups, tr.Holds = append(tr.Groups, g), append(tr.Holds, t.takeHolds(forestall.ScopeGroup, string(id))...)
-		t.groups.del(string(id))
+		t.forgetGroup(id)
 		delete(f.Arrived, id)
 		if !f.Log {
 			f.Shared = append(f.Shared, id)
