@@ -131,6 +131,9 @@ func (s *Server) handOn(ctx context.Context, cfg Config, parts Parts, damage err
 	}
 	defer func() { err = errors.Join(err, api.Close()) }()
 	members, err := api.ListServers(ctx, &forestallpb.ListServersRequest{})
+	if errors.Is(err, forestall.ErrPermissionDenied) {
+		return next, fmt.Errorf("%s was removed from the cluster: stop it", s.cfg.ID)
+	}
 	if err != nil {
 		return next, err
 	}
