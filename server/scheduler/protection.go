@@ -102,6 +102,9 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 		m.Health = forestall.Broken
 	}
 	if k = look(in); len(k.standby) == 0 && !k.virtual() {
+		if k.fixed() {
+			return unprotected("destination-ready", fmt.Sprintf("the active member and every standby depend on node %s", node), "give a standby another node in the group spec")
+		}
 		return unprotected("destination-ready", fmt.Sprintf("every standby is on the active host, %s", node), "add a standby on another host: forestall group standby add "+string(in.Spec.ID)+" --environment ENVIRONMENT")
 	}
 	d := k.choose()
