@@ -27,7 +27,7 @@ const DefaultProbeName = "built_in"
 // and the driver's default probe where those would miss a failure. The default is a
 // write for a database and a TCP connect otherwise. Other nodes always probe a
 // resource, to detect the loss of its host. A database is also always probed from its
-// own node, and a TCP probe does not count for it, because a hung database passes one.
+// own node, and TCP and ICMP probes do not count for it, because it passes them when hung.
 func (s GroupSpec) EffectiveProbes() []ProbeSpec {
 	if device, polled := s.Polling(); polled { // no declared probe checks its interfaces
 		return append(slices.Clip(s.Probes), device.probe())
@@ -39,7 +39,7 @@ func (s GroupSpec) EffectiveProbes() []ProbeSpec {
 	}
 	var local, remote bool
 	for _, declared := range s.Probes {
-		if !database || declared.Type != "tcp" {
+		if !database || declared.Type != "tcp" && declared.Type != "icmp" {
 			local, remote = local || declared.Vantage != "peers", remote || declared.Vantage != "own"
 		}
 	}

@@ -59,6 +59,7 @@ func TestOrdinaryFailures(t *testing.T) {
 	}
 	for name, s := range map[string]Story{
 		"hang with only a TCP probe":        hangsWith(forestall.ProbeSpec{Name: "check", Type: "tcp"}),
+		"hang with only an ICMP probe":      hangsWith(forestall.ProbeSpec{Name: "check", Type: "icmp"}),
 		"hang with only a local TCP probe":  hangsWith(forestall.ProbeSpec{Name: "check", Type: "tcp", Vantage: "own"}),
 		"hang with only a remote probe":     hangsWith(forestall.ProbeSpec{Name: "check", Type: "postgres", Vantage: "peers"}),
 		"two hosts cannot reach each other": split,
