@@ -9,12 +9,14 @@ import (
 	"testing"
 )
 
-// TestDocumentedTestsExist checks the test names that the testing guide cites.
+// TestDocumentedTestsExist checks the test names that the manual cites.
 func TestDocumentedTestsExist(t *testing.T) {
 	page, err := os.ReadFile("docs/dev/testing.md")
-	if err != nil {
-		t.Fatal(err)
+	limits, limitsErr := os.ReadFile("docs/limits.md")
+	if err != nil || limitsErr != nil {
+		t.Fatal(err, limitsErr)
 	}
+	page = append(page, limits...)
 	there := map[string]bool{}
 	name := regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w+)\(`)
 	if err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {

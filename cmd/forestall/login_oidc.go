@@ -15,6 +15,7 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/netlimit"
 )
 
 // signInTimeout is how long login waits for the user to sign in at the issuer.
@@ -66,25 +67,9 @@ func (a *app) authorize(ctx context.Context, c *client.Client, port uint16) (_ *
 		return nil, errors.Join(err, l.Close())
 	}
 	results := make(chan url.Values, 1)
-	deliver := func(u *url.URL) bool {
-		if u.Query().Get("state") != start.GetState() {
-			return false
-		}
-		select {
-		case results <- u.Query():
-		default:
-		}
-		return true
-	}
-	server := &http.Server{ReadTimeout: 2 * time.Second, MaxHeaderBytes: 64 << 10, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !deliver(r.URL) {
-			http.Error(w, "This is not the sign-in that forestall login started.", http.StatusBadRequest)
-			return
-		}
-		fmt.Fprintln(w, "Return to your terminal. You can close this window.")
-	})}
+	deliver, server := redirectReceiver(start.GetState(), results)
 	stopped := make(chan error, 1)
-	go func() { stopped <- server.Serve(l) }()
+	go func() { stopped <- server.Serve(netlimit.Listener(l, 64, nil)) }()
 	defer func() { err = errors.Join(err, server.Shutdown(context.WithoutCancel(ctx))) }()
 	fmt.Fprintf(a.err, "Open this link in a browser:\n\n  %s\n\nIf the browser is on another machine, sign in and paste the address that fails to load here.\n", start.GetUrl())
 	go pastedURLs(a.in, deliver)
@@ -99,6 +84,28 @@ func (a *app) authorize(ctx context.Context, c *client.Client, port uint16) (_ *
 	case <-ctx.Done():
 		return nil, fmt.Errorf("the sign-in was not completed; check that the issuer allows the redirect URI %s", redirect)
 	}
+}
+
+// redirectReceiver returns a function that accepts a redirect URL with the given state,
+// and a server that passes its requests to that function.
+func redirectReceiver(state string, results chan<- url.Values) (func(*url.URL) bool, *http.Server) {
+	deliver := func(u *url.URL) bool {
+		if u.Query().Get("state") != state {
+			return false
+		}
+		select {
+		case results <- u.Query():
+		default:
+		}
+		return true
+	}
+	return deliver, &http.Server{ReadTimeout: 2 * time.Second, MaxHeaderBytes: 64 << 10, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !deliver(r.URL) {
+			http.Error(w, "This is not the sign-in that forestall login started.", http.StatusBadRequest)
+			return
+		}
+		fmt.Fprintln(w, "Return to your terminal. You can close this window.")
+	})}
 }
 
 func pastedURLs(in io.Reader, deliver func(*url.URL) bool) {

@@ -18,6 +18,10 @@ func (p *Port) serveGRPC(rpc *grpc.Server) (accept func(*http.Server, *tls.Conn,
 	conns := &streamLayer{addr: p.Addr(), queue: make(chan net.Conn, maxConns), done: make(chan struct{}), open: map[net.Conn]struct{}{}}
 	go func() { _ = rpc.Serve(conns) }() // fails when conns is closed
 	accept = func(_ *http.Server, c *tls.Conn, _ http.Handler) {
+		if len(c.ConnectionState().PeerCertificates) == 0 { // it would bypass limitAnonymous
+			p.refused.WithLabelValues("stranger").Inc()
+			return
+		}
 		if conn := (&raftConn{Conn: c, closed: make(chan struct{}), layer: conns}); conns.offer(conn) {
 			<-conn.closed // net/http closes the connection when this function returns
 		}

@@ -38,7 +38,9 @@ func TestLifecycle(t *testing.T) {
 	s.predictedMove()
 	s.startDatabase()
 	s.upgrade()
-	s.await(workstation, "forestall node list -o json; forestall server list -o json", `(?s)(v0\.0\.2.*){5}`)
+	if versions := s.run(workstation, "(forestall node list -o json; forestall server list -o json) | grep version"); strings.Count(versions, "v0.0.2") != 5 {
+		t.Errorf("versions after the upgrade:\n%s", versions)
+	}
 	s.uninstall()
 	t.Logf("one PostgreSQL session stayed open and committed %s rows", s.run("e1", "systemctl is-active --quiet writer; %s -Atc 'select count(*) from t'", psql))
 }

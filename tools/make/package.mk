@@ -5,7 +5,7 @@ PREFIX ?= /usr/local
 package: build ## Build .deb, .rpm and tar archives for ARCHES (amd64 arm64) into dist/
 	tools/package/build.sh dist '$(VERSION)' '$(LDFLAGS)' $(ARCHES)
 
-install: build ## Install the programs, units, completions and manual below PREFIX (/usr/local)
+install: build bin/forestall-provider-ec2 ## Install the programs, units, completions and manual below PREFIX (/usr/local)
 	tools/package/install.sh '$(DESTDIR)' '$(PREFIX)'
 
 # The test upgrades between two builds of this tree that differ in their version.
