@@ -72,6 +72,7 @@ type session struct {
 	last    reconcile.Assignment        // the assignment that was sent last
 	servers []string                    // the server addresses that were sent with it
 	sent    map[forestall.TaskID]*order // that the leader waits for
+	version string                      // the agent's release
 	peer    string                      // where other agents ask it, as it says
 	// keeps: it can be told to leave a group as it is, which earlier releases cannot.
 	keeps bool
@@ -137,7 +138,7 @@ func (a *agents) serve(node forestall.NodeID, key string, s func() fsm.State, ad
 	if err := admit(hello); err != nil {
 		return err
 	}
-	me := &session{node: node, key: key, peer: hello.GetPeer(), keeps: hello.GetEnvironment() != "", deltas: hello.GetDeltas(), out: make(chan *forestallpb.ConnectResponse, 256), gone: make(chan struct{}), sent: map[forestall.TaskID]*order{}}
+	me := &session{node: node, key: key, peer: hello.GetPeer(), version: fmt.Sprintf("%.128s", hello.GetVersion()), keeps: hello.GetEnvironment() != "", deltas: hello.GetDeltas(), out: make(chan *forestallpb.ConnectResponse, 256), gone: make(chan struct{}), sent: map[forestall.TaskID]*order{}}
 	a.mu.Lock()
 	if a.term == 0 {
 		a.mu.Unlock()
@@ -178,6 +179,16 @@ func (a *agents) serve(node forestall.NodeID, key string, s func() fsm.State, ad
 			}
 		}
 	}
+}
+
+// version returns the release of a connected agent, or "".
+func (a *agents) version(node forestall.NodeID) string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if s := a.sessions[node]; s != nil {
+		return s.version
+	}
+	return ""
 }
 
 // news reports that an agent is turned away for another reason than the last

@@ -488,6 +488,9 @@ func node(live Live, n forestall.Node) (*forestallpb.Node, error) {
 		m.Risk = convert.NodeRisk(seen.Host.Risk)
 	}
 	m.Alive, m.LastReport = seen.Alive, convert.Time(seen.LastReport)
+	if seen.Version != "" { // the stored one dates from joining
+		m.Version = seen.Version
+	}
 	m.FenceAgent, m.FenceError = seen.FenceAgent, seen.FenceError
 	if live.Status().Leads() {
 		m.Connected = &seen.Connected

@@ -81,6 +81,7 @@ type NodeLive struct {
 	Connected  bool // its agent is connected to this server
 	LastReport time.Time
 	Host       *forestall.HostReport // nil if the agent is not reporting to this server
+	Version    string                // release of the connected agent
 	FenceAgent string                // fence agent that can power off the node
 	FenceError string                // why the fence device failed its last use
 }
