@@ -146,6 +146,9 @@ func (m *migration) run(ctx context.Context, abort context.CancelCauseFunc) erro
 	watching.Go(func() { m.watch(ctx, abort, copied) })
 	cookie, err = m.DomainMigratePerform3Params(dom, nil, m.params, cookie, source)
 	close(copied)
+	if errors.Is(err, lv.ErrInterrupted) {
+		return errors.New("the connection to the source's libvirtd was lost")
+	}
 	if err != nil {
 		return err // libvirt has resumed the source; the destination discards its copy when we disconnect
 	}

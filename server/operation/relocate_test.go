@@ -49,7 +49,7 @@ func (h *hypervisors) move(name string, kind forestall.OperationKind) forestall.
 // drive advances the operation for ten minutes, and returns it with its last step. Every
 // migrate task fails.
 func (h *hypervisors) drive(id forestall.OperationID) (op forestall.Operation, step Step) {
-	v := View{Tasks: map[forestall.TaskID]forestall.TaskResult{}, Connected: map[forestall.NodeID]bool{}, PoweredOff: h.off}
+	v := View{Since: h.now, Tasks: map[forestall.TaskID]forestall.TaskResult{}, Connected: map[forestall.NodeID]bool{}, PoweredOff: h.off}
 	for node := range h.presence {
 		v.Connected[node] = true
 	}

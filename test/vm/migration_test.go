@@ -137,7 +137,7 @@ func TestMigrationThatDoesNotFinishLeavesSourceServing(t *testing.T) {
 	finish := s.load()
 	for _, c := range []struct{ settings, want string }{
 		{"bandwidth: 1MiB, timeout: 3s", "did not finish within 3s"},
-		{"bandwidth: 16MiB, max_downtime: 1ms", "did not converge"},
+		{"bandwidth: 3MiB, max_downtime: 1ms", "did not converge"},
 	} {
 		s.adopt("shared", c.settings, "")
 		op := s.ended(s.startMigration())
@@ -146,6 +146,9 @@ func TestMigrationThatDoesNotFinishLeavesSourceServing(t *testing.T) {
 			t.Errorf("with %s, the VM is on %s; error: %s", c.settings, on.Name, op.GetError())
 		}
 	}
+	s.adopt("shared", "", "")
+	s.cli("group", "migrate", "app")
+	s.expectOnly(boot)
 	finish(false)
 }
 
@@ -194,7 +197,10 @@ func TestDrainCopiesLocalDisksAndKeepsOriginals(t *testing.T) {
 
 // TestBenchDowntime alternates between Forestall and virsh, with two identical guests.
 func TestBenchDowntime(t *testing.T) {
-	const rounds = 15
+	rounds := 15
+	if testing.Short() {
+		rounds = 5
+	}
 	s := newSite(t)
 	addresses := map[string]string{"wiki": guestIP, "plain": "192.0.2.11"}
 	for name, ip := range addresses {

@@ -142,9 +142,13 @@ func newSite(t *testing.T) *site {
 
 func (s *site) stop() {
 	if s.Failed() {
-		for _, args := range [][]string{{"events"}, {"explain", "app"}} {
+		for _, args := range [][]string{{"events", "--group", "app"}, {"explain", "app"}} {
 			out, _ := s.Command("forestall", args...).CombinedOutput()
 			s.Logf("%s:\n%s", args, out)
+		}
+		for _, h := range s.lab.Hosts {
+			out, _ := os.ReadFile(h.Dir + ".log")
+			s.Logf("libvirtd on %s:\n%s", h.Name, out[max(0, len(out)-1000):])
 		}
 		for name, p := range s.Agents {
 			said := p.Said()
@@ -221,12 +225,21 @@ func (s *site) expectDisk(want string) {
 	}
 }
 
+// unalignedMemory works around a bug in the software emulation of QEMU before 9.0, which can
+// miss a guest's writes during a migration. It does not affect memory whose size is not a
+// multiple of 64 pages.
+const unalignedMemory = `<commandline xmlns='http://libvirt.org/schemas/domain/qemu/1.0'>
+  <arg value='-object'/><arg value='memory-backend-ram,id=unaligned,size=196600k'/>
+  <arg value='-machine'/><arg value='memory-backend=unaligned'/><arg value='-m'/><arg value='size=196600k'/>
+</commandline></domain>`
+
 // startDomain starts a VM on h1 without Forestall, and returns its boot ID.
 func (s *site) startDomain(name, ip, pool string) string {
 	c, err := virt.Dial(s.Context(), s.h1.URI)
 	s.must(err)
 	defer c.Close()
-	d, err := c.Define(virt.Machine{Name: name, UUID: uuid.New(), Template: s.lab.Template(ip), Image: s.lab.Image, Pool: pool})
+	template := strings.Replace(s.lab.Template(ip), "</domain>", unalignedMemory, 1)
+	d, err := c.Define(virt.Machine{Name: name, UUID: uuid.New(), Template: template, Image: s.lab.Image, Pool: pool})
 	s.must(err)
 	s.must(c.DomainSetAutostart(d, 1))
 	s.must(c.DomainCreate(d))

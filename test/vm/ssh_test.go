@@ -16,7 +16,7 @@ func TestMigrationOverSSH(t *testing.T) {
 		s.must(err)
 	}
 	run(`ssh-keygen -q -t ed25519 -N '' -f host; ssh-keygen -q -t ed25519 -N '' -f user
-echo 'sshd:x:100:100::/run/sshd:' >>/etc/passwd; mkdir /run/sshd
+mkdir /run/sshd
 /usr/sbin/sshd -f /dev/null -h "$PWD/host" -o "AuthorizedKeysFile=$PWD/user.pub" -o StrictModes=no -o PasswordAuthentication=no`)
 	s.apply(fmt.Sprintf(`libvirt:
   adopt: {node: h1, domain: wiki, address: %s}

@@ -7,7 +7,7 @@ rm -rf "$state/run"
 mkdir -p "$state"/{run,etc/libvirt,var/{lib/libvirt/images,log/libvirt/qemu,cache},dev/{pts,net,shm}}
 hostname "$2"
 # Debian's libvirt expects this account, but libvirt-daemon does not create it.
-printf 'root:x:0:0::/:\nlibvirt-qemu:x:64055:64055::/:\n' >"$state/etc/passwd"
+printf 'root:x:0:0::/:\nlibvirt-qemu:x:64055:64055::/:\nsshd:x:100:100::/:\n' >"$state/etc/passwd"
 printf 'root:x:0:\nlibvirt-qemu:x:64055:\n' >"$state/etc/group"
 printf '127.0.0.1 localhost\n192.0.2.%s %s\n' "$3" "$2" >"$state/etc/hosts"
 cat >"$state/etc/libvirt/libvirtd.conf" <<CONF
@@ -34,7 +34,9 @@ for node in null zero random urandom net/tun; do
 	touch "$state/dev/$node"
 	mount -n --bind "/dev/$node" "$state/dev/$node"
 done
-for path in etc/{passwd,group,hosts,libvirt} var/{lib,log,cache} dev run; do
+# An overlay, because a bind mount on /etc/passwd disappears when the machine adds a user.
+mount -n -t overlay etc -o "lowerdir=$state/etc:/etc" /etc
+for path in etc/libvirt var/{lib,log,cache} dev run; do
 	mount -n --rbind "$state/$path" "/$path"
 done
 # The shell reaps QEMU processes and restarts a killed daemon.
