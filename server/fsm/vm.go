@@ -48,9 +48,11 @@ func usesVMs(c Command) bool {
 	return false
 }
 
-// Migrating reports whether o may have begun to transfer its VM. Nothing may then pause
+// Migrating reports whether o may be transferring its VM. Nothing may then pause
 // or replace o, because only o can determine where the VM runs.
-func Migrating(o forestall.Operation) bool { return o.Kind == forestall.Migrate && len(o.Steps) > 1 }
+func Migrating(o forestall.Operation) bool {
+	return o.Kind == forestall.Migrate && len(o.Steps) > 1 && !o.NoReturn
+}
 
 func (t *tx) setVM(c SetVM) error {
 	r, ok := t.Resource(c.Resource)

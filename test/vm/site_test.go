@@ -225,7 +225,7 @@ func (s *site) expectDisk(want string) {
 	}
 }
 
-// unalignedMemory works around a bug in the software emulation of QEMU before 9.0, which can
+// unalignedMemory works around a bug in the software emulation of QEMU 7.2, which can
 // miss a guest's writes during a migration. It does not affect memory whose size is not a
 // multiple of 64 pages.
 const unalignedMemory = `<commandline xmlns='http://libvirt.org/schemas/domain/qemu/1.0'>
