@@ -5,7 +5,9 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"slices"
+	"strings"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -75,6 +77,26 @@ func overlay(local, crossSite, last *forestallpb.Assignment) *forestallpb.Assign
 
 func (a *Agent) isCrossSite(group forestall.GroupID) bool {
 	return slices.Contains(a.current.Load().message.GetCrossSite(), string(group))
+}
+
+// wanProbeAllowance is added to the timeout of a probe into another datacenter. A database
+// probe needs about ten round trips to connect, log in and commit.
+const wanProbeAllowance = forestall.Duration(time.Second)
+
+func (a *Assignment) crossSiteEnvironment(r forestall.Resource) forestall.EnvironmentID {
+	if slices.Contains(a.message.GetCrossSite(), string(r.Group)) {
+		return r.Environment
+	}
+	return ""
+}
+
+func (a *Agent) isRemote(e forestall.EnvironmentID) bool {
+	return e != "" && !strings.HasPrefix(string(e), a.node.Cluster+".")
+}
+
+// verdictOnly drops the latency forecast of a probe, which across datacenters describes the WAN.
+func verdictOnly(all []forestall.Evidence, probe string) []forestall.Evidence {
+	return slices.DeleteFunc(all, func(e forestall.Evidence) bool { return e.Signal != "probe."+probe })
 }
 
 func (a *Agent) federated() bool { return len(a.current.Load().message.GetFederationCa()) > 0 }

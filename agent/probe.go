@@ -27,6 +27,9 @@ type probing struct {
 	Probe    forestall.ProbeSpec
 	Spec     forestall.GroupSpec
 	Own      bool
+
+	// CrossSite is the resource's environment if its group is cross-site.
+	CrossSite forestall.EnvironmentID
 }
 
 // probings is what an assignment asks to be checked from this node.
@@ -38,7 +41,7 @@ func probings(a *Assignment) map[string]probing {
 			if len(out) >= maxProbes {
 				continue
 			}
-			out[string(r.ID)+" "+p.Name] = probing{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own}
+			out[string(r.ID)+" "+p.Name] = probing{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own, CrossSite: a.crossSiteEnvironment(r)}
 		}
 	}
 	return out
@@ -56,6 +59,10 @@ func (a *Agent) probe(ctx context.Context, p probing) {
 	if err := a.cfg.permitProbe(p); err != nil {
 		a.log.Error("skipping a probe", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Name, "err", err)
 		return
+	}
+	remote := a.isRemote(p.CrossSite)
+	if remote {
+		p.Probe.Timeout += wanProbeAllowance
 	}
 	every := max(p.Probe.Interval.D(), 100*time.Millisecond)
 	wait := time.NewTimer(time.Duration(rand.Int64N(int64(every))))
@@ -99,7 +106,11 @@ func (a *Agent) probe(ctx context.Context, p probing) {
 		if a.recorder != nil && !unclear {
 			a.recorder.Add(recording.Entry{At: now, Resource: p.Resource, Subject: recording.SubjectOf(p.Spec), Probe: recording.ProbeOf(p.Probe.Name, result)})
 		}
-		a.outbox.evidence(a.evidence.ObserveProbe(p.Resource, p.Probe, result, now, p.Spec)...)
+		found := a.evidence.ObserveProbe(p.Resource, p.Probe, result, now, p.Spec)
+		if remote {
+			found = verdictOnly(found, p.Probe.Name)
+		}
+		a.outbox.evidence(found...)
 	}
 }
 
