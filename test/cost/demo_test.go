@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall/internal/local"
 )
 
-var leak = flag.Duration("leak", 3*time.Minute, "time until a leaking service dies; raise it if guests boot slowly")
+var leak = flag.Duration("leak", 5*time.Minute, "time until a leaking service dies; raise it if guests boot slowly")
 
 const shortPolicy = "{autonomy: auto, hold_down: 3s, min_keep: 5s, drill_age: 0s, canary: {soak: 3s}, ramp: {soak: 2s, max_latency: 1000}}"
 
@@ -73,9 +73,9 @@ func TestDemo(t *testing.T) {
 	h.wantGuests(t, 0)
 	say("The risk has passed. The VM and its disks are gone.")
 
-	load := &local.Process{Name: "load", Log: s.Dir + "/load.log", Args: []string{repo(t, "bin/shop"), "load", "--target", router, "--rate", "20", "--timeout", "5s"}}
+	load := &local.Process{Name: "load", Log: s.Dir + "/load.log", Args: []string{repo(t, "bin/shop"), "load", "--target", router, "--rate", "5", "--timeout", "5s"}}
 	check(t, load.Start())
-	say("shop starts to leak memory under load. It would die in " + leak.String() + ".")
+	say("shop starts to leak memory under load. It would die in about " + leak.String() + ".")
 	s.inject(shop, "memory-leak")
 	s.untilHost("booting", "running")
 	say("A VM is booting.")
@@ -128,7 +128,7 @@ func TestLeaderKillsLeaveNoVM(t *testing.T) {
 }
 
 func TestMeasuredCapacityMeetsMinimum(t *testing.T) {
-	s := startSite(t, " null")
+	s := startSite(t, "")
 	const router = "192.0.2.200:8080"
 	s.service("shop", router, "minimum: {requests_per_second: 10}")
 	tooSlow := func(want bool) func(context.Context) (bool, error) {

@@ -81,7 +81,8 @@ func startHypervisor(t *testing.T, programs ...string) hypervisor {
 	h.conn, err = virt.Dial(t.Context(), h.URI)
 	check(t, err)
 	disk := "<devices><disk type='file'><driver name='qemu' type='qcow2'/><source file='" + lab.Image + "'/><target dev='vda'/></disk>"
-	_, err = h.conn.DomainDefineXML(strings.Replace(lab.Template(guestIP), "<devices>", "<name>template</name>"+disk, 1))
+	// On a busy machine the guest would fall back to the emulated HPET, which slows Go programs down.
+	_, err = h.conn.DomainDefineXML(strings.NewReplacer("<devices>", "<name>template</name>"+disk, "<cmdline>", "<cmdline>tsc=reliable ").Replace(lab.Template(guestIP)))
 	check(t, err)
 	t.Cleanup(func() {
 		if console, _ := os.ReadFile(h.Dir + "/var/log/libvirt/qemu/console.log"); t.Failed() {
@@ -138,7 +139,7 @@ func startSite(t *testing.T, provider string) site {
 	})
 	check(t, err)
 	apply := c.Command("forestall", "environment", "apply", "-f", "-")
-	apply.Stdin = strings.NewReader("schema: forestall.environment/v1\nid: west\nfailure_domain: [west]\nspend_limit: 0.2\nprovider:" + provider)
+	apply.Stdin = strings.NewReader("schema: forestall.environment/v1\nid: west\nfailure_domain: [west]\nspend_limit: 0.2\n" + provider)
 	run(t, apply)
 	return site{c, t}
 }
@@ -147,7 +148,7 @@ func startSite(t *testing.T, provider string) site {
 func startVMSite(t *testing.T, idleTimeout string) (site, hypervisor) {
 	t.Helper()
 	h := startHypervisor(t, repo(t, "bin/forestall-agent"), repo(t, "bin/shop"))
-	return startSite(t, fmt.Sprintf(`
+	return startSite(t, fmt.Sprintf(`provider:
   type: libvirt
   libvirt: {uri: %q, template: template}
   sizes: [{name: small, hourly_cost: 0.12, cpus: 1, memory: 512MiB}]

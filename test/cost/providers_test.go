@@ -187,7 +187,7 @@ func TestEC2Contract(t *testing.T) {
 func TestEC2HostThatNeverJoinsIsTerminated(t *testing.T) {
 	ec2 := startMoto(t)
 	ec2.untilListed("smoke", "")
-	s := startSite(t, fmt.Sprintf(" {type: ec2, ec2: {region: us-east-1, image: %s, endpoint: %q}, sizes: [{name: m5.large, hourly_cost: 0.096}], join_timeout: 30s}", motoImage, ec2.spec.EC2.Endpoint))
+	s := startSite(t, fmt.Sprintf("provider: {type: ec2, ec2: {region: us-east-1, image: %s, endpoint: %q}, sizes: [{name: m5.large, hourly_cost: 0.096}], join_timeout: 30s}", motoImage, ec2.spec.EC2.Endpoint))
 	s.show("host", "create", "west")
 	ec2.untilListed("smoke", s.untilHost("booting").GetId())
 	s.killLeader()

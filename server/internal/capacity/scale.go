@@ -16,6 +16,8 @@ import (
 const (
 	// stopAfter gives the planner time to use a new host before it is stopped as a spare.
 	stopAfter = 30 * time.Second
+	// reconnectWithin is how long a new leader waits for a host before it replaces its slots.
+	reconnectWithin = 30 * time.Second
 	// maxStopped is less than the validity that an agent's certificate always has left.
 	maxStopped  = 7 * 24 * time.Hour
 	spareReason = "shared spare capacity"
@@ -97,6 +99,8 @@ func (c *Controller) takeStock(s fsm.State, e forestall.Environment, users map[f
 			have.stopping++
 		case h.State == fsm.HostStopped:
 			have.stopped = append(have.stopped, h)
+		case h.State == fsm.HostRunning && !c.connected(h.ID) && c.now.Sub(c.memory(h).since) < reconnectWithin:
+			have.pending += max(0, h.Size.SlotCount()-len(s.ResourcesOn(h.ID)))
 		case h.State == fsm.HostRunning:
 			have.free += c.freeSlots(s, h)
 			if users[h.ID] == "" && h.Kept == "" {
