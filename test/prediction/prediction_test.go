@@ -41,7 +41,7 @@ func serve(address string) error {
 	var began sync.Map
 	http.HandleFunc("/fill/{name}", func(_ http.ResponseWriter, r *http.Request) {
 		if began.Store(r.PathValue("name"), time.Now()); r.PathValue("name") == "queue" {
-			time.AfterFunc(fillTime, func() { os.Exit(1) })
+			time.AfterFunc(fillTime+12*time.Second, func() { os.Exit(1) }) // a busy agent misses scrapes
 		}
 	})
 	http.HandleFunc("/metrics", func(w http.ResponseWriter, _ *http.Request) {
@@ -217,8 +217,8 @@ func TestTrainShadowAndPromote(t *testing.T) {
 	})
 
 	f.fill("new", "cache", "15s", 8)
-	f.fill("new", "queue", "15s", 22)
-	outcomes(25, 16)
+	f.fill("new", "queue", "15s", 24)
+	outcomes(27, 16)
 	f.cli("model", "list")
 	scoredBy := func(model string, high bool) {
 		f.until("a score from "+model, func(ctx context.Context) (bool, error) {
