@@ -85,7 +85,10 @@ func (b backend) Models(ctx context.Context, c rpc.Consistency) (rpc.Models, err
 // it.
 func (b backend) judged(s fsm.State, m forestall.Model) rpc.JudgedModel {
 	alarms := calibrate.Since(m.Since, s.Alarms())
-	acting := evidence.Acting(s.Models())
+	// A promoted model is compared with the one that it replaced.
+	acting := evidence.Acting(slices.DeleteFunc(s.Models(), func(other forestall.Model) bool {
+		return other.Version == m.Version && other.Standing == forestall.Promoted
+	}))
 	out := rpc.JudgedModel{Model: m, Tally: calibrate.Judge(m.Version, alarms), Acting: calibrate.Judge(acting, alarms)}
 	if _, err := b.merit(s, m); m.Standing == forestall.InShadow && err != nil {
 		out.Lacks = err.Error()
