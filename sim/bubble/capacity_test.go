@@ -224,8 +224,9 @@ func TestCapacityStoppedSpareReplacesLostHost(t *testing.T) {
 		}
 		p.On(first.Node).Crash(false)
 		p.until("the failover", p.has(forestall.RoleServing, "cloud"))
-		if len(p.State().ResourcesOn(spare)) != 1 {
-			t.Errorf("the spare was not used: %+v", p.State().Hosts())
+		// Its replacement in the pool boots just as fast here, so either may get the instance.
+		if h, _ := p.State().Host(spare); h.State == fsm.HostStopped || !strings.HasPrefix(h.Reason, "for group shop") {
+			t.Errorf("the spare was not started for the group: %+v", p.State().Hosts())
 		}
 		p.until("the statistics", func() bool { u, _ := p.State().Usage("shop"); return u.Failures == 1 && u.Activate[forestall.Hot] > 0 })
 	})
