@@ -29,6 +29,7 @@ type fleet struct {
 	options
 	size    int
 	results *table
+	deleted int // short-lived groups that the soak test has deleted
 
 	cluster   *cluster.Cluster
 	metricsOf map[string]string // address by server ID

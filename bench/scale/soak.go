@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
@@ -10,12 +11,13 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
 const soakSamples = 12
 
-// runSoak causes churn every second, and records the resource use of the servers and
+// runSoak causes churn every two seconds, and records the resource use of the servers and
 // agents at regular intervals.
 func (f *fleet) runSoak(ctx context.Context) error {
 	random, began := rand.New(rand.NewPCG(1, 1)), time.Now()
@@ -23,7 +25,7 @@ func (f *fleet) runSoak(ctx context.Context) error {
 		if err := f.churn(ctx, step, random); err != nil {
 			fmt.Fprintln(os.Stderr, "churn:", err)
 		}
-		if err := sleep(ctx, time.Second); err != nil {
+		if err := sleep(ctx, 2*time.Second); err != nil {
 			return err
 		}
 		if time.Since(began) >= f.soak*time.Duration(samples+1)/soakSamples {
@@ -39,8 +41,8 @@ func (f *fleet) runSoak(ctx context.Context) error {
 // churn replaces a short-lived group. Every few steps it also crashes an instance or
 // reboots a node.
 func (f *fleet) churn(ctx context.Context, step int, random *rand.Rand) error {
-	const lifetime = 20 // steps
-	if l := f.world.of(groupID(random.IntN(f.groups()))); step%3 == 0 {
+	const lifetime = 10 // steps
+	if l := f.world.of(groupID(random.IntN(f.groups()))); step%5 == 0 {
 		l.Kill(l.active())
 	}
 	for _, env := range environments { // fails unless the churn has started storm mode
@@ -54,13 +56,15 @@ func (f *fleet) churn(ctx context.Context, step int, random *rand.Rand) error {
 		f.world.powerOff(n.cfg.Node)
 		n.start(&f.world)
 	}
-	if step >= lifetime {
-		if _, err := f.cluster.DeleteGroup(ctx, &forestallpb.DeleteGroupRequest{Id: string(groupID(f.groups() + step - lifetime)), Disposition: forestallpb.Disposition_DISPOSITION_STOP}); err != nil {
-			return err
+	for ; f.deleted <= step-lifetime; f.deleted++ {
+		id := groupID(f.groups() + f.deleted)
+		_, err := f.cluster.DeleteGroup(ctx, &forestallpb.DeleteGroupRequest{Id: string(id), Disposition: forestallpb.Disposition_DISPOSITION_STOP})
+		if err != nil && !errors.Is(err, forestall.ErrUnknown) {
+			return err // retried in the next step
 		}
-	}
-	if step >= 5*lifetime {
-		f.world.workloads.Delete(groupID(f.groups() + step - 5*lifetime))
+		if f.deleted >= 5*lifetime {
+			f.world.workloads.Delete(groupID(f.groups() + f.deleted - 5*lifetime))
+		}
 	}
 	return f.apply(ctx, f.spec(f.groups()+step))
 }
