@@ -78,7 +78,7 @@ type PostgresSpec struct {
 	// whose sync is lower, so that commits wait for fewer standbys or for none.
 	// Default: false, which refuses such an adoption.
 	AdoptAsync bool `json:"adopt_async,omitempty"`
-	// TLS, if set to issued, gives each server a certificate from the cluster's CA and
+	// TLS can be issued, which gives each server a certificate from the cluster's CA and
 	// renews it. Replication then uses sslmode verify-full. Default: none.
 	TLS string `json:"tls,omitempty"`
 }
