@@ -68,7 +68,7 @@ func everyCommand() []Command {
 		AcceptGroup{},
 		PutModel{},
 		RecordAlarm{},
-		PutHost{},
+		PutHost{Host: Host{State: HostRequested}},
 		PutUsage{},
 		PutLedger{},
 		PutFederation{},
@@ -77,6 +77,8 @@ func everyCommand() []Command {
 		NoteRefusal{},
 		TakeLead{},
 		PutSecurity{},
+		SetVM{},
+		Relocate{},
 	}
 }
 
@@ -148,6 +150,7 @@ func fill(v reflect.Value, n *int) {
 var words = map[reflect.Type]string{
 	reflect.TypeFor[Trigger]():                  string(T7),
 	reflect.TypeFor[Proof]():                    string(ProofLease),
+	reflect.TypeFor[HostState]():                string(HostRequested),
 	reflect.TypeFor[forestall.Role]():           string(forestall.RoleServing),
 	reflect.TypeFor[forestall.Health]():         string(forestall.Broken),
 	reflect.TypeFor[forestall.Phase]():          string(forestall.Fencing),
