@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
@@ -145,6 +146,14 @@ func TestNewSeriesAreScoredAsExtremelyAsKnownOnes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	scorer, err := consolidate.ShippedScorer()
+	if err != nil {
+		t.Fatal(err)
+	}
+	acting := func(wear float64) float64 {
+		e := forestall.Evidence{Signal: "host.hardware.wear.forecast", Value: wear, TTL: 1}
+		return consolidate.Consolidate(consolidate.Input{Kind: "machine", Scorer: scorer, Evidence: []forestall.Evidence{e}}).Probability
+	}
 	most := 0.0
 	for fold := range p.Parts {
 		h, err := p.Scale.Follow(p.Parts[fold].Names())
@@ -153,7 +162,7 @@ func TestNewSeriesAreScoredAsExtremelyAsKnownOnes(t *testing.T) {
 		}
 		same := 0
 		for i := range s.T {
-			if p.Probability(h.Observe(0, s.X[i]), fold) == scores.P[i] {
+			if acting(p.Probability(h.Observe(0, s.X[i]), fold)) == scores.P[i] {
 				same++
 			}
 		}

@@ -299,6 +299,9 @@ func (r *replay) step(now *int64, next int64) bool {
 
 // band tells scores apart that differ to the planner; 0: the recent ones do.
 func (r *replay) band() int {
+	if len(r.recent) < r.in.Spec.Policy.Suspicion.M { // more of the same scores can still change the plan
+		return 0
+	}
 	reached := func(p int) (n int) {
 		for _, l := range r.levels {
 			if p >= l {

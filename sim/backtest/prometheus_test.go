@@ -60,7 +60,7 @@ func history(t *testing.T) string {
 	return filepath.Join(dir, "data")
 }
 
-func recording(from string) Recording {
+func scraped(from string) Recording {
 	return Recording{From: from, Match: []string{`{job="node"}`}, By: "instance", Type: "vm", Since: began, Until: began.Add(10 * time.Minute), Step: time.Minute, Horizon: 10 * time.Minute}
 }
 
@@ -111,7 +111,7 @@ func TestAPrometheusBecomesASet(t *testing.T) {
 	data := history(t)
 	for _, from := range []string{data, serve(t, data)} {
 		dir := filepath.Join(t.TempDir(), "prod")
-		if n, err := recording(from).Write(t.Context(), dir); err != nil || n != 2 {
+		if n, err := scraped(from).Write(t.Context(), dir); err != nil || n != 2 {
 			t.Fatalf("%s: %d resources, %v", from, n, err)
 		}
 		set, err := Open(dir)
@@ -135,7 +135,7 @@ func TestAPrometheusBecomesASet(t *testing.T) {
 		if diff := cmp.Diff(want, got); diff != "" || set.Horizon != 600 {
 			t.Errorf("%s: horizon %d, -want +got\n%s", from, set.Horizon, diff)
 		}
-		if _, err := recording(from).Write(t.Context(), dir); err == nil || !strings.Contains(err.Error(), "already contains a data set") {
+		if _, err := scraped(from).Write(t.Context(), dir); err == nil || !strings.Contains(err.Error(), "already contains a data set") {
 			t.Errorf("a set was written over: %v", err)
 		}
 	}
@@ -144,7 +144,7 @@ func TestAPrometheusBecomesASet(t *testing.T) {
 		"unexpected":                   {Match: []string{"{job="}},
 		"specify its parent directory": {From: firstBlock(t, data)},
 	} {
-		is := recording(data)
+		is := scraped(data)
 		if r.By != "" {
 			is.By = r.By
 		}
@@ -178,13 +178,13 @@ func TestWhatCannotBeRecordedIsRefusedByName(t *testing.T) {
 		"less than two":   func(r *Recording) { r.Until = r.Since },
 		"the limit of 50": func(r *Recording) { r.Since = r.Since.AddDate(-1, 0, 0) },
 	} {
-		r := recording("x")
+		r := scraped("x")
 		change(&r)
 		if err := r.Check(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
-	g := &grid{Recording: recording("x"), rows: 11, all: map[string]map[string][]float64{}}
+	g := &grid{Recording: scraped("x"), rows: 11, all: map[string]map[string][]float64{}}
 	var dump strings.Builder
 	for i := range mostMetrics + 1 {
 		for k := range 2 {
@@ -203,7 +203,7 @@ func FuzzDump(f *testing.F) {
 	f.Add(`{__name__="up", instance="a:9100"} 1 1700000100000`)
 	f.Add(`{A="}", __name__="x", instance="a"} NaN 1700000100000`)
 	f.Fuzz(func(t *testing.T, text string) {
-		g := &grid{Recording: recording("x"), rows: 11, all: map[string]map[string][]float64{}}
+		g := &grid{Recording: scraped("x"), rows: 11, all: map[string]map[string][]float64{}}
 		if err := g.dump(strings.NewReader(text)); err != nil {
 			return
 		}
