@@ -5,7 +5,6 @@ package command
 import (
 	"context"
 	"os/exec"
-	"syscall"
 	"time"
 )
 
@@ -13,8 +12,7 @@ import (
 // are killed when ctx is done.
 func New(ctx context.Context, args []string) *exec.Cmd {
 	c := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // a file of the operator's names it
-	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
+	killAsGroup(c)
 	c.WaitDelay = 100 * time.Millisecond // for a descendant that left the group and holds the pipe
 	return c
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/forestall/forestall/internal/command"
@@ -39,7 +38,7 @@ func newSSHDialer(ctx context.Context, u *url.URL, keyFile, knownHosts string) (
 
 // Dial starts ssh, which exits when the connection is closed or the context ends.
 func (d *sshDialer) Dial() (conn net.Conn, err error) {
-	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	pair, err := socketPair()
 	if err != nil {
 		return nil, err
 	}
