@@ -683,7 +683,7 @@ func TestALearnedModelRunsInShadow(t *testing.T) {
 	if louder, _ := s.Score("shop-1", noon); louder.Percent <= 25 || louder.Shadow.Model != sc.Shadow.Model || s.View(promoted, noon).Scores["shop-1"].Inputs.Without != 250 {
 		t.Errorf("promoted, it makes the score %v; kept with it: %+v", louder.Percent, s.View(promoted, noon).Scores["shop-1"].Inputs)
 	}
-	if others := s.View(promoted, noon).Scores["shop-1"].Inputs.Others; len(others) != 1 || others["learned/b"] != permille(sc.Shadow.Percent) {
+	if others := s.View(promoted, noon).Scores["shop-1"].Inputs.Others; len(others) != 2 || others[s.Models()[2].Version] == 0 || others["learned/b"] != permille(sc.Shadow.Percent) {
 		t.Errorf("what runs beside it says %v", others)
 	}
 }
