@@ -24,6 +24,10 @@ const (
 	stepStays   = "stays"
 )
 
+// evacuationCancelled is the reason for rolling back the move of a cancelled evacuation.
+// That rollback may end after the next evacuation has started, and must not block it.
+const evacuationCancelled = "the evacuation was cancelled"
+
 // EvacuateDatacenter records the request in the federation log, whose leader carries it out.
 func (a federationAPI) EvacuateDatacenter(ctx context.Context, r *forestallpb.EvacuateDatacenterRequest) (*forestallpb.EvacuateDatacenterResponse, error) {
 	name, actor := r.GetDatacenter(), rpc.CallerOf(ctx).Name
@@ -83,7 +87,7 @@ func (s *Server) evacuate(ctx context.Context) {
 			if e := d.Evacuation; e == nil {
 				for _, op := range s.node.State().RunningOperations() {
 					if evacuates(op, d.Name) && op.State == forestall.Running && !op.NoReturn {
-						_, err = backend{s}.CancelOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: op.RequestedBy}, Reason: "the evacuation was cancelled"}, op.ID)
+						_, err = backend{s}.CancelOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: op.RequestedBy}, Reason: evacuationCancelled}, op.ID)
 					}
 				}
 			} else if _, next := s.planEvacuation(ctx, d); next != nil {
@@ -141,7 +145,8 @@ func (s *Server) planMove(ctx context.Context, log fsm.State, d fsm.Datacenter, 
 		return stepBlocked, "it has no active resource", nil
 	}
 	for op := range log.History(id) {
-		if d.Evacuation != nil && evacuates(op, d.Name) && op.EndedAt.After(d.Evacuation.Since) && op.State != forestall.Succeeded {
+		if d.Evacuation != nil && evacuates(op, d.Name) && op.EndedAt.After(d.Evacuation.Since) && op.State != forestall.Succeeded &&
+			!strings.Contains(op.Error, evacuationCancelled) {
 			return stepBlocked, fmt.Sprintf("%s ended as %s (%s); repeat the command to retry", op.ID, op.State, op.Error), nil
 		}
 	}
