@@ -25,8 +25,10 @@ GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/open
 # Checksums of the generators' inputs and outputs.
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
-STEPS := deps generate-check build docs-check lint lint-ui check-tests compat smoke test-ui sim $(if $(filter 0,$(shell id -u)),test-field-short jepsen-short)
+AS_ROOT = $(if $(filter 0,$(shell id -u)),$(1))
+STEPS := deps generate-check build docs-check lint lint-ui check-tests compat sim check-clusters $(call AS_ROOT,test-existing-short test-vm-short)
 LONG  := deps build race fuzz bitrot mutants sim sim-availability storm replay upgrade-test clients smoke test-field jepsen
+LONG  += test-existing test-vm test-signals test-prediction test-cost test-packages test-monitoring test-security sim-federation jepsen-federation
 
 .PHONY: check-long fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help deps bench-deps build test race check-tests fuzz lint generate generate-check smoke clients demo demo-db bench-failover check
 .DEFAULT_GOAL := help
@@ -98,7 +100,7 @@ bitrot: ## Flip FLIPS (2000) bits in each kind of stored file and check that cor
 WATCHED := ./agent/act ./agent/guardian ./agent/lease ./internal/memnet ./routing/... ./server/evidence ./server/lease
 check-tests: ## Run every test, some of them under the race detector
 	CGO_ENABLED=1 go test -race -vet=off $(WATCHED)
-	go test -vet=off $$(go list ./... | grep -vxFf <(go list $(WATCHED)))
+	go test -vet=off -p 3 -timeout 20m $$(go list ./... | grep -vxFf <(go list $(WATCHED)))
 
 # Only packages that have a fuzz target are compiled.
 fuzz: ## Run each fuzz target for FUZZTIME (10s)
@@ -321,10 +323,17 @@ check: export SEED := 1
 check: ## Run everything CI runs
 	@$(call run,$(STEPS))
 
+# These suites mostly wait for timers, so two run side by side.
+.PHONY: check-clusters check-beside-smoke
+check-clusters: build
+	@$(MAKE) -j2 --output-sync=recurse smoke check-beside-smoke
+check-beside-smoke:
+	@$(call run,test-ui $(call AS_ROOT,test-field-short jepsen-short))
+
 check-long: export FUZZTIME := 1m
 check-long: export SEARCH := 100
 check-long: export FORESTALL_SMOKE_LONG := 1
-check-long: ## Run the suites that are too slow for CI (about 5 hours on 2 cores)
+check-long: ## Run the suites that are too slow for CI (about 6 hours on 2 cores)
 	@$(call run,$(LONG))
 
 run = before=; began=$$SECONDS; \
