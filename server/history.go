@@ -50,6 +50,9 @@ func (s *Server) replicateHistory(ctx context.Context) {
 	for pause(ctx, copyHistoryEvery) {
 		now := time.Now()
 		s.history.Prune(now)
+		if state := s.node.State(); s.node.Stats().AppliedIndex > 0 {
+			s.history.DropDeleted(now, func(group string) bool { _, ok := state.Group(forestall.GroupID(group)); return ok })
+		}
 		leader, _ := s.node.Leader()
 		leads := leader == s.cfg.ID
 		if leads && !copied.IsZero() {

@@ -133,6 +133,14 @@ func (s *Store) Prune(now time.Time) {
 	})
 }
 
+// DropDeleted drops the series of groups that no longer exist. It spares recently updated
+// ones, because a follower may receive a series before the group.
+func (s *Store) DropDeleted(now time.Time, exists func(group string) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.series, func(_ string, e *entry) bool { return now.Sub(e.updated) > time.Minute && !exists(e.Group) })
+}
+
 // Query returns a group's series at the finest resolution that covers window.
 func (s *Store) Query(group string, now time.Time, window time.Duration) []Series {
 	s.mu.Lock()

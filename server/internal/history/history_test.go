@@ -33,6 +33,17 @@ func TestDownsamplingKeepsSpikeForADay(t *testing.T) {
 	}
 }
 
+func TestHistoryOfDeletedGroupIsDropped(t *testing.T) {
+	var s Store
+	s.Record(score, start, 1, true)
+	s.Record(Meta{Group: "deleted", Signal: Score}, start, 1, true)
+	now := start.Add(2 * time.Minute)
+	s.DropDeleted(now, func(group string) bool { return group == "shop" })
+	if len(s.series) != 1 || len(s.Query("shop", now, time.Hour)) != 1 {
+		t.Errorf("kept: %v", s.series)
+	}
+}
+
 func TestCopyEqualsOriginalAfterGapsAndRepeats(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var leader, follower Store
