@@ -260,6 +260,11 @@ test("web UI against a real cluster", async (t) => {
       await page.getByRole("table").first().waitFor();
       await inspect(name.toLowerCase());
     }
+    for (const name of ["Cost", "Datacenters", "Security"]) {
+      await visit(name);
+      await page.getByRole("heading", { level: 1, name }).waitFor();
+      await inspect(name.toLowerCase());
+    }
     await visit("Nodes");
     await button("Run checks").click();
     await page.getByRole("cell", { name: "host 127.0.0.1" }).waitFor();
