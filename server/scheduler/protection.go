@@ -26,6 +26,9 @@ func (s Survey) Protection(g forestall.Group) forestall.Protection {
 		return forestall.Protection{}
 	}
 	p := protection(s.c.snap(g))
+	if p.State == forestall.Protected && s.awaitsConfirmation(g) {
+		return unprotected("", "the primary has not confirmed its new standby yet, so its lease could not be revoked", "wait for the next lease renewals")
+	}
 	if p.State == forestall.Unprotected || g.Spec.Listen == nil || len(g.Spec.Listen.Nodes) != 1 {
 		return p
 	}
@@ -34,6 +37,16 @@ func (s Survey) Protection(g forestall.Group) forestall.Protection {
 		return unprotected("", fmt.Sprintf("the group's only router is on its active host, %s", router), "add another node to listen.nodes")
 	}
 	return p
+}
+
+// awaitsConfirmation reports whether the writer of g may still believe that it is alone.
+// Under failsafe it would then keep writing without servers or peers.
+func (s Survey) awaitsConfirmation(g forestall.Group) bool {
+	state := s.c.state
+	return g.Spec.Leased() && slices.ContainsFunc(state.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool {
+		return r.Role == forestall.RoleWriter && s.c.view.Nodes[r.Node].Fence == "" && state.Withholds(r, "") != nil &&
+			!slices.ContainsFunc(state.ResourcesOf(g.Spec.ID), func(m forestall.Resource) bool { return m.Node != r.Node && m.Joined <= g.ControlLoss.Confirmed })
+	})
 }
 
 // drillGrace is how long a new standby may wait for its first drill.
