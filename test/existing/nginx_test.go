@@ -125,11 +125,9 @@ func (s site) exhaustFiles() {
 			s.t.Log("restarting the leak")
 			release()
 		}
-		for range 2 {
-			c, err := s.at.Dial(s.t.Context(), "tcp", "10.0.1.2:80")
-			check(s.t, err)
-			leaked = append(leaked, c)
-		}
+		c, err := s.at.Dial(s.t.Context(), "tcp", "10.0.1.2:80")
+		check(s.t, err)
+		leaked = append(leaked, c)
 		return s.prediction() != ""
 	})
 	if s.t.Log(s.prediction()); !strings.Contains(s.prediction(), "files open") {
