@@ -282,8 +282,8 @@ func (p picture) running(g forestall.Group) (forestall.Operation, bool) {
 // fires reports whether a human was told: an operation that sets out to mend it
 // is no end of it.
 func (p picture) fires(name string, g forestall.Group) bool {
-	key := forestall.Alert{Name: name, Group: g.Spec.ID}.Key()
-	return slices.ContainsFunc(p.state.Alerts(), func(a forestall.Alert) bool { return a.Key() == key && a.Ended.IsZero() })
+	a, known := p.state.Alert(forestall.Alert{Name: name, Group: g.Spec.ID}.Key())
+	return known && a.Ended.IsZero()
 }
 
 // changes is what to commit so that the alerts kept are those

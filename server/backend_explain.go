@@ -27,9 +27,9 @@ func (b backend) Plan(ctx context.Context, id forestall.GroupID, spec *forestall
 		s = after
 	}
 	var out []forestall.Decision
-	for _, d := range scheduler.Plan(s, b.seen.View(s, now), now) {
+	for d := range scheduler.Drafts(s, b.seen.View(s, now), now) {
 		if id == "" || d.Group == id {
-			out = append(out, d)
+			out = append(out, d.Sealed())
 		}
 	}
 	if _, ok := s.Group(id); id != "" && !ok {

@@ -50,7 +50,7 @@ func (b backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 	if ask.Rollout != nil {
 		asked.Artifact, asked.Baseline = ask.Rollout.Artifact, ask.Rollout.Baseline
 	}
-	d := scheduler.Decide(scheduler.Ask(s, b.seen.View(s, now), g, now, asked))
+	d := scheduler.Decide(scheduler.Ask(s, b.seen.ViewOf(s, g.Spec.ID, now), g, now, asked))
 	if again { // what it needed then need not be there any more
 		return op, d, nil
 	}

@@ -20,11 +20,16 @@ var _ rpc.ProtectionReporter = backend{}
 
 // Protection implements rpc.ProtectionReporter.
 func (b backend) Protection() func(forestall.Group) forestall.Protection {
+	s, now := b.node.State(), time.Now().UTC()
+	view, units := b.seen.ViewGroups(nil, now), s.Units()
 	survey := sync.OnceValue(func() scheduler.Survey {
-		s, now := b.node.State(), time.Now().UTC()
-		return scheduler.NewSurvey(s, b.seen.View(s, now), now)
+		view.Nodes = b.seen.ViewNodes(s.Nodes(), now)
+		return scheduler.NewSurvey(s, view, now)
 	})
-	return func(g forestall.Group) forestall.Protection { return survey().Protection(g) }
+	return func(g forestall.Group) forestall.Protection { // reads only the groups that are asked for
+		b.seen.Extend(view, append([]forestall.GroupID{g.Spec.ID}, units[g.Spec.ID]...), now)
+		return survey().Protection(g)
+	}
 }
 
 // Alerts about risks to groups that are still serving.

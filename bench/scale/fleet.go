@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
@@ -134,13 +133,10 @@ func (f *fleet) apply(ctx context.Context, spec forestall.GroupSpec) error {
 
 func (f *fleet) applyGroups(ctx context.Context) error {
 	began := time.Now()
-	var clients errgroup.Group
-	clients.SetLimit(8)
 	for i := range f.groups() {
-		clients.Go(func() error { return f.apply(ctx, f.spec(i)) })
-	}
-	if err := clients.Wait(); err != nil {
-		return err
+		if err := f.apply(ctx, f.spec(i)); err != nil {
+			return err
+		}
 	}
 	if err := f.untilServing(ctx); err != nil {
 		return err

@@ -47,10 +47,23 @@ func (s *Store) View(state State, now time.Time) scheduler.View {
 // ViewGroups is like View for the resources of the given groups. It leaves Nodes empty.
 func (s *Store) ViewGroups(groups []forestall.GroupID, now time.Time) scheduler.View {
 	v := s.emptyView(2 * len(groups))
+	s.Extend(v, groups, now)
+	return v
+}
+
+// ViewOf is like View, but covers only what the planner needs for one group.
+func (s *Store) ViewOf(state fsm.State, id forestall.GroupID, now time.Time) scheduler.View {
+	nodes := s.ViewNodes(state.Nodes(), now)
+	v := s.ViewGroups(state.UnitOf(id), now)
+	v.Nodes = nodes
+	return v
+}
+
+// Extend adds the resources of more groups to a view.
+func (s *Store) Extend(v scheduler.View, groups []forestall.GroupID, now time.Time) {
 	for _, id := range groups { // one lock each, so that reports do not wait for the whole fleet
 		s.viewGroup(&v, id, now)
 	}
-	return v
 }
 
 // Hurry marks groups for the next call of Urgent.

@@ -215,6 +215,9 @@ func (s State) Storms() []forestall.Storm { return s.storms.list("") }
 // subject.
 func (s State) Alerts() []forestall.Alert { return s.alerts.list("") }
 
+// Alert returns the firing or recently resolved alert with the given key.
+func (s State) Alert(key string) (forestall.Alert, bool) { return s.alerts.get(key) }
+
 // Model returns the model of that version.
 func (s State) Model(version string) (forestall.Model, bool) { return s.models.get(version) }
 
