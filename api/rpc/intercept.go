@@ -190,6 +190,9 @@ func (i *interceptor) identify(ctx context.Context) (c Caller, forwarded bool, e
 	}
 	secret := metadata.ValueFromIncomingContext(ctx, gatewayHeader)
 	gateway := i.cfg.GatewaySecret != "" && len(secret) == 1 && subtle.ConstantTimeCompare([]byte(secret[0]), []byte(i.cfg.GatewaySecret)) == 1
+	if !gateway && c.Role == RoleRemoved { // the client is not at fault, and should try another server
+		return c, false, fmt.Errorf("%w: server %s was removed from the cluster; use another server", forestall.ErrUnavailable, c.Name)
+	}
 	if !gateway && c.Role != RoleServer {
 		return c, false, fmt.Errorf("%w: %s may not forward calls on behalf of other clients", forestall.ErrPermissionDenied, c)
 	}
