@@ -55,10 +55,15 @@ func TestTwoServersWithDamagedLogsWaitAndDestroyNothing(t *testing.T) {
 		c := Up(t, Config{})
 		placed(c, byHand("shop"))
 		c.Until(10*time.Second, "all to know the same", c.Agreed)
-		state := c.State()
+		before := c.State()
 		for _, s := range c.Servers[1:] {
 			c.must(s.Stop())
 			s.rot()
+		}
+		time.Sleep(time.Second) // entries commit until the second server has stopped
+		state := c.Servers[0].State()
+		if _, kept := state.Group("shop"); !kept || state.Index() < before.Index() {
+			t.Fatalf("the remaining server lost state: index %d, was %d", state.Index(), before.Index())
 		}
 		for _, s := range c.Servers[1:] {
 			s.Start()
