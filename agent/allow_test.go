@@ -39,6 +39,8 @@ func TestAgentConfigurationRestrictsSpecs(t *testing.T) {
 		{strict, `{"external": {"activate": ["/bin/sh"]}}`, "external.activate"},
 		{strict, `{"systemd": {"units": [{"name": "shop"}, {"name": "ssh"}]}}`, "systemd.units[1].name"},
 		{strict, `{"libvirt": {"image": "/srv/other.img"}}`, "libvirt.image"},
+		{strict, `{"libvirt": {"uri": "qemu+unix:///system?socket=/run/other.sock"}}`, "libvirt.uri"},
+		{strict, `{"libvirt": {"migration": {"uri": "qemu+ssh://${host}/system?keyfile=/etc/other"}}}`, "libvirt.migration.uri"},
 	} {
 		var cfg Config
 		var spec forestall.GroupSpec

@@ -43,10 +43,19 @@ func indirectRefs(spec forestall.GroupSpec) (refs []Ref) {
 	if spec.Redis != nil {
 		scan("redis.settings", spec.Redis.Settings)
 	}
-	if l := spec.Libvirt; l != nil {
-		refs = slices.Concat(refs, uriRefs("libvirt.uri", l.URI), uriRefs("libvirt.migration.uri", l.Migration.URI))
+	byField := uris(spec)
+	for _, field := range slices.Sorted(maps.Keys(byField)) {
+		refs = append(refs, uriRefs(field, *byField[field])...)
 	}
 	return refs
+}
+
+// uris returns the libvirt URIs of a spec, by field.
+func uris(spec forestall.GroupSpec) map[string]*string {
+	if spec.Libvirt == nil {
+		return nil
+	}
+	return map[string]*string{"libvirt.uri": &spec.Libvirt.URI, "libvirt.migration.uri": &spec.Libvirt.Migration.URI}
 }
 
 // uriRefs lists the sockets and keys in the parameters of a libvirt URI.

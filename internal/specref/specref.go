@@ -129,6 +129,9 @@ func Disable(spec forestall.GroupSpec, field string) forestall.GroupSpec {
 			p.Options[name] = unusable
 		}
 	}
+	if uri := uris(spec)[field]; uri != nil {
+		*uri = "qemu+unix:///system?socket=" + unusable
+	}
 	return spec
 }
 
