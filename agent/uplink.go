@@ -43,7 +43,7 @@ type uplink struct {
 	overlay  func(*forestallpb.Assignment) // from the federation log
 	order    func(forestall.Task) error
 	known    func(...forestall.TaskID) error // these results need not be sent again
-	results  func() []forestall.TaskResult   // those that nobody acknowledged yet
+	results  func() []forestall.TaskResult   // results that no leader has acknowledged
 	heard    func(*forestallpb.ReportAck)
 	security func() (keysVersion uint64, rootWorkloads bool) // optional
 	log      *slog.Logger
