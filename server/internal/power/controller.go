@@ -80,7 +80,7 @@ func (c *Controller) Off(node forestall.NodeID, after time.Time) (off bool, stat
 	case tried && a.ended.IsZero():
 	case a.err != nil && age < retryAfter:
 		return false, fmt.Sprintf("cannot power off %s: %v", node, a.err)
-	case tried && a.err == nil && a.began.After(after) && age < validFor:
+	case tried && a.err == nil && a.began.After(after) && age < validFor && !c.cfg.LastReport(node).After(a.ended):
 		return true, fmt.Sprintf("%s confirmed that %s is powered off", devices[0].Agent, node)
 	default:
 		c.attempts[node] = attempt{began: time.Now()}
