@@ -207,7 +207,7 @@ func (a *Agent) run(ctx context.Context) error {
 		return err
 	}
 	a.epochs.guardian = guard
-	renews := &renewer{servers: a.servers, dial: a.dial, crossSite: a.isCrossSite}
+	renews := a.newRenewer()
 	defer renews.conns.close() //nolint:errcheck // nothing is asked for any more
 	others := peersOf{&peers{a: a, guard: guard, servers: renews.stands}}
 	defer others.conns.close() //nolint:errcheck // as above
@@ -252,7 +252,7 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.steer(ctx) })
 	group.Go(func() error { return a.sample(ctx) })
 	group.Go(func() error { return a.watchHardware(ctx) })
-	group.Go(func() error { return a.newUplink().Run(ctx) })
+	group.Go(func() error { return a.newUplink(renews.links).Run(ctx) })
 	group.Go(func() error { a.keeper.Renew(ctx, a.renewal); return nil })
 	group.Go(func() error { a.followKeys(ctx); return nil })
 	group.Go(func() error { return a.serveStatus(ctx) })
@@ -282,15 +282,14 @@ func (a *Agent) dial(address string) (*grpc.ClientConn, error) {
 	return connectWith(address, a.keeper.Credentials(), a.parts.Dial)
 }
 
-func (a *Agent) newUplink() *uplink {
+func (a *Agent) newUplink(l *links) *uplink {
 	up := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "forestall_uplink_connected", Help: "Whether the leader is accepting this agent's reports (1) or not (0).",
 	})
 	a.parts.Metrics.MustRegister(up)
 	return &uplink{
-		host:    &a.host,
-		servers: a.servers,
-		dial:    a.dial,
+		host:  &a.host,
+		links: l,
 		hello: func(ctx context.Context) *forestallpb.Hello {
 			h := &forestallpb.Hello{
 				Node: string(a.cfg.Node), Cluster: a.node.Cluster, InstanceId: a.node.InstanceID,
@@ -388,13 +387,16 @@ func (a *Agent) ttl() time.Duration {
 func (a *Agent) told(r forestall.TaskResult) {
 	a.outbox.task(r)
 	if r.Done {
-		a.lookNow()
+		a.lookNow(func(forestall.Resource) bool { return true })
 	}
 }
 
-// lookNow has every resource looked at, and the leader told, before the next second.
-func (a *Agent) lookNow() {
+// lookNow has the matching resources checked and reported before the next second.
+func (a *Agent) lookNow(matches func(forestall.Resource) bool) {
 	for _, w := range a.watchers.all() {
+		if !matches(w.assigned().Resource) {
+			continue
+		}
 		select {
 		case w.kick <- struct{}{}:
 		default:
@@ -439,7 +441,8 @@ func (a *Agent) steer(ctx context.Context) error {
 			}
 		case m := <-a.incoming:
 			m = a.withCrossSite(keeping(m, a.current.Load().message))
-			next, err := readAssignment(m)
+			last := a.current.Load()
+			next, err := last.next(m)
 			if err != nil {
 				a.log.Error("cannot decode the assignment; keeping the previous one", "err", err)
 				continue
@@ -452,7 +455,7 @@ func (a *Agent) steer(ctx context.Context) error {
 			}
 			a.current.Store(next)
 			a.outbox.wake()
-			a.lookNow() // it waits for how far the next writer is, too
+			a.lookNow(func(r forestall.Resource) bool { return next.differs(last, r.Group) }) // a move waits for replication positions too
 			if ticks.Stop(); next.holds() {
 				ticks.Reset(restEvery)
 			}

@@ -75,7 +75,26 @@ func (a *Assignment) holds() bool {
 
 // readAssignment turns the message into the value; an order that cannot be
 // read whole is not carried out in part.
-func readAssignment(m *forestallpb.Assignment) (*Assignment, error) {
+func readAssignment(m *forestallpb.Assignment) (*Assignment, error) { return decodeAssignment(m, nil) }
+
+// differs reports whether a group's resources or route may have changed since last. A
+// delta leaves the messages of the other groups in place.
+func (a *Assignment) differs(last *Assignment, group forestall.GroupID) bool {
+	return slices.ContainsFunc(a.message.GetResources(), func(r *forestallpb.AssignedResource) bool {
+		return r.GetResource().GetGroup() == string(group) && !slices.Contains(last.message.GetResources(), r)
+	})
+}
+
+// next is like readAssignment, but reuses the specs that have not changed.
+func (a *Assignment) next(m *forestallpb.Assignment) (*Assignment, error) {
+	decoded := map[string]*forestall.GroupSpec{}
+	for i, r := range a.message.GetResources() {
+		decoded[string(r.GetSpec())] = &a.Resources[i].Spec
+	}
+	return decodeAssignment(m, decoded)
+}
+
+func decodeAssignment(m *forestallpb.Assignment, decoded map[string]*forestall.GroupSpec) (*Assignment, error) {
 	a := &Assignment{message: m, Revision: m.GetRevision(), EvidenceTTL: m.GetEvidenceTtl().AsDuration(), Servers: m.GetServers(), Leased: map[forestall.GroupID]bool{}, Adaptive: map[forestall.GroupID]bool{}, Members: map[forestall.GroupID][]lease.Member{}}
 	for _, m := range m.GetMembers() {
 		g := forestall.GroupID(m.GetGroup())
@@ -89,7 +108,9 @@ func readAssignment(m *forestallpb.Assignment) (*Assignment, error) {
 	}
 	for _, r := range m.GetResources() {
 		one := Assigned{Resource: convert.FromResource(r.GetResource()), Own: r.GetOwn()}
-		if err := json.Unmarshal(r.GetSpec(), &one.Spec); err != nil {
+		if spec := decoded[string(r.GetSpec())]; spec != nil {
+			one.Spec = *spec
+		} else if err := json.Unmarshal(r.GetSpec(), &one.Spec); err != nil {
 			return nil, fmt.Errorf("assignment %d: spec of %s: %w", a.Revision, one.Resource.ID, err)
 		}
 		if err := forestall.CheckName("resource", string(one.Resource.ID)); err != nil { // it becomes a directory's name

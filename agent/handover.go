@@ -149,7 +149,7 @@ func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*leas
 	if err != nil {
 		return err
 	}
-	renews, others := &renewer{servers: a.servers, dial: a.dial, crossSite: a.isCrossSite}, peersOf{&peers{a: a}}
+	renews, others := a.newRenewer(), peersOf{&peers{a: a}}
 	defer renews.conns.close()
 	defer others.conns.close()
 	leases := lease.New(guard, renews.renew, others, a.log, nil)

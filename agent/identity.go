@@ -342,6 +342,22 @@ func (c *connections[K]) to(k K, dial func() (*grpc.ClientConn, error)) (*grpc.C
 	return conn, nil
 }
 
+// drop closes the matching connections. Their next use opens new ones.
+func (c *connections[K]) drop(matches func(K) bool) {
+	var dropped []*grpc.ClientConn
+	c.mu.Lock()
+	for k, conn := range c.all {
+		if matches(k) {
+			dropped = append(dropped, conn)
+			delete(c.all, k)
+		}
+	}
+	c.mu.Unlock()
+	for _, conn := range dropped { // can block for seconds, so without the lock
+		_ = conn.Close() // fails only if it is closed already
+	}
+}
+
 func (c *connections[K]) close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -3,11 +3,8 @@ package agent
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
-
-	"google.golang.org/grpc"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/lease"
@@ -15,19 +12,16 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// renewer asks the servers for leases: the one that answered last, and all of
-// them when that one gives no answer soon. Every server passes the question on to the
-// leader. All groups share one connection to each server.
+// renewer requests leases from the preferred server, and from all of them if that one does
+// not respond soon. Followers forward the request to the leader.
 type renewer struct {
-	servers func() []string // never empty
-	dial    func(address string) (*grpc.ClientConn, error)
+	*links
 	// crossSite reports whether the federation log manages a group.
 	crossSite func(forestall.GroupID) bool
+}
 
-	conns connections[string]
-
-	mu   sync.Mutex // guards last
-	last string     // answered last
+func (a *Agent) newRenewer() *renewer {
+	return &renewer{links: &links{servers: a.servers, dial: a.dial}, crossSite: a.isCrossSite}
 }
 
 // hedge is the part of a request's time, one in so many, after which the other
@@ -77,7 +71,7 @@ func (r *renewer) question(ctx context.Context, req *forestallpb.RenewRequest) (
 		case a := <-answers:
 			open--
 			if a.err == nil {
-				r.answered(a.server)
+				r.renewed(a.server)
 				return a.Answer, nil
 			}
 			errs = append(errs, a.err)
@@ -102,7 +96,7 @@ type answered struct {
 }
 
 func (r *renewer) ask(ctx context.Context, server string, req *forestallpb.RenewRequest) answered {
-	conn, err := r.conns.to(server, func() (*grpc.ClientConn, error) { return r.dial(server) })
+	conn, err := r.to(server)
 	if err != nil {
 		return answered{err: err}
 	}
@@ -118,19 +112,4 @@ func (r *renewer) ask(ctx context.Context, server string, req *forestallpb.Renew
 		a.Members = append(a.Members, member(m))
 	}
 	return answered{Answer: a, server: server}
-}
-
-func (r *renewer) first(servers []string) string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !slices.Contains(servers, r.last) {
-		return servers[0]
-	}
-	return r.last
-}
-
-func (r *renewer) answered(server string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.last = server
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -23,6 +24,8 @@ const (
 	// silentFor is how long a leader may leave reports unacknowledged before
 	// another is looked for: a frozen one does not close its connections.
 	silentFor = 3 * time.Second
+	// maxUnacknowledged is the number of reports in flight at which only periodic ones are sent.
+	maxUnacknowledged = 2
 )
 
 // reconnect is the pace at which servers are tried.
@@ -32,9 +35,8 @@ var reconnect = backoff.Policy{Min: 100 * time.Millisecond, Max: time.Second}
 // outbox holds each second, and at once what must not wait; it receives the
 // assignment and tasks. Losing the stream loses nothing that the outbox keeps.
 type uplink struct {
-	host     *hostWatch      // nil if there are no host reports
-	servers  func() []string // never empty
-	dial     func(address string) (*grpc.ClientConn, error)
+	*links
+	host     *hostWatch // nil if there are no host reports
 	hello    func(ctx context.Context) *forestallpb.Hello
 	outbox   *outbox
 	routers  func() []forestall.RouterStatus
@@ -62,9 +64,8 @@ func (e errElsewhere) Error() string {
 	return "this server is not the leader; " + e.leader + " is"
 }
 
-// hunt says where to look for the leader next. Every dial costs a TLS handshake
-// on both sides, and while there is no leader all agents look at once: so each
-// waits, longer each time, but for a hint that is news.
+// hunt selects the server to try next. While there is no leader, all agents search at
+// once, so each backs off unless it gets a new hint.
 type hunt struct {
 	servers []string
 	next    int    // of servers
@@ -95,6 +96,9 @@ func (h *hunt) after(address, hint string, found bool) (to string, wait bool) {
 
 // Run stays connected to the leader, reconnecting as needed, until ctx is cancelled.
 func (u *uplink) Run(ctx context.Context) error {
+	var background sync.WaitGroup
+	defer background.Wait()
+	background.Go(func() { u.preconnect(ctx) })
 	h := hunt{servers: u.servers()}
 	address, wait, tries := h.servers[0], false, 0
 	refused := "" // the last reason, which is said once
@@ -119,7 +123,10 @@ func (u *uplink) Run(ctx context.Context) error {
 			tries = 0
 		}
 		h.servers = u.servers()
-		elsewhere, _ := errors.AsType[errElsewhere](err)
+		elsewhere, redirected := errors.AsType[errElsewhere](err)
+		if !redirected && !errors.Is(err, forestall.ErrNotLeader) {
+			u.reset(address)
+		}
 		if address, wait = h.after(address, elsewhere.leader, found); !wait {
 			continue
 		}
@@ -133,21 +140,31 @@ func (u *uplink) Run(ctx context.Context) error {
 // session is one stream, until it fails. reported tells whether the server took
 // a report: it was the leader.
 func (u *uplink) session(ctx context.Context, address string) (reported bool, err error) {
-	conn, err := u.dial(address)
+	conn, err := u.to(address)
 	if err != nil {
 		return false, err
 	}
-	defer conn.Close() //nolint:errcheck // what was sent and not acknowledged is sent again
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := u.open(ctx, cancel, conn)
 	if err != nil {
 		return false, fmt.Errorf("connect to %s: %w", address, err)
 	}
-	s := &session{uplink: u, stream: stream, acks: make(chan *forestallpb.ReportAck, 16)}
+	s := &session{uplink: u, address: address, stream: stream, acks: make(chan *forestallpb.ReportAck, 16)}
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { defer cancel(); return s.receive(ctx) })
-	g.Go(func() error { defer cancel(); return s.send(ctx) })
+	context.AfterFunc(ctx, cancel) // only after the first error is recorded, which may be a redirect
+	g.Go(func() error { return s.receive(ctx) })
+	g.Go(func() error {
+		err := s.send(ctx)
+		for err == nil { // the server ended the stream, and receive will return the reason
+			select {
+			case <-s.acks:
+			case <-ctx.Done():
+				err = ctx.Err()
+			}
+		}
+		return err
+	})
 	err = g.Wait()
 	u.up.Set(0)
 	return s.reported, err
@@ -163,6 +180,7 @@ func (u *uplink) open(ctx context.Context, cancel context.CancelFunc, conn *grpc
 
 type session struct {
 	*uplink
+	address  string
 	stream   forestallpb.AgentLink_ConnectClient
 	acks     chan *forestallpb.ReportAck
 	held     *forestallpb.Assignment // older than ours; from receive only
@@ -185,10 +203,16 @@ func (s *session) send(ctx context.Context) error {
 	var seq, acked uint64
 	heard := time.Now()
 	for {
+		// Extra reports wait for the leader to catch up, and are merged meanwhile.
+		kick := s.outbox.kick
+		if seq >= acked+maxUnacknowledged {
+			kick = nil
+		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case ack := <-s.acks:
+			s.leads(s.address)
 			heard, acked = time.Now(), ack.GetSeq()
 			if !s.reported {
 				s.reported = true
@@ -201,7 +225,7 @@ func (s *session) send(ctx context.Context) error {
 				}
 			}
 			continue
-		case <-s.outbox.kick:
+		case <-kick:
 		case <-ticks.C:
 		}
 		if seq > acked && time.Since(heard) > silentFor {

@@ -206,6 +206,7 @@ type fixture struct {
 	*uplink
 	mu       sync.Mutex // guards all below
 	dials    int
+	streams  int
 	revision uint64
 	ordered  []forestall.TaskID
 	told     []forestall.TaskID
@@ -215,7 +216,7 @@ type fixture struct {
 // start runs an uplink to c until the bubble ends.
 func start(t *testing.T, c *cluster, servers ...string) *fixture {
 	f := &fixture{}
-	f.uplink = &uplink{
+	l := &links{
 		servers: func() []string { return servers },
 		dial: func(address string) (*grpc.ClientConn, error) {
 			return grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -230,7 +231,16 @@ func start(t *testing.T, c *cluster, servers ...string) *fixture {
 					return l.DialContext(ctx)
 				}))
 		},
-		hello:   func(context.Context) *forestallpb.Hello { return &forestallpb.Hello{Node: "east-1"} },
+	}
+	t.Cleanup(func() { l.conns.close() })
+	f.uplink = &uplink{
+		links: l,
+		hello: func(context.Context) *forestallpb.Hello {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.streams++
+			return &forestallpb.Hello{Node: "east-1"}
+		},
 		outbox:  newOutbox(nil),
 		routers: func() []forestall.RouterStatus { return nil },
 		heard:   func(*forestallpb.ReportAck) {},
@@ -389,12 +399,12 @@ func TestWithoutALeaderAnAgentDialsAtABoundedPaceWhateverTheServersHint(t *testi
 				c.lead("nobody")
 				time.Sleep(10 * time.Second) // looking hard for a moment is right
 				f.mu.Lock()
-				f.dials = 0
+				f.dials, f.streams = 0, 0
 				f.mu.Unlock()
 				time.Sleep(time.Minute)
 				f.mu.Lock()
-				if f.dials < 30 || f.dials > 2*90 { // twice a wait, which is 0.75 s on average
-					t.Errorf("%d dials in a minute", f.dials)
+				if attempts := f.dials + f.streams; attempts < 30 || attempts > 2*90 { // twice a wait, which is 0.75 s on average
+					t.Errorf("%d dials and %d streams in a minute", f.dials, f.streams)
 				}
 				f.mu.Unlock()
 				c.do(func() { c.hints, c.got.hellos = map[string]string{"s1": "s3", "s2": "s3"}, 0 })
@@ -430,6 +440,54 @@ func TestTheFirstHintAfterALeaderChangeIsFollowedWithin300Milliseconds(t *testin
 			}
 		})
 	}
+}
+
+func TestLeaderChangeNeedsNoNewConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, "s1", "s2", "s3")
+		c.hint = true
+		f := start(t, c, "s1", "s2", "s3")
+		time.Sleep(2 * preconnectEvery)
+		f.mu.Lock()
+		opened := f.dials
+		f.mu.Unlock()
+		before, _ := f.to("s3")
+		c.lead("s3")
+		time.Sleep(time.Second)
+		if after, _ := f.to("s3"); opened != 3 || after != before {
+			t.Errorf("%d connections were open, want 3; the new leader's was reused: %t", opened, after == before)
+		}
+		if got := f.first(f.servers()); got != "s3" {
+			t.Errorf("lease requests go to %s, want the leader", got)
+		}
+	})
+}
+
+func TestSlowLeaderGetsFewerReportsAndKeepsTheLeaseConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, "s1")
+		f := start(t, c, "s1")
+		time.Sleep(1500 * time.Millisecond)
+		before, _ := f.to("s1")
+		c.do(func() { c.mute, c.got.reports = true, 0 })
+		for range 500 {
+			f.outbox.wake()
+			f.renewed("s1")
+			time.Sleep(10 * time.Millisecond)
+		}
+		c.do(func() {
+			if c.got.reports > 10 {
+				t.Errorf("%d reports in 5 s", c.got.reports)
+			}
+		})
+		if after, _ := f.to("s1"); after != before {
+			t.Error("the connection was closed while it renewed leases")
+		}
+		time.Sleep(3 * silentFor)
+		if after, _ := f.to("s1"); after == before {
+			t.Error("an unresponsive connection was kept")
+		}
+	})
 }
 
 func assignment(revision uint64) *forestallpb.ConnectResponse {

@@ -142,7 +142,7 @@ func (a *agents) serve(node forestall.NodeID, key string, s func() fsm.State, ad
 	a.mu.Lock()
 	if a.term == 0 {
 		a.mu.Unlock()
-		return status.Error(codes.Unavailable, forestall.ErrNotLeader.Error())
+		return convert.Status(forestall.ErrNotLeader).Err()
 	}
 	if old := a.sessions[node]; old != nil {
 		a.drop(old)
@@ -170,7 +170,7 @@ func (a *agents) serve(node forestall.NodeID, key string, s func() fsm.State, ad
 			}
 			return err
 		case <-me.gone:
-			return status.Error(codes.Unavailable, forestall.ErrNotLeader.Error())
+			return convert.Status(forestall.ErrNotLeader).Err()
 		case <-stream.Context().Done():
 			return stream.Context().Err()
 		case m := <-me.out:
