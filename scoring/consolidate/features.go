@@ -32,7 +32,7 @@ type Term struct {
 }
 
 // width is the length of Term.X.
-const width = 16
+const width = 22
 
 // leastPrior keeps the log odds finite for a course in which the forecaster sees no trend.
 const leastPrior = 0.02
@@ -66,7 +66,7 @@ func (c course) slope(k int) float64 {
 // left is the number of seconds until the limit at the growth of time scale k.
 func (c course) left(k int) float64 { return float64(max(0, 1-c[min(k, 1)])) / c.slope(k) }
 
-// features are ratios, so that they apply to any series, limit and horizon.
+// features do not depend on the unit or size of the limit, so they apply to any series.
 func (c course) features(prior float64, horizon time.Duration) []float32 {
 	due := func(k int) float64 { // near 1 if the limit is well within the horizon
 		ratio := c.left(k) / max(horizon.Seconds(), 1)
@@ -80,6 +80,10 @@ func (c course) features(prior float64, horizon time.Duration) []float32 {
 	age := min(1, c.consumed(2)/max(c.consumed(1), 0.01)) // near 0 for a jump, near 1 after minutes
 	growing := sustained(1) * (age + (1-age)*sustained(0))
 	level := age*c.consumed(1) + (1-age)*c.consumed(0)
+	bend := func(k int) float64 { // positive if the growth accelerates
+		return max(-1.5, min(1.5, math.Log(c.slope(k)/c.slope(k+1))))
+	}
+	imminent := 1 / (1 + c.left(0)*c.left(0)/100) // near 1 within ten seconds of the limit
 	x := [width]float64{
 		logit(prior) / 4,
 		level, 3 * max(0, level-0.5), 3 * max(0, c.consumed(2)-0.5),
@@ -88,6 +92,8 @@ func (c course) features(prior float64, horizon time.Duration) []float32 {
 		age, 4 * max(0, 0.45-age),
 		3 * max(0, prior-0.6), level * prior,
 		-min(1, 4*(c.consumed(detect.CourseScales)-c.consumed(0))), // it was higher before, and survived
+		bend(0), bend(1), bend(2),
+		2 * imminent, 4 * imminent * min(age, 0.5), 4 * max(0, c.consumed(0)-0.7),
 	}
 	out := make([]float32, width)
 	for i, v := range x {
@@ -124,7 +130,9 @@ func (p *part) term(horizon time.Duration) Term {
 	class, _ := classify(t.Signal)
 	c := courseOf(&p.e)
 	switch {
-	case p.e.Hard || class == probeFails || class == "process.gone":
+	case p.e.Hard || class == "process.gone":
+	case class == probeFails: // a failed probe is one more failed request, not independent evidence
+		t.Family = classErrors
 	case t.Signal == detect.SignalUnusual:
 		t.Class = classAnomaly
 	case class != forecasts && class != "errors.rate":

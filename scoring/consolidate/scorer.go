@@ -22,7 +22,7 @@ const Baseline = "baseline/1"
 
 const (
 	scorerPrefix = "trained/"
-	scorerFormat = 1 // changes with the features
+	scorerFormat = 2 // rises when features are appended; older models have no weights for them
 )
 
 // Scorer is a trained scoring model. Logistic regression turns each signal into a failure
@@ -76,12 +76,12 @@ func ParseScorer(b []byte) (*Scorer, error) {
 	if err := json.Unmarshal(bytes.TrimPrefix(b, []byte("\ufeff")), s); err != nil {
 		return nil, fmt.Errorf("read a scoring model: %w", err)
 	}
-	if s.Format != scorerFormat {
-		return nil, fmt.Errorf("the scoring model has format %d, but this release reads format %d; train it again", s.Format, scorerFormat)
+	if s.Format < 1 || s.Format > scorerFormat {
+		return nil, fmt.Errorf("the scoring model has format %d, but this release reads formats 1 to %d; train it again", s.Format, scorerFormat)
 	}
 	for _, level := range slices.AppendSeq(slices.AppendSeq([]Weights{s.All}, maps.Values(s.Kinds)), maps.Values(s.Workloads)) {
 		for key, w := range level {
-			if len(w) != 1 && len(w) != 1+width || slices.Max(w) > 1000 || slices.Min(w) < -1000 {
+			if len(w) == 0 || len(w) > 1+width || slices.Max(w) > 1000 || slices.Min(w) < -1000 {
 				return nil, fmt.Errorf("the scoring model has invalid weights for %q; train it again", key)
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"math"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -62,6 +63,25 @@ func TestShippedScorerHandlesUnseenSignalsAndKinds(t *testing.T) {
 				t.Errorf("%s, %s: got %+v, want %v to %v", name, in.Kind, r.Score, c.least, c.most)
 			}
 		}
+	}
+}
+
+func TestScorerOfFormat1StillRuns(t *testing.T) {
+	in := trainedInput(t, forestall.Evidence{Signal: "x.forecast", Value: 0.9, History: history(0.78, 120, 0)})
+	file, err := os.ReadFile("testdata/scorer-format1.json")
+	if err == nil {
+		in.Scorer, err = consolidate.ParseScorer(file)
+	}
+	if s := consolidate.Score(in); err != nil || s.Model != "trained/881b1acf" || s.Percent < 80 {
+		t.Errorf("%+v, %v", s, err)
+	}
+}
+
+func TestFailedProbeAndErrorRateCountOnce(t *testing.T) {
+	rate := forestall.Evidence{Signal: "errors.rate", Value: 0.9}
+	alone := consolidate.Score(trainedInput(t, rate))
+	if both := consolidate.Score(trainedInput(t, rate, forestall.Evidence{Signal: "probe.p", Vantage: "a", Value: 1})); both.Percent != alone.Percent {
+		t.Errorf("one failed probe raised the score from %v to %v", alone.Percent, both.Percent)
 	}
 }
 

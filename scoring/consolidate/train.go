@@ -25,7 +25,8 @@ type Example struct {
 // specific a correction is, the more incidents it takes to move it.
 const (
 	sharedPenalty   = 0.01
-	classPenalty    = 0.1
+	classPenalty    = 1
+	levelPenalty    = 0.1
 	kindPenalty     = 15
 	workloadPenalty = 30
 	signalPenalty   = 0.1
@@ -37,14 +38,19 @@ func Train(examples []Example, description string) (*Scorer, error) {
 	return fit(new(Scorer), examples, description, func(e *Example, t *Term) []block {
 		switch {
 		case t.X != nil:
-			return []block{
+			blocks := []block{
 				{key: anyCourse, size: 1 + width, penalty: sharedPenalty},
-				{key: t.Class, size: 1 + width, penalty: classPenalty},
 				{kind: e.Kind, key: anyCourse, size: 1 + width, penalty: kindPenalty},
 				{workload: e.Workload, key: anyCourse, size: 1 + width, penalty: workloadPenalty},
 			}
+			// Usage has the most data and the least noise. It is the reference for the other
+			// classes, and stands in for one that was not in the training data.
+			if t.Class != classUsage {
+				blocks = append(blocks, block{key: t.Class, size: 1 + width, penalty: classPenalty})
+			}
+			return blocks
 		case t.Class == classLevel:
-			return []block{{key: t.Class, size: 1, penalty: classPenalty}, {kind: e.Kind, key: t.Class, size: 1, penalty: kindPenalty}}
+			return []block{{key: t.Class, size: 1, penalty: levelPenalty}, {kind: e.Kind, key: t.Class, size: 1, penalty: kindPenalty}}
 		}
 		return nil
 	})
@@ -92,6 +98,9 @@ func fit(from *Scorer, examples []Example, description string, blocksOf func(*Ex
 		for _, t := range r.Terms {
 			if !(t.Prior > 0 && t.Prior < 1) || t.X != nil && len(t.X) != width {
 				continue
+			}
+			if from.All == nil { // the weights of Train apply before the floor, and those of Adapt after it
+				t.Floor = 0
 			}
 			f := fitted{x: t.X, margin: from.margin(r.Kind, r.Workload, t)}
 			for _, b := range blocksOf(r.Example, &t) {

@@ -72,19 +72,21 @@ func (r Recorded) replay(host []recording.Entry, horizon time.Duration, visit fu
 	})
 }
 
-// weight returns how much one second of the run counts in training. A fault counts once
-// in all. These weights are the base rates on which the calibration rests.
-func (r Run) weight() float64 {
-	const lookAlike = 1.3
+// weight returns how much the second at the given time counts in training. A fault counts
+// about once in all. These weights are the base rates on which the calibration rests.
+func (r Run) weight(at time.Time) float64 {
+	const lookAlike = 2.2
 	switch {
 	case r.Class == Healthy: // real faults are far rarer than injected ones
 		return 200.0 / 3600
+	case r.Class == Fault && r.Failure.Sub(at) < 20*time.Second: // the last chance to move
+		return 3 / float64(r.Seconds)
 	case r.Class == Fault:
 		return 1 / float64(r.Seconds)
 	case !r.Failure.IsZero(): // it failed by chance after the pressure had stopped growing
 		return 0
 	case r.Pressure == "errors" && r.Shape != "episode": // 12 to 45 % errors for minutes is hardly harmless
-		return lookAlike / 4 / float64(r.Seconds)
+		return lookAlike / 3 / float64(r.Seconds)
 	}
 	return lookAlike / float64(r.Seconds)
 }
@@ -107,7 +109,7 @@ func Study(r Recorded) (Lesson, error) {
 			if m.At.Unix()%step == 0 && (r.Class == Healthy || m.At.After(r.Onset)) {
 				l.Examples = append(l.Examples, consolidate.Example{
 					Kind: m.Subject.Kind, Workload: m.Subject.Workload, Terms: terms,
-					Failed: !r.Failure.IsZero() && r.Failure.Sub(m.At) <= horizon, Weight: r.weight() * float64(step),
+					Failed: !r.Failure.IsZero() && r.Failure.Sub(m.At) <= horizon, Weight: r.weight(m.At) * float64(step),
 				})
 			}
 		})
