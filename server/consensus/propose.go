@@ -17,7 +17,7 @@ import (
 // into the next, up to these bounds. Many requests in one entry are what makes
 // the log fast.
 const (
-	maxEntryBytes    = 512 << 10 // hashicorp/raft has no bound of its own
+	maxEntryBytes    = fsm.MaxEntryBytes - 32 // leaves room for the time
 	maxEntryRequests = 256
 	proposalQueue    = 4096 // requests waiting; one more is refused
 )
@@ -28,10 +28,10 @@ const enqueueTimeout = 2 * time.Second
 // proposal is a request on its way. Who proposed it may give up, and who
 // commits may take it, but not both.
 type proposal struct {
-	req    fsm.Request
-	size   int         // bytes of an entry with this request alone
-	taken  atomic.Bool // by the committer, or by a proposer who gave up
-	answer chan outcome
+	req     fsm.Request
+	encoded []byte      // an entry with only this request, and no time
+	taken   atomic.Bool // by the committer, or by a proposer who gave up
+	answer  chan outcome
 }
 
 type outcome struct {
@@ -84,7 +84,7 @@ func (n *Node) enqueue(req fsm.Request) (*proposal, error) {
 	if len(alone) > maxEntryBytes {
 		return nil, fmt.Errorf("propose: %d bytes exceeds the limit of %d: %w", len(alone), maxEntryBytes, forestall.ErrInvalid)
 	}
-	p := &proposal{req: req, size: len(alone), answer: make(chan outcome, 1)}
+	p := &proposal{req: req, encoded: alone, answer: make(chan outcome, 1)}
 	select {
 	case n.proposals <- p:
 		return p, nil
@@ -164,14 +164,14 @@ func (n *Node) gather(waiting []*proposal) (batch, left []*proposal) {
 			}
 		}
 		r := record(p.req)
-		if size+p.size > maxEntryBytes || revised[r] {
+		if size+len(p.encoded) > maxEntryBytes || revised[r] {
 			left = append(left, p)
 			continue
 		}
 		if !p.taken.CompareAndSwap(false, true) {
 			continue // who proposed it gave up
 		}
-		size += p.size
+		size += len(p.encoded)
 		revised[r] = r != ""
 		batch = append(batch, p)
 	}
@@ -217,13 +217,12 @@ func (n *Node) apply(batch []*proposal) ([]fsm.Result, error) {
 	if t.ctx.Err() != nil {
 		return nil, fmt.Errorf("propose: %w", context.Cause(t.ctx))
 	}
-	entry := fsm.Entry{At: time.Now().UTC(), Requests: make([]fsm.Request, len(batch))}
-	for i, p := range batch {
-		entry.Requests[i] = p.req
-	}
-	data, err := fsm.EncodeEntry(entry)
+	data, err := fsm.EncodeEntry(fsm.Entry{At: time.Now().UTC()})
 	if err != nil {
 		return nil, fmt.Errorf("propose: %w", err)
+	}
+	for _, p := range batch { // concatenating protobuf messages appends their requests
+		data = append(data, p.encoded...)
 	}
 	start := time.Now()
 	var future raft.ApplyFuture

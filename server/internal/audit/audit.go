@@ -7,6 +7,7 @@ package audit
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"io"
@@ -47,6 +48,15 @@ type Record struct {
 // Key orders records by time. It starts with the record's date.
 func (r Record) Key() string { return r.At.UTC().Format("2006-01-02T15:04:05.000000000Z_") + r.ID }
 
+// identity is a hash of a record's time and ID, with which its line starts.
+type identity [16]byte
+
+func identify(line []byte) identity {
+	start, _, _ := bytes.Cut(line, []byte(`,"actor":`))
+	sum := sha256.Sum256(start)
+	return identity(sum[:])
+}
+
 func fileOf(t time.Time) string { return t.UTC().Format(fileLayout) }
 
 // Log is safe for concurrent use.
@@ -59,13 +69,13 @@ type Log struct {
 	mu    sync.Mutex // guards queue
 	queue []Record
 
-	disk   chan struct{}              // a lock for writes and for stored
-	stored map[string]map[string]bool // record keys, by file
+	disk   chan struct{}                // a lock for writes and for stored
+	stored map[string]map[identity]bool // by file
 }
 
 // New returns the log in dir, which is created by the first write.
 func New(dir string, retention time.Duration) *Log {
-	return &Log{dir: dir, retention: retention, Added: make(chan struct{}, 1), disk: make(chan struct{}, 1), stored: map[string]map[string]bool{}}
+	return &Log{dir: dir, retention: retention, Added: make(chan struct{}, 1), disk: make(chan struct{}, 1), stored: map[string]map[identity]bool{}}
 }
 
 // Add queues a record without waiting for the disk. It returns false if the queue is full.
@@ -106,7 +116,17 @@ func (l *Log) Flush() error {
 func (l *Log) Merge(lines []byte) error {
 	l.disk <- struct{}{}
 	defer func() { <-l.disk }()
-	return l.write(parse(lines))
+	var records []Record
+	for line := range bytes.Lines(lines) { // most are stored already, and need no decoding
+		id, known := identify(line), false
+		for _, stored := range l.stored {
+			known = known || stored[id]
+		}
+		if !known {
+			records = append(records, parse(line)...)
+		}
+	}
+	return l.write(records)
 }
 
 func (l *Log) write(records []Record) error {
@@ -139,9 +159,11 @@ func (l *Log) appendNew(name string, records []Record) error {
 		if len(data) > 0 && data[len(data)-1] != '\n' { // a crash interrupted the last write
 			out = append(out, '\n')
 		}
-		stored = map[string]bool{}
-		for _, r := range parse(data) {
-			stored[r.Key()] = true
+		stored = map[identity]bool{}
+		for line := range bytes.Lines(data) {
+			if parse(line) != nil {
+				stored[identify(line)] = true
+			}
 		}
 		if len(l.stored) >= cachedDays {
 			delete(l.stored, slices.Min(slices.Collect(maps.Keys(l.stored))))
@@ -149,12 +171,13 @@ func (l *Log) appendNew(name string, records []Record) error {
 		l.stored[name] = stored
 	}
 	for _, r := range records {
-		if key := r.Key(); !stored[key] {
-			line, err := json.Marshal(r)
-			if err != nil {
-				return err
-			}
-			stored[key], out = true, append(out, durable.Seal(line)...)
+		r.At = r.At.UTC()
+		line, err := json.Marshal(r)
+		if err != nil {
+			return err
+		}
+		if id := identify(line); !stored[id] {
+			stored[id], out = true, append(out, durable.Seal(line)...)
 		}
 	}
 	if len(out) == 0 {
