@@ -89,7 +89,7 @@ func (i *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 	if err := limit.enter(ctx); err != nil {
 		return nil, err
 	}
-	defer limit.leave()
+	defer limit.finish(time.Now())
 	return i.enforce(ctx, info.FullMethod, rule, req, next)
 }
 

@@ -17,12 +17,13 @@ const maxQueueTime = 2 * time.Second
 // admission limits the calls that run at once, so that users' requests cannot delay lease
 // renewals and failovers. Each class has its own limit, so one cannot starve another.
 type admission struct {
-	lists, reads, writes, interventions, streams *limit
+	lists, status, reads, writes, interventions, streams *limit
 }
 
 func newAdmission() admission {
 	return admission{
-		lists: newLimit("list requests", 2, 128), reads: newLimit("reads", 16, 512), writes: newLimit("writes", 256, 512),
+		lists: newPacedLimit("list requests"), status: newPacedLimit("status requests"),
+		reads: newLimit("reads", 16, 512), writes: newLimit("writes", 256, 512),
 		interventions: newLimit("manual operations", 16, 512), streams: newLimit("watches", 1024, 0),
 	}
 }
@@ -38,8 +39,11 @@ func (a admission) unary(method string, r rule) *limit {
 		return a.writes
 	case method == forestallpb.ControlPlane_ListGroups_FullMethodName, method == forestallpb.ControlPlane_ListResources_FullMethodName,
 		method == forestallpb.ControlPlane_ListNodes_FullMethodName, method == forestallpb.ControlPlane_ListOperations_FullMethodName,
-		method == forestallpb.ControlPlane_ListDecisions_FullMethodName:
+		method == forestallpb.ControlPlane_ListDecisions_FullMethodName, method == forestallpb.Console_ListGroupSummaries_FullMethodName,
+		method == forestallpb.ControlPlane_Plan_FullMethodName:
 		return a.lists // their cost grows with the fleet
+	case method == forestallpb.ControlPlane_GetStatus_FullMethodName:
+		return a.status // likewise, but operators need it during a flood of lists
 	}
 	return a.reads
 }
@@ -58,10 +62,17 @@ type limit struct {
 	running    chan struct{}
 	waiting    atomic.Int64
 	maxWaiting int64
+	paced      bool // see finish
 }
 
 func newLimit(name string, running, waiting int) *limit {
 	return &limit{name: name, running: make(chan struct{}, running), maxWaiting: int64(waiting)}
+}
+
+func newPacedLimit(name string) *limit {
+	l := newLimit(name, 2, 128)
+	l.paced = true
+	return l
 }
 
 // enter waits for a turn. If it succeeds, the caller must call leave.
@@ -85,6 +96,17 @@ func (l *limit) enter(ctx context.Context) error {
 	}
 	return fmt.Errorf("%w: the server is overloaded with %s (limit: %d running, %d waiting); nothing was changed, retry later",
 		forestall.ErrUnavailable, l.name, cap(l.running), l.maxWaiting)
+}
+
+// finish is like leave for a call that was admitted at the given time. While many calls
+// are queued at a paced limit, its two slots together use at most a quarter of a core.
+func (l *limit) finish(admitted time.Time) {
+	const flood, idleFactor = 8, 7
+	if l != nil && l.paced && l.waiting.Load() >= flood {
+		time.AfterFunc(min(idleFactor*time.Since(admitted), maxQueueTime), l.leave)
+		return
+	}
+	l.leave()
 }
 
 func (l *limit) leave() {

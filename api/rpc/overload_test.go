@@ -3,6 +3,8 @@ package rpc
 import (
 	"errors"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,4 +46,29 @@ func TestOverloadRefusesAtOnceAndSparesLeasesAndFailovers(t *testing.T) {
 			t.Errorf("after the flood: %v", err)
 		}
 	})
+}
+
+func TestFloodOfListsGetsAQuarterOfACore(t *testing.T) {
+	for clients, want := range map[int][2]int64{2: {1990, 2010}, 50: {240, 310}} {
+		synctest.Test(t, func(t *testing.T) {
+			lists, end := newAdmission().lists, time.Now().Add(10*time.Second)
+			var served atomic.Int64
+			var all sync.WaitGroup
+			for range clients {
+				all.Go(func() {
+					for time.Now().Before(end) {
+						if lists.enter(t.Context()) == nil {
+							admitted := time.Now()
+							time.Sleep(10 * time.Millisecond)
+							served.Add(1)
+							lists.finish(admitted)
+						}
+					}
+				})
+			}
+			if all.Wait(); served.Load() < want[0] || served.Load() > want[1] {
+				t.Errorf("%d clients got %d lists of 10 ms in 10 s, want %v", clients, served.Load(), want)
+			}
+		})
+	}
 }
