@@ -40,6 +40,7 @@ func (c *clock) offset(sent, received time.Time) time.Duration {
 // agent's was off.
 func (c *clock) read(r *forestallpb.Report, received time.Time) (evs []forestall.Evidence, obs []forestall.Observed, off time.Duration) {
 	off = c.offset(convert.FromTime(r.GetAt()), received)
+	evs, obs = slices.Grow(evs, len(r.GetEvidence())), slices.Grow(obs, len(r.GetObserved()))
 	for _, m := range r.GetEvidence() {
 		e := convert.FromEvidence(m)
 		e.At = e.At.Add(off)

@@ -94,7 +94,7 @@ func (l *leader) watchAlerts(ctx context.Context) {
 		}
 		began := time.Now()
 		l.tell(began.UTC())
-		pause = min(max(reconcile.TickEvery, backgroundShare*time.Since(began)), 2*time.Second)
+		pause = min(max(reconcile.TickEvery, backgroundShare*time.Since(began)), 3*time.Second)
 	}
 }
 

@@ -23,6 +23,7 @@ type metrics struct {
 	alerts     *prometheus.GaugeVec
 	webhooks   prometheus.Counter
 	untold     prometheus.Gauge
+	counted    map[[2]string]int // the values of resources
 }
 
 func newMetrics(r prometheus.Registerer) *metrics {
@@ -45,10 +46,20 @@ func newMetrics(r prometheus.Registerer) *metrics {
 
 // gauges sets what is a picture of now.
 func (m *metrics) gauges(s fsm.State, v scheduler.View) {
-	m.resources.Reset()
+	counts := make(map[[2]string]int, len(m.counted))
 	for r := range s.Resources() {
-		m.resources.WithLabelValues(string(r.Group), string(r.State())).Inc()
+		counts[[2]string{string(r.Group), string(r.State())}]++
 	}
+	for labels, n := range counts { // a reset would let a scrape see only some of the series
+		if n != m.counted[labels] {
+			m.resources.WithLabelValues(labels[:]...).Set(float64(n))
+		}
+		delete(m.counted, labels)
+	}
+	for labels := range m.counted {
+		m.resources.DeleteLabelValues(labels[:]...)
+	}
+	m.counted = counts
 	m.running.Set(float64(len(s.RunningOperations())))
 	n := 0
 	for _, seen := range v.Nodes {
@@ -61,6 +72,7 @@ func (m *metrics) gauges(s fsm.State, v scheduler.View) {
 
 // clear forgets the picture when leadership ends: a follower sees nothing.
 func (m *metrics) clear() {
+	m.counted = nil
 	m.resources.Reset()
 	m.alerts.Reset()
 	m.survey.clear()

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"log/slog"
@@ -20,27 +21,8 @@ import (
 func BenchmarkPassAfterOneChange(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint("nodes=", n), func(b *testing.B) {
-			f, registry := newAssignedFleet(b, n), prometheus.NewRegistry()
-			for _, op := range f.state.RunningOperations() {
-				f.commit(fsm.EndOperation{ID: op.ID, State: "succeeded"})
-			}
-			seen, err := evidence.NewStore(registry)
-			if err != nil {
-				b.Fatal(err)
-			}
-			for id, s := range f.agents.sessions {
-				s.deltas = true
-				seen.Connected(id, true, noon)
-			}
-			loop := reconcile.New(reconcile.Config{
-				Since: noon.Add(-time.Minute), State: func() fsm.State { return f.state }, Seen: seen, Leases: lease.New(4*time.Second, noon),
-				Agents: f.agents, Listener: newMetrics(registry), Log: slog.New(slog.DiscardHandler),
-				Propose: func(_ context.Context, r fsm.Request) (fsm.Result, error) {
-					next, results, _ := f.state.Apply(f.state.Index()+1, fsm.Entry{At: noon, Requests: []fsm.Request{r}})
-					f.state = next
-					return results[0], nil
-				},
-			})
+			f := newAssignedFleet(b, n)
+			loop := f.loop(noon.Add(-time.Minute))
 			loop.Pass(b.Context(), noon)
 			for b.Loop() {
 				b.StopTimer()
@@ -52,5 +34,63 @@ func BenchmarkPassAfterOneChange(b *testing.B) {
 				loop.Pass(b.Context(), noon)
 			}
 		})
+	}
+}
+
+// loop returns a leader of the fleet whose agents are connected but have not reported.
+func (f *assignedFleet) loop(since time.Time) *reconcile.Loop {
+	registry := prometheus.NewRegistry()
+	for _, op := range f.state.RunningOperations() {
+		f.commit(fsm.EndOperation{ID: op.ID, State: "succeeded"})
+	}
+	seen, err := evidence.NewStore(registry)
+	if err != nil {
+		f.tb.Fatal(err)
+	}
+	for id, s := range f.agents.sessions {
+		s.deltas = true
+		seen.Connected(id, true, noon)
+	}
+	return reconcile.New(reconcile.Config{
+		Since: since, State: func() fsm.State { return f.state }, Seen: seen, Leases: lease.New(4*time.Second, noon),
+		Agents: f.agents, Listener: newMetrics(registry), Log: slog.New(slog.DiscardHandler),
+		Propose: func(_ context.Context, r fsm.Request) (fsm.Result, error) {
+			next, results, _ := f.state.Apply(f.state.Index()+1, fsm.Entry{At: noon, Requests: []fsm.Request{r}})
+			f.state = next
+			return results[0], nil
+		},
+	})
+}
+
+func TestNewLeaderOfALargeFleetWaitsForReportsBeforePlanning(t *testing.T) {
+	f := newAssignedFleet(t, 40)
+	loop := f.loop(noon)
+	for _, step := range []struct {
+		after   time.Duration
+		planned bool
+	}{{evidence.TTL, false}, {2 * evidence.TTL, true}} {
+		loop.Step(t.Context(), noon.Add(step.after))
+		if _, planned := loop.Decision("g0"); planned != step.planned {
+			t.Errorf("after %s without reports: planned %t", step.after, planned)
+		}
+	}
+}
+
+func TestOccupancyFollowsNodesAndResources(t *testing.T) {
+	f := newAssignedFleet(t, 4)
+	before := f.state
+	larger := fleetNode(2)
+	larger.Slots = 9
+	f.join(6)
+	f.join(10)
+	f.commit(fsm.PutNode{Node: larger}, fsm.DeleteNode{ID: "n6"})
+	var snapshot bytes.Buffer
+	if err := f.state.Snapshot(&snapshot); err != nil {
+		t.Fatal(err)
+	}
+	restored, err := fsm.Restore(&snapshot)
+	got := fmt.Sprint(before.Occupancy("east"), f.state.Occupancy("east"), restored.Occupancy("east"))
+	if want := "[{n0 4 2} {n2 4 2}] [{n0 4 2} {n10 4 0} {n2 9 2}] [{n0 4 2} {n10 4 0} {n2 9 2}]"; err != nil || got != want {
+		t.Errorf("got %s (%v), want %s", got, err, want)
 	}
 }

@@ -23,7 +23,7 @@ func (b backend) Protection() func(forestall.Group) forestall.Protection {
 	s, now := b.node.State(), time.Now().UTC()
 	view, units := b.seen.ViewGroups(nil, now), s.Units()
 	survey := sync.OnceValue(func() scheduler.Survey {
-		view.Nodes = b.seen.ViewNodes(s.Nodes(), now)
+		view.Nodes = b.seen.ViewNodes(now)
 		return scheduler.NewSurvey(s, view, now)
 	})
 	return func(g forestall.Group) forestall.Protection { // reads only the groups that are asked for

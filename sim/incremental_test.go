@@ -13,6 +13,22 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
+// checkIndexes compares the planner's indexes with a scan of the state.
+func checkIndexes(t *testing.T, s fsm.State) {
+	t.Helper()
+	used, unhealthy := map[forestall.NodeID]int{}, map[forestall.EnvironmentID]int{}
+	for r := range s.Resources() {
+		if used[r.Node]++; r.Health != forestall.Healthy {
+			unhealthy[r.Environment]++
+		}
+	}
+	for n := range s.Nodes() {
+		if e := n.Environment; !slices.Contains(s.Occupancy(e), fsm.NodeSlots{Node: n.ID, Slots: n.Slots, Used: used[n.ID]}) || s.UnhealthyCount(e) != unhealthy[e] {
+			t.Fatalf("%s: occupancy %v, want %v; %d unhealthy, want %d", e, s.Occupancy(e), used, s.UnhealthyCount(e), unhealthy[e])
+		}
+	}
+}
+
 // TestIncrementalPlanEqualsFullPlan stops simulated fleets at random moments during
 // faults. Planning only the groups that changed or are not quiet, from only their
 // observations, must give the same commands, decisions and assignments as planning all.
@@ -36,6 +52,7 @@ func TestIncrementalPlanEqualsFullPlan(t *testing.T) {
 				continue
 			}
 			s, seen, now := w.leader.state, w.leader.seen, w.time()
+			checkIndexes(t, s)
 			full := seen.View(s, now)
 			changes, known := s.ChangedSince(mark)
 			mark = s.Mark()

@@ -1,8 +1,6 @@
 package evidence
 
 import (
-	"maps"
-
 	"github.com/forestall/forestall"
 )
 
@@ -21,9 +19,9 @@ func (s *Store) SetExternal(id forestall.ResourceID, evidence []forestall.Eviden
 	if r == nil || r.observed.At.IsZero() {
 		return
 	}
-	maps.DeleteFunc(r.evidence, func(k key, _ forestall.Evidence) bool { return k.vantage == externalVantage })
+	r.evidence.remove(func(e forestall.Evidence) bool { return e.Vantage == externalVantage })
 	for _, e := range evidence {
 		e.Resource, e.Vantage, e.At, e.TTL = id, externalVantage, r.toldAt, forestall.Duration(TTL)
-		r.evidence[key{e.Signal, externalVantage}] = e
+		r.evidence.put(e)
 	}
 }

@@ -11,7 +11,7 @@ import (
 func (s *Store) SetFenceDevice(id forestall.NodeID, agent string, failure error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := s.node(id)
+	n := s.changeNode(id)
 	n.fenceAgent, n.fenceError = agent, ""
 	if failure != nil {
 		n.fenceError = failure.Error()

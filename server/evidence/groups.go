@@ -38,9 +38,14 @@ func (s *Store) View(state State, now time.Time) scheduler.View {
 	s.mu.Lock()
 	groups := slices.Collect(maps.Keys(s.groups))
 	s.mu.Unlock()
-	nodes := s.ViewNodes(state.Nodes(), now)
+	nodes := s.ViewNodes(now)
 	v := s.ViewGroups(groups, now)
-	v.Nodes = nodes
+	v.Nodes = make(map[forestall.NodeID]scheduler.NodeSeen, len(nodes))
+	for n := range state.Nodes() {
+		if seen, known := nodes[n.ID]; known {
+			v.Nodes[n.ID] = seen
+		}
+	}
 	return v
 }
 
@@ -53,7 +58,7 @@ func (s *Store) ViewGroups(groups []forestall.GroupID, now time.Time) scheduler.
 
 // ViewOf is like View, but covers only what the planner needs for one group.
 func (s *Store) ViewOf(state fsm.State, id forestall.GroupID, now time.Time) scheduler.View {
-	nodes := s.ViewNodes(state.Nodes(), now)
+	nodes := s.ViewNodes(now)
 	v := s.ViewGroups(state.UnitOf(id), now)
 	v.Nodes = nodes
 	return v

@@ -14,6 +14,9 @@ func (s *Store) ReportHost(id forestall.NodeID, r forestall.HostReport) {
 		s.metrics.refused.WithLabelValues("absurd").Inc()
 		return
 	}
+	if s.node(id).risk() != int(r.Risk.Percent) {
+		s.changeNode(id)
+	}
 	s.node(id).host = &r
 }
 

@@ -10,7 +10,7 @@ func (s *Store) node(id forestall.NodeID) *node {
 	n := s.nodes[id]
 	if n == nil {
 		n = &node{}
-		s.nodes[id] = n
+		s.nodes[id], s.nodeView.nodes = n, nil
 	}
 	return n
 }
@@ -19,7 +19,7 @@ func (s *Store) node(id forestall.NodeID) *node {
 func (s *Store) Connected(id forestall.NodeID, connected bool, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := s.node(id)
+	n := s.changeNode(id)
 	if n.connected != connected {
 		n.connected, n.since = connected, at
 	}
@@ -32,7 +32,7 @@ func (s *Store) Connected(id forestall.NodeID, connected bool, at time.Time) {
 func (s *Store) Alive(id forestall.NodeID, alive bool, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if n := s.node(id); n.alive != alive {
+	if n := s.changeNode(id); n.alive != alive {
 		n.alive, n.since = alive, at
 	}
 }
@@ -62,14 +62,19 @@ func (s *Store) Node(id forestall.NodeID, now time.Time) (NodeInfo, bool) {
 // reporting tells a stream that brings reports from one that merely stands, as
 // that of a frozen agent does, and since when it is so.
 func (n *node) reporting(now time.Time) (bool, time.Time) {
-	last := n.since // a stream that began brings its first report within a second
-	if n.reported.After(last) {
-		last = n.reported
-	}
+	last := n.lastContact()
 	if n.connected && now.Sub(last) > TTL {
 		return false, last
 	}
 	return n.connected, n.since
+}
+
+// lastContact counts a new stream, whose first report is due within a second.
+func (n *node) lastContact() time.Time {
+	if n.reported.After(n.since) {
+		return n.reported
+	}
+	return n.since
 }
 
 // mute reports that what a node said last it could not take back by now: its

@@ -86,8 +86,8 @@ func (r *resource) blocked(e, previous forestall.Evidence) bool {
 	if e.Signal != "probe."+forestall.DefaultProbeName || e.Value < 0.5 || e.Vantage == r.owner || r.hasPath(e.Vantage) {
 		return false
 	}
-	for k, own := range r.evidence {
-		if k.vantage == r.owner && probing(k.signal) && own.Value < 0.5 && previous.Value >= 0.5 && own.At.After(previous.At) {
+	for _, own := range r.evidence {
+		if own.Vantage == r.owner && probing(own.Signal) && own.Value < 0.5 && previous.Value >= 0.5 && own.At.After(previous.At) {
 			r.setPath(e.Vantage, false)
 		}
 	}

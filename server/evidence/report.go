@@ -20,6 +20,9 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := s.node(id)
+	if n.silentInView || at.Before(n.reported) {
+		s.changeNode(id)
+	}
 	n.reported = at
 	refuse := func(class, format string, args ...any) {
 		s.metrics.refused.WithLabelValues(class).Inc()
@@ -37,8 +40,7 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 			continue
 		}
 		e.Vantage, e.At, e.TTL = id, e.At.UTC(), min(e.TTL, forestall.Duration(TTL))
-		k := key{e.Signal, id}
-		old, known := r.evidence[k]
+		old, known := r.evidence.previous(&e)
 		switch {
 		case known && e.At.Before(old.At), began(e).Before(r.bornAt): // overtaken on the way
 			continue
@@ -47,16 +49,16 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 			continue
 		}
 		if r.blocked(e, old) {
-			delete(r.evidence, k)
+			r.evidence.remove(func(x forestall.Evidence) bool { return x.Signal == e.Signal && x.Vantage == id })
 			continue
 		}
-		if k.signal == signalGone && id == r.owner && e.Value == 0 && old.Value > 0 { // it runs again, by whomever
+		if e.Signal == signalGone && id == r.owner && e.Value == 0 && old.Value > 0 { // it runs again, by whomever
 			*r = reborn(r.owner, e.At)
 		}
 		if e.Hard || probing(e.Signal) && (e.Value >= 0.5) != (old.Value >= 0.5) {
 			s.urgent[s.groupOf[e.Resource]] = true
 		}
-		r.evidence[k] = e
+		r.evidence.put(e)
 		if e.At.After(old.At) { // not the same verdict once more
 			r.count(e)
 		}

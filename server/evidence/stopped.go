@@ -1,7 +1,6 @@
 package evidence
 
 import (
-	"maps"
 
 	"github.com/forestall/forestall"
 )
@@ -11,7 +10,7 @@ import (
 // activation completes before its next status check.
 func (r *resource) discardStopped(m forestall.Resource) {
 	if m.Role == forestall.RoleStandby && m.Tier == forestall.Warm {
-		maps.DeleteFunc(r.evidence, func(k key, _ forestall.Evidence) bool { return probing(k.signal) })
+		r.evidence.remove(func(e forestall.Evidence) bool { return probing(e.Signal) })
 	}
 	justActivated := r.standby // unlike a timestamp, this needs no common clock
 	r.standby = m.Role == forestall.RoleStandby

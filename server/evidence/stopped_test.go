@@ -7,7 +7,7 @@ import (
 )
 
 func TestStoppedStandbyIsNotReportedAsCrashedAfterActivation(t *testing.T) {
-	r := resource{evidence: map[key]forestall.Evidence{{signal: "probe.page"}: {Value: 1}}}
+	r := resource{evidence: set{{Signal: "probe.page", Value: 1}}}
 	standby := forestall.Resource{Role: forestall.RoleStandby, Tier: forestall.Warm, Phase: forestall.Steady}
 	active := forestall.Resource{Role: forestall.RoleServing, Phase: forestall.Steady, PhaseSince: at(5)}
 	for _, step := range []struct {

@@ -8,7 +8,6 @@
 package evidence
 
 import (
-	"cmp"
 	"fmt"
 	"iter"
 	"slices"
@@ -60,6 +59,7 @@ type Store struct {
 
 	mu        sync.Mutex // guards all below; never held across a callback or I/O
 	nodes     map[forestall.NodeID]*node
+	nodeView  nodeView
 	resources map[forestall.ResourceID]*resource
 	groups    map[forestall.GroupID]*group
 	groupOf   map[forestall.ResourceID]forestall.GroupID
@@ -83,6 +83,7 @@ type Store struct {
 type node struct {
 	host                   *forestall.HostReport
 	alive, connected       bool
+	silentInView           bool // Store.nodeView shows it as connected but not reporting
 	since, reported        time.Time
 	ended                  time.Time // of its last stream; zero while there is one
 	refusal                Refusal
@@ -96,16 +97,11 @@ type task struct {
 	result     forestall.TaskResult
 }
 
-type key struct {
-	signal  string
-	vantage forestall.NodeID
-}
-
 type resource struct {
 	reach
 	idle         idleScore
 	owner        forestall.NodeID
-	evidence     map[key]forestall.Evidence
+	evidence     set
 	observed     forestall.Observed
 	committedAt  time.Time // the newest look of the owner in which it did
 	readyAt      time.Time
@@ -184,7 +180,7 @@ func NewStore(reg prometheus.Registerer) (*Store, error) {
 }
 
 func (s *Store) clear() {
-	s.nodes = map[forestall.NodeID]*node{}
+	s.nodes, s.nodeView = map[forestall.NodeID]*node{}, nodeView{}
 	s.resources = map[forestall.ResourceID]*resource{}
 	s.groups, s.groupOf = map[forestall.GroupID]*group{}, map[forestall.ResourceID]forestall.GroupID{}
 	s.urgent, s.former = map[forestall.GroupID]bool{}, map[string]forestall.ResourceID{}
@@ -259,7 +255,7 @@ func (s *Store) Reborn(id forestall.ResourceID, at time.Time) {
 
 // reborn is a resource of which nothing was seen yet in its present life.
 func reborn(owner forestall.NodeID, at time.Time) resource {
-	return resource{owner: owner, evidence: map[key]forestall.Evidence{}, bornAt: at, toldAt: at}
+	return resource{owner: owner, bornAt: at, toldAt: at}
 }
 
 // Score returns a resource's latest score with its age at now, or false if there has
@@ -295,16 +291,7 @@ func (s *Store) Evidence(id forestall.ResourceID) []forestall.Evidence {
 	return r.list()
 }
 
-func (r *resource) list() []forestall.Evidence {
-	out := make([]forestall.Evidence, 0, len(r.evidence))
-	for _, e := range r.evidence {
-		out = append(out, e)
-	}
-	slices.SortFunc(out, func(a, b forestall.Evidence) int {
-		return cmp.Or(cmp.Compare(a.Signal, b.Signal), cmp.Compare(a.Vantage, b.Vantage))
-	})
-	return out
-}
+func (r *resource) list() []forestall.Evidence { return slices.Clone(r.evidence) }
 
 // Observed returns the latest observation from the resource's own agent.
 func (s *Store) Observed(id forestall.ResourceID) (forestall.Observed, bool) {

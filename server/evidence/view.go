@@ -50,10 +50,10 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 		for _, m := range members {
 			r := s.resources[m.ID]
 			if r == nil || r.owner != m.Node { // new, or placed anew: nothing carries over
-				r = &resource{owner: m.Node, evidence: map[key]forestall.Evidence{}, toldAt: now}
+				r = &resource{owner: m.Node, toldAt: now}
 				s.resources[m.ID] = r
 			}
-			maps.DeleteFunc(r.evidence, func(_ key, e forestall.Evidence) bool { return now.Sub(e.At) > gone })
+			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > gone })
 			r.discardStopped(m)
 			s.failing(r, now)
 			r.describe(m, spec, members)
@@ -210,20 +210,20 @@ func values(list []forestall.Evidence, now time.Time) map[string]float64 {
 // failing probe makes a point fail. A point that is mute is neither: a host that
 // died cannot take its last good word back.
 func (s *Store) vantages(r *resource, now time.Time) (failing, passing []forestall.NodeID, newest time.Time) {
-	for k, e := range r.evidence {
-		if !probing(k.signal) || !e.Fresh(now, consolidate.Skew) {
+	for _, e := range r.evidence {
+		if !probing(e.Signal) || !e.Fresh(now, consolidate.Skew) {
 			continue
 		}
 		if e.At.After(newest) {
 			newest = e.At
 		}
-		switch seen := slices.Contains(failing, k.vantage); {
-		case s.node(k.vantage).mute(now) || seen:
+		switch seen := slices.Contains(failing, e.Vantage); {
+		case s.node(e.Vantage).mute(now) || seen:
 		case e.Value >= 0.5:
-			failing = append(failing, k.vantage)
-			passing = slices.DeleteFunc(passing, func(n forestall.NodeID) bool { return n == k.vantage })
-		case !slices.Contains(passing, k.vantage):
-			passing = append(passing, k.vantage)
+			failing = append(failing, e.Vantage)
+			passing = slices.DeleteFunc(passing, func(n forestall.NodeID) bool { return n == e.Vantage })
+		case !slices.Contains(passing, e.Vantage):
+			passing = append(passing, e.Vantage)
 		}
 	}
 	slices.Sort(failing)
@@ -239,8 +239,8 @@ func (s *Store) failing(r *resource, now time.Time) (failing, passing []forestal
 		r.failingSince = time.Time{}
 	case r.failingSince.IsZero():
 		r.failingSince = now
-		for k, e := range r.evidence {
-			if slices.Contains(failing, k.vantage) && strings.HasPrefix(k.signal, "probe.") && e.Value >= 0.5 && e.At.Before(r.failingSince) {
+		for _, e := range r.evidence {
+			if slices.Contains(failing, e.Vantage) && strings.HasPrefix(e.Signal, "probe.") && e.Value >= 0.5 && e.At.Before(r.failingSince) {
 				r.failingSince = e.At
 			}
 		}
@@ -254,21 +254,6 @@ func (s *Store) emptyView(resources int) scheduler.View {
 	defer s.mu.Unlock()
 	v.Activation, v.Since = maps.Clone(s.activated), s.since
 	return v
-}
-
-// ViewNodes returns the Nodes of a View.
-func (s *Store) ViewNodes(nodes iter.Seq[forestall.Node], now time.Time) map[forestall.NodeID]scheduler.NodeSeen {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	v := scheduler.View{Nodes: make(map[forestall.NodeID]scheduler.NodeSeen, len(s.nodes))}
-	for n := range nodes {
-		if x := s.nodes[n.ID]; x != nil {
-			connected, since := x.reporting(now)
-			// Who reports is alive, whatever gossip says: an agent may well have none.
-			v.Nodes[n.ID] = scheduler.NodeSeen{Alive: x.alive || connected, Connected: connected, Since: since, Fence: x.usableFence(), Risk: x.risk()}
-		}
-	}
-	return v.Nodes
 }
 
 // viewGroup adds the resources of one group to v.

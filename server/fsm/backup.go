@@ -35,7 +35,7 @@ func (s State) Saved() State {
 		t.environments.put(string(e.ID), e)
 	}
 	for n := range s.Nodes() {
-		t.nodes.put(string(n.ID), n)
+		t.putNodeRecord(n)
 	}
 	for g := range s.Groups() {
 		g.Operation, g.LastDecision = "", ""

@@ -11,6 +11,7 @@ import (
 type indexes struct {
 	resourcesOn   table[forestall.ResourceID]  // node, resource
 	resourceCount table[int]                   // see countKeys
+	occupancy     table[[]NodeSlots]           // by environment
 	groupsWith    table[forestall.GroupID]     // trait, group
 	unlabelled    table[forestall.OperationID] // ended predictive operations without an outcome
 }
@@ -66,22 +67,32 @@ func (s State) groupsHaving(trait string) iter.Seq[forestall.Group] {
 // indexResource must be called before r is stored.
 func (s *State) indexResource(r forestall.Resource) {
 	if old, known := s.resources.get(string(r.ID)); known && old.Node == r.Node && old.Environment == r.Environment {
+		if (old.Health == forestall.Healthy) != (r.Health == forestall.Healthy) {
+			s.addToCounts(old, -1)
+			s.addToCounts(r, 1)
+		}
 		return
 	}
 	s.unindexResource(r.ID)
 	s.resourcesOn.put(under(r.Node)+string(r.ID), r.ID)
 	s.addToCounts(r, 1)
+	s.indexNode(r.Node)
 }
 
 func (s *State) unindexResource(id forestall.ResourceID) {
 	if old, known := s.resources.get(string(id)); known {
 		s.resourcesOn.del(under(old.Node) + string(id))
 		s.addToCounts(old, -1)
+		s.indexNode(old.Node)
 	}
 }
 
 func countKeys(r forestall.Resource) []string {
-	return []string{"n" + string(r.Node), "e" + string(r.Environment)}
+	keys := []string{"n" + string(r.Node), "e" + string(r.Environment)}
+	if r.Health != forestall.Healthy {
+		keys = append(keys, "u"+string(r.Environment))
+	}
+	return keys
 }
 
 func (s *State) addToCounts(r forestall.Resource, delta int) {
@@ -108,6 +119,13 @@ func (s State) UsedSlots(n forestall.NodeID) int {
 // ResourceCount returns the number of resources in an environment.
 func (s State) ResourceCount(e forestall.EnvironmentID) int {
 	count, _ := s.resourceCount.get("e" + string(e))
+	return count
+}
+
+// UnhealthyCount returns the number of resources in an environment that are not known to
+// be healthy.
+func (s State) UnhealthyCount(e forestall.EnvironmentID) int {
+	count, _ := s.resourceCount.get("u" + string(e))
 	return count
 }
 

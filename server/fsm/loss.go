@@ -165,7 +165,7 @@ func (t *tx) setPeer(c SetPeer) error {
 		return nil
 	}
 	n.Peer, n.Index = c.Peer, t.index
-	t.nodes.put(string(n.ID), n)
+	t.putNodeRecord(n)
 	t.emit(EventNodeChanged, info, forestall.Event{Node: n.ID}, n, "peer address of node %s is now %q", n.ID, c.Peer)
 	return nil
 }

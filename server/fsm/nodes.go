@@ -45,7 +45,7 @@ func (t *tx) putNode(c PutNode) error {
 	case n.JoinedAt.IsZero():
 		n.JoinedAt = t.now
 	}
-	t.nodes.put(string(n.ID), n)
+	t.putNodeRecord(n)
 	kind, words := EventNodeJoined, "joined"
 	if known {
 		kind, words = EventNodeChanged, "changed"
@@ -77,6 +77,7 @@ func (t *tx) deleteNode(c DeleteNode) error {
 		}
 		t.emitResource(EventResourceRemoved, severity, r, "resource %s of group %s (%s) was removed with its unreachable node %s and may still be running", r.ID, r.Group, r.State(), r.Node)
 	}
+	t.unindexNode(c.ID)
 	t.nodes.del(string(c.ID))
 	t.dropHolds(forestall.ScopeNode, string(c.ID))
 	t.emit(EventNodeLeft, info, forestall.Event{Node: c.ID}, n, "node %s left", c.ID)

@@ -116,7 +116,7 @@ func (t *tx) recover(cause string) {
 	}
 	for _, n := range t.nodes.list("") {
 		n.Recovery, n.Index = forestall.Awaited, t.index
-		t.nodes.put(string(n.ID), n)
+		t.putNodeRecord(n)
 	}
 	t.distrustHosts()
 	t.emit(EventClusterRecovered, critical, forestall.Event{}, nil, "%s; workloads keep running, but each group's operations are blocked until you accept its running state: forestall group accept", cause)
@@ -209,7 +209,7 @@ func (t *tx) overlay(old State) error {
 	}
 	for n := range old.Nodes() {
 		if _, ok := t.Node(n.ID); !ok {
-			t.nodes.put(string(n.ID), n)
+			t.putNodeRecord(n)
 		}
 	}
 	for g := range old.Groups() {
@@ -269,7 +269,7 @@ func (t *tx) noteHoldings(c NoteHoldings) error {
 		n, _ = t.Node(c.Node)
 	}
 	n.Recovery, n.Index = "", t.index
-	t.nodes.put(string(n.ID), n)
+	t.putNodeRecord(n)
 	for _, spec := range h.Specs {
 		t.foreign(spec)
 	}
@@ -352,7 +352,7 @@ func (t *tx) waiveNode(c WaiveNode) error {
 		return no("waive node %s: no recovery is waiting for this node", c.Node)
 	}
 	n.Recovery, n.Index = forestall.Waived, t.index
-	t.nodes.put(string(n.ID), n)
+	t.putNodeRecord(n)
 	t.emit(EventNodeChanged, warning, forestall.Event{Node: n.ID}, n, "node %s was excluded from recovery by %s: %s", n.ID, t.actor, c.Reason)
 	return nil
 }

@@ -339,7 +339,7 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 		return "\x02" + string(v.ID), err
 	case *wire.SnapshotRecord_Node:
 		v, err := record[forestall.Node](b.Node)
-		s.nodes.put(string(v.ID), v)
+		s.putNodeRecord(v)
 		return "\x03" + string(v.ID), err
 	case *wire.SnapshotRecord_Group:
 		v, err := record[forestall.Group](b.Group)

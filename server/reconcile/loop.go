@@ -121,10 +121,10 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 	view, quiet := l.score(groups, now)
 	l.probed = view.Seen
 	if active := slices.DeleteFunc(slices.Clone(groups), func(id forestall.GroupID) bool { return quiet[id] && l.schedule.rests(id, now) }); len(active) > 0 {
-		view.Nodes = l.cfg.Seen.ViewNodes(l.cfg.State().Nodes(), now)
+		view.Nodes = l.cfg.Seen.ViewNodes(now)
 		l.assess(ctx, view, active, now)
 		if planning {
-			l.plan(ctx, view, active, quiet, now)
+			l.plan(ctx, view, slices.DeleteFunc(active, func(id forestall.GroupID) bool { return l.awaitsAgents(view, id) }), quiet, now)
 		}
 	}
 	l.fenceable(ctx, groups, now)

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler"
 )
 
 // TickEvery is the interval at which the leader calls Loop.Tick.
@@ -18,6 +20,9 @@ const (
 	// fault waits for routine work. A fleet of at most this size is planned completely
 	// at every tick.
 	passSize = 32
+	// maxWatched is how many groups can be planned at every tick. If more need attention,
+	// as after the loss of a site, each is planned once a second and when it changes.
+	maxWatched = 4 * passSize
 	// replanQuiet is the interval at which a quiet group of a larger fleet is planned, so
 	// that timers such as drills take effect.
 	replanQuiet = 10 * time.Second
@@ -47,7 +52,9 @@ func (l *Loop) Tick() {
 	}
 	const ticks = int(time.Second / TickEvery)
 	n := min(len(q.rotation), max(passSize, (q.fleetSize+ticks-1)/ticks))
-	q.due = sorted(slices.AppendSeq(slices.Clone(q.rotation[:n]), maps.Keys(q.watched)))
+	if q.due = slices.Clone(q.rotation[:n]); len(q.watched) <= maxWatched {
+		q.due = sorted(slices.AppendSeq(q.due, maps.Keys(q.watched)))
+	}
 	q.rotation = q.rotation[n:]
 }
 
@@ -99,6 +106,25 @@ func (q *schedule) planned(id forestall.GroupID, quiet bool, now time.Time) {
 func (q *schedule) rests(id forestall.GroupID, now time.Time) bool {
 	wait := q.replanAt[id].Sub(now)
 	return wait > 0 && wait <= replanQuiet // the clock may have been set back
+}
+
+// awaitsAgents reports whether a new leader of a large fleet has yet to hear from all agents
+// of a group that shows no fault. Planning it would record that its evidence is missing, and
+// then that it is back. Thousands of such decisions would delay failovers.
+func (l *Loop) awaitsAgents(view scheduler.View, id forestall.GroupID) bool {
+	s := l.cfg.State()
+	if s.NodeCount() <= passSize || l.clock.Sub(l.cfg.Since) >= 2*evidence.TTL {
+		return false
+	}
+	missing := false
+	for _, r := range s.ResourcesOf(id) {
+		if r.Health != forestall.Healthy {
+			return false
+		}
+		running := view.Seen[r.ID].Running
+		missing = missing || running == "" || running == "unknown" || r.Carries() && view.Scores[r.ID].At.IsZero()
+	}
+	return missing
 }
 
 func (q *schedule) forget(id forestall.GroupID) {

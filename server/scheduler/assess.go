@@ -65,7 +65,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 		}
 		all = append(all, one)
 	}
-	out := latch(all, unassessed(s, groups, holds, now), storms, now)
+	out := latch(s, all, unassessed(s, groups, holds, now), storms, now)
 	out = exemptLostSites(out, storms, s, v, now)
 	for i := range all {
 		if t, ok := all[i].assess(storms[all[i].Environment]); ok {

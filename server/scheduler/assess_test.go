@@ -175,11 +175,11 @@ func TestAStormNeedsAFifthOfADomainAndThreeOnTwoHosts(t *testing.T) {
 			all = append(all, p)
 		}
 		storms := map[forestall.EnvironmentID]bool{}
-		got := latch(all, nil, storms, noon)
+		got := latch(fsm.State{}, all, nil, storms, noon)
 		if (len(got) == 1) != c.want || storms["east"] != c.want {
 			t.Errorf("%d of %d: %v", c.bad, c.total, got)
 		}
-		if again := latch(all, nil, storms, noon); len(again) != 0 {
+		if again := latch(fsm.State{}, all, nil, storms, noon); len(again) != 0 {
 			t.Errorf("%d of %d: latched twice", c.bad, c.total)
 		}
 	}

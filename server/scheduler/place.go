@@ -96,7 +96,8 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 	}
 	sizes := k.sizes(e)
 	slots, limit := e.Omitted.Slots, e.Capacity
-	var fit, held []Site
+	var held []Site
+	fit := make([]Site, 0, len(e.Nodes))
 	only, there := k.runsOn(), false
 	for _, n := range e.Nodes {
 		slots += n.Slots
@@ -113,7 +114,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 			fit = append(fit, n)
 		}
 	}
-	if fit == nil && k.in.Asked != nil { // a hold keeps automation off, not people
+	if len(fit) == 0 && k.in.Asked != nil { // a hold keeps automation off, not people
 		fit = held
 	}
 	if len(fit) == 0 && len(sizes) > 0 && only == "" {

@@ -262,6 +262,9 @@ func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
 			if node == "" && n.Connected && p.ID == in.Spec.Home {
 				node = n.ID
 			}
+			if n.ID != node && (!n.Connected || len(in.Status.Held.Members) >= k.floor()) {
+				continue
+			}
 			m := Member{
 				Resource: forestall.Resource{
 					ID: "the standby", Group: in.Spec.ID, Node: n.ID, Environment: p.ID,
@@ -269,15 +272,12 @@ func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
 				},
 				Seen: &Seen{Running: "yes", Ready: true, ReadyAt: in.Now, At: in.Now, Probed: 1, Passed: 1, PassingFrom: []forestall.NodeID{"peer 1", "peer 2"}},
 			}
-			switch {
-			case n.ID == node:
+			if n.ID == node {
 				m.ID, m.Role = "the active instance", forestall.RoleWriter
 				if can.HoldsData || k.source != nil && k.source.Fenceable != "" { // only database drivers report that lease expiry stops a writer
 					m.Fenceable = "its guardian"
 				}
-			case !n.Connected || len(in.Status.Held.Members) >= k.floor():
-				continue
-			default:
+			} else {
 				in.Status.Held.Members = append(in.Status.Held.Members, m.ID)
 			}
 			in.Members = append(in.Members, m)

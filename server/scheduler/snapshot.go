@@ -317,11 +317,11 @@ func (c *census) place(e forestall.Environment) Place {
 		return p
 	}
 	p := Place{Environment: e, Storm: c.storms[e.ID], Used: c.state.ResourceCount(e.ID) + c.inEnv[e.ID]}
-	for n := range c.state.Nodes() {
-		if n.Environment == e.ID {
-			seen := c.view.Nodes[n.ID]
-			p.Nodes = append(p.Nodes, Site{ID: n.ID, Slots: n.Slots, Used: c.state.UsedSlots(n.ID) + c.onNode[n.ID], Alive: seen.Alive, Connected: seen.Connected, Fence: seen.Fence, Risk: placementRisk(seen.Risk)})
-		}
+	nodes := c.state.Occupancy(e.ID)
+	p.Nodes = slices.Grow(p.Nodes, len(nodes))
+	for _, n := range nodes {
+		seen := c.view.Nodes[n.Node]
+		p.Nodes = append(p.Nodes, Site{ID: n.Node, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Fence: seen.Fence, Risk: placementRisk(seen.Risk)})
 	}
 	c.supply(&p)
 	c.places[e.ID] = p

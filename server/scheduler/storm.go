@@ -22,6 +22,7 @@ const (
 // stormTally counts the resources of one environment by health.
 type stormTally struct {
 	total, unknown, degraded, failed int
+	atMost                           int                       // upper bound of the unhealthy ones
 	hosts                            map[forestall.NodeID]bool // with an unhealthy resource
 }
 
@@ -46,7 +47,7 @@ func (d *stormTally) add(r *forestall.Resource, health forestall.Health) {
 // latch returns the commands that start storm mode, and adds those environments to
 // storms. The assessed resources count with their next health and the others, which may
 // be nil, with their committed health.
-func latch(assessed []patient, others iter.Seq[*forestall.Resource], storms map[forestall.EnvironmentID]bool, now time.Time) []fsm.Command {
+func latch(s fsm.State, assessed []patient, others iter.Seq[*forestall.Resource], storms map[forestall.EnvironmentID]bool, now time.Time) []fsm.Command {
 	domains := map[forestall.EnvironmentID]*stormTally{}
 	for i := range assessed {
 		p := &assessed[i]
@@ -64,9 +65,18 @@ func latch(assessed []patient, others iter.Seq[*forestall.Resource], storms map[
 	}
 	maps.DeleteFunc(domains, func(env forestall.EnvironmentID, d *stormTally) bool { return storms[env] || len(d.hosts) == 0 })
 	if len(domains) > 0 && others != nil {
+		for _, env := range slices.Sorted(maps.Keys(domains)) {
+			d := domains[env]
+			d.atMost = d.unknown + d.degraded + d.failed + s.UnhealthyCount(env)
+		}
 		for r := range others {
 			if d := domains[r.Environment]; d != nil {
-				d.add(r, r.Health)
+				if d.add(r, r.Health); d.atMost*100 < d.total*stormPercent { // the rest cannot make it a storm
+					delete(domains, r.Environment)
+				}
+			}
+			if len(domains) == 0 {
+				break
 			}
 		}
 	}

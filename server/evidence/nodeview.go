@@ -1,0 +1,45 @@
+package evidence
+
+import (
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// nodeView caches the result of ViewNodes, which changes far less often than it is read.
+type nodeView struct {
+	nodes       map[forestall.NodeID]scheduler.NodeSeen // nil after a change
+	from, until time.Time                               // no node stops reporting in between
+}
+
+// ViewNodes returns the Nodes of a View. The map is shared and must not be modified. It
+// may include nodes that were removed.
+func (s *Store) ViewNodes(now time.Time) map[forestall.NodeID]scheduler.NodeSeen {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v := &s.nodeView
+	if v.nodes != nil && now.After(v.from) && !now.After(v.until) {
+		return v.nodes
+	}
+	*v = nodeView{nodes: make(map[forestall.NodeID]scheduler.NodeSeen, len(s.nodes)), until: now.Add(TTL)}
+	for id, n := range s.nodes {
+		connected, since := n.reporting(now)
+		// A node that reports is alive, because its agent may run without gossip.
+		v.nodes[id] = scheduler.NodeSeen{Alive: n.alive || connected, Connected: connected, Since: since, Fence: n.usableFence(), Risk: n.risk()}
+		n.silentInView = n.connected && !connected
+		switch expiry := n.lastContact().Add(TTL); {
+		case connected && expiry.Before(v.until):
+			v.until = expiry
+		case n.silentInView && expiry.After(v.from):
+			v.from = expiry
+		}
+	}
+	return v.nodes
+}
+
+// changeNode returns a node that the caller is about to change in a way that a View shows.
+func (s *Store) changeNode(id forestall.NodeID) *node {
+	s.nodeView.nodes = nil
+	return s.node(id)
+}
