@@ -15,7 +15,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"reflect"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -103,6 +102,7 @@ type Parts struct {
 
 // Agent is the state of a running agent. It is created by Run.
 type Agent struct {
+	started  time.Time
 	cfg      Config
 	parts    Parts
 	log      *slog.Logger
@@ -157,7 +157,7 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 }
 
 func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error) {
-	a := &Agent{cfg: cfg, parts: parts, log: parts.Log, incoming: make(chan *forestallpb.Assignment, 1), probing: make(chan struct{}, maxAtOnce)}
+	a := &Agent{started: time.Now(), cfg: cfg, parts: parts, log: parts.Log, incoming: make(chan *forestallpb.Assignment, 1), probing: make(chan struct{}, maxAtOnce)}
 	if a.home, err = openHome(cfg.DataDir); err != nil {
 		return nil, err
 	}
@@ -208,9 +208,9 @@ func (a *Agent) run(ctx context.Context) error {
 	}
 	a.epochs.guardian = guard
 	renews := a.newRenewer()
-	defer renews.conns.close() //nolint:errcheck // nothing is asked for any more
-	others := peersOf{&peers{a: a, guard: guard, servers: renews.stands}}
-	defer others.conns.close() //nolint:errcheck // as above
+	defer renews.close()
+	others := a.newPeers(guard, renews.stands)
+	defer others.conns.close()
 	leases := lease.New(guard, renews.renew, others, a.log, a.parts.Metrics)
 	if a.runner, err = act.New(act.Config{
 		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: &a.epochs, Leases: leases, Dir: a.home.dir,
@@ -222,7 +222,7 @@ func (a *Agent) run(ctx context.Context) error {
 	if clock == nil {
 		clock = guardian.Now
 	}
-	a.standing = lease.NewStanding(renews.stands, others.stands, clock, a.log)
+	a.standing = lease.NewStanding(renews.check, others.stands, clock, a.log)
 	a.standing.Set(a.current.Load().leases())
 	if a.parts.Router != nil {
 		if a.router, err = a.parts.Router(a.home.path("routes.json"), a.standing.Stands, a.advise); err != nil {
@@ -247,6 +247,7 @@ func (a *Agent) run(ctx context.Context) error {
 	if keep != nil {
 		group.Go(func() error { return keep(ctx) })
 	}
+	group.Go(func() error { others.conns.preconnect(ctx, others.needed); return nil })
 	group.Go(func() error { return a.standing.Run(ctx) })
 	group.Go(func() error { return a.runner.Run(ctx) })
 	group.Go(func() error { return a.steer(ctx) })
@@ -318,6 +319,7 @@ func (a *Agent) newUplink(l *links) *uplink {
 		known:    a.runner.Ack,
 		results:  a.runner.Results,
 		heard:    a.hear,
+		checking: a.standing.Begin,
 		security: func() (uint64, bool) { return a.keys.installed.Load(), a.cfg.rootWorkloads() },
 		log:      a.log, up: up,
 	}
@@ -535,7 +537,7 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 			a.resetDetectors(old.Resource)
 		}
 	}
-	probers.reconcile(ctx, want, func(x, y probing) bool { return reflect.DeepEqual(x, y) }, a.probe)
+	probers.reconcile(ctx, want, probing.same, a.probe)
 }
 
 // sample takes one sample of everything each second and turns it into evidence.

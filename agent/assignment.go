@@ -26,6 +26,7 @@ type Assigned struct {
 	Own      bool // true if the resource runs on this node; otherwise it is only probed
 
 	declared *forestall.GroupSpec // Spec before this node restricted it, or nil
+	encoded  []byte               // the spec as received
 }
 
 // Assignment lists everything that this node monitors and routes. It replaces the
@@ -107,7 +108,7 @@ func decodeAssignment(m *forestallpb.Assignment, decoded map[string]*forestall.G
 		a.Adaptive[forestall.GroupID(g)] = true
 	}
 	for _, r := range m.GetResources() {
-		one := Assigned{Resource: convert.FromResource(r.GetResource()), Own: r.GetOwn()}
+		one := Assigned{Resource: convert.FromResource(r.GetResource()), Own: r.GetOwn(), encoded: r.GetSpec()}
 		if spec := decoded[string(r.GetSpec())]; spec != nil {
 			one.Spec = *spec
 		} else if err := json.Unmarshal(r.GetSpec(), &one.Spec); err != nil {

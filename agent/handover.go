@@ -149,8 +149,8 @@ func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*leas
 	if err != nil {
 		return err
 	}
-	renews, others := a.newRenewer(), peersOf{&peers{a: a}}
-	defer renews.conns.close()
+	renews, others := a.newRenewer(), a.newPeers(nil, nil)
+	defer renews.close()
 	defer others.conns.close()
 	leases := lease.New(guard, renews.renew, others, a.log, nil)
 	if err := prepare(leases, starts); err != nil {

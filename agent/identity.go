@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -296,75 +295,19 @@ func connectWith(address string, creds credentials.TransportCredentials, dial di
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: false}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
-			MinConnectTimeout: 2 * time.Second,
+			MinConnectTimeout: handshakeTimeout,
 		}),
 		grpc.WithInitialWindowSize(64 << 10),
 		grpc.WithReadBufferSize(4 << 10),
 		grpc.WithWriteBufferSize(4 << 10),
 		grpc.WithDisableServiceConfig(),
 	}
-	if dial != nil {
-		options = append(options, grpc.WithContextDialer(dial))
+	if dial != nil || !proxied(address) { // only the dialer of gRPC uses a proxy
+		options = append(options, grpc.WithContextDialer(dial.connect))
 	}
 	conn, err := grpc.NewClient("passthrough:///"+address, options...)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", address, err)
 	}
 	return conn, nil
-}
-
-// connections keeps one to each of those that are asked again and again. Its methods
-// may be called concurrently; the zero value is ready.
-type connections[K comparable] struct {
-	mu     sync.Mutex // guards all below
-	all    map[K]*grpc.ClientConn
-	closed bool
-}
-
-// to is the one connection to k, made by dial at its first use.
-func (c *connections[K]) to(k K, dial func() (*grpc.ClientConn, error)) (*grpc.ClientConn, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if conn := c.all[k]; conn != nil {
-		return conn, nil
-	}
-	if c.closed { // a question that had begun before
-		return nil, fmt.Errorf("the agent is shutting down: %w", forestall.ErrUnavailable)
-	}
-	conn, err := dial() // connects when it is used
-	if err != nil {
-		return nil, err
-	}
-	if c.all == nil {
-		c.all = map[K]*grpc.ClientConn{}
-	}
-	c.all[k] = conn
-	return conn, nil
-}
-
-// drop closes the matching connections. Their next use opens new ones.
-func (c *connections[K]) drop(matches func(K) bool) {
-	var dropped []*grpc.ClientConn
-	c.mu.Lock()
-	for k, conn := range c.all {
-		if matches(k) {
-			dropped = append(dropped, conn)
-			delete(c.all, k)
-		}
-	}
-	c.mu.Unlock()
-	for _, conn := range dropped { // can block for seconds, so without the lock
-		_ = conn.Close() // fails only if it is closed already
-	}
-}
-
-func (c *connections[K]) close() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.closed = true
-	var errs []error
-	for _, conn := range c.all {
-		errs = append(errs, conn.Close())
-	}
-	return errors.Join(errs...)
 }

@@ -1,88 +1,31 @@
 package agent
 
 import (
-	"context"
-	"math/rand/v2"
 	"slices"
-	"sync"
-	"time"
-
-	"google.golang.org/grpc"
+	"sync/atomic"
 )
 
-// preconnectEvery is the mean interval at which missing connections are opened.
-const preconnectEvery = 10 * time.Second
-
-// links holds one connection to each server, which reports and lease renewals share. The
-// connections stay open, so a leader change needs no TLS handshakes.
+// links holds the connections to the servers, which reports and lease requests share. A
+// slow response never closes one. TCP timeouts and keepalives detect a dead server.
 type links struct {
-	servers func() []string // never empty
-	dial    func(address string) (*grpc.ClientConn, error)
-	conns   connections[string]
-
-	mu        sync.Mutex // guards the following
-	preferred string
-	renewedBy string // the last server that responded to a lease request
-	renewedAt time.Time
-}
-
-func (l *links) to(server string) (*grpc.ClientConn, error) {
-	return l.conns.to(server, func() (*grpc.ClientConn, error) { return l.dial(server) })
+	connections[string]
+	servers   func() []string // never empty
+	preferred atomic.Pointer[string]
+	skip      atomic.Int32 // servers, from the preferred one on, that have failed an epoch check
 }
 
 // first returns the server to which a lease request goes first.
 func (l *links) first(servers []string) string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !slices.Contains(servers, l.preferred) {
-		return servers[0]
+	if s := l.preferred.Load(); s != nil && slices.Contains(servers, *s) {
+		return *s
 	}
-	return l.preferred
+	return servers[0]
 }
 
-// leads records that server acknowledged a report. Sending lease requests there saves
-// the followers from forwarding them.
-func (l *links) leads(server string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.preferred = server
-}
-
-// renewed records that server responded to a lease request.
-func (l *links) renewed(server string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.preferred, l.renewedBy, l.renewedAt = server, server, time.Now()
-}
-
-// reset closes the connection to a server after a failure, unless lease requests still
-// succeed on it. That is the case when an overloaded leader delays only reports.
-func (l *links) reset(server string) {
-	l.mu.Lock()
-	works := l.renewedBy == server && time.Since(l.renewedAt) < silentFor
-	l.mu.Unlock()
-	if !works {
-		l.conns.drop(func(s string) bool { return s == server })
-	}
-}
-
-// preconnect keeps a connection open to each current server until ctx ends.
-func (l *links) preconnect(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(preconnectEvery/2 + rand.N(preconnectEvery)):
-		}
-		servers := l.servers()
-		l.mu.Lock()
-		inUse := l.preferred // a redirect may name a server that is not listed yet
-		l.mu.Unlock()
-		l.conns.drop(func(s string) bool { return s != inUse && !slices.Contains(servers, s) })
-		for _, server := range servers {
-			if conn, err := l.to(server); err == nil {
-				conn.Connect()
-			}
-		}
-	}
+// prefer records that a server has responded. Only the leader acknowledges reports, so
+// followers rarely have to forward a lease request.
+func (l *links) prefer(server string) {
+	l.preferred.Store(&server)
+	l.skip.Store(0)
+	_, _ = l.to(server) // marks it as used, even if only a redirect named it
 }

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -61,7 +63,7 @@ func (p *peers) serve(ctx context.Context, l net.Listener) error {
 	s := grpc.NewServer(
 		grpc.Creds(credentials.NewTLS(p.a.peerServerTLS())),
 		grpc.MaxRecvMsgSize(4<<10), grpc.MaxConcurrentStreams(100), grpc.MaxHeaderListSize(16<<10),
-		grpc.ConnectionTimeout(5*time.Second), grpc.WaitForHandlers(true),
+		grpc.ConnectionTimeout(10*time.Second), grpc.WaitForHandlers(true),
 		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10),
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: 5 * time.Minute}),
 	)
@@ -149,10 +151,41 @@ func (p *peers) left(ctx context.Context, group forestall.GroupID, epoch uint64)
 // peersOf is the other side: lease.Peers, and lease.Ask of a writer's own agent.
 type peersOf struct{ *peers }
 
+func (a *Agent) newPeers(guard Guardian, servers lease.Ask) peersOf {
+	p := &peers{a: a, guard: guard, servers: servers}
+	p.conns.dial = func(m lease.Member) (*grpc.ClientConn, error) {
+		return connect(m.Peer, a.peerClientTLS(m), a.parts.Dial)
+	}
+	return peersOf{p}
+}
+
+// maxPreconnectedPeers bounds the idle connections of a node that routes many groups.
+const maxPreconnectedPeers = 16
+
+// needed returns the peers that this node contacts when no server responds. Those that
+// grant leases to its own writers come first.
+func (p peersOf) needed() (members []lease.Member) {
+	current := p.a.current.Load()
+	add := func(group forestall.GroupID) {
+		for _, m := range current.Members[group] {
+			if m.Node != p.a.cfg.Node && m.Peer != "" && len(members) < maxPreconnectedPeers && !slices.Contains(members, m) {
+				members = append(members, m)
+			}
+		}
+	}
+	for i := range current.Resources {
+		if as := &current.Resources[i]; as.Own && as.Resource.Role == forestall.RoleWriter {
+			add(as.Resource.Group)
+		}
+	}
+	for _, group := range slices.Sorted(maps.Keys(current.Leased)) {
+		add(group)
+	}
+	return members
+}
+
 func (p peersOf) to(m lease.Member) (forestallpb.AgentPeerClient, error) {
-	c, err := p.conns.to(m, func() (*grpc.ClientConn, error) {
-		return connect(m.Peer, p.a.peerClientTLS(m), p.a.parts.Dial)
-	})
+	c, err := p.conns.to(m)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"bytes"
 	"context"
 	"math/rand/v2"
 	"net"
@@ -30,6 +31,13 @@ type probing struct {
 
 	// CrossSite is the resource's environment if its group is cross-site.
 	CrossSite forestall.EnvironmentID
+
+	encoded []byte // Spec as received, which determines Probe
+}
+
+// same compares two probes that have the same resource and name.
+func (p probing) same(o probing) bool {
+	return p.Address == o.Address && p.Own == o.Own && p.CrossSite == o.CrossSite && bytes.Equal(p.encoded, o.encoded)
 }
 
 // probings is what an assignment asks to be checked from this node.
@@ -41,7 +49,7 @@ func probings(a *Assignment) map[string]probing {
 			if len(out) >= maxProbes {
 				continue
 			}
-			out[string(r.ID)+" "+p.Name] = probing{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own, CrossSite: a.crossSiteEnvironment(r)}
+			out[string(r.ID)+" "+p.Name] = probing{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own, encoded: as.encoded, CrossSite: a.crossSiteEnvironment(r)}
 		}
 	}
 	return out

@@ -1,8 +1,8 @@
 package agent
 
 import (
+	"bytes"
 	"context"
-	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -28,18 +28,26 @@ type statusCheck struct {
 
 type reloadResult struct {
 	state *forestall.ConfigState
-	spec  forestall.GroupSpec
+	spec  []byte // encoded
 	check statusCheck
 	at    time.Time
 }
 
+// covers reports whether another reload can wait.
+func (r *reloadResult) covers(check statusCheck, spec []byte) bool {
+	return r != nil && check == r.check && time.Since(r.at) < reloadEvery && bytes.Equal(spec, r.spec)
+}
+
 // report passes a status check to the reloader and returns the latest result. It
 // returns nil if the resource is stopped, or if a task has ended since that result.
-func (l *reloader) report(seen forestall.Observed, tasks int) *forestall.ConfigState {
+func (l *reloader) report(seen forestall.Observed, tasks int, spec []byte) *forestall.ConfigState {
 	switch seen.Running {
 	case "no":
 		return nil
 	case "yes":
+		if l.result.Load().covers(statusCheck{seen.Ready, tasks}, spec) {
+			break
+		}
 		select {
 		case l.checks <- statusCheck{seen.Ready, tasks}:
 		default:
@@ -69,7 +77,7 @@ func (w *watcher) keepConfigured(ctx context.Context) {
 		if r.Role == forestall.RoleNone || r.Phase != forestall.Steady && r.Phase != forestall.Provisioning {
 			continue // an operation is starting or stopping it
 		}
-		if check == last.check && time.Since(last.at) < reloadEvery && reflect.DeepEqual(as.Spec, last.spec) {
+		if last.covers(check, as.encoded) {
 			continue
 		}
 		state := w.a.runner.Reload(ctx, w.driver, as.ref(w.a), check.ready && check.tasks == w.a.runner.Standing(w.id).Ended)
@@ -79,7 +87,7 @@ func (w *watcher) keepConfigured(ctx context.Context) {
 		if state.Error != "" && state.Error != last.state.Error {
 			w.a.log.Error("cannot apply the group spec; the previous configuration stays in effect", "group", r.Group, "resource", w.id, "err", state.Error)
 		}
-		last = &reloadResult{state: state, spec: as.Spec, check: check, at: time.Now()}
+		last = &reloadResult{state: state, spec: as.encoded, check: check, at: time.Now()}
 		w.config.result.Store(last)
 	}
 }

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,7 +22,7 @@ type renewer struct {
 }
 
 func (a *Agent) newRenewer() *renewer {
-	return &renewer{links: &links{servers: a.servers, dial: a.dial}, crossSite: a.isCrossSite}
+	return &renewer{links: &links{servers: a.servers, connections: connections[string]{dial: a.dial}}, crossSite: a.isCrossSite}
 }
 
 // hedge is the part of a request's time, one in so many, after which the other
@@ -36,6 +37,21 @@ func (r *renewer) renew(ctx context.Context, group forestall.GroupID, resource f
 // stands implements lease.Ask.
 func (r *renewer) stands(ctx context.Context, group forestall.GroupID, epoch uint64) (lease.Answer, error) {
 	return r.question(ctx, &forestallpb.RenewRequest{Group: string(group), Epoch: epoch})
+}
+
+// check is like stands, but asks one server, and the next one after a failure. Routers can
+// also ask the writer's agent, so they leave the servers' capacity to the renewals.
+func (r *renewer) check(ctx context.Context, group forestall.GroupID, epoch uint64) (lease.Answer, error) {
+	servers := r.servers()
+	skip := r.skip.Load()
+	server := servers[(slices.Index(servers, r.first(servers))+int(skip))%len(servers)]
+	a := r.ask(ctx, server, &forestallpb.RenewRequest{Group: string(group), Epoch: epoch, CrossSite: r.crossSite(group)})
+	if a.err != nil {
+		r.skip.CompareAndSwap(skip, (skip+1)%int32(len(servers)))
+	} else {
+		r.prefer(server)
+	}
+	return a.Answer, a.err
 }
 
 func (r *renewer) question(ctx context.Context, req *forestallpb.RenewRequest) (lease.Answer, error) {
@@ -71,7 +87,7 @@ func (r *renewer) question(ctx context.Context, req *forestallpb.RenewRequest) (
 		case a := <-answers:
 			open--
 			if a.err == nil {
-				r.renewed(a.server)
+				r.prefer(a.server)
 				return a.Answer, nil
 			}
 			errs = append(errs, a.err)

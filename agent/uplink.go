@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/backoff"
@@ -48,10 +51,18 @@ type uplink struct {
 	results  func() []forestall.TaskResult   // results that no leader has acknowledged
 	heard    func(*forestallpb.ReportAck)
 	security func() (keysVersion uint64, rootWorkloads bool) // optional
+	checking func() lease.Confirm                            // called before each report
 	log      *slog.Logger
 	up       prometheus.Gauge
 
-	term uint64 // highest that a leader told
+	term  uint64        // highest that a leader told
+	nodes atomic.Uint32 // size of the cluster
+}
+
+// spread is the time over which the agents distribute their connection attempts, so that
+// together they make about 700 per second while the servers elect a leader.
+func (u *uplink) spread() time.Duration {
+	return min(time.Duration(u.nodes.Load())*2*time.Millisecond, 3*time.Second)
 }
 
 // errElsewhere ends a session by the server's wish.
@@ -98,10 +109,11 @@ func (h *hunt) after(address, hint string, found bool) (to string, wait bool) {
 func (u *uplink) Run(ctx context.Context) error {
 	var background sync.WaitGroup
 	defer background.Wait()
-	background.Go(func() { u.preconnect(ctx) })
+	background.Go(func() { u.preconnect(ctx, u.servers) })
 	h := hunt{servers: u.servers()}
 	address, wait, tries := h.servers[0], false, 0
-	refused := "" // the last reason, which is said once
+	refused := ""    // the last reason, which is said once
+	reached := false // a server since the last pause
 	for {
 		began := time.Now()
 		found, err := u.session(ctx, address)
@@ -122,16 +134,23 @@ func (u *uplink) Run(ctx context.Context) error {
 		if found && took > silentFor { // one that lets go at once is no end of the search
 			tries = 0
 		}
+		reached = reached || found || u.ready(address)
 		h.servers = u.servers()
-		elsewhere, redirected := errors.AsType[errElsewhere](err)
-		if !redirected && !errors.Is(err, forestall.ErrNotLeader) {
-			u.reset(address)
+		if errors.Is(err, forestall.ErrPermissionDenied) { // the certificate may have been replaced since
+			u.drop(func(server string, _ connection) bool { return server == address })
 		}
+		elsewhere, _ := errors.AsType[errElsewhere](err)
 		if address, wait = h.after(address, elsewhere.leader, found); !wait {
 			continue
 		}
-		if reconnect.Wait(ctx, tries) != nil {
+		pause := reconnect.Delay(tries)
+		if half := u.spread() / 2; reached {
+			pause, reached = max(pause, half+rand.N(half+1)), false
+		}
+		select {
+		case <-ctx.Done():
 			return nil
+		case <-time.After(pause):
 		}
 		tries++
 	}
@@ -183,10 +202,21 @@ type session struct {
 	address  string
 	stream   forestallpb.AgentLink_ConnectClient
 	acks     chan *forestallpb.ReportAck
-	held     *forestallpb.Assignment // older than ours; from receive only
-	last     *forestallpb.Assignment // base of the next delta; from receive only
-	reported bool                    // from send only
-	sentHost *forestall.HostReport   // from send only
+	held     *forestallpb.Assignment       // older than ours; from receive only
+	last     *forestallpb.Assignment       // base of the next delta; from receive only
+	reported bool                          // from send only
+	sentHost *forestall.HostReport         // from send only
+	checks   [8]atomic.Pointer[epochCheck] // of the latest reports
+}
+
+// epochCheck takes the epochs that the leader confirms in response to one report.
+type epochCheck struct {
+	seq     uint64
+	confirm lease.Confirm
+}
+
+func (s *session) check(seq uint64) *atomic.Pointer[epochCheck] {
+	return &s.checks[seq%uint64(len(s.checks))]
 }
 
 // send says hello, then reports.
@@ -212,7 +242,8 @@ func (s *session) send(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case ack := <-s.acks:
-			s.leads(s.address)
+			s.prefer(s.address)
+			s.nodes.Store(ack.GetNodes())
 			heard, acked = time.Now(), ack.GetSeq()
 			if !s.reported {
 				s.reported = true
@@ -228,7 +259,7 @@ func (s *session) send(ctx context.Context) error {
 		case <-kick:
 		case <-ticks.C:
 		}
-		if seq > acked && time.Since(heard) > silentFor {
+		if seq > acked && time.Since(heard) > silentFor+s.spread() {
 			return fmt.Errorf("report %d was not acknowledged within %v", acked+1, time.Since(heard).Round(time.Millisecond))
 		}
 		if seq == acked {
@@ -268,6 +299,7 @@ func (s *session) report(seq uint64, p parcel) error {
 	for _, st := range s.routers() {
 		r.Routers = append(r.Routers, convert.RouterStatus(st))
 	}
+	s.check(seq).Store(&epochCheck{seq, s.checking()})
 	return s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Report{Report: r}})
 }
 
@@ -310,6 +342,12 @@ func (s *session) receive(ctx context.Context) error {
 				continue
 			}
 			s.assign(m.Assignment)
+		case *forestallpb.ConnectResponse_ValidEpochs:
+			if c := s.check(m.ValidEpochs.GetSeq()).Load(); c != nil && c.seq == m.ValidEpochs.GetSeq() {
+				for _, e := range m.ValidEpochs.GetEpochs() {
+					c.confirm(forestall.GroupID(e.GetGroup()), e.GetEpoch(), e.GetTtl().AsDuration())
+				}
+			}
 		case *forestallpb.ConnectResponse_CrossSite:
 			s.overlay(m.CrossSite)
 		case *forestallpb.ConnectResponse_Task:

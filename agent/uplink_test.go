@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 )
@@ -216,8 +217,8 @@ type fixture struct {
 // start runs an uplink to c until the bubble ends.
 func start(t *testing.T, c *cluster, servers ...string) *fixture {
 	f := &fixture{}
-	l := &links{
-		servers: func() []string { return servers },
+	l := &links{servers: func() []string { return servers }}
+	l.connections = connections[string]{
 		dial: func(address string) (*grpc.ClientConn, error) {
 			return grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 				grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
@@ -232,9 +233,10 @@ func start(t *testing.T, c *cluster, servers ...string) *fixture {
 				}))
 		},
 	}
-	t.Cleanup(func() { l.conns.close() })
+	t.Cleanup(l.close)
 	f.uplink = &uplink{
-		links: l,
+		links:    l,
+		checking: func() lease.Confirm { return nil },
 		hello: func(context.Context) *forestallpb.Hello {
 			f.mu.Lock()
 			defer f.mu.Unlock()
@@ -472,7 +474,6 @@ func TestSlowLeaderGetsFewerReportsAndKeepsTheLeaseConnection(t *testing.T) {
 		c.do(func() { c.mute, c.got.reports = true, 0 })
 		for range 500 {
 			f.outbox.wake()
-			f.renewed("s1")
 			time.Sleep(10 * time.Millisecond)
 		}
 		c.do(func() {
@@ -481,11 +482,7 @@ func TestSlowLeaderGetsFewerReportsAndKeepsTheLeaseConnection(t *testing.T) {
 			}
 		})
 		if after, _ := f.to("s1"); after != before {
-			t.Error("the connection was closed while it renewed leases")
-		}
-		time.Sleep(3 * silentFor)
-		if after, _ := f.to("s1"); after == before {
-			t.Error("an unresponsive connection was kept")
+			t.Error("the connection was closed")
 		}
 	})
 }

@@ -76,6 +76,10 @@ func (as Assigned) ref(a *Agent) drivers.Ref {
 	}
 }
 
+// untilLook returns the time until the next periodic check. All resources are checked at
+// the same moment, because waking the process costs more than most checks.
+func (a *Agent) untilLook() time.Duration { return lookEvery - time.Since(a.started)%lookEvery }
+
 // run looks until ctx ends.
 func (w *watcher) run(ctx context.Context) {
 	var reloading sync.WaitGroup
@@ -90,7 +94,7 @@ func (w *watcher) run(ctx context.Context) {
 	reloading.Go(func() { w.keepConfigured(ctx) })
 	logs.Go(func() { w.sampleDriver(ctx) })
 	gone := w.driver.Gone(ctx, w.assigned().ref(w.a))
-	ticks := time.NewTicker(lookEvery)
+	ticks := time.NewTimer(w.a.untilLook())
 	defer ticks.Stop()
 	again := time.NewTimer(lookEvery)
 	again.Stop()
@@ -122,6 +126,7 @@ func (w *watcher) run(ctx context.Context) {
 				again.Reset(pause)
 			}
 		case <-ticks.C:
+			ticks.Reset(w.a.untilLook())
 			w.look(ctx)
 		}
 	}
@@ -142,7 +147,7 @@ func (w *watcher) look(ctx context.Context) {
 	if seen.Address == "" {
 		seen.Address = as.Resource.Address
 	}
-	seen.Config = w.config.report(seen, before.Ended)
+	seen.Config = w.config.report(seen, before.Ended, as.encoded)
 	if seen.VM == as.Resource.VM {
 		seen.VM = forestall.VMInfo{}
 	}

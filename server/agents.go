@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -31,6 +32,8 @@ type agents struct {
 	wake    func()
 	servers func() []string     // addresses of all there are
 	keys    func() keyring.Ring // nil means that agents get no keys
+	// validEpochs is nil if agents must check each epoch with Renew.
+	validEpochs func(context.Context, []forestall.GroupID) []*forestallpb.ValidEpoch
 
 	assigner reconcile.Assigner // used only by Assign
 	// ingesting limits how many routine reports are processed at once. This leaves CPU time
@@ -82,6 +85,9 @@ type session struct {
 	// keys and rootWorkloads are from the latest report.
 	keys          atomic.Uint64
 	rootWorkloads atomic.Bool
+	// epochsAt and confirming belong to confirmEpochs.
+	epochsAt   time.Time
+	confirming atomic.Bool
 }
 
 func newAgents(seen *evidence.Store, wake func(), servers func() []string, log *slog.Logger) *agents {
@@ -269,7 +275,8 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 			if routine {
 				<-a.ingesting
 			}
-			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, KeysVersion: a.noteKeys(me, r), Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now)}}})
+			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, Nodes: uint32(s().NodeCount()), KeysVersion: a.noteKeys(me, r), Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now)}}})
+			a.confirmEpochs(stream.Context(), me, s(), r.GetSeq(), routers)
 			news := before.hear(s(), r.GetAssignment(), obs, routers)
 			if news {
 				a.seen.Hurry(operating(s(), me.node, routers)...)
@@ -340,6 +347,9 @@ func (h *heard) hear(s fsm.State, applied uint64, observed []forestall.Observed,
 		if o.Data != nil {
 			now.replayed = o.Data.Replayed
 		}
+		if was, ok := next.seen[o.Resource]; ok && was == now {
+			continue
+		}
 		res, known := s.Resource(o.Resource)
 		if !known { // nor is it kept
 			continue
@@ -347,6 +357,9 @@ func (h *heard) hear(s fsm.State, applied uint64, observed []forestall.Observed,
 		g, _ := s.Group(res.Group)
 		news = news || g.Operation != "" && now != next.seen[o.Resource]
 		next.seen[o.Resource] = now
+	}
+	if applied != h.applied {
+		maps.DeleteFunc(next.seen, func(id forestall.ResourceID, _ told) bool { _, known := s.Resource(id); return !known })
 	}
 	*h = next
 	return news

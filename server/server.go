@@ -164,7 +164,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	s.agents = newAgents(s.seen, s.wakeUp, s.addresses, log)
-	s.agents.keys = s.keys
+	s.agents.keys, s.agents.validEpochs = s.keys, s.validEpochs
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
 	s.federation = newFederation(s, parts)
 	pc.Extension = s.federation.network

@@ -50,7 +50,7 @@ func (r *Runner) Reload(ctx context.Context, d drivers.Driver, ref drivers.Ref, 
 	case err != nil:
 		state.Error = err.Error()
 	case ready && len(state.Pending) == 0:
-		if err := r.saveFallback(ref); err != nil {
+		if err := r.saveFallback(ref, state.Spec); err != nil {
 			r.cfg.Log.Warn("cannot save the spec in effect; a failed restart cannot be rolled back", "resource", ref.Resource, "err", err)
 		}
 	}
@@ -135,7 +135,15 @@ func (r *Runner) fallbackPath(id forestall.ResourceID) string {
 	return filepath.Join(r.cfg.Dir, "specs", string(id)+".json")
 }
 
-func (r *Runner) saveFallback(ref drivers.Ref) error {
+func (r *Runner) saveFallback(ref drivers.Ref, digest string) (err error) {
+	if saved, _ := r.fallbacks.Load(ref.Resource); saved == digest {
+		return nil
+	}
+	defer func() {
+		if err == nil {
+			r.fallbacks.Store(ref.Resource, digest)
+		}
+	}()
 	data, err := json.Marshal(ref.Spec)
 	if err != nil {
 		return err
@@ -162,6 +170,7 @@ func (r *Runner) loadFallback(id forestall.ResourceID) (spec forestall.GroupSpec
 }
 
 func (r *Runner) removeFallback(id forestall.ResourceID) {
+	r.fallbacks.Delete(id)
 	if err := os.Remove(r.fallbackPath(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.cfg.Log.Warn("cannot delete the saved spec of a removed resource", "resource", id, "err", err)
 	}

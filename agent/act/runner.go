@@ -86,6 +86,8 @@ type Runner struct {
 	queues   map[forestall.ResourceID]*queue
 	queued   int
 	standing map[forestall.ResourceID]Standing // Busy is not kept
+
+	fallbacks sync.Map // digest of the saved spec, by resource
 }
 
 // queue is one resource's tasks.

@@ -146,6 +146,28 @@ func (s *Standing) renew(ctx context.Context, group forestall.GroupID, g *stand)
 	signal(s.kick)
 }
 
+// Confirm accepts the leader's response that an epoch is valid for ttl.
+type Confirm func(group forestall.GroupID, epoch uint64, ttl time.Duration)
+
+// Begin must be called before another request is sent that also checks epochs. Its result
+// extends a valid epoch, counting from this call, and postpones the next query of Run.
+func (s *Standing) Begin() Confirm {
+	sent, began := s.clock(), time.Now()
+	return func(group forestall.GroupID, epoch uint64, ttl time.Duration) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		now := s.clock()
+		if g := s.groups[group]; g != nil && g.epoch == epoch && g.ttl > 0 {
+			if ttl-passed(sent, now) > g.ttl-passed(g.sent, now) {
+				g.sent, g.ttl = sent, ttl
+			}
+			if due := began.Add(ttl * 9 / 20); due.After(g.due) { // just after the next report, at the default TTL
+				g.due = due
+			}
+		}
+	}
+}
+
 func timed(ctx context.Context, within time.Duration, ask Ask, group forestall.GroupID, epoch uint64) (Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()

@@ -124,3 +124,22 @@ func TestRoutesFromBeforeARestartStandOnlyWhenTheLeaderSaysSo(t *testing.T) {
 		}
 	})
 }
+
+func TestConfirmationCountsFromTheReportAndOnlyForItsEpoch(t *testing.T) {
+	standingStory(t, func(t *testing.T, s *Standing, l *leader, _ *time.Duration) {
+		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
+		l.mu.Lock()
+		l.err = forestall.ErrUnavailable
+		l.mu.Unlock()
+		confirm := s.Begin()
+		time.Sleep(time.Second)
+		confirm("pg", 7, time.Minute)
+		confirm("pg", 8, time.Hour)
+		if time.Sleep(58 * time.Second); !s.Stands("pg", 7) {
+			t.Error("the confirmation did not extend the epoch")
+		}
+		if time.Sleep(time.Second); s.Stands("pg", 7) {
+			t.Error("the epoch is valid for longer than the leader confirmed")
+		}
+	})
+}

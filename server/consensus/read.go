@@ -33,7 +33,7 @@ const verifyQueue = 4096
 
 // maxVerifyRounds is the sustained number of heartbeat rounds per second. Above it, more
 // callers share each round, so the cost does not grow with the number of leases.
-const maxVerifyRounds = 100
+const maxVerifyRounds = 50
 
 // verification is somebody who waits for a quorum's word.
 type verification struct{ answer chan error }

@@ -1,0 +1,66 @@
+package bubble
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers/fake"
+	"github.com/forestall/forestall/internal/memnet"
+)
+
+// defaultLeasePair returns a cluster with a primary and a standby. Its function waits, and
+// fails the test if the primary stops or a router withholds its responses meanwhile.
+func defaultLeasePair(t *testing.T) (*Cluster, func(time.Duration)) {
+	c, data := Up(t, Config{}), &fake.Data{}
+	for _, a := range c.Agents {
+		a.Driver.Data = data
+	}
+	placed(c, database("db"))
+	standby := order(forestall.PreProvision)
+	standby.Environment = "west"
+	c.Order(standby)
+	writer := quiet(c, data, 1)
+	time.Sleep(20 * time.Second)
+	return c, func(d time.Duration) {
+		t.Helper()
+		for began := time.Now(); time.Since(began) < d; time.Sleep(50 * time.Millisecond) {
+			for _, a := range c.Agents {
+				if !slices.Equal(data.Writers(), []forestall.ResourceID{writer}) || !a.Sink.Passes("db") {
+					t.Fatalf("after %s: writers %v; the router on %s forwards: %t", time.Since(began), data.Writers(), a.Node, a.Sink.Passes("db"))
+				}
+			}
+		}
+	}
+}
+
+func TestReportsReplaceTheRoutersEpochChecks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, serves := defaultLeasePair(t)
+		const renewals = `forestall_api_requests_total{code="OK",method="AgentLink/Renew"`
+		before := metric(c, c.Leader(), renewals)
+		serves(time.Minute)
+		if n := metric(c, c.Leader(), renewals) - before; n < 44 || n > 61 {
+			t.Errorf("%v lease requests in a minute, want only the writer's 45 to 60", n)
+		}
+	})
+}
+
+func TestSlowServersDoNotInterruptAHealthyPrimary(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, serves := defaultLeasePair(t)
+		for _, delay := range []time.Duration{400 * time.Millisecond, 900 * time.Millisecond, 2 * time.Second, 5 * time.Second, 0} {
+			for _, s := range c.Servers {
+				for _, a := range c.Agents {
+					c.Net.Set(s.host.Name(), a.host.Name(), memnet.Link{Delay: delay})
+				}
+			}
+			t.Log("responses are delayed by", delay)
+			serves(20 * time.Second)
+		}
+	})
+}
