@@ -28,12 +28,14 @@ type fleet struct {
 	options
 	size    int
 	results *table
-	deleted int // short-lived groups that the soak test has deleted
+	unsafe  error // see reportFenced
+	deleted int   // short-lived groups that the soak test has deleted
 
 	cluster   *cluster.Cluster
 	metricsOf map[string]string // address by server ID
 	world     world
-	nodes     []*node
+	nodes     []agent.Config
+	workers   []*workerProcess // each has agents of one environment
 	serverDir string
 	agentsDir string
 }
@@ -44,6 +46,13 @@ func groupID(i int) forestall.GroupID { return forestall.GroupID(fmt.Sprintf("g%
 func (f *fleet) groups() int { return 2 * f.size }
 
 func (f *fleet) start(ctx context.Context) (err error) {
+	for len(f.workers)*agentsPerWorker < f.size || len(f.workers)%len(environments) != 0 {
+		worker, err := startWorker(&f.world)
+		if err != nil {
+			return err
+		}
+		f.workers = append(f.workers, worker)
+	}
 	if f.serverDir, err = os.MkdirTemp("", "forestall-scale-"); err != nil {
 		return err
 	}
@@ -55,7 +64,7 @@ func (f *fleet) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	cfg := cluster.Config{Bin: f.bin, Dir: f.serverDir, More: map[string]string{}}
+	cfg := cluster.Config{Bin: f.bin, Dir: f.serverDir, LeaseTTL: f.leaseTTL.String(), More: map[string]string{}}
 	f.metricsOf = map[string]string{"s1": ports[0], "s2": ports[1], "s3": ports[2]}
 	for id, address := range f.metricsOf {
 		cfg.More[id] = fmt.Sprintf("metrics: %q\n", address)
@@ -77,24 +86,39 @@ func (f *fleet) start(ctx context.Context) (err error) {
 	return err
 }
 
+// reportFenced adds the number of primaries that were fenced since the last call.
+func (f *fleet) reportFenced(during string) {
+	n := f.world.fenced.Swap(0)
+	if f.results.add(during+": primaries fenced", "%d", n); n > 0 {
+		f.unsafe = errors.Join(f.unsafe, fmt.Errorf("%s: %d healthy primaries were fenced", during, n))
+	}
+}
+
 func (f *fleet) join(ctx context.Context, i int) error {
 	token, err := f.cluster.CreateToken(ctx, &forestallpb.CreateTokenRequest{Role: "agent", Environment: string(environments[i%3]), Ttl: durationpb.New(time.Hour)})
 	if err != nil {
 		return err
 	}
-	n := &node{cfg: agent.DefaultConfig(), routes: map[forestall.GroupID]appliedRoute{}}
-	n.cfg.Node, n.cfg.Address = nodeID(i), fmt.Sprintf("127.1.%d.%d", i/250, i%250+1)
-	n.cfg.Peer = n.cfg.Address + ":7600"
-	n.cfg.DataDir, n.cfg.Slots = filepath.Join(f.agentsDir, string(n.cfg.Node)), 32
-	n.cfg.Servers, n.cfg.JoinToken = f.cluster.Addresses, token.GetSecret()
-	n.cfg.MemoryLimit, n.cfg.GCPercent = 12<<30, 400 // of this whole process
-	n.start(&f.world)
-	f.nodes = append(f.nodes, n)
-	return nil
+	cfg := agent.DefaultConfig()
+	cfg.Node, cfg.Address = nodeID(i), fmt.Sprintf("127.1.%d.%d", i/250, i%250+1)
+	cfg.Peer = cfg.Address + ":7600"
+	cfg.DataDir, cfg.Slots = filepath.Join(f.agentsDir, string(cfg.Node)), 32
+	cfg.Servers, cfg.JoinToken = f.cluster.Addresses, token.GetSecret()
+	// These apply to the whole worker. Different values keep workers from collecting together.
+	cfg.MemoryLimit, cfg.GCPercent = 4<<30, 500+25*(i%len(f.workers)%20)
+	f.nodes = append(f.nodes, cfg)
+	return f.call(i, "Worker.Start", cfg)
+}
+
+// call calls the worker of node i.
+func (f *fleet) call(i int, method string, argument any) error {
+	return f.workers[i%len(f.workers)].Call(method, argument, new(bool))
 }
 
 func (f *fleet) stop() {
-	stopAll(f.nodes...)
+	for _, worker := range f.workers {
+		worker.kill()
+	}
 	if f.cluster != nil {
 		f.cluster.Down()
 	}
@@ -108,7 +132,7 @@ func (f *fleet) spec(i int) forestall.GroupSpec {
 	s := forestall.GroupSpec{
 		Schema: forestall.SchemaGroup, ID: groupID(i), Kind: forestall.Service, WriterPolicy: forestall.Multi, Home: environments[i%3],
 		Driver: "process", Process: &forestall.ProcessSpec{Command: []string{"fake"}},
-		Probes:   []forestall.ProbeSpec{{Name: "port", Type: "tcp"}},
+		Probes:   []forestall.ProbeSpec{{Name: "port", Type: "tcp", Interval: forestall.Duration(f.probeEvery)}},
 		Listen:   &forestall.ListenSpec{Address: fmt.Sprintf("127.0.0.1:%d", 10000+i%50000)},
 		Standbys: []forestall.StandbyRule{{Environment: environments[(i+1)%3], Tier: forestall.Hot, Count: 1}},
 		Policy:   forestall.Policy{Autonomy: forestall.Auto, DrillAge: new(forestall.Duration(0))},
@@ -137,11 +161,20 @@ func (f *fleet) applyGroups(ctx context.Context) error {
 		if err := f.apply(ctx, f.spec(i)); err != nil {
 			return err
 		}
+		if i%200 == 199 {
+			fmt.Fprintf(os.Stderr, "%s  %d groups applied, %d primaries fenced\n", time.Now().Format(time.TimeOnly), i+1, f.world.fenced.Load())
+		}
+		for i >= f.starting && f.world.of(groupID(i-f.starting)).active() == "" && time.Since(began) < 2*patience {
+			if err := sleep(ctx, 10*time.Millisecond); err != nil {
+				return err
+			}
+		}
 	}
 	if err := f.untilServing(ctx); err != nil {
 		return err
 	}
 	f.results.add("all groups active", "%.1f s", time.Since(began).Seconds())
+	f.reportFenced("creating the groups")
 	return f.untilSettled(ctx)
 }
 

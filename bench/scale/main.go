@@ -1,7 +1,7 @@
 // Command scale measures a cluster of three real server processes with up to thousands
 // of agents.
 //
-// The agents run in this process. They use the real enrolment, mTLS streams, evidence,
+// The agents run in worker processes. They use the real enrolment, mTLS streams, evidence,
 // task, lease and guardian code. Their driver, probes and router are in memory, and they
 // neither read /proc nor gossip. Each agent accounts for two groups with a hot standby,
 // and a quarter of the groups have a single writer.
@@ -9,6 +9,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -22,9 +23,9 @@ import (
 )
 
 type options struct {
-	bin, profiles string
-	steady, soak  time.Duration
-	faults        int
+	bin, profiles                      string
+	steady, soak, probeEvery, leaseTTL time.Duration
+	faults, starting                   int
 }
 
 func main() {
@@ -35,9 +36,17 @@ func main() {
 	flag.DurationVar(&o.steady, "steady", 20*time.Second, "duration of the steady-state measurement")
 	flag.DurationVar(&o.soak, "soak", 0, "run a soak test with churn for this long, instead of the benchmark")
 	flag.IntVar(&o.faults, "faults", 100, "number of crashes for the fault-to-task latency; 0 measures only the steady state")
+	flag.IntVar(&o.starting, "starting", 4, "number of new groups that start at the same time")
+	flag.DurationVar(&o.probeEvery, "probe-interval", 2*time.Second, "interval of the three probes of each resource")
+	flag.DurationVar(&o.leaseTTL, "lease-ttl", 10*time.Second, "duration of the writer leases")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, o, *sizes)
+	var err error
+	if flag.Arg(0) == workerArgument {
+		err = runWorker()
+	} else {
+		err = run(ctx, o, *sizes)
+	}
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "scale:", err)
@@ -78,7 +87,7 @@ func runSize(ctx context.Context, o options, size int, results *table) error {
 			return err
 		}
 	}
-	return f.world.violations()
+	return errors.Join(f.unsafe, f.world.violations())
 }
 
 // table has one row per measure and one column per fleet size.

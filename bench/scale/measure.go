@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/local"
@@ -17,6 +20,9 @@ import (
 
 func (f *fleet) measureSteadyState(ctx context.Context) error {
 	leader, err := f.cluster.Leader(ctx, "")
+	if err == nil {
+		err = sleep(ctx, 10*time.Second) // until the agents have opened all their connections
+	}
 	if err != nil {
 		return err
 	}
@@ -68,7 +74,7 @@ func (f *fleet) measureFaults(ctx context.Context) error {
 		default:
 		}
 		began := time.Now()
-		l.Kill(l.active())
+		l.crash()
 		select {
 		case at := <-l.tasked:
 			took = append(took, at.Sub(began))
@@ -94,16 +100,21 @@ func (f *fleet) measureRoutes(ctx context.Context) error {
 		if err := f.apply(ctx, spec); err != nil {
 			return err
 		}
+		var applied []time.Time
 		if err := local.Until(ctx, patience, "the new route on every node", func(context.Context) (bool, error) {
-			return !slices.ContainsFunc(f.nodes, func(n *node) bool { return n.route(spec.ID).Listen.Address != spec.Listen.Address }), nil
+			err := sleep(ctx, 2*time.Second)
+			applied = nil
+			for _, worker := range f.workers {
+				var times []time.Time
+				err = errors.Join(err, worker.Call("Worker.Applied", spec.Listen.Address, &times))
+				applied = append(applied, times...)
+			}
+			return len(applied) == f.size, err
 		}); err != nil {
 			return err
 		}
-		for _, n := range f.nodes {
-			took = append(took, n.route(spec.ID).at.Sub(began))
-		}
-		if err := sleep(ctx, time.Second); err != nil {
-			return err
+		for _, at := range applied {
+			took = append(took, at.Sub(began))
 		}
 	}
 	f.results.add("route to every node, p50 / p99", "%s", quantiles(took))
@@ -113,7 +124,7 @@ func (f *fleet) measureRoutes(ctx context.Context) error {
 // measureOverload floods the API with expensive reads for several lease periods, while
 // watchers do not read their streams.
 func (f *fleet) measureOverload(ctx context.Context) error {
-	fenced := f.world.fenced.Load()
+	f.reportFenced("steady state, crashes and route changes")
 	flood, cancel := context.WithTimeout(ctx, 12*time.Second)
 	defer cancel()
 	var served atomic.Int64
@@ -135,7 +146,8 @@ func (f *fleet) measureOverload(ctx context.Context) error {
 		})
 	}
 	clients.Wait()
-	f.results.add("read flood: lists served, primaries fenced", "%d, %d", served.Load(), f.world.fenced.Load()-fenced)
+	f.results.add("read flood: lists served", "%d", served.Load())
+	f.reportFenced("read flood")
 	return f.untilSettled(ctx)
 }
 
@@ -145,7 +157,7 @@ func (f *fleet) measureLeaderChange(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	fenced, began := f.world.fenced.Load(), time.Now()
+	began := time.Now()
 	f.cluster.Server(leader).Kill()
 	if _, err := f.cluster.Leader(ctx, leader); err != nil {
 		return err
@@ -163,21 +175,21 @@ func (f *fleet) measureLeaderChange(ctx context.Context) error {
 	if err := sleep(ctx, 12*time.Second); err != nil {
 		return err
 	}
-	f.results.add("leader killed: primaries fenced", "%d", f.world.fenced.Load()-fenced)
+	f.reportFenced("leader killed")
 	return f.untilSettled(ctx)
 }
 
 // measureMassFailure powers off one environment, a third of the fleet. That starts storm
 // mode, so the benchmark then does what an operator would.
 func (f *fleet) measureMassFailure(ctx context.Context) error {
-	var lost []*node
-	var ids []forestall.NodeID
+	var lost []forestall.NodeID
+	began := time.Now()
 	for i := 0; i < f.size; i += len(environments) {
-		lost, ids = append(lost, f.nodes[i]), append(ids, nodeID(i))
+		lost = append(lost, nodeID(i))
+		f.workers[i%len(f.workers)].kill()
 	}
-	stopAll(lost...)
-	f.world.powerOff(ids...)
-	began, down := time.Now(), f.down()
+	f.world.powerOff(lost...)
+	down := f.down()
 	if err := f.untilMetrics(ctx, "storm mode", func(m metrics) bool { return m.sum("forestall_alert", "Storm") > 0 }); err != nil {
 		return err
 	}
@@ -187,24 +199,29 @@ func (f *fleet) measureMassFailure(ctx context.Context) error {
 	}
 	err := f.untilServing(ctx)
 	f.results.add("third of fleet lost: groups down, alert, all serving", "%d, %.1f s, %.1f s", len(down), alerted.Seconds(), time.Since(began).Seconds())
+	f.reportFenced("third of fleet lost")
 	return err
 }
 
 // failOver requests a failover for each group that is down, until all were accepted.
 func (f *fleet) failOver(ctx context.Context) error {
-	accepted := map[forestall.GroupID]bool{}
-	return local.Until(ctx, patience, "a failover of every failed group", func(ctx context.Context) (done bool, last error) {
-		for _, id := range f.down() {
-			if accepted[id] {
-				continue
-			}
-			_, err := f.cluster.StartOperation(ctx, &forestallpb.StartOperationRequest{Group: string(id), Kind: string(forestall.Failover), Reason: "site lost"})
-			if accepted[id] = err == nil; err != nil {
-				last = err
-			}
-		}
-		return last == nil, last
-	})
+	var requests errgroup.Group
+	requests.SetLimit(16)
+	for _, id := range f.down() {
+		requests.Go(func() error {
+			return local.Until(ctx, patience, "a failover of "+string(id), func(ctx context.Context) (bool, error) {
+				if f.world.of(id).active() != "" {
+					return true, nil
+				}
+				_, err := f.cluster.StartOperation(ctx, &forestallpb.StartOperationRequest{Group: string(id), Kind: string(forestall.Failover), Reason: "site lost"})
+				if err != nil {
+					return false, errors.Join(err, sleep(ctx, time.Second))
+				}
+				return true, nil
+			})
+		})
+	}
+	return requests.Wait()
 }
 
 func quantiles(all []time.Duration) string {

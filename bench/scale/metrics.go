@@ -59,14 +59,13 @@ func (f *fleet) scrape(ctx context.Context, server string) (metrics, error) {
 // untilMetrics waits until the leader's metrics meet a condition.
 func (f *fleet) untilMetrics(ctx context.Context, what string, ok func(metrics) bool) error {
 	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
-		leader, err := f.cluster.Leader(ctx, "")
-		if err != nil {
-			return err
+		for server := range f.metricsOf { // only the leader has connected agents
+			if m, err := f.scrape(ctx, server); err == nil && m.sum("forestall_agents_connected") > 0 && ok(m) {
+				return nil
+			}
 		}
-		if m, err := f.scrape(ctx, leader); err != nil || ok(m) {
-			return err
-		}
-		if err := sleep(ctx, 500*time.Millisecond); err != nil {
+		// Scraping a large fleet takes CPU time from it.
+		if err := sleep(ctx, max(250, time.Duration(f.size))*time.Millisecond); err != nil {
 			return err
 		}
 	}

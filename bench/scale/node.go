@@ -36,19 +36,19 @@ type appliedRoute struct {
 	at time.Time
 }
 
-func (n *node) start(w *world) {
+func (n *node) start(d *driver) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel, n.done = cancel, make(chan struct{})
 	log, missing := slog.New(slog.DiscardHandler), filepath.Join(n.cfg.DataDir, "missing")
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(n.cfg.Address)}}
 	parts := agent.Parts{
-		Drivers: map[string]drivers.Driver{"process": w}, Probes: map[string]probes.Probe{"tcp": w.probe},
+		Drivers: map[string]drivers.Driver{"process": d}, Probes: map[string]probes.Probe{"tcp": d.probe},
 		Log: log, Metrics: prometheus.NewRegistry(),
 		Router: func(string, func(forestall.GroupID, uint64) bool, func(forestall.Route) routing.Advice) (agent.Router, error) {
 			return n, nil
 		},
 		Guardian: func(dir string) (agent.Guardian, func(context.Context) error, error) {
-			g, err := guardian.New(guardian.Config{Dir: dir, Log: log, Stop: w.expire})
+			g, err := guardian.New(guardian.Config{Dir: dir, Log: log, Stop: d.expire})
 			return g, g.Run, err
 		},
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
@@ -64,14 +64,9 @@ func (n *node) start(w *world) {
 	}()
 }
 
-// stopAll stops agents together with their guardians.
-func stopAll(nodes ...*node) {
-	for _, n := range nodes {
-		n.cancel()
-	}
-	for _, n := range nodes {
-		<-n.done
-	}
+func (n *node) stop() {
+	n.cancel()
+	<-n.done
 }
 
 func (n *node) route(group forestall.GroupID) appliedRoute {

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"runtime"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -43,7 +42,7 @@ func (f *fleet) runSoak(ctx context.Context) error {
 func (f *fleet) churn(ctx context.Context, step int, random *rand.Rand) error {
 	const lifetime = 10 // steps
 	if l := f.world.of(groupID(random.IntN(f.groups()))); step%5 == 0 {
-		l.Kill(l.active())
+		l.crash()
 	}
 	for _, env := range environments { // fails unless the churn has started storm mode
 		if step%60 == 30 {
@@ -51,10 +50,12 @@ func (f *fleet) churn(ctx context.Context, step int, random *rand.Rand) error {
 		}
 	}
 	if step%60 == 59 {
-		n := f.nodes[random.IntN(f.size)]
-		stopAll(n)
-		f.world.powerOff(n.cfg.Node)
-		n.start(&f.world)
+		i := random.IntN(f.size)
+		err := f.call(i, "Worker.Stop", nodeID(i))
+		f.world.powerOff(nodeID(i))
+		if err := errors.Join(err, f.call(i, "Worker.Start", f.nodes[i])); err != nil {
+			return err
+		}
 	}
 	for ; f.deleted <= step-lifetime; f.deleted++ {
 		id := groupID(f.groups() + f.deleted)
@@ -63,7 +64,7 @@ func (f *fleet) churn(ctx context.Context, step int, random *rand.Rand) error {
 			return err // retried in the next step
 		}
 		if f.deleted >= 5*lifetime {
-			f.world.workloads.Delete(groupID(f.groups() + f.deleted - 5*lifetime))
+			f.world.forget(groupID(f.groups() + f.deleted - 5*lifetime))
 		}
 	}
 	return f.apply(ctx, f.spec(f.groups()+step))
@@ -78,13 +79,17 @@ func (f *fleet) sample(ctx context.Context, at time.Duration) error {
 	if err != nil {
 		return err
 	}
-	runtime.GC()
-	var agents runtime.MemStats
-	runtime.ReadMemStats(&agents)
+	var agents Usage
+	for _, worker := range f.workers {
+		if err := worker.Call("Worker.AddUsage", agents, &agents); err != nil {
+			return err
+		}
+	}
 	f.results.add("after "+at.Round(time.Second).String(),
-		"leader %s: RSS %.0f MB, heap goal %.0f MB, %.0f goroutines, %.0f descriptors, disk %.0f MB; all agents: heap %d MB, %d goroutines, disk %.1f MB",
+		"leader %s: RSS %.0f MB, heap goal %.0f MB, %.0f goroutines, %.0f descriptors, Raft %.0f MB, audit log %.1f MB; all agents: heap %.1f MB, %d goroutines, %d descriptors, disk %.1f MB",
 		leader, m.sum("process_resident_memory_bytes")/1e6, m.sum("go_memstats_next_gc_bytes")/1e6, m.sum("go_goroutines"), m.sum("process_open_fds"),
-		megabytes(filepath.Join(f.serverDir, leader)), agents.HeapAlloc/1e6, runtime.NumGoroutine(), megabytes(f.agentsDir))
+		megabytes(filepath.Join(f.serverDir, leader, "raft")), megabytes(filepath.Join(f.serverDir, leader, "audit")),
+		float64(agents.Heap)/1e6, agents.Goroutines, agents.Descriptors, megabytes(f.agentsDir))
 	return nil
 }
 

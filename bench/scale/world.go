@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"net/rpc"
 	"slices"
 	"strings"
 	"sync"
@@ -12,10 +13,9 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/fake"
-	"github.com/forestall/forestall/probes"
 )
 
-// world holds the fake workloads of all agents. It is the driver of every agent.
+// world holds the fake workloads of all agents.
 type world struct {
 	workloads sync.Map     // *workload by forestall.GroupID
 	fenced    atomic.Int64 // serving primaries that a guardian stopped
@@ -26,14 +26,26 @@ type workload struct {
 	fake.Driver
 	tasked chan time.Time // receives the time of a restart or fence task
 
-	mu    sync.Mutex
-	nodes map[forestall.ResourceID]forestall.NodeID
+	mu      sync.Mutex
+	nodes   map[forestall.ResourceID]forestall.NodeID
+	writers forestall.WriterPolicy
+	state   WorkloadState
+	workers []*rpc.Client // that have a copy of state
+}
+
+// WorkloadState is what status checks and probes find in one group.
+type WorkloadState struct {
+	Group     forestall.GroupID
+	Version   int
+	Resources map[forestall.ResourceID]forestall.Observed
+	Deleted   bool
 }
 
 func (w *world) of(group forestall.GroupID) *workload {
 	l, ok := w.workloads.Load(group)
 	if !ok {
 		l, _ = w.workloads.LoadOrStore(group, &workload{
+			state:  WorkloadState{Group: group},
 			Driver: fake.Driver{Data: &fake.Data{}}, tasked: make(chan time.Time, 1), nodes: map[forestall.ResourceID]forestall.NodeID{},
 		})
 	}
@@ -57,6 +69,38 @@ func (l *workload) active() forestall.ResourceID {
 	return ""
 }
 
+// publish sends the state to the workers after a change. l.mu is held.
+func (l *workload) publish() {
+	l.state.Version++
+	l.state.Resources = map[forestall.ResourceID]forestall.Observed{}
+	for id := range l.nodes {
+		l.state.Resources[id], _ = l.Monitor(context.Background(), drivers.Ref{Resource: id, Spec: forestall.GroupSpec{WriterPolicy: l.writers}})
+	}
+	for _, worker := range l.workers {
+		worker.Go("Worker.Update", l.state, new(bool), nil)
+	}
+}
+
+// crash kills the active instance.
+func (l *workload) crash() {
+	id := l.active()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.Kill(id)
+	l.publish()
+}
+
+// forget releases the memory of a deleted group.
+func (w *world) forget(group forestall.GroupID) {
+	l := w.of(group)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.state.Deleted = true
+	if l.publish(); len(l.Data.Faults()) == 0 {
+		w.workloads.Delete(group)
+	}
+}
+
 // powerOff stops every resource on the given nodes.
 func (w *world) powerOff(nodes ...forestall.NodeID) {
 	for _, value := range w.workloads.Range {
@@ -65,20 +109,11 @@ func (w *world) powerOff(nodes ...forestall.NodeID) {
 		for id, node := range l.nodes {
 			if slices.Contains(nodes, node) {
 				l.Kill(id)
+				l.publish()
 			}
 		}
 		l.mu.Unlock()
 	}
-}
-
-// expire is the guardians' stop function.
-func (w *world) expire(_ context.Context, id forestall.ResourceID) error {
-	l := w.of(groupOf(id))
-	if l.Serving(id) {
-		w.fenced.Add(1)
-	}
-	l.Kill(id)
-	return nil
 }
 
 // violations returns an error if any group ever had two writers.
@@ -91,63 +126,68 @@ func (w *world) violations() (err error) {
 	return err
 }
 
-func (w *world) probe(_ context.Context, t probes.Target) probes.Result {
-	if len(w.of(groupOf(t.Resource)).Processes(drivers.Ref{Resource: t.Resource})) == 0 {
-		return probes.Result{Verdict: probes.Fail, Took: time.Millisecond, Reason: "connection refused"}
-	}
-	return probes.Result{Verdict: probes.Pass, Took: time.Millisecond, Reason: "connected in 1ms"}
+// Workloads is the net/rpc service through which one worker reaches the world.
+type Workloads struct {
+	world  *world
+	worker *rpc.Client
 }
 
-// repairing returns the workload of ref, and records that a repair task has arrived.
-func (w *world) repairing(ref drivers.Ref) *workload {
-	l := w.of(ref.Group)
-	select {
-	case l.tasked <- time.Now():
-	default:
-	}
-	return l
+// verbExpire is a guardian's stop of a writer.
+const verbExpire forestall.TaskVerb = "expire"
+
+// Task is a driver call. Without a verb, it only subscribes to the workload's state.
+type Task struct {
+	Verb         forestall.TaskVerb
+	Arrived      time.Time
+	Resource     forestall.ResourceID
+	Node         forestall.NodeID
+	Epoch        uint64
+	Host, Source string
+	Tier         forestall.Tier
+	How          forestall.How
+	MinPosition  forestall.Position
+	Writers      forestall.WriterPolicy
 }
 
-func (w *world) Describe() drivers.Description   { return new(fake.Driver).Describe() }
-func (w *world) Check(forestall.GroupSpec) error { return nil }
-func (w *world) Processes(drivers.Ref) []int     { return nil }
+// TaskReply is the result of a Task.
+type TaskReply struct {
+	Result drivers.Result
+	State  WorkloadState
+}
 
-func (w *world) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	l := w.of(ref.Group)
+// Run runs a task on the fake driver.
+func (w *Workloads) Run(t Task, reply *TaskReply) (err error) {
+	l := w.world.of(groupOf(t.Resource))
 	l.mu.Lock()
-	l.nodes[ref.Resource] = ref.Node
-	l.mu.Unlock()
-	return l.Provision(ctx, ref)
-}
-
-func (w *world) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
-	return w.of(ref.Group).Monitor(ctx, ref)
-}
-
-func (w *world) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return w.repairing(ref).Activate(ctx, ref)
-}
-
-func (w *world) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return w.of(ref.Group).Drain(ctx, ref)
-}
-
-func (w *world) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return w.repairing(ref).Fence(ctx, ref)
-}
-
-func (w *world) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return w.repairing(ref).Restart(ctx, ref)
-}
-
-func (w *world) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return w.of(ref.Group).Drill(ctx, ref)
-}
-
-func (w *world) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return w.of(ref.Group).Deprovision(ctx, ref)
-}
-
-func (w *world) Gone(ctx context.Context, ref drivers.Ref) <-chan struct{} {
-	return w.of(ref.Group).Gone(ctx, ref)
+	defer l.mu.Unlock()
+	switch t.Verb {
+	case verbExpire:
+		if l.Serving(t.Resource) {
+			w.world.fenced.Add(1)
+		}
+		l.Kill(t.Resource)
+		l.publish()
+	case forestall.VerbProvision:
+		l.nodes[t.Resource], l.writers = t.Node, t.Writers
+	case forestall.VerbActivate, forestall.VerbFence, forestall.VerbRestart:
+		select {
+		case l.tasked <- t.Arrived:
+		default:
+		}
+	}
+	if run := map[forestall.TaskVerb]func(context.Context, drivers.Ref) (drivers.Result, error){
+		forestall.VerbProvision: l.Provision, forestall.VerbActivate: l.Activate, forestall.VerbDrain: l.Drain, forestall.VerbFence: l.Fence,
+		forestall.VerbRestart: l.Restart, forestall.VerbDrill: l.Drill, forestall.VerbDeprovision: l.Deprovision,
+	}[t.Verb]; run != nil {
+		reply.Result, err = run(context.Background(), drivers.Ref{
+			Resource: t.Resource, Epoch: t.Epoch, Host: t.Host, Source: t.Source, Tier: t.Tier, How: t.How, MinPosition: t.MinPosition,
+			Spec: forestall.GroupSpec{WriterPolicy: t.Writers},
+		})
+		l.publish()
+	}
+	if !slices.Contains(l.workers, w.worker) {
+		l.workers = append(l.workers, w.worker)
+	}
+	reply.State = l.state
+	return err
 }

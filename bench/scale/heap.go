@@ -1,0 +1,14 @@
+package main
+
+import (
+	"runtime"
+
+	"golang.org/x/sys/unix"
+)
+
+// reserveHeap asks for huge pages for the next bytes of this process's heap. Real agents do
+// not share a TLB. Here, their misses would take CPU time that the servers need.
+func reserveHeap(bytes int) {
+	_ = unix.Madvise(make([]byte, bytes), unix.MADV_HUGEPAGE) // the benchmark also works without them
+	runtime.GC()
+}

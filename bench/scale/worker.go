@@ -1,0 +1,145 @@
+package main
+
+import (
+	"errors"
+	"net"
+	"net/rpc"
+	"net/rpc/jsonrpc"
+	"os"
+	"os/exec"
+	"runtime"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent"
+)
+
+const (
+	// agentsPerWorker is small, because the agents of a process pause together for garbage
+	// collection, and a saturated Go scheduler delays network reads by seconds.
+	agentsPerWorker = 120
+	workerHeap      = 1 << 30
+	workerArgument  = "worker"
+)
+
+// workerProcess is the benchmark's handle on a Worker.
+type workerProcess struct {
+	*rpc.Client
+	cmd *exec.Cmd
+}
+
+// startWorker starts a worker with one socket for the calls in each direction.
+func startWorker(w *world) (*workerProcess, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	// With this priority, nine busy workers together get about as much CPU time as one server.
+	p := &workerProcess{cmd: exec.Command("nice", "-n", "6", self, workerArgument)}
+	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=gcshrinkstackoff=1"), os.Stderr
+	var conns [2]net.Conn
+	for i := range conns {
+		pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+		if err != nil {
+			return nil, err
+		}
+		theirs := os.NewFile(uintptr(pair[1]), "socket")
+		defer theirs.Close()
+		p.cmd.ExtraFiles = append(p.cmd.ExtraFiles, theirs)
+		if conns[i], err = socket(pair[0]); err != nil {
+			return nil, err
+		}
+	}
+	p.Client = jsonrpc.NewClient(conns[0])
+	server := rpc.NewServer()
+	if err := server.Register(&Workloads{w, p.Client}); err != nil {
+		return nil, err
+	}
+	go server.ServeCodec(jsonrpc.NewServerCodec(conns[1]))
+	// The worker inherits this thread's timer slack, and serves many agents per wake-up.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	slack := func(d time.Duration) error { return unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(d), 0, 0, 0) }
+	return p, errors.Join(slack(20*time.Millisecond), p.cmd.Start(), slack(0))
+}
+
+func socket(fd int) (net.Conn, error) {
+	f := os.NewFile(uintptr(fd), "socket")
+	defer f.Close()
+	return net.FileConn(f)
+}
+
+// kill ends the worker's agents and guardians at once. It may be called again.
+func (p *workerProcess) kill() {
+	_ = errors.Join(p.cmd.Process.Kill(), p.cmd.Wait(), p.Close()) // Wait reports the signal
+}
+
+// Worker runs some of the agents. The benchmark calls its methods through net/rpc.
+type Worker struct {
+	driver driver
+	nodes  sync.Map // *node by forestall.NodeID
+}
+
+// runWorker serves the benchmark until that exits.
+func runWorker() error {
+	reserveHeap(workerHeap)
+	incoming, err1 := socket(3)
+	outgoing, err2 := socket(4)
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
+	if err := rpc.Register(&Worker{driver: driver{world: jsonrpc.NewClient(outgoing)}}); err != nil {
+		return err
+	}
+	jsonrpc.ServeConn(incoming)
+	return nil
+}
+
+// Start starts an agent.
+func (w *Worker) Start(cfg agent.Config, _ *bool) error {
+	n := &node{cfg: cfg, routes: map[forestall.GroupID]appliedRoute{}}
+	w.nodes.Store(cfg.Node, n)
+	n.start(&w.driver)
+	return nil
+}
+
+// Stop stops an agent together with its guardian.
+func (w *Worker) Stop(id forestall.NodeID, _ *bool) error {
+	if n, running := w.nodes.LoadAndDelete(id); running {
+		n.(*node).stop()
+	}
+	return nil
+}
+
+// Update delivers the new state of a workload.
+func (w *Worker) Update(s WorkloadState, _ *bool) error {
+	w.driver.update(s)
+	return nil
+}
+
+// Applied returns when the agents began to route group 0 at an address, if they do.
+func (w *Worker) Applied(address string, times *[]time.Time) error {
+	for _, n := range w.nodes.Range {
+		if r := n.(*node).route(groupID(0)); r.Listen.Address == address {
+			*times = append(*times, r.at)
+		}
+	}
+	return nil
+}
+
+// Usage is the resource use of one or more workers.
+type Usage struct{ Heap, Goroutines, Descriptors int }
+
+// AddUsage adds this worker's use to sum.
+func (*Worker) AddUsage(sum Usage, out *Usage) error {
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	descriptors, err := os.ReadDir("/proc/self/fd")
+	*out = Usage{sum.Heap + int(m.HeapAlloc), sum.Goroutines + runtime.NumGoroutine(), sum.Descriptors + len(descriptors)}
+	return err
+}
