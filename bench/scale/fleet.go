@@ -86,10 +86,15 @@ func (f *fleet) start(ctx context.Context) (err error) {
 	return err
 }
 
-// reportFenced adds the number of primaries that were fenced since the last call.
+// reportFenced adds the number of primaries that were fenced since the last call. A
+// stall of seconds means that the machine was too small to simulate the agents.
 func (f *fleet) reportFenced(during string) {
+	var stall time.Duration
+	for _, worker := range f.workers {
+		_ = worker.Call("Worker.Stall", stall, &stall) // fails for a killed worker
+	}
 	n := f.world.fenced.Swap(0)
-	if f.results.add(during+": primaries fenced", "%d", n); n > 0 {
+	if f.results.add(during+": primaries fenced", "%d (agent stall %.1f s)", n, stall.Seconds()); n > 0 {
 		f.unsafe = errors.Join(f.unsafe, fmt.Errorf("%s: %d healthy primaries were fenced", during, n))
 	}
 }

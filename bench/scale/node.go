@@ -54,7 +54,10 @@ func (n *node) start(d *driver) {
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "tcp", address)
 		},
-		Collect: func(c *collect.Config) { c.Proc, c.Sys, c.Kmsg = missing, missing, missing },
+		Collect: func(c *collect.Config) {
+			c.Proc, c.Sys, c.Kmsg = missing, missing, missing
+			c.Dir = "/dev" // a file system that the other agents do not fill
+		},
 	}
 	go func() {
 		defer close(n.done)

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -38,8 +39,8 @@ func startWorker(w *world) (*workerProcess, error) {
 	if err != nil {
 		return nil, err
 	}
-	// With this priority, nine busy workers together get about as much CPU time as one server.
-	p := &workerProcess{cmd: exec.Command("nice", "-n", "6", self, workerArgument)}
+	// With this priority, nine workers get the core that they need, and leave the rest to the servers.
+	p := &workerProcess{cmd: exec.Command("nice", "-n", "3", self, workerArgument)}
 	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=gcshrinkstackoff=1"), os.Stderr
 	var conns [2]net.Conn
 	for i := range conns {
@@ -81,7 +82,8 @@ func (p *workerProcess) kill() {
 // Worker runs some of the agents. The benchmark calls its methods through net/rpc.
 type Worker struct {
 	driver driver
-	nodes  sync.Map // *node by forestall.NodeID
+	nodes  sync.Map     // *node by forestall.NodeID
+	stall  atomic.Int64 // see Stall
 }
 
 // runWorker serves the benchmark until that exits.
@@ -92,7 +94,14 @@ func runWorker() error {
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
-	if err := rpc.Register(&Worker{driver: driver{world: jsonrpc.NewClient(outgoing)}}); err != nil {
+	w := &Worker{driver: driver{world: jsonrpc.NewClient(outgoing)}}
+	go func() {
+		for tick := range time.Tick(100 * time.Millisecond) {
+			runtime.Gosched() // waits in the same queue as a network read
+			w.stall.Store(max(w.stall.Load(), int64(time.Since(tick))))
+		}
+	}()
+	if err := rpc.Register(w); err != nil {
 		return err
 	}
 	jsonrpc.ServeConn(incoming)
@@ -128,6 +137,12 @@ func (w *Worker) Applied(address string, times *[]time.Time) error {
 			*times = append(*times, r.at)
 		}
 	}
+	return nil
+}
+
+// Stall returns the longest wait for CPU time since the last call, or atLeast if that is longer.
+func (w *Worker) Stall(atLeast time.Duration, longest *time.Duration) error {
+	*longest = max(atLeast, time.Duration(w.stall.Swap(0)))
 	return nil
 }
 
