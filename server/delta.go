@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -9,11 +10,8 @@ import (
 	"github.com/forestall/forestall/server/reconcile"
 )
 
-// commonDelta is the difference between two common assignments.
-type commonDelta struct {
-	changed map[forestall.GroupID]bool
-	groups  map[forestall.GroupID]*reconcile.AssignedGroup // of the newer one
-}
+// commonDelta is the set of groups that differ between two common assignments.
+type commonDelta map[forestall.GroupID]bool
 
 // encodeDelta returns a message with all entries of the groups that differ between last
 // and next. It returns nil if no group differs.
@@ -21,17 +19,14 @@ func (e *assignmentEncoder) encodeDelta(last, next reconcile.Assignment, node fo
 	groupID := func(g *reconcile.AssignedGroup) forestall.GroupID { return g.ID }
 	common, cached := e.deltas[last.Common]
 	if !cached {
-		common = commonDelta{map[forestall.GroupID]bool{}, map[forestall.GroupID]*reconcile.AssignedGroup{}}
-		addDifferences(common.changed, last.Common.Groups, next.Common.Groups, groupID)
-		for _, g := range next.Common.Groups {
-			common.groups[g.ID] = g
-		}
+		common = commonDelta{}
+		addDifferences(common, last.Common.Groups, next.Common.Groups, groupID)
 		if e.deltas == nil {
 			e.deltas = map[*reconcile.CommonAssignment]commonDelta{}
 		}
 		e.deltas[last.Common] = common
 	}
-	changed := maps.Clone(common.changed)
+	changed := maps.Clone(common)
 	addDifferences(changed, last.Groups, next.Groups, groupID)
 	addDifferences(changed, last.Resources, next.Resources, func(r *reconcile.AssignedResource) forestall.GroupID { return r.Resource.Group })
 	if len(changed) == 0 {
@@ -41,8 +36,8 @@ func (e *assignmentEncoder) encodeDelta(last, next reconcile.Assignment, node fo
 	groups := slices.DeleteFunc(slices.Clone(next.Groups), func(g *reconcile.AssignedGroup) bool { return !changed[g.ID] })
 	for _, id := range slices.Sorted(maps.Keys(changed)) {
 		m.ChangedGroups = append(m.ChangedGroups, string(id))
-		if g := common.groups[id]; g != nil {
-			groups = append(groups, g)
+		if i, found := slices.BinarySearchFunc(next.Common.Groups, id, func(g *reconcile.AssignedGroup, id forestall.GroupID) int { return cmp.Compare(g.ID, id) }); found {
+			groups = append(groups, next.Common.Groups[i])
 		}
 	}
 	addGroups(m, groups)

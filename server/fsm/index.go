@@ -12,6 +12,7 @@ type indexes struct {
 	resourcesOn   table[forestall.ResourceID]  // node, resource
 	resourceCount table[int]                   // see countKeys
 	occupancy     table[[]NodeSlots]           // by environment
+	awaited       table[forestall.NodeID]      // see State.Awaited
 	groupsWith    table[forestall.GroupID]     // trait, group
 	unlabelled    table[forestall.OperationID] // ended predictive operations without an outcome
 }

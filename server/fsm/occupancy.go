@@ -28,6 +28,11 @@ func (s *State) putNodeRecord(n forestall.Node) {
 	}
 	s.nodes.put(string(n.ID), n)
 	s.indexNode(n.ID)
+	if n.Recovery == forestall.Awaited {
+		s.awaited.put(string(n.ID), n.ID)
+	} else {
+		s.awaited.del(string(n.ID))
+	}
 }
 
 // indexNode updates the occupancy after a change to a node or its resources.
@@ -38,6 +43,7 @@ func (s *State) indexNode(id forestall.NodeID) {
 }
 
 func (s *State) unindexNode(id forestall.NodeID) {
+	s.awaited.del(string(id))
 	if n, known := s.Node(id); known {
 		s.replaceSlots(n)
 	}

@@ -57,15 +57,7 @@ func (s State) Recovering() []forestall.GroupID {
 }
 
 // Awaited returns the nodes that have not yet reported their inventory.
-func (s State) Awaited() []forestall.NodeID {
-	var out []forestall.NodeID
-	for n := range s.Nodes() {
-		if n.Recovery == forestall.Awaited {
-			out = append(out, n.ID)
-		}
-	}
-	return out
-}
+func (s State) Awaited() []forestall.NodeID { return s.awaited.list("") }
 
 // Recover returns the state with which a cluster's only surviving server continues.
 // The most recent commits may have been lost with the other servers.

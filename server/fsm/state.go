@@ -89,7 +89,7 @@ func (s *State) tables() []anyTable {
 	return []anyTable{
 		&s.environments, &s.nodes, &s.groups, &s.resources, &s.operations, &s.decisions, &s.holds, &s.storms, &s.tokens, &s.security, &s.seen, &s.alerts, &s.parts, &s.models, &s.alarms,
 		&s.hosts, &s.ledgers, &s.usages,
-		&s.resourcesOn, &s.resourceCount, &s.occupancy, &s.groupsWith, &s.unlabelled,
+		&s.resourcesOn, &s.resourceCount, &s.occupancy, &s.awaited, &s.groupsWith, &s.unlabelled,
 		&s.resourcesOf, &s.operationsOf, &s.decisionsOf, &s.unended, &s.seenOrder, &s.federation,
 	}
 }
