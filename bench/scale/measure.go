@@ -102,7 +102,7 @@ func (f *fleet) measureRoutes(ctx context.Context) error {
 		}
 		var applied []time.Time
 		if err := local.Until(ctx, patience, "the new route on every node", func(context.Context) (bool, error) {
-			err := sleep(ctx, 2*time.Second)
+			err := sleep(ctx, time.Second+time.Duration(f.size)*6*time.Millisecond) // lets the agents catch up
 			applied = nil
 			for _, worker := range f.workers {
 				var times []time.Time
