@@ -321,6 +321,7 @@ bench-scoring: ## Measure the detectors' CPU time per sample and memory per metr
 # CI runs this target. Each step's header shows the duration of the previous step.
 check: export SIM := 20s
 check: export SEED := 1
+check: export RAPID_SEED := 1
 check: ## Run everything CI runs
 	@$(call run,$(STEPS))
 

@@ -163,7 +163,7 @@ const stalledAfter = 2 * time.Minute
 // counts against the reactive budget. Otherwise one group that waits for a lost host
 // would block the failover of all others.
 func (s State) Stalled(o forestall.Operation, now time.Time) bool {
-	if !s.Has(Availability) || o.Kind != forestall.Failover || len(o.Steps) == 0 {
+	if !s.Has(Availability) || o.Kind != forestall.Failover || o.Predictive || len(o.Steps) == 0 {
 		return false
 	}
 	i := slices.IndexFunc(o.Steps, func(st forestall.StepRecord) bool { return st.Name == "escalated" })

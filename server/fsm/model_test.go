@@ -420,3 +420,13 @@ func hop(before, after State, g forestall.Group) error {
 	}
 	return nil
 }
+
+func TestStalledFailoverReleasesOnlyTheReactiveBudget(t *testing.T) {
+	s := State{cluster: Cluster{Rules: Newest}}
+	for _, predictive := range []bool{false, true} {
+		o := forestall.Operation{Kind: forestall.Failover, Predictive: predictive, Steps: []forestall.StepRecord{{Began: noon}}}
+		if released := s.Stalled(o, noon.Add(time.Hour)); released == predictive {
+			t.Errorf("predictive %t: released %t", predictive, released)
+		}
+	}
+}
