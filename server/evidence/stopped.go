@@ -1,7 +1,6 @@
 package evidence
 
 import (
-
 	"github.com/forestall/forestall"
 )
 
