@@ -102,7 +102,6 @@ type Parts struct {
 
 // Agent is the state of a running agent. It is created by Run.
 type Agent struct {
-	started  time.Time
 	cfg      Config
 	parts    Parts
 	log      *slog.Logger
@@ -157,7 +156,7 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 }
 
 func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error) {
-	a := &Agent{started: time.Now(), cfg: cfg, parts: parts, log: parts.Log, incoming: make(chan *forestallpb.Assignment, 1), probing: make(chan struct{}, maxAtOnce)}
+	a := &Agent{cfg: cfg, parts: parts, log: parts.Log, incoming: make(chan *forestallpb.Assignment, 1), probing: make(chan struct{}, maxAtOnce)}
 	if a.home, err = openHome(cfg.DataDir); err != nil {
 		return nil, err
 	}

@@ -10,11 +10,13 @@ import (
 // rotateLogs keeps the resource's log files within their limit until ctx ends. It
 // has its own goroutine so that a slow disk does not delay status checks.
 func (w *watcher) rotateLogs(ctx context.Context) {
+	ticks := time.NewTicker(time.Second)
+	defer ticks.Stop()
 	for failing := false; ; {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(w.a.untilLook()):
+		case <-ticks.C:
 		}
 		err := drivers.RotateLogs(w.a.home.resource(w.id), w.assigned().Spec)
 		if err != nil && !failing {

@@ -76,10 +76,6 @@ func (as Assigned) ref(a *Agent) drivers.Ref {
 	}
 }
 
-// untilLook returns the time until the next periodic check. All resources are checked at
-// the same moment, because waking the process costs more than most checks.
-func (a *Agent) untilLook() time.Duration { return lookEvery - time.Since(a.started)%lookEvery }
-
 // run looks until ctx ends.
 func (w *watcher) run(ctx context.Context) {
 	var reloading sync.WaitGroup
@@ -94,7 +90,7 @@ func (w *watcher) run(ctx context.Context) {
 	reloading.Go(func() { w.keepConfigured(ctx) })
 	logs.Go(func() { w.sampleDriver(ctx) })
 	gone := w.driver.Gone(ctx, w.assigned().ref(w.a))
-	ticks := time.NewTimer(w.a.untilLook())
+	ticks := time.NewTicker(lookEvery)
 	defer ticks.Stop()
 	again := time.NewTimer(lookEvery)
 	again.Stop()
@@ -126,7 +122,6 @@ func (w *watcher) run(ctx context.Context) {
 				again.Reset(pause)
 			}
 		case <-ticks.C:
-			ticks.Reset(w.a.untilLook())
 			w.look(ctx)
 		}
 	}

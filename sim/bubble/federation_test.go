@@ -212,6 +212,7 @@ func TestFederationWithoutWitnessFailsOverManually(t *testing.T) {
 		if status := Call(s.west, s.west.API.GetStatus, &forestallpb.GetStatusRequest{}).GetFederation(); !strings.Contains(fmt.Sprint(status), "failover is manual") {
 			t.Errorf("status: %v", status)
 		}
+		time.Sleep(2 * time.Second) // a new writer learns its on_control_loss policy at its next renewal
 		s.undisturbed(func() { s.isolate("east"); time.Sleep(8 * time.Second) })
 		s.powerOff(s.east)
 		slowCall(t, s.west.API.Federation().RecoverFederation, &forestallpb.RecoverFederationRequest{Lost: "east", Reason: "test"})
