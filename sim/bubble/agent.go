@@ -91,6 +91,7 @@ func (a *Agent) Start() {
 		// Ignore the telemetry of the machine that runs the test.
 		Collect: func(cc *collect.Config) {
 			cc.Proc, cc.Sys, cc.Kmsg = a.c.path("void"), a.c.path("void"), a.c.path("void")
+			cc.Dir = "/dev" // other programs fill the temporary directory's file system, which would be an anomaly
 		},
 	}
 	go func() { done <- agent.Run(ctx, a.Config, parts) }()
