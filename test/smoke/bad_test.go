@@ -35,6 +35,13 @@ func objects(t *testing.T, c *cluster.Cluster) map[string]string {
 		}
 		out[kind+" "+id] = string(data)
 	}
+	// The leader records a peer address shortly after its agent connects, which changes the etag.
+	if err := local.Until(t.Context(), 20*time.Second, "peer address of every agent", func(ctx context.Context) (bool, error) {
+		nodes, err := c.ListNodes(ctx, &forestallpb.ListNodesRequest{})
+		return err == nil && !slices.ContainsFunc(nodes.GetNodes(), func(n *forestallpb.Node) bool { return n.GetConnected() && n.GetPeer() == "" }), err
+	}); err != nil {
+		t.Fatal(err)
+	}
 	groups, err1 := c.ListGroups(t.Context(), &forestallpb.ListGroupsRequest{Consistency: "linearizable"})
 	environments, err2 := c.ListEnvironments(t.Context(), &forestallpb.ListEnvironmentsRequest{Consistency: "linearizable"})
 	nodes, err3 := c.ListNodes(t.Context(), &forestallpb.ListNodesRequest{})
