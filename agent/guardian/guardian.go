@@ -58,6 +58,9 @@ type Guardian struct {
 	want    uint64                        // changes to store
 	have    uint64                        // changes stored
 	failed  error                         // why the last store did not work; nil: it did
+
+	dormant   map[forestall.GroupID]dormantGroup  // not in groups
+	idleSince map[forestall.GroupID]time.Duration // Clock.Mono
 }
 
 // New creates cfg.Dir if necessary and loads the guard file. An unreadable file is not
@@ -73,6 +76,7 @@ func New(cfg Config) (*Guardian, error) {
 		cfg: cfg, path: filepath.Join(cfg.Dir, "guard"), born: rand.Uint64(),
 		kick: make(chan struct{}, 1), save: make(chan struct{}, 1), changed: make(chan struct{}),
 		halting: map[forestall.ResourceID]bool{},
+		dormant: map[forestall.GroupID]dormantGroup{}, idleSince: map[forestall.GroupID]time.Duration{},
 	}
 	f, err := load(g.path)
 	if err != nil {
@@ -108,6 +112,7 @@ func New(cfg Config) (*Guardian, error) {
 
 // group returns what is known of id; g.mu is held.
 func (g *Guardian) group(id forestall.GroupID) Group {
+	g.use(id)
 	s, ok := g.groups[id]
 	if !ok {
 		s = Group{Blind: g.blind}.Born(g.born)
@@ -291,6 +296,9 @@ func (g *Guardian) store(ctx context.Context) {
 		}
 		g.mu.Lock()
 		groups, blind, want := maps.Clone(g.groups), g.blind, g.want
+		for id, d := range g.dormant {
+			groups[id] = d.group()
+		}
 		g.mu.Unlock()
 		f := file{blind, make(map[forestall.GroupID]kept, len(groups))}
 		for id, s := range groups {
@@ -305,6 +313,9 @@ func (g *Guardian) store(ctx context.Context) {
 			g.have = want
 			for id, s := range g.groups {
 				g.groups[id] = s.Stored(groups[id])
+			}
+			if g.have == g.want {
+				g.retireIdle()
 			}
 			g.show()
 		}
@@ -439,6 +450,9 @@ func (g *Guardian) Epochs(context.Context) (map[forestall.GroupID]uint64, error)
 	out := make(map[forestall.GroupID]uint64, len(g.groups))
 	for id, s := range g.groups {
 		out[id] = s.Epoch
+	}
+	for id, d := range g.dormant {
+		out[id] = d.epoch
 	}
 	return out, nil
 }

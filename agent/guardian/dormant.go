@@ -1,0 +1,47 @@
+package guardian
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// dormantAfter is far longer than a lease request can be in flight.
+const dormantAfter = 5 * time.Minute
+
+// dormantGroup is what remains of a group without a lease or peer grant on this node, such
+// as a deleted one. Its epochs are kept permanently, to reject late tasks and grants, but it
+// is left out of the periodic lease check and of the Page.
+type dormantGroup struct{ epoch, burned, withheld uint64 }
+
+func (d dormantGroup) group() Group {
+	return Group{Epoch: d.epoch, Burned: d.burned, Withheld: d.withheld}
+}
+
+// use notes a request about a group, and wakes it if it is dormant. As after a restart of
+// the guardian, earlier tickets are then invalid. g.mu is held.
+func (g *Guardian) use(id forestall.GroupID) {
+	if d, ok := g.dormant[id]; ok {
+		delete(g.dormant, id)
+		g.groups[id] = d.group().Born(rand.Uint64())
+	}
+	delete(g.idleSince, id)
+}
+
+// retireIdle makes unused groups dormant. g.mu is held, and all changes are on disk.
+func (g *Guardian) retireIdle() {
+	now := g.cfg.Clock()
+	for id, s := range g.groups {
+		d := dormantGroup{s.Epoch, s.Burned, s.Withheld}
+		switch since, idle := g.idleSince[id]; {
+		case s.forgot || s.later != "" || differs(s.Look(now), d.group()):
+		case !idle:
+			g.idleSince[id] = now.Mono
+		case now.Mono-since > dormantAfter:
+			g.dormant[id] = d
+			delete(g.groups, id)
+			delete(g.idleSince, id)
+		}
+	}
+}
