@@ -522,21 +522,22 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 		w.assign(a.usable(as))
 		own[id] = w
 	}
-	for id := range a.watchers.all() {
+	watched, probed := a.watchers.all(), probers.all()
+	a.watchers.reconcile(ctx, own, func(x, y *watcher) bool { return x == y }, func(ctx context.Context, w *watcher) { w.run(ctx) })
+	probers.reconcile(ctx, probings(next), probing.same, a.probe)
+	// State is dropped last, because a running watcher or probe would create it again.
+	for id := range watched {
 		if own[id] == nil {
 			a.outbox.forget(forestall.ResourceID(id))
 			a.resetDetectors(forestall.ResourceID(id))
 			a.runner.Forget(forestall.ResourceID(id))
 		}
 	}
-	a.watchers.reconcile(ctx, own, func(x, y *watcher) bool { return x == y }, func(ctx context.Context, w *watcher) { w.run(ctx) })
-	want := probings(next)
-	for _, old := range probers.all() {
+	for _, old := range probed {
 		if !slices.ContainsFunc(next.Resources, func(as Assigned) bool { return as.Resource.ID == old.Resource }) {
 			a.resetDetectors(old.Resource)
 		}
 	}
-	probers.reconcile(ctx, want, probing.same, a.probe)
 }
 
 // sample takes one sample of everything each second and turns it into evidence.

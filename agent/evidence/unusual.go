@@ -62,7 +62,8 @@ func (u *Unusual) Observe(host, b collect.Batch, carries bool, horizon time.Dura
 	w := u.of[b.Resource]
 	if w == nil || w.every != every || w.carries != carries {
 		for id, old := range u.of {
-			if b.At.Sub(old.at) > forgetAfter {
+			// Removed resources must not take the place of a new one.
+			if idle := b.At.Sub(old.at); idle > forgetAfter || idle > time.Minute && w == nil && len(u.of) >= maxWatched {
 				delete(u.of, id)
 			}
 		}

@@ -141,6 +141,16 @@ func TestWhatIsWatchedIsBounded(t *testing.T) {
 	}
 }
 
+func TestRemovedResourcesMakeRoomForNewOnes(t *testing.T) {
+	u := NewUnusual(Config{})
+	for i := range 2 * maxWatched {
+		b := collect.Batch{Resource: forestall.ResourceID(fmt.Sprint("web-", i)), At: noon.Add(time.Duration(i) * 5 * time.Second)}
+		if _, ok := u.Observe(collect.Batch{}, b, true, time.Minute); !ok {
+			t.Fatalf("%s has no anomaly detection", b.Resource)
+		}
+	}
+}
+
 func FuzzTheUsualFromAFile(f *testing.F) {
 	u := NewUnusual(Config{})
 	hours(u, 0, 10, true, 0.3)
