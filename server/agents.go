@@ -43,9 +43,8 @@ type agents struct {
 	mu       sync.Mutex // guards all below
 	term     uint64     // that we lead; 0: we do not
 	sessions map[forestall.NodeID]*session
-	assigned uint64   // state index of the newest assignment
-	named    []string // servers in it
-	tasks    map[forestall.TaskID]forestall.Task
+	assigned uint64                      // state index of the newest assignment
+	named    []string                    // servers in it
 	refused  map[forestall.NodeID]string // why an agent was turned away last, in this term
 	since    time.Time                   // of term
 	callers  map[forestall.GroupID]*callers
@@ -91,7 +90,7 @@ type session struct {
 }
 
 func newAgents(seen *evidence.Store, wake func(), servers func() []string, log *slog.Logger) *agents {
-	return &agents{ingesting: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), seen: seen, wake: wake, servers: servers, log: log, sessions: map[forestall.NodeID]*session{}, tasks: map[forestall.TaskID]forestall.Task{}, callers: map[forestall.GroupID]*callers{}}
+	return &agents{ingesting: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), seen: seen, wake: wake, servers: servers, log: log, sessions: map[forestall.NodeID]*session{}, callers: map[forestall.GroupID]*callers{}}
 }
 
 // lead opens the door for a term; 0 shuts it, and every session is told to go
@@ -101,7 +100,6 @@ func (a *agents) lead(term uint64) {
 	defer a.mu.Unlock()
 	a.term = term
 	a.assigned = 0
-	a.tasks = map[forestall.TaskID]forestall.Task{}
 	a.refused = map[forestall.NodeID]string{}
 	a.since, a.callers = time.Now(), map[forestall.GroupID]*callers{}
 	if term == 0 {

@@ -52,6 +52,7 @@ func (s *Server) replicateHistory(ctx context.Context) {
 		s.history.Prune(now)
 		if state := s.node.State(); s.node.Stats().AppliedIndex > 0 {
 			s.history.DropDeleted(now, func(group string) bool { _, ok := state.Group(forestall.GroupID(group)); return ok })
+			s.history.DropReplaced(now, func(id string) bool { _, ok := state.Resource(forestall.ResourceID(id)); return ok })
 		}
 		leader, _ := s.node.Leader()
 		leads := leader == s.cfg.ID

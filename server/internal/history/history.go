@@ -25,6 +25,8 @@ const (
 	maxSeries = 16384
 	// idleAfter is how long a series must be without data before it may be evicted.
 	idleAfter = 15 * time.Minute
+	// keptReplaced is the number of former resources per group that stay beyond idleAfter.
+	keptReplaced = 4
 )
 
 var resolutions = [...]struct{ step, window time.Duration }{
@@ -139,6 +141,32 @@ func (s *Store) DropDeleted(now time.Time, exists func(group string) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.series, func(_ string, e *entry) bool { return now.Sub(e.updated) > time.Minute && !exists(e.Group) })
+}
+
+// DropReplaced drops the idle series of resources that no longer exist, except for each
+// group's latest few. Otherwise a group in a crash loop would fill the store.
+func (s *Store) DropReplaced(now time.Time, exists func(resource string) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var replaced []*entry
+	for _, e := range s.series {
+		if now.Sub(e.updated) > time.Minute && !exists(e.Resource) {
+			replaced = append(replaced, e)
+		}
+	}
+	slices.SortFunc(replaced, func(a, b *entry) int {
+		return cmp.Or(b.updated.Compare(a.updated), cmp.Compare(b.Resource, a.Resource))
+	})
+	kept := map[string][]string{} // resources by group
+	for _, e := range replaced {
+		switch {
+		case slices.Contains(kept[e.Group], e.Resource):
+		case len(kept[e.Group]) < keptReplaced:
+			kept[e.Group] = append(kept[e.Group], e.Resource)
+		case now.Sub(e.updated) > idleAfter:
+			delete(s.series, e.key())
+		}
+	}
 }
 
 // Query returns a group's series at the finest resolution that covers window.

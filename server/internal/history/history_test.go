@@ -44,6 +44,29 @@ func TestHistoryOfDeletedGroupIsDropped(t *testing.T) {
 	}
 }
 
+func TestOnlyLatestReplacedResourcesKeepTheirHistory(t *testing.T) {
+	var s Store
+	for i, id := range "abcdefgh" {
+		for _, signal := range []string{Score, "memory"} {
+			s.Record(Meta{Group: "shop", Resource: string(id), Signal: signal}, start.Add(time.Duration(i)*time.Minute), 1, true)
+		}
+	}
+	s.Record(Meta{Group: "other", Resource: "z", Signal: Score}, start, 1, true)
+	left := func(now time.Time) (ids string) {
+		s.DropReplaced(now, func(id string) bool { return id == "a" })
+		for _, series := range append(s.Query("shop", now, Retention), s.Query("other", now, Retention)...) {
+			ids += series.Resource
+		}
+		return ids
+	}
+	if got := left(start.Add(10 * time.Minute)); got != "aabbccddeeffgghhz" {
+		t.Errorf("after 10 minutes: %s", got)
+	}
+	if got := left(start.Add(time.Hour)); got != "aaeeffgghhz" {
+		t.Errorf("after an hour: %s", got)
+	}
+}
+
 func TestCopyEqualsOriginalAfterGapsAndRepeats(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var leader, follower Store
