@@ -330,9 +330,23 @@ func fitting(kept []forestall.Alert, commands []fsm.Command, now time.Time) (fit
 			fit = append(fit, c)
 		}
 	}
+	slices.SortStableFunc(raise, func(a, b fsm.Command) int {
+		return urgency(b.(fsm.RaiseAlert).Alert) - urgency(a.(fsm.RaiseAlert).Alert)
+	})
 	n := min(len(raise), max(0, room))
 	fit = append(fit, raise[:n]...)
 	return fit[:min(len(fit), maxChanges)], len(raise) - n
+}
+
+// urgency ranks the cause of a mass failure, such as Storm, above its many symptoms.
+func urgency(a forestall.Alert) int {
+	switch {
+	case a.Severity != "critical":
+		return 0
+	case a.Group != "":
+		return 1
+	}
+	return 2
 }
 
 // notifier tells receivers what changed among the alerts that are agreed on. It

@@ -145,17 +145,21 @@ func (l *leader) agree(ctx context.Context) error {
 			return nil
 		case k = <-l.alerts:
 		}
-		kept := l.state().Alerts()
-		commands, left := fitting(kept, changes(kept, k.alerts, k.mayEnd), k.at)
-		if l.metrics.untold.Set(float64(left)); left > 0 && untold == 0 {
-			l.log.Warn("alert limit reached; further alerts are not sent", "reason", fmt.Sprintf("%d stored, %d dropped", fsm.MaxAlerts, left))
-		}
-		untold = left
-		if len(commands) > 0 {
-			if err := l.rounds.Commit(ctx, commands...); err != nil && ctx.Err() == nil {
-				l.log.Warn("failed to commit alerts", "reason", fmt.Sprintf("%d changes", len(commands)), "err", err)
+		for more := true; more && len(l.alerts) == 0; { // a newer bulletin replaces this one
+			kept := l.state().Alerts()
+			commands, left := fitting(kept, changes(kept, k.alerts, k.mayEnd), k.at)
+			if l.metrics.untold.Set(float64(left)); left > 0 && untold == 0 {
+				l.log.Warn("alert limit reached; further alerts are not sent", "reason", fmt.Sprintf("%d stored, %d dropped", fsm.MaxAlerts, left))
 			}
+			untold = left
+			var err error
+			if len(commands) > 0 {
+				if err = l.rounds.Commit(ctx, commands...); err != nil && ctx.Err() == nil {
+					l.log.Warn("failed to commit alerts", "reason", fmt.Sprintf("%d changes", len(commands)), "err", err)
+				}
+			}
+			l.notify.update(k.at, l.state().Alerts())
+			more = err == nil && len(commands) == maxChanges
 		}
-		l.notify.update(k.at, l.state().Alerts())
 	}
 }

@@ -105,3 +105,24 @@ func TestEndsMakeRoomBeforeNewAlertsTakeIt(t *testing.T) {
 		t.Errorf("%d commands, first %T, %d left; want the end and three of four alerts", len(fit), fit[0], left)
 	}
 }
+
+func TestOneScanCommitsAllAlertsMostUrgentFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, _, _ := dark(t, 0)
+		var alerts []forestall.Alert
+		for i := range 1000 {
+			alerts = append(alerts, forestall.Alert{Name: groupDown, Severity: "critical", Group: forestall.GroupID(fmt.Sprint("g", i))})
+		}
+		storm := forestall.Alert{Name: "Storm", Severity: "critical", Subject: "east"}
+		l.alerts <- bulletin{alerts: append(alerts, storm), at: time.Now()}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		first := l.state().Index() + 1
+		if err := l.agree(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if a, _ := l.state().Alert(storm.Key()); a.Index != first || len(l.state().Alerts()) != 1001 {
+			t.Errorf("%d alerts, with the storm at index %d; want 1001 and index %d", len(l.state().Alerts()), a.Index, first)
+		}
+	})
+}
