@@ -14,8 +14,8 @@ import (
 // group records what the store holds for one group, so that it can be removed.
 type group struct {
 	members []forestall.ResourceID
-	former  []string // addresses in Store.former
-	shadows []string // models with a shadow score gauge
+	former  map[string]forestall.ResourceID // members without a role, by address
+	shadows []string                        // models with a shadow score gauge
 }
 
 // Tick updates resource ownership from state, drops deleted resources and scores the
@@ -99,13 +99,8 @@ func (s *Store) Urgent() []forestall.GroupID {
 func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 	g := s.groups[id]
 	if g == nil {
-		g = &group{}
+		g = &group{former: map[string]forestall.ResourceID{}}
 		s.groups[id] = g
-	}
-	for _, address := range g.former {
-		if slices.Contains(g.members, s.former[address]) {
-			delete(s.former, address)
-		}
 	}
 	for _, old := range g.members {
 		if s.groupOf[old] == id && !slices.ContainsFunc(members, func(m forestall.Resource) bool { return m.ID == old }) {
@@ -114,11 +109,12 @@ func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 			delete(s.groupOf, old)
 		}
 	}
-	g.members, g.former = g.members[:0], g.former[:0]
+	g.members = g.members[:0]
+	clear(g.former)
 	for _, m := range members {
 		g.members, s.groupOf[m.ID] = append(g.members, m.ID), id
 		if m.Role == forestall.RoleNone && m.Address != "" {
-			g.former, s.former[m.Address] = append(g.former, m.Address), m.ID
+			g.former[m.Address] = m.ID
 		}
 	}
 }

@@ -76,8 +76,7 @@ type Store struct {
 	ticked    time.Time                      // time of the last Tick
 	scorers   map[string]*consolidate.Scorer // decoded scoring models by version
 	trails    map[forestall.ResourceID]trail
-	parsed    map[string]*consolidate.Shadow  // learned models that are agreed on, by version; nil: not readable
-	former    map[string]forestall.ResourceID // by address
+	parsed    map[string]*consolidate.Shadow // learned models that are agreed on, by version; nil: not readable
 }
 
 type node struct {
@@ -183,7 +182,7 @@ func (s *Store) clear() {
 	s.nodes, s.nodeView = map[forestall.NodeID]*node{}, nodeView{}
 	s.resources = map[forestall.ResourceID]*resource{}
 	s.groups, s.groupOf = map[forestall.GroupID]*group{}, map[forestall.ResourceID]forestall.GroupID{}
-	s.urgent, s.former = map[forestall.GroupID]bool{}, map[string]forestall.ResourceID{}
+	s.urgent = map[forestall.GroupID]bool{}
 	s.routers = map[forestall.GroupID]map[forestall.NodeID]forestall.RouterStatus{}
 	s.tasks = map[forestall.TaskID]task{}
 	s.taskOrder = nil

@@ -317,8 +317,8 @@ func (s *Store) avoided(group forestall.GroupID, now time.Time) map[forestall.Re
 
 // follows takes readiness from a standby that receives from a former member.
 func (s *Store) follows(o forestall.Observed) forestall.Observed {
-	if d := o.Data; d != nil && o.Ready && d.Role == forestall.RoleStandby {
-		if from := s.former[d.Source]; from != "" && from != o.Resource {
+	if d, g := o.Data, s.groups[s.groupOf[o.Resource]]; d != nil && g != nil && o.Ready && d.Role == forestall.RoleStandby {
+		if from := g.former[d.Source]; from != "" && from != o.Resource {
 			o.Ready, o.ReadyWhy = false, fmt.Sprintf("replicating from %s, which no longer has a role in the group", from)
 		}
 	}
