@@ -261,11 +261,8 @@ func (g *Gossip) stayKnown(ctx context.Context) {
 	}
 }
 
-func (g *Gossip) alone() bool {
-	return !slices.ContainsFunc(g.serf.Members(), func(m serf.Member) bool {
-		return m.Name != g.cfg.Name && m.Status == serf.StatusAlive
-	})
-}
+// alone counts the live members without copying them, as it runs several times a second.
+func (g *Gossip) alone() bool { return g.serf.Memberlist().NumMembers() <= 1 }
 
 // Join contacts the members at addrs, and succeeds if any responds. It blocks for
 // several seconds per unreachable address.
