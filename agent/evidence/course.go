@@ -15,11 +15,17 @@ const fewRequests = 4
 // run is an outage, for which policy.on_failure applies.
 const longestGap = 3
 
+// observeCourse restarts the course after a warm-up, so that this does not count as growth.
+// The exception is one that ends by passing half of the limit: it may have been a leak from
+// the start, whose second half alone would look like a harmless step.
 func (s *series) observeCourse(t float64) {
-	if s.sample.Doubt > 0.9 { // warm-up does not count as growth once it is over
+	used := max(-1, min(1, s.sample.Value/s.sample.Limit))
+	warming, overHalf := s.sample.Doubt > 0.9, used > 0.5
+	if passedHalf := overHalf && !s.overHalf; s.warming && !warming && !passedHalf {
 		s.course = detect.Course{}
 	}
-	s.course.Observe(t, max(-1, min(1, s.sample.Value/s.sample.Limit)))
+	s.warming, s.overHalf = warming, overHalf
+	s.course.Observe(t, used)
 }
 
 // addHistory attaches the series' course to its forecast unless the series is calm or

@@ -74,6 +74,8 @@ type series struct {
 	probe           bool      // fed by one, which speaks for itself
 	on, ended       bool      // its level speaks now; ceased to with the newest sample
 	near            bool      // the newest sample is likely to be followed by the limit
+	warming         bool      // the newest sample is part of a warm-up
+	overHalf        bool      // it exceeds half of the limit
 	turn            uint8     // 0 or 1: in which seconds it is not told of while it is calm
 	said            said      // while it nears no limit
 	calm            time.Time // when it was last looked at and was not

@@ -28,6 +28,7 @@ var programs embed.FS
 // lab is one recording session.
 type lab struct {
 	out, dir        string
+	fromStart       bool         // pressure begins during the warm-up
 	compile, initdb func() error // run once, when first needed
 	hypervisor      func() (*libvirt.Lab, error)
 
@@ -162,6 +163,9 @@ func (l *lab) run(ctx context.Context, run *faultlab.Run, serial int, r *rand.Ra
 	in.Spec = in.Spec.WithDefaults()
 	run.Start = time.Now().UTC().Truncate(time.Second)
 	run.Onset = run.Start.Add(time.Duration(10+r.IntN(60)) * time.Second)
+	if l.fromStart {
+		run.Onset = run.Start
+	}
 	l.mu.Lock()
 	l.running = append(l.running, in)
 	l.mu.Unlock()

@@ -35,6 +35,7 @@ type options struct {
 	seed                      uint64
 	duration                  time.Duration
 	healthy, slots            int
+	fromStart                 bool
 }
 
 func main() {
@@ -46,6 +47,7 @@ func main() {
 	flag.DurationVar(&o.duration, "for", 30*time.Minute, "duration of the session")
 	flag.IntVar(&o.healthy, "healthy", 24, "healthy runs that last the whole session")
 	flag.IntVar(&o.slots, "slots", 30, "concurrent runs with a fault or a look-alike")
+	flag.BoolVar(&o.fromStart, "from-start", false, "begin each fault with its program, instead of 10 to 70 s later")
 	flag.Parse()
 	// Other work on the machine must not starve the programs, or they would fail for a
 	// reason that the lab did not inject. Without autogroups, use an idle machine.
@@ -99,6 +101,7 @@ func record(o options) error {
 		return err
 	}
 	defer os.RemoveAll(l.dir)
+	l.fromStart = o.fromStart
 	ctx, cancel := context.WithTimeout(ctx, o.duration)
 	defer cancel()
 	end, _ := ctx.Deadline()

@@ -166,5 +166,5 @@ func validate(lessons []faultlab.Lesson) error {
 		byClass.print("Shipped model "+shipped.Version+legend, outcomes),
 		healthy.print(fmt.Sprintf("Shipped model, %.1f healthy resource-hours by load: runs with a move, runs with a standby, time below a score of 5", hours), quiet),
 		byWorkload.print("Calibration with the workload left out: Brier score, expected calibration error", calibration),
-		byWorkload.check(), byFault.check())
+		byWorkload.check(), byFault.check(), byClass.check())
 }
