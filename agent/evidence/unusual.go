@@ -159,7 +159,7 @@ func (w *watched) learns() {
 // something always does.
 func (w *watched) words(o detect.Oddity) string {
 	if math.Abs(o.Distance) < 5 {
-		return "all metrics are near their baselines"
+		return "combined pattern of all metrics; none stands out alone"
 	}
 	m := w.metrics[o.Metric]
 	by := ""

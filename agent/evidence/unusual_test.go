@@ -42,7 +42,7 @@ func TestWhatIsUnlikeItsUsualIsSaidOnceTheUsualIsKnown(t *testing.T) {
 		t.Errorf("after 300 rows: %+v", e)
 	}
 	e = hours(u, 300*row, 2000*row, true, 0.3)
-	if len(e.Signals) != len(detect.Signals()) || e.Reason != "all metrics are near their baselines" {
+	if len(e.Signals) != len(detect.Signals()) || e.Reason != "combined pattern of all metrics; none stands out alone" {
 		t.Errorf("after 2300 rows: %+v", e)
 	}
 	e = hours(u, 2300*row, 2*row, true, 0.95)
