@@ -101,3 +101,21 @@ func TestKernelTablesAreSampledOnceTheyFill(t *testing.T) {
 		t.Errorf("%v", c.Watched())
 	}
 }
+
+// During execve, /proc shows the new executable before it shows its arguments.
+func TestNodeLimitIsReadOnceTheProcessHasStarted(t *testing.T) {
+	proc := t.TempDir()
+	write(t, "10000000-10040000 rw-p 00000000 00:00 0\n", proc, "7/maps")
+	write(t, "", proc, "7/cmdline")
+	if err := os.Symlink("/usr/bin/node", filepath.Join(proc, "7/exe")); err != nil {
+		t.Fatal(err)
+	}
+	r, buf := runtimes{proc: proc, known: map[int]*inspected{}}, make([]byte, 4096)
+	r.sample(noon, []int{7}, 8<<30, buf, &sink{})
+	write(t, "node\x00--max-old-space-size=200\x00", proc, "7/cmdline")
+	var s sink
+	r.sample(noon.Add(time.Second), []int{7}, 8<<30, buf, &s)
+	if h := s.find(seriesHeap); h == nil || h.Limit != 232<<20 {
+		t.Errorf("got %+v, want a limit of 232 MiB", h)
+	}
+}

@@ -25,14 +25,18 @@ type v8 struct {
 	heap     opaqueHeap
 }
 
-func newV8(dir string, memory float64) *v8 {
+// newV8 returns nil while the process is in execve, where its arguments are still empty.
+func newV8(dir string, memory float64) heap {
+	cmdline, _ := os.ReadFile(dir + "/cmdline")
+	if len(cmdline) == 0 {
+		return nil
+	}
 	v := &v8{dir: dir}
 	old, semi := min(max(memory/2, 256<<20), 2<<30), float64(semiSpace)
 	if memory >= 15<<30 {
 		old = 4 << 30
 	}
-	environ, _ := os.ReadFile(dir + "/environ") // the default applies if these are unreadable
-	cmdline, _ := os.ReadFile(dir + "/cmdline")
+	environ, _ := os.ReadFile(dir + "/environ") // the default applies if this is unreadable
 	_, options, _ := bytes.Cut(append([]byte{0}, environ...), []byte("\x00NODE_OPTIONS="))
 	options, _, _ = bytes.Cut(options, []byte{0})
 	for _, m := range v8Flag.FindAllStringSubmatch(string(options)+" "+string(cmdline), -1) {
