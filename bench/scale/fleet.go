@@ -29,7 +29,6 @@ type fleet struct {
 	size    int
 	results *table
 	unsafe  error // see reportFenced
-	deleted int   // short-lived groups that the soak test has deleted
 
 	cluster   *cluster.Cluster
 	metricsOf map[string]string // address by server ID

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -54,7 +52,7 @@ func (f *fleet) profileOrWait(ctx context.Context, server string) error {
 	for name, path := range map[string]string{"cpu": fmt.Sprintf("profile?seconds=%.0f", f.steady.Seconds()), "heap": "heap"} {
 		profile, err := f.get(ctx, server, "/debug/pprof/"+path)
 		if err == nil {
-			err = os.WriteFile(filepath.Join(f.profiles, fmt.Sprintf("%s-%d.pprof", name, f.size)), profile, 0o600)
+			err = f.saveProfile(fmt.Sprintf("%s-%d", name, f.size), profile)
 		}
 		if err != nil {
 			return err

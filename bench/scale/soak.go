@@ -4,102 +4,87 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"time"
 
-	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/forestallpb"
+	"gonum.org/v1/gonum/stat"
 )
 
-const soakSamples = 12
+const (
+	churnEvery  = 2 * time.Second
+	soakSamples = 60
+	// maxGrowth is the most that a flat measure rises from the first third of the samples to the last.
+	maxGrowth = 0.1
+)
 
-// runSoak causes churn every two seconds, and records the resource use of the servers and
-// agents at regular intervals.
+// runSoak measures the resource use of the servers and agents under churn, and fails
+// unless it is flat.
 func (f *fleet) runSoak(ctx context.Context) error {
-	random, began := rand.New(rand.NewPCG(1, 1)), time.Now()
-	for step, samples := 0, 0; samples < soakSamples; step++ {
-		if err := f.churn(ctx, step, random); err != nil {
+	c := &churn{fleet: f, random: rand.New(rand.NewPCG(1, 1))}
+	if err := c.warmUp(ctx); err != nil {
+		return err
+	}
+	var samples [][]reading
+	began, before, ticks := time.Now(), c.created, time.Tick(churnEvery)
+	for step := 0; len(samples) < soakSamples; step++ {
+		if err := errors.Join(c.injectFaults(ctx, step), c.replaceGroup(ctx)); err != nil {
 			fmt.Fprintln(os.Stderr, "churn:", err)
 		}
-		if err := sleep(ctx, 2*time.Second); err != nil {
-			return err
+		if <-ticks; ctx.Err() != nil {
+			return ctx.Err()
 		}
-		if time.Since(began) >= f.soak*time.Duration(samples+1)/soakSamples {
-			samples++
-			if err := f.sample(ctx, time.Since(began)); err != nil {
+		if time.Since(began) >= f.soak*time.Duration(len(samples)+1)/soakSamples {
+			sample, err := f.readUsage(ctx, len(samples)+1)
+			if err != nil {
 				return err
 			}
+			samples = append(samples, sample)
+			fmt.Fprintf(os.Stderr, "%s  sample %d of %d: %v\n", time.Now().Format(time.TimeOnly), len(samples), soakSamples, sample)
 		}
 	}
-	return f.untilServing(ctx)
+	replaced, planned := c.created-before, int(f.soak/churnEvery)
+	f.results.add("groups replaced", "%d", replaced)
+	err := f.results.addGrowth(samples)
+	if replaced < planned*9/10 {
+		err = errors.Join(err, fmt.Errorf("only %d of %d groups were replaced", replaced, planned))
+	}
+	return errors.Join(err, f.untilServing(ctx))
 }
 
-// churn replaces a short-lived group. Every few steps it also crashes an instance or
-// reboots a node.
-func (f *fleet) churn(ctx context.Context, step int, random *rand.Rand) error {
-	const lifetime = 10 // steps
-	if l := f.world.of(groupID(random.IntN(f.groups()))); step%5 == 0 {
-		l.crash()
-	}
-	for _, env := range environments { // fails unless the churn has started storm mode
-		if step%60 == 30 {
-			_, _ = f.cluster.ClearStorm(ctx, &forestallpb.ClearStormRequest{Environment: string(env), Reason: "soak test"})
+// warmUp fills the stores that grow up to a fixed size, with faster churn. The largest are
+// the Raft log and the remembered request IDs. At the normal rate, that takes over two hours.
+func (c *churn) warmUp(ctx context.Context) error {
+	began := time.Now()
+	for step := 0; c.created < c.warmUpGroups; step++ {
+		c.switchOver(ctx)
+		if err := c.replaceGroup(ctx); err != nil && step > 2*c.warmUpGroups {
+			return fmt.Errorf("warm-up: %w", err)
 		}
-	}
-	if step%60 == 59 {
-		i := random.IntN(f.size)
-		err := f.call(i, "Worker.Stop", nodeID(i))
-		f.world.powerOff(nodeID(i))
-		if err := errors.Join(err, f.call(i, "Worker.Start", f.nodes[i])); err != nil {
+		if err := sleep(ctx, churnEvery/20); err != nil {
 			return err
 		}
-	}
-	for ; f.deleted <= step-lifetime; f.deleted++ {
-		id := groupID(f.groups() + f.deleted)
-		_, err := f.cluster.DeleteGroup(ctx, &forestallpb.DeleteGroupRequest{Id: string(id), Disposition: forestallpb.Disposition_DISPOSITION_STOP})
-		if err != nil && !errors.Is(err, forestall.ErrUnknown) {
-			return err // retried in the next step
-		}
-		if f.deleted >= 5*lifetime {
-			f.world.forget(groupID(f.groups() + f.deleted - 5*lifetime))
+		if step%200 == 199 {
+			fmt.Fprintf(os.Stderr, "%s  warm-up: %d of %d groups\n", time.Now().Format(time.TimeOnly), c.created, c.warmUpGroups)
 		}
 	}
-	return f.apply(ctx, f.spec(f.groups()+step))
-}
-
-func (f *fleet) sample(ctx context.Context, at time.Duration) error {
-	leader, err := f.cluster.Leader(ctx, "")
-	if err != nil {
-		return err
-	}
-	m, err := f.scrape(ctx, leader)
-	if err != nil {
-		return err
-	}
-	var agents Usage
-	for _, worker := range f.workers {
-		if err := worker.Call("Worker.AddUsage", agents, &agents); err != nil {
-			return err
-		}
-	}
-	f.results.add("after "+at.Round(time.Second).String(),
-		"leader %s: RSS %.0f MB, heap goal %.0f MB, %.0f goroutines, %.0f descriptors, Raft %.0f MB, audit log %.1f MB; all agents: heap %.1f MB, %d goroutines, %d descriptors, disk %.1f MB",
-		leader, m.sum("process_resident_memory_bytes")/1e6, m.sum("go_memstats_next_gc_bytes")/1e6, m.sum("go_goroutines"), m.sum("process_open_fds"),
-		megabytes(filepath.Join(f.serverDir, leader, "raft")), megabytes(filepath.Join(f.serverDir, leader, "audit")),
-		float64(agents.Heap)/1e6, agents.Goroutines, agents.Descriptors, megabytes(f.agentsDir))
+	c.results.add("warm-up", "%.0f s", time.Since(began).Seconds())
 	return nil
 }
 
-// megabytes returns the size of the files below dir. Files may disappear meanwhile.
-func megabytes(dir string) (total float64) {
-	_ = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
-		if err == nil && info.Mode().IsRegular() {
-			total += float64(info.Size()) / 1e6
+// addGrowth adds each measure's mean in each third of the samples. It returns an error for
+// those that grew. A decline after the warm-up must not hide later growth.
+func (t *table) addGrowth(samples [][]reading) (err error) {
+	for i, r := range samples[0] {
+		var thirds [3][]float64
+		for k, sample := range samples {
+			thirds[3*k/len(samples)] = append(thirds[3*k/len(samples)], sample[i].value)
 		}
-		return nil
-	})
-	return total
+		first, middle, last := stat.Mean(thirds[0], nil), stat.Mean(thirds[1], nil), stat.Mean(thirds[2], nil)
+		t.add(r.name+", mean of each third", "%.1f, %.1f, %.1f", first, middle, last)
+		if lowest := min(first, middle); r.name != auditLog && last > lowest*(1+maxGrowth) {
+			err = errors.Join(err, fmt.Errorf("%s grew from %.1f to %.1f", r.name, lowest, last))
+		}
+	}
+	return err
 }

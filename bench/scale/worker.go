@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"net"
 	"net/rpc"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"runtime/pprof"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -147,7 +149,10 @@ func (w *Worker) Stall(atLeast time.Duration, longest *time.Duration) error {
 }
 
 // Usage is the resource use of one or more workers.
-type Usage struct{ Heap, Goroutines, Descriptors int }
+type Usage struct {
+	Heap, Goroutines, Descriptors int
+	Profile                       []byte // of the last worker's heap
+}
 
 // AddUsage adds this worker's use to sum.
 func (*Worker) AddUsage(sum Usage, out *Usage) error {
@@ -155,6 +160,8 @@ func (*Worker) AddUsage(sum Usage, out *Usage) error {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	descriptors, err := os.ReadDir("/proc/self/fd")
-	*out = Usage{sum.Heap + int(m.HeapAlloc), sum.Goroutines + runtime.NumGoroutine(), sum.Descriptors + len(descriptors)}
+	var profile bytes.Buffer
+	err = errors.Join(err, pprof.WriteHeapProfile(&profile))
+	*out = Usage{sum.Heap + int(m.HeapAlloc), sum.Goroutines + runtime.NumGoroutine(), sum.Descriptors + len(descriptors), profile.Bytes()}
 	return err
 }
