@@ -101,9 +101,9 @@ func (l *limit) enter(ctx context.Context) error {
 // finish is like leave for a call that was admitted at the given time. While many calls
 // are queued at a paced limit, its two slots together use at most a quarter of a core.
 func (l *limit) finish(admitted time.Time) {
-	const flood, idleFactor = 8, 7
+	const flood, idleFactor, maxIdle = 8, 7, 30 * time.Second
 	if l != nil && l.paced && l.waiting.Load() >= flood {
-		time.AfterFunc(min(idleFactor*time.Since(admitted), maxQueueTime), l.leave)
+		time.AfterFunc(min(idleFactor*time.Since(admitted), maxIdle), l.leave)
 		return
 	}
 	l.leave()

@@ -49,9 +49,14 @@ func TestOverloadRefusesAtOnceAndSparesLeasesAndFailovers(t *testing.T) {
 }
 
 func TestFloodOfListsGetsAQuarterOfACore(t *testing.T) {
-	for clients, want := range map[int][2]int64{2: {1990, 2010}, 50: {240, 310}} {
+	for _, tt := range []struct {
+		clients int
+		each    time.Duration
+		want    [2]int64
+	}{{2, 10 * time.Millisecond, [2]int64{1990, 2010}}, {50, 10 * time.Millisecond, [2]int64{240, 310}}, {50, time.Second, [2]int64{240, 310}}} {
+		clients, want := tt.clients, tt.want
 		synctest.Test(t, func(t *testing.T) {
-			lists, end := newAdmission().lists, time.Now().Add(10*time.Second)
+			lists, end := newAdmission().lists, time.Now().Add(1000*tt.each)
 			var served atomic.Int64
 			var all sync.WaitGroup
 			for range clients {
@@ -59,7 +64,7 @@ func TestFloodOfListsGetsAQuarterOfACore(t *testing.T) {
 					for time.Now().Before(end) {
 						if lists.enter(t.Context()) == nil {
 							admitted := time.Now()
-							time.Sleep(10 * time.Millisecond)
+							time.Sleep(tt.each)
 							served.Add(1)
 							lists.finish(admitted)
 						}
@@ -67,7 +72,7 @@ func TestFloodOfListsGetsAQuarterOfACore(t *testing.T) {
 				})
 			}
 			if all.Wait(); served.Load() < want[0] || served.Load() > want[1] {
-				t.Errorf("%d clients got %d lists of 10 ms in 10 s, want %v", clients, served.Load(), want)
+				t.Errorf("%d clients got %d lists of %s, want %v", clients, served.Load(), tt.each, want)
 			}
 		})
 	}
