@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/lease"
@@ -23,6 +24,7 @@ func BenchmarkPassAfterOneChange(b *testing.B) {
 		b.Run(fmt.Sprint("nodes=", n), func(b *testing.B) {
 			f := newAssignedFleet(b, n)
 			loop := f.loop(noon.Add(-time.Minute))
+			loop.Step(b.Context(), noon.Add(-2*evidence.TTL)) // ends the wait for reports
 			loop.Pass(b.Context(), noon)
 			for b.Loop() {
 				b.StopTimer()
@@ -62,13 +64,31 @@ func (f *assignedFleet) loop(since time.Time) *reconcile.Loop {
 	})
 }
 
+func TestLargeFleetWaitsForLateReportsBeforePlanning(t *testing.T) {
+	f := newAssignedFleet(t, 40)
+	loop := f.loop(noon.Add(-time.Hour))
+	loop.Step(t.Context(), noon)
+	f.pass() // empties the agents' queues
+	f.commit(fsm.Transition{Resource: "g0-1", Trigger: fsm.T4, Health: forestall.Unwell, Reason: "test"})
+	loop.Step(t.Context(), noon.Add(time.Second))
+	var planned []forestall.GroupID
+	for _, id := range f.state.GroupIDs() {
+		if _, ok := loop.Decision(id); ok {
+			planned = append(planned, id)
+		}
+	}
+	if len(planned) != 1 {
+		t.Errorf("planned %v, want only the group with an unhealthy resource", planned)
+	}
+}
+
 func TestNewLeaderOfALargeFleetWaitsForReportsBeforePlanning(t *testing.T) {
 	f := newAssignedFleet(t, 40)
 	loop := f.loop(noon)
 	for _, step := range []struct {
 		after   time.Duration
 		planned bool
-	}{{evidence.TTL, false}, {2 * evidence.TTL, true}} {
+	}{{0, false}, {evidence.TTL, false}, {2 * evidence.TTL, true}} {
 		loop.Step(t.Context(), noon.Add(step.after))
 		if _, planned := loop.Decision("g0"); planned != step.planned {
 			t.Errorf("after %s without reports: planned %t", step.after, planned)

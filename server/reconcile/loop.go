@@ -83,7 +83,7 @@ type Loop struct {
 // New returns the Loop for a new leadership.
 func New(cfg Config) *Loop {
 	return &Loop{
-		schedule: schedule{watched: map[forestall.GroupID]bool{}, replanAt: map[forestall.GroupID]time.Time{}},
+		schedule: schedule{watched: map[forestall.GroupID]bool{}, replanAt: map[forestall.GroupID]time.Time{}, lateSince: map[forestall.GroupID]time.Time{}},
 		cfg:      cfg, sayings: map[forestall.GroupID][]scheduler.Saying{}, recorded: map[forestall.GroupID]forestall.Decision{},
 		refused: map[forestall.GroupID]refusal{}, trials: map[forestall.OperationID]*trial{},
 		calls: map[call]uint32{}, failed: map[forestall.ResourceID]string{},
@@ -124,7 +124,7 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 		view.Nodes = l.cfg.Seen.ViewNodes(now)
 		l.assess(ctx, view, active, now)
 		if planning {
-			l.plan(ctx, view, slices.DeleteFunc(active, func(id forestall.GroupID) bool { return l.awaitsAgents(view, id) }), quiet, now)
+			l.plan(ctx, view, slices.DeleteFunc(active, l.awaitsAgents), quiet, now)
 		}
 	}
 	l.fenceable(ctx, groups, now)
@@ -149,8 +149,10 @@ func (l *Loop) score(groups []forestall.GroupID, now time.Time) (scheduler.View,
 	for _, id := range groups {
 		if g, exists := s.Group(id); exists {
 			quiet[id], l.sayings[id] = scheduler.Quiet(s, view, g, now), l.sayings[id][:0]
+			l.schedule.noteLate(id, !quiet[id] && s.NodeCount() > passSize && scheduler.OnlyLate(s, view, g, now), l.clock)
 			continue
 		}
+		delete(l.schedule.lateSince, id)
 		l.schedule.forget(id)
 		l.latest.Delete(id)
 		delete(l.sayings, id)

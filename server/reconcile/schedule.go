@@ -9,7 +9,6 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/scheduler"
 )
 
 // TickEvery is the interval at which the leader calls Loop.Tick.
@@ -26,6 +25,11 @@ const (
 	// replanQuiet is the interval at which a quiet group of a larger fleet is planned, so
 	// that timers such as drills take effect.
 	replanQuiet = 10 * time.Second
+	// halfPaceAbove is the number of groups above which quiet ones are scored and planned half
+	// as often. Any slower, and their scores would appear stale in between.
+	halfPaceAbove = 1000
+	// awaitLate is how long a larger fleet waits for the evidence of a group that shows no fault.
+	awaitLate = 2 * evidence.TTL
 )
 
 // schedule decides which groups a pass covers.
@@ -36,10 +40,11 @@ type schedule struct {
 	fleetSize int                             // number of groups at the start of that round
 	watched   map[forestall.GroupID]bool      // not quiet, so planned at every tick
 	replanAt  map[forestall.GroupID]time.Time // of quiet groups
+	lateSince map[forestall.GroupID]time.Time // see awaitsAgents
 }
 
 // Tick schedules the periodic work for Pass: all groups that need attention, and enough
-// of the others that each is scored once a second. It adds nothing while earlier work is
+// of the others that each is scored every second or two. It adds nothing while earlier work is
 // waiting, so an overloaded leader scores less often but still reacts to faults.
 func (l *Loop) Tick() {
 	if len(l.schedule.due) > 0 {
@@ -50,7 +55,7 @@ func (l *Loop) Tick() {
 		q.rotation = l.cfg.State().GroupIDs()
 		q.fleetSize = len(q.rotation)
 	}
-	const ticks = int(time.Second / TickEvery)
+	ticks := int(q.paced(time.Second) / TickEvery)
 	n := min(len(q.rotation), max(passSize, (q.fleetSize+ticks-1)/ticks))
 	if q.due = slices.Clone(q.rotation[:n]); len(q.watched) <= maxWatched {
 		q.due = sorted(slices.AppendSeq(q.due, maps.Keys(q.watched)))
@@ -90,6 +95,14 @@ func (l *Loop) Pass(ctx context.Context, now time.Time) (more bool) {
 	return len(q.due) > 0
 }
 
+// paced returns the interval of some periodic work for quiet groups, given the fleet's size.
+func (q *schedule) paced(interval time.Duration) time.Duration {
+	if q.fleetSize > halfPaceAbove {
+		return 2 * interval
+	}
+	return interval
+}
+
 // planned records that a group was planned, and whether it needs attention.
 func (q *schedule) planned(id forestall.GroupID, quiet bool, now time.Time) {
 	q.forget(id)
@@ -97,34 +110,34 @@ func (q *schedule) planned(id forestall.GroupID, quiet bool, now time.Time) {
 	case !quiet:
 		q.watched[id] = true
 	case q.fleetSize > passSize: // an offset per group spreads the work over the interval
-		offset := time.Duration(fnv1a(fnvOffset, string(id)) % uint64(replanQuiet))
-		q.replanAt[id] = now.Add(-offset).Truncate(replanQuiet).Add(replanQuiet + offset)
+		every := q.paced(replanQuiet)
+		offset := time.Duration(fnv1a(fnvOffset, string(id)) % uint64(every))
+		q.replanAt[id] = now.Add(-offset).Truncate(every).Add(every + offset)
 	}
 }
 
 // rests reports whether a group that is still quiet need not be planned at now.
 func (q *schedule) rests(id forestall.GroupID, now time.Time) bool {
 	wait := q.replanAt[id].Sub(now)
-	return wait > 0 && wait <= replanQuiet // the clock may have been set back
+	return wait > 0 && wait <= q.paced(replanQuiet) // the clock may have been set back
 }
 
-// awaitsAgents reports whether a new leader of a large fleet has yet to hear from all agents
-// of a group that shows no fault. Planning it would record that its evidence is missing, and
-// then that it is back. Thousands of such decisions would delay failovers.
-func (l *Loop) awaitsAgents(view scheduler.View, id forestall.GroupID) bool {
-	s := l.cfg.State()
-	if s.NodeCount() <= passSize || l.clock.Sub(l.cfg.Since) >= 2*evidence.TTL {
-		return false
+// awaitsAgents reports whether planning a group of a large fleet should wait for its late
+// evidence. After a leader change or under overload, each group would otherwise record that
+// its evidence is missing, and then that it is back. Thousands of such decisions delay
+// failovers, and the reports that they wait for.
+func (l *Loop) awaitsAgents(id forestall.GroupID) bool {
+	since, late := l.schedule.lateSince[id]
+	unwell := func(r forestall.Resource) bool { return r.Health == forestall.Unwell || r.Health == forestall.Broken }
+	return late && l.clock.Sub(since) < awaitLate && !slices.ContainsFunc(l.cfg.State().ResourcesOf(id), unwell)
+}
+
+func (q *schedule) noteLate(id forestall.GroupID, late bool, now time.Time) {
+	if !late {
+		delete(q.lateSince, id)
+	} else if q.lateSince[id].IsZero() {
+		q.lateSince[id] = now
 	}
-	missing := false
-	for _, r := range s.ResourcesOf(id) {
-		if r.Health != forestall.Healthy {
-			return false
-		}
-		running := view.Seen[r.ID].Running
-		missing = missing || running == "" || running == "unknown" || r.Carries() && view.Scores[r.ID].At.IsZero()
-	}
-	return missing
 }
 
 func (q *schedule) forget(id forestall.GroupID) {

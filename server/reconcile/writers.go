@@ -54,7 +54,7 @@ func (l *Loop) synchronize(ctx context.Context, groups []forestall.GroupID, now 
 func (l *Loop) told(ctx context.Context, groups []forestall.GroupID) {
 	s := l.cfg.State()
 	var c []fsm.Command
-	if l.clock.Sub(l.peersAt) >= TickEvery {
+	if l.clock.Sub(l.peersAt) >= max(TickEvery, time.Duration(s.NodeCount())*2*time.Millisecond) {
 		l.peersAt = l.clock
 		peers := l.cfg.Agents.Peers()
 		for n := range s.Nodes() {

@@ -15,26 +15,48 @@ func Quiet(s fsm.State, v View, g forestall.Group, now time.Time) bool {
 	if g.Operation != "" || g.Recovery != nil || g.UnitMove != nil {
 		return false
 	}
-	threshold := g.Spec.WithDefaults().Policy.Clear
-	for _, rule := range g.Spec.Standbys {
-		if rule.When.Score > 0 {
-			threshold = min(threshold, rule.When.Score)
-		}
-	}
-	members := s.ResourcesOf(g.Spec.ID)
+	members, threshold := s.ResourcesOf(g.Spec.ID), lowestThreshold(g)
 	for _, r := range members {
 		score, seen := v.Scores[r.ID], v.Seen[r.ID]
 		runs := r.Carries() || r.Tier == forestall.Hot
 		switch {
 		case r.Health != forestall.Healthy, r.Phase != forestall.Steady, !recent(seen.At, now):
 			return false
-		case len(seen.FailingFrom) > 0, seen.Silent, seen.Unreachable, seen.Glass != "", seen.Avoided > 0:
-			return false
-		case score.Hard, score.Permille >= threshold*10, r.Role == forestall.RoleWriter && seen.ReadOnly:
+		case seen.Silent, showsFault(r, score, seen, threshold):
 			return false
 		case runs && (seen.Running != "yes" || !seen.Ready || !recent(score.At, now)):
 			return false
 		}
 	}
 	return len(members) > 0
+}
+
+// OnlyLate reports whether some of a group's evidence is missing or stale, and the rest shows
+// no fault.
+func OnlyLate(s fsm.State, v View, g forestall.Group, now time.Time) (late bool) {
+	threshold := lowestThreshold(g)
+	for _, r := range s.ResourcesOf(g.Spec.ID) {
+		score, seen := v.Scores[r.ID], v.Seen[r.ID]
+		if showsFault(r, score, seen, threshold) {
+			return false
+		}
+		late = late || seen.Silent || seen.Running == "" || seen.Running == "unknown" || r.Carries() && !recent(score.At, now)
+	}
+	return late
+}
+
+// lowestThreshold returns the lowest score, in permille, that matters to a group's policy.
+func lowestThreshold(g forestall.Group) int {
+	threshold := g.Spec.WithDefaults().Policy.Clear
+	for _, rule := range g.Spec.Standbys {
+		if rule.When.Score > 0 {
+			threshold = min(threshold, rule.When.Score)
+		}
+	}
+	return 10 * threshold
+}
+
+func showsFault(r forestall.Resource, score Score, seen Seen, threshold int) bool {
+	return len(seen.FailingFrom) > 0 || seen.Unreachable || seen.Glass != "" || seen.Avoided > 0 ||
+		score.Hard || score.Permille >= threshold || r.Role == forestall.RoleWriter && seen.ReadOnly
 }
