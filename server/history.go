@@ -20,6 +20,7 @@ const copyHistoryEvery = 5 * time.Second
 // recordHistory samples the scores and their metrics until ctx ends. It runs on the
 // leader, outside the reconcile loop.
 func (s *Server) recordHistory(ctx context.Context) {
+	var evidence []forestall.Evidence
 	for pause(ctx, history.Step-time.Duration(time.Now().UnixNano())%history.Step) {
 		now := time.Now()
 		for r := range s.node.State().Resources() {
@@ -29,7 +30,8 @@ func (s *Server) recordHistory(ctx context.Context) {
 			}
 			m := history.Meta{Group: string(r.Group), Resource: string(r.ID), Signal: history.Score, Unit: "percent"}
 			s.history.Record(m, now, score.Percent, true)
-			for _, e := range s.seen.Evidence(r.ID) {
+			evidence = s.seen.AppendEvidence(evidence[:0], r.ID)
+			for _, e := range evidence {
 				if e.Vantage != r.Node || e.Unit == "" || !e.Fresh(now, time.Second) {
 					continue
 				}

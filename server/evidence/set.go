@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"sort"
+	"time"
+	"unique"
 
 	"github.com/forestall/forestall"
 )
@@ -31,11 +33,35 @@ func (s set) previous(e *forestall.Evidence) (forestall.Evidence, bool) {
 }
 
 func (s *set) put(e forestall.Evidence) {
+	// Shared strings take less memory, and compare without being read.
 	if i, found := s.find(&e); found {
-		(*s)[i] = e
+		old := &(*s)[i]
+		e.Resource, e.Signal = old.Resource, old.Signal
+		*old = e
 	} else {
+		e.Resource, e.Signal = forestall.ResourceID(unique.Make(string(e.Resource)).Value()), unique.Make(e.Signal).Value()
 		*s = slices.Insert(*s, i, e)
 	}
 }
 
 func (s *set) remove(matches func(forestall.Evidence) bool) { *s = slices.DeleteFunc(*s, matches) }
+
+// expire removes the evidence from before a time.
+func (s *set) expire(before time.Time) {
+	for i := range *s {
+		if (*s)[i].At.Before(before) {
+			s.remove(func(e forestall.Evidence) bool { return e.At.Before(before) })
+			return
+		}
+	}
+}
+
+// indicatesFailure reports whether any item has the value of a failed probe, or a higher one.
+func (s set) indicatesFailure() bool {
+	for i := range s {
+		if s[i].Value >= 0.5 {
+			return true
+		}
+	}
+	return false
+}

@@ -281,13 +281,17 @@ func (r *resource) told(at time.Time) {
 
 // Evidence returns a resource's stored evidence, ordered by signal and probing node.
 func (s *Store) Evidence(id forestall.ResourceID) []forestall.Evidence {
+	return s.AppendEvidence(nil, id)
+}
+
+// AppendEvidence is like Evidence, but appends to a buffer.
+func (s *Store) AppendEvidence(to []forestall.Evidence, id forestall.ResourceID) []forestall.Evidence {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := s.resources[id]
-	if r == nil {
-		return nil
+	if r := s.resources[id]; r != nil {
+		return append(to, r.evidence...)
 	}
-	return r.list()
+	return to
 }
 
 func (r *resource) list() []forestall.Evidence { return slices.Clone(r.evidence) }

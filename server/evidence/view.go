@@ -53,9 +53,11 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 				r = &resource{owner: m.Node, toldAt: now}
 				s.resources[m.ID] = r
 			}
-			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > gone })
+			r.evidence.expire(now.Add(-gone))
 			r.discardStopped(m)
-			s.failing(r, now)
+			if !r.failingSince.IsZero() || r.evidence.indicatesFailure() {
+				s.failing(r, now)
+			}
 			r.describe(m, spec, members)
 			j := job{group: g.Spec.ID, carries: m.Carries(), in: consolidate.Input{
 				Resource: m.ID, Kind: spec.Kind, Workload: spec.Workload, Horizon: spec.Policy.Horizon.D(), Now: now,
