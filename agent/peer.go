@@ -66,6 +66,7 @@ func (p *peers) serve(ctx context.Context, l net.Listener) error {
 		grpc.ConnectionTimeout(10*time.Second), grpc.WaitForHandlers(true),
 		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10),
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: 5 * time.Minute}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}), // peers ping every 15 s
 	)
 	forestallpb.RegisterAgentPeerServer(s, p)
 	stopped := make(chan struct{})
