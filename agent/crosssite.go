@@ -43,6 +43,7 @@ func (a *Agent) withCrossSite(m *forestallpb.Assignment) *forestallpb.Assignment
 		if err := durable.WriteFile(a.home.path("tls", "federation-ca.crt"), ca, 0o644); err != nil {
 			a.log.Error("cannot save the CA certificates of the other datacenters", "err", err)
 		}
+		a.keys.federationChanged.Store(true)
 	}
 	return m
 }

@@ -31,6 +31,8 @@ var syncKeysRetry = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
 type keySync struct {
 	announced chan uint64 // by the leader, with each acknowledgement
 	installed atomic.Uint64
+	// federationChanged is set when the CAs of other datacenters have been stored.
+	federationChanged atomic.Bool
 	// Only followKeys uses these.
 	clusterCAs, savedCAs []byte
 }
@@ -54,7 +56,9 @@ func (a *Agent) followKeys(ctx context.Context) {
 			switch {
 			case version == 0: // a server of an earlier release
 			case version == a.keys.installed.Load() && time.Since(synced) < syncKeysEvery:
-				err = a.saveWorkloadCAs()
+				if a.keys.federationChanged.Swap(false) || failures > 0 {
+					err = a.saveWorkloadCAs()
+				}
 			default:
 				if err = a.syncKeys(ctx); err == nil {
 					synced = time.Now()

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -36,7 +37,7 @@ func (r *Runner) Reload(ctx context.Context, d drivers.Driver, ref drivers.Ref, 
 		return nil
 	}
 	defer release()
-	state := &forestall.ConfigState{Spec: ref.Spec.Digest()}
+	state := &forestall.ConfigState{Spec: r.digest(ref)}
 	var err error
 	if ref.Spec, err = r.restrict(ref.Spec); err == nil {
 		err = d.Check(ref.Spec)
@@ -55,6 +56,23 @@ func (r *Runner) Reload(ctx context.Context, d drivers.Driver, ref drivers.Ref, 
 		}
 	}
 	return state
+}
+
+// digested is a spec with its digest.
+type digested struct {
+	spec   forestall.GroupSpec
+	digest string
+}
+
+// digest returns the digest of ref.Spec. It encodes the spec only after a change.
+func (r *Runner) digest(ref drivers.Ref) string {
+	last, _ := r.digests.Load(ref.Resource)
+	d, _ := last.(*digested)
+	if d == nil || !reflect.DeepEqual(&d.spec, &ref.Spec) {
+		d = &digested{ref.Spec, ref.Spec.Digest()}
+		r.digests.Store(ref.Resource, d)
+	}
+	return d.digest
 }
 
 func reload(ctx context.Context, d drivers.Driver, ref drivers.Ref) ([]forestall.PendingChange, error) {
@@ -171,6 +189,7 @@ func (r *Runner) loadFallback(id forestall.ResourceID) (spec forestall.GroupSpec
 
 func (r *Runner) removeFallback(id forestall.ResourceID) {
 	r.fallbacks.Delete(id)
+	r.digests.Delete(id)
 	if err := os.Remove(r.fallbackPath(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.cfg.Log.Warn("cannot delete the saved spec of a removed resource", "resource", id, "err", err)
 	}

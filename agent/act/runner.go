@@ -88,6 +88,7 @@ type Runner struct {
 	standing map[forestall.ResourceID]Standing // Busy is not kept
 
 	fallbacks sync.Map // digest of the saved spec, by resource
+	digests   sync.Map // *digested, by resource
 }
 
 // queue is one resource's tasks.
