@@ -8,6 +8,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -98,6 +99,8 @@ type Parts struct {
 	Clock   func() guardian.Clock // nil means the host's clocks
 	Gossip  func(*gossip.Config)
 	Collect func(*collect.Config)
+	// ReportEvery lets tests slow down sampling and periodic reports. 0 means every second.
+	ReportEvery time.Duration
 }
 
 // Agent is the state of a running agent. It is created by Run.
@@ -288,6 +291,7 @@ func (a *Agent) newUplink(l *links) *uplink {
 	})
 	a.parts.Metrics.MustRegister(up)
 	return &uplink{
+		every: a.parts.ReportEvery,
 		host:  &a.host,
 		links: l,
 		hello: func(ctx context.Context) *forestallpb.Hello {
@@ -522,7 +526,7 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 		w.assign(a.usable(as))
 		own[id] = w
 	}
-	watched, probed := a.watchers.all(), probers.all()
+	watched := a.watchers.all()
 	a.watchers.reconcile(ctx, own, func(x, y *watcher) bool { return x == y }, func(ctx context.Context, w *watcher) { w.run(ctx) })
 	probers.reconcile(ctx, probings(next), probing.same, a.probe)
 	// State is dropped last, because a running watcher or probe would create it again.
@@ -533,16 +537,16 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 			a.runner.Forget(forestall.ResourceID(id))
 		}
 	}
-	for _, old := range probed {
-		if !slices.ContainsFunc(next.Resources, func(as Assigned) bool { return as.Resource.ID == old.Resource }) {
-			a.resetDetectors(old.Resource)
+	for _, old := range a.current.Load().Resources {
+		if !old.Own && !slices.ContainsFunc(next.Resources, func(as Assigned) bool { return as.Resource.ID == old.Resource.ID }) {
+			a.resetDetectors(old.Resource.ID)
 		}
 	}
 }
 
 // sample takes one sample of everything each second and turns it into evidence.
 func (a *Agent) sample(ctx context.Context) error {
-	ticks := time.NewTicker(time.Second)
+	ticks := time.NewTicker(cmp.Or(a.parts.ReportEvery, time.Second))
 	defer ticks.Stop()
 	a.loadUsual()
 	defer a.keepUsual()

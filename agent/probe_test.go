@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/probes"
@@ -152,4 +153,19 @@ func FuzzAnAssignmentIsTakenWholeOrRefused(f *testing.F) {
 			}
 		}
 	})
+}
+
+// A retiring resource is no longer probed when it leaves the assignment.
+func TestDetectorsOfARemovedResourceAreReleased(t *testing.T) {
+	a := &Agent{evidence: evidence.New(evidence.Config{})}
+	a.evidence.Observe(collect.Batch{Resource: "shop-1", At: time.Now(), Samples: []collect.Sample{{Series: "cpu", Value: 1, Limit: 2}}}, forestall.GroupSpec{})
+	retiring := &Assignment{Resources: []Assigned{{Resource: forestall.Resource{ID: "shop-1", Phase: forestall.Retiring}}}}
+	a.current.Store(retiring)
+	var probers keeperOf[probing]
+	for _, next := range []*Assignment{retiring, {}} {
+		a.inForce(t.Context(), next, &probers)
+		if used, _ := a.evidence.CPUs("shop-1"); int(used) != len(next.Resources) {
+			t.Errorf("%d resources assigned: the detector reports %v", len(next.Resources), used)
+		}
+	}
 }

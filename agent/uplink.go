@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,7 +40,8 @@ var reconnect = backoff.Policy{Min: 100 * time.Millisecond, Max: time.Second}
 // assignment and tasks. Losing the stream loses nothing that the outbox keeps.
 type uplink struct {
 	*links
-	host     *hostWatch // nil if there are no host reports
+	every    time.Duration // replaces reportEvery unless it is 0
+	host     *hostWatch    // nil if there are no host reports
 	hello    func(ctx context.Context) *forestallpb.Hello
 	outbox   *outbox
 	routers  func() []forestall.RouterStatus
@@ -228,7 +230,7 @@ func (s *session) send(ctx context.Context) error {
 		s.outbox.task(r)
 	}
 	s.outbox.begin()
-	ticks := time.NewTicker(reportEvery)
+	ticks := time.NewTicker(cmp.Or(s.every, reportEvery))
 	defer ticks.Stop()
 	var seq, acked uint64
 	heard := time.Now()
