@@ -46,7 +46,7 @@ func (f *fleet) groups() int { return 2 * f.size }
 
 func (f *fleet) start(ctx context.Context) (err error) {
 	for len(f.workers)*agentsPerWorker < f.size || len(f.workers)%len(environments) != 0 {
-		worker, err := startWorker(&f.world)
+		worker, err := startWorker(&f.world, f.interval)
 		if err != nil {
 			return err
 		}
@@ -126,6 +126,13 @@ func (f *fleet) stop() {
 	if f.cluster != nil {
 		f.cluster.Down()
 	}
+	if f.profiles != "" {
+		for server := range f.metricsOf {
+			if log, err := os.ReadFile(filepath.Join(f.serverDir, server+".log")); err == nil {
+				_ = os.WriteFile(filepath.Join(f.profiles, fmt.Sprintf("%s-%d.log", server, f.size)), log, 0o600) // only for debugging
+			}
+		}
+	}
 	if err := errors.Join(os.RemoveAll(f.serverDir), os.RemoveAll(f.agentsDir)); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 	}
@@ -136,7 +143,7 @@ func (f *fleet) spec(i int) forestall.GroupSpec {
 	s := forestall.GroupSpec{
 		Schema: forestall.SchemaGroup, ID: groupID(i), Kind: forestall.Service, WriterPolicy: forestall.Multi, Home: environments[i%3],
 		Driver: "process", Process: &forestall.ProcessSpec{Command: []string{"fake"}},
-		Probes:   []forestall.ProbeSpec{{Name: "port", Type: "tcp", Interval: forestall.Duration(f.probeEvery)}},
+		Probes:   []forestall.ProbeSpec{{Name: "port", Type: "tcp", Interval: forestall.Duration(f.interval)}},
 		Listen:   &forestall.ListenSpec{Address: fmt.Sprintf("127.0.0.1:%d", 10000+i%50000)},
 		Standbys: []forestall.StandbyRule{{Environment: environments[(i+1)%3], Tier: forestall.Hot, Count: 1}},
 		Policy:   forestall.Policy{Autonomy: forestall.Auto, DrillAge: new(forestall.Duration(0))},
@@ -195,10 +202,14 @@ func (f *fleet) down() (groups []forestall.GroupID) {
 func (f *fleet) untilServing(ctx context.Context) error {
 	err := local.Until(ctx, patience, "service in every group", func(context.Context) (bool, error) { return len(f.down()) == 0, nil })
 	if down := f.down(); err != nil && len(down) > 0 {
-		why, _ := f.cluster.Command("forestall", "explain", string(down[0])).CombinedOutput()
-		return fmt.Errorf("%w: %d groups are down:\n%s", err, len(down), why)
+		return fmt.Errorf("%w: %d groups are down:\n%s", err, len(down), f.explain(down[0]))
 	}
 	return err
+}
+
+func (f *fleet) explain(id forestall.GroupID) []byte {
+	why, _ := f.cluster.Command("forestall", "explain", string(id)).CombinedOutput() // includes any error
+	return why
 }
 
 func (f *fleet) untilSettled(ctx context.Context) error {

@@ -23,28 +23,28 @@ import (
 )
 
 type options struct {
-	bin, profiles                      string
-	steady, soak, probeEvery, leaseTTL time.Duration
-	faults, starting, warmUpGroups     int
+	bin, profiles                    string
+	steady, soak, interval, leaseTTL time.Duration
+	faults, starting, warmUpGroups   int
 }
 
 func main() {
 	var o options
 	sizes := flag.String("agents", "10,100,1000", "comma-separated fleet sizes")
 	flag.StringVar(&o.bin, "bin", "bin", "directory of the built binaries")
-	flag.StringVar(&o.profiles, "profiles", "", "directory for CPU and heap profiles")
+	flag.StringVar(&o.profiles, "profiles", "", "directory for CPU and heap profiles, and the servers' logs")
 	flag.DurationVar(&o.steady, "steady", 20*time.Second, "duration of the steady-state measurement")
 	flag.DurationVar(&o.soak, "soak", 0, "run a soak test with churn for this long, instead of the benchmark")
 	flag.IntVar(&o.warmUpGroups, "warm-up", 3000, "number of groups to replace before the soak test")
 	flag.IntVar(&o.faults, "faults", 100, "number of crashes for the fault-to-task latency; 0 measures only the steady state")
 	flag.IntVar(&o.starting, "starting", 4, "number of new groups that start at the same time")
-	flag.DurationVar(&o.probeEvery, "probe-interval", 2*time.Second, "interval of the three probes of each resource")
-	flag.DurationVar(&o.leaseTTL, "lease-ttl", 10*time.Second, "duration of the writer leases")
+	flag.DurationVar(&o.interval, "interval", 2*time.Second, "interval of the agents' reports, and of the three probes of each resource")
+	flag.DurationVar(&o.leaseTTL, "lease-ttl", 20*time.Second, "duration of the writer leases")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var err error
 	if flag.Arg(0) == workerArgument {
-		err = runWorker()
+		err = runWorker(o.interval)
 	} else {
 		err = run(ctx, o, *sizes)
 	}

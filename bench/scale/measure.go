@@ -77,7 +77,7 @@ func (f *fleet) measureFaults(ctx context.Context) error {
 		case at := <-l.tasked:
 			took = append(took, at.Sub(began))
 		case <-time.After(time.Minute):
-			return fmt.Errorf("%s was not repaired", groupID(i))
+			return fmt.Errorf("%s was not repaired:\n%s", groupID(i), f.explain(groupID(i)))
 		}
 		// In a small fleet, faults in quick succession would start storm mode.
 		if err := sleep(ctx, max(170*time.Millisecond, 13*time.Second/time.Duration(f.size))); err != nil {
@@ -119,11 +119,11 @@ func (f *fleet) measureRoutes(ctx context.Context) error {
 	return nil
 }
 
-// measureOverload floods the API with expensive reads for several lease periods, while
+// measureOverload floods the API with expensive reads for two lease periods, while
 // watchers do not read their streams.
 func (f *fleet) measureOverload(ctx context.Context) error {
 	f.reportFenced("steady state, crashes and route changes")
-	flood, cancel := context.WithTimeout(ctx, 12*time.Second)
+	flood, cancel := context.WithTimeout(ctx, max(12*time.Second, 2*f.leaseTTL))
 	defer cancel()
 	var served atomic.Int64
 	var clients sync.WaitGroup
@@ -170,7 +170,7 @@ func (f *fleet) measureLeaderChange(ctx context.Context) error {
 	if err := f.cluster.Server(leader).Start(); err != nil {
 		return err
 	}
-	if err := sleep(ctx, 12*time.Second); err != nil {
+	if err := sleep(ctx, max(12*time.Second, f.leaseTTL)); err != nil {
 		return err
 	}
 	f.reportFenced("leader killed")

@@ -36,27 +36,34 @@ type appliedRoute struct {
 	at time.Time
 }
 
-func (n *node) start(d *driver) {
+var started = time.Now()
+
+// clock replaces guardian.Now, which makes three system calls to detect a suspended host.
+func clock() guardian.Clock {
+	since := time.Since(started)
+	return guardian.Clock{Mono: since, Boot: since, Wall: since}
+}
+
+func (n *node) start(d *driver, interval time.Duration) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel, n.done = cancel, make(chan struct{})
 	log, missing := slog.New(slog.DiscardHandler), filepath.Join(n.cfg.DataDir, "missing")
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(n.cfg.Address)}}
 	parts := agent.Parts{
 		Drivers: map[string]drivers.Driver{"process": d}, Probes: map[string]probes.Probe{"tcp": d.probe},
-		Log: log, Metrics: prometheus.NewRegistry(),
+		Clock: clock, ReportEvery: interval, Log: log, Metrics: prometheus.NewRegistry(),
 		Router: func(string, func(forestall.GroupID, uint64) bool, func(forestall.Route) routing.Advice) (agent.Router, error) {
 			return n, nil
 		},
 		Guardian: func(dir string) (agent.Guardian, func(context.Context) error, error) {
-			g, err := guardian.New(guardian.Config{Dir: dir, Log: log, Stop: d.expire})
+			g, err := guardian.New(guardian.Config{Dir: dir, Log: log, Stop: d.expire, Clock: clock})
 			return g, g.Run, err
 		},
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "tcp", address)
 		},
 		Collect: func(c *collect.Config) {
-			c.Proc, c.Sys, c.Kmsg = missing, missing, missing
-			c.Dir = "/dev" // a file system that the other agents do not fill
+			c.Proc, c.Sys, c.Kmsg, c.Dir = missing, missing, missing, missing
 		},
 	}
 	go func() {

@@ -22,7 +22,7 @@ func (r reading) String() string { return fmt.Sprintf("%s %.1f;", r.name, r.valu
 // readUsage returns the highest use of any server, and the total of all agents. Heaps are
 // measured after a garbage collection. n numbers the heap profiles.
 func (f *fleet) readUsage(ctx context.Context, n int) ([]reading, error) {
-	var rss, heap, goroutines, descriptors, disk, audit float64
+	var memory, heap, goroutines, descriptors, disk, audit float64
 	for server := range f.metricsOf {
 		profile, err := f.get(ctx, server, "/debug/pprof/heap?gc=1")
 		if err == nil {
@@ -35,7 +35,9 @@ func (f *fleet) readUsage(ctx context.Context, n int) ([]reading, error) {
 		if err != nil {
 			return nil, err
 		}
-		rss, heap = max(rss, m.sum("process_resident_memory_bytes")/1e6), max(heap, m.sum("go_memstats_heap_alloc_bytes")/1e6)
+		// Unlike the RSS, this excludes mapped files, whose residency is up to the kernel.
+		memory = max(memory, (m.sum("go_memstats_sys_bytes")-m.sum("go_memstats_heap_released_bytes"))/1e6)
+		heap = max(heap, m.sum("go_memstats_heap_alloc_bytes")/1e6)
 		goroutines, descriptors = max(goroutines, m.sum("go_goroutines")), max(descriptors, m.sum("process_open_fds"))
 		log := megabytes(filepath.Join(f.serverDir, server, "audit"))
 		disk, audit = max(disk, megabytes(filepath.Join(f.serverDir, server))-log), max(audit, log)
@@ -51,7 +53,7 @@ func (f *fleet) readUsage(ctx context.Context, n int) ([]reading, error) {
 		}
 	}
 	return []reading{
-		{"server RSS MB", rss},
+		{"server memory MB", memory},
 		{"server heap MB", heap},
 		{"server goroutines", goroutines},
 		{"server descriptors", descriptors},

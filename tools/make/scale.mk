@@ -9,8 +9,8 @@ bin/bench-scale: build
 bench-scale: bin/bench-scale ## Measure three servers with 10, 100 and 1,000 agents (BENCH='-agents 100')
 	$(ISOLATED) bin/bench-scale $(BENCH)
 
-soak: bin/bench-scale ## Run 12 agents with churn for an hour and print the resource use
-	$(ISOLATED) bin/bench-scale -agents 12 -soak 1h -lease-ttl 4s -probe-interval 1s $(BENCH)
+soak: bin/bench-scale ## Run 12 agents with churn for an hour; fail unless the resource use is flat
+	$(ISOLATED) bin/bench-scale -agents 12 -soak 1h -lease-ttl 4s -interval 1s $(BENCH)
 
 bench-gossip: ## Measure serf with MEMBERS (1000) members on an in-memory network
 	GOGC=200 go test -count=1 -v -timeout 0 -run '^TestLargePool$$' ./internal/gossip -members $(or $(MEMBERS),1000)
