@@ -53,7 +53,7 @@ func Mate(ctx context.Context, dir string, page *Page, stop func(context.Context
 		if err != nil || string(now) == me {
 			continue
 		}
-		if page, _ := formerPage(dir); page != nil { // of the one that it names
+		if replaced(dir) {
 			return nil
 		}
 		log.Warn("rewriting the backup guardian's PID file", "err", fmt.Errorf("%s does not contain the PID of a backup guardian", path))
@@ -61,6 +61,19 @@ func Mate(ctx context.Context, dir string, page *Page, stop func(context.Context
 			log.Error("cannot write the PID file; a restarted guardian will not find the backup guardian", "err", err)
 		}
 	}
+}
+
+// replaced reports whether the PID file names another backup guardian of dir. A damaged
+// file can name a thread of this process, or the backup guardian of another agent.
+func replaced(dir string) bool {
+	page, other := formerPage(dir)
+	if page == nil {
+		return false
+	}
+	defer page.f.Close()
+	_, err := os.Stat(fmt.Sprint("/proc/self/task/", other.Pid))
+	arguments, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", other.Pid)) // empty if it has exited
+	return err != nil && strings.Contains(string(arguments), dir+"\x00")
 }
 
 // named puts a mate's process number where the next guardian looks for it.

@@ -5,7 +5,9 @@ import (
 	"context"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -98,4 +100,32 @@ func TestAFlippedBitInItsFileEndsNoMate(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// Several agents can share a host, so a damaged PID can be that of another agent's backup guardian.
+func TestBackupGuardianYieldsOnlyToOneOfItsDirectory(t *testing.T) {
+	page, err := NewPage()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer page.f.Close()
+	dir := t.TempDir()
+	for serves, want := range map[string]bool{dir: true, dir + "2": false} {
+		other := exec.Command("sh", "-c", "echo; read line", serves)
+		other.ExtraFiles = []*os.File{page.f}
+		in, _ := other.StdinPipe()
+		out, _ := other.StdoutPipe()
+		if err := other.Start(); err != nil {
+			t.Fatal(err)
+		}
+		out.Read(make([]byte, 1))
+		if err := named(filepath.Join(dir, mateFile), strconv.Itoa(other.Process.Pid)); err != nil {
+			t.Fatal(err)
+		}
+		if got := replaced(dir); got != want {
+			t.Errorf("the other process serves %s: replaced is %t", serves, got)
+		}
+		in.Close()
+		other.Wait()
+	}
 }
