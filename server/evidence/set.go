@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 	"sort"
-	"time"
 	"unique"
 
 	"github.com/forestall/forestall"
@@ -33,7 +32,7 @@ func (s set) previous(e *forestall.Evidence) (forestall.Evidence, bool) {
 }
 
 func (s *set) put(e forestall.Evidence) {
-	// Shared strings take less memory, and compare without being read.
+	// Interned names take less memory and are faster to compare.
 	if i, found := s.find(&e); found {
 		old := &(*s)[i]
 		e.Resource, e.Signal = old.Resource, old.Signal
@@ -45,16 +44,6 @@ func (s *set) put(e forestall.Evidence) {
 }
 
 func (s *set) remove(matches func(forestall.Evidence) bool) { *s = slices.DeleteFunc(*s, matches) }
-
-// expire removes the evidence from before a time.
-func (s *set) expire(before time.Time) {
-	for i := range *s {
-		if (*s)[i].At.Before(before) {
-			s.remove(func(e forestall.Evidence) bool { return e.At.Before(before) })
-			return
-		}
-	}
-}
 
 // indicatesFailure reports whether any item has the value of a failed probe, or a higher one.
 func (s set) indicatesFailure() bool {

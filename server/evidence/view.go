@@ -53,7 +53,7 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 				r = &resource{owner: m.Node, toldAt: now}
 				s.resources[m.ID] = r
 			}
-			r.evidence.expire(now.Add(-gone))
+			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > gone })
 			r.discardStopped(m)
 			if !r.failingSince.IsZero() || r.evidence.indicatesFailure() {
 				s.failing(r, now)
