@@ -258,7 +258,7 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 			}
 			evs, obs, off := clock.read(r, now)
 			me.skew.Store(int64(off))
-			if off != 0 && !warned && len(clock.ahead) == remembered { // a few delayed reports look the same
+			if off != 0 && !warned && len(clock.ahead) == remembered { // with fewer reports, a delay looks like skew
 				warned = true
 				a.log.Warn("agent clock is skewed; using server time for its reports", "node", me.node, "reason", off.Round(time.Millisecond).String())
 			}

@@ -40,7 +40,7 @@ type schedule struct {
 	fleetSize int                             // number of groups at the start of that round
 	watched   map[forestall.GroupID]bool      // not quiet, so planned at every tick
 	replanAt  map[forestall.GroupID]time.Time // of quiet groups
-	lateSince map[forestall.GroupID]time.Time // see awaitsAgents
+	lateSince map[forestall.GroupID]time.Time // when each group's evidence became late
 }
 
 // Tick schedules the periodic work for Pass: all groups that need attention, and enough
@@ -128,8 +128,8 @@ func (q *schedule) rests(id forestall.GroupID, now time.Time) bool {
 // failovers, and the reports that they wait for.
 func (l *Loop) awaitsAgents(id forestall.GroupID) bool {
 	since, late := l.schedule.lateSince[id]
-	unwell := func(r forestall.Resource) bool { return r.Health == forestall.Unwell || r.Health == forestall.Broken }
-	return late && l.clock.Sub(since) < awaitLate && !slices.ContainsFunc(l.cfg.State().ResourcesOf(id), unwell)
+	unhealthy := func(r forestall.Resource) bool { return r.Health == forestall.Unwell || r.Health == forestall.Broken }
+	return late && l.clock.Sub(since) < awaitLate && !slices.ContainsFunc(l.cfg.State().ResourcesOf(id), unhealthy)
 }
 
 func (q *schedule) noteLate(id forestall.GroupID, late bool, now time.Time) {
