@@ -104,6 +104,9 @@ func (s *logStore) DeleteRange(lo, hi uint64) error {
 		s.log.Error("refused to truncate committed entries", "index", lo, "err", err)
 		return err
 	}
+	if lo <= first && hi < last {
+		return s.compact(first, hi)
+	}
 	ahead := replaced && last >= covered
 	if ahead && s.has(covered, term) {
 		return nil // what follows the snapshot may be acknowledged (Raft, figure 13, rule 6)
@@ -115,6 +118,19 @@ func (s *logStore) DeleteRange(lo, hi uint64) error {
 		// Raft remembers the last entry that the log had, refuses what follows the
 		// snapshot for its sake, and would be sent the snapshot for ever (raft#697).
 		s.fail(ErrReopen)
+	}
+	return nil
+}
+
+// compact deletes the oldest entries, up to hi, in short transactions. bbolt has one writer,
+// and reads every page that it frees. One long transaction would delay appends until the
+// stall watchdog ends the leadership. A crash in between leaves a log without gaps.
+func (s *logStore) compact(first, hi uint64) error {
+	const batch = 256
+	for lo := first; lo <= hi; lo += batch {
+		if err := s.inner.DeleteRange(lo, min(lo+batch-1, hi)); err != nil {
+			return fmt.Errorf("delete entries %d to %d: %w", lo, hi, err)
+		}
 	}
 	return nil
 }
