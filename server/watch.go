@@ -47,8 +47,8 @@ func (b *broker) publish(index uint64, events []forestall.Event) {
 		return
 	}
 	b.events = append(b.events, events...)
-	// Twice as many before half of them go, so that each is moved once.
-	if extra := len(b.events) - keptEvents; extra > keptEvents {
+	// Watchers may still read the old slice, so events are dropped by copying, in batches.
+	if extra := len(b.events) - keptEvents; extra > keptEvents/8 {
 		b.floor = b.events[extra-1].Index
 		// An index is kept whole or not at all.
 		for extra < len(b.events) && b.events[extra].Index == b.floor {

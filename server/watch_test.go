@@ -59,7 +59,7 @@ func TestHistoryIsDroppedByWholeEntriesAndSaidToBeGone(t *testing.T) {
 	b := newBroker()
 	for index := uint64(1); index <= 2*keptEvents; index++ {
 		b.publish(index, happened(index, 3))
-		if n := len(b.events); n > 2*keptEvents {
+		if n := len(b.events); n > keptEvents*9/8 {
 			t.Fatalf("%d events are kept", n)
 		}
 	}
