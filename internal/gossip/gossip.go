@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"path/filepath"
 	"slices"
@@ -245,16 +246,23 @@ func (g *Gossip) stayMerged(ctx context.Context) {
 	}
 }
 
-// presence is the pace at which members say that they are here.
+// presence is the interval between announcements.
 var presence = backoff.Policy{Min: 5 * time.Minute, Max: 5 * time.Minute}
 
-// stayKnown says now and then that we are here, which a member else does only
-// when it joins or is suspected. Who holds the key can have the others take one
-// for dead at the highest incarnation there is. Its denial then begins again at
-// 0, which nobody believes, not even after they have forgotten the forgery
-// (memberlist#358). The next number they do believe.
+// announcers is the average number of members that announce themselves in one interval, in a
+// pool of at least that size. Every member relays every announcement, so without this limit
+// its idle traffic would grow with the pool.
+const announcers = 32
+
+// stayKnown announces this member periodically. Anyone with the key can declare a member
+// dead at the highest incarnation number. Its refutation then wraps around to 0, which the
+// others ignore even after they have forgotten the forgery (memberlist#358). They do accept
+// the next number.
 func (g *Gossip) stayKnown(ctx context.Context) {
 	for presence.Wait(ctx, 0) == nil {
+		if rand.IntN(max(g.serf.Memberlist().NumMembers(), 1)) >= announcers {
+			continue
+		}
 		if err := g.SetTags(g.serf.LocalMember().Tags); err != nil {
 			g.cfg.Log.Debug("gossip presence", "err", err)
 		}
