@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -64,7 +65,7 @@ func Mate(ctx context.Context, dir string, page *Page, stop func(context.Context
 }
 
 // replaced reports whether the PID file names another backup guardian of dir. A damaged
-// file can name a thread of this process, or the backup guardian of another agent.
+// file can name a thread of this process.
 func replaced(dir string) bool {
 	page, other := formerPage(dir)
 	if page == nil {
@@ -72,8 +73,24 @@ func replaced(dir string) bool {
 	}
 	defer page.f.Close()
 	_, err := os.Stat(fmt.Sprint("/proc/self/task/", other.Pid))
-	arguments, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", other.Pid)) // empty if it has exited
-	return err != nil && strings.Contains(string(arguments), dir+"\x00")
+	return err != nil
+}
+
+// serves reports whether an argument of a process names dir, however the path is spelled.
+// With several agents on a host, a stale PID can be that of another agent's backup guardian.
+func serves(pid int, dir string) bool {
+	ours, err := os.Stat(dir)
+	arguments, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // empty if it has exited
+	return err == nil && slices.ContainsFunc(strings.Split(string(arguments), "\x00"), func(path string) bool {
+		if strings.HasPrefix(path, "-") {
+			_, path, _ = strings.Cut(path, "=")
+		}
+		if path != "" && !filepath.IsAbs(path) {
+			path = fmt.Sprintf("/proc/%d/cwd/%s", pid, path)
+		}
+		theirs, err := os.Stat(path)
+		return err == nil && os.SameFile(ours, theirs)
+	})
 }
 
 // named puts a mate's process number where the next guardian looks for it.
@@ -145,7 +162,7 @@ func formerPage(dir string) (*Page, *os.Process) {
 	}
 	at := fmt.Sprintf("/proc/%d/fd/%d", pid, PageFD)
 	name, err := os.Readlink(at)
-	if err != nil || !strings.HasPrefix(name, "/memfd:"+pageName) {
+	if err != nil || !strings.HasPrefix(name, "/memfd:"+pageName) || !serves(pid, dir) {
 		return nil, nil
 	}
 	f, err := os.OpenFile(at, os.O_RDWR, 0)

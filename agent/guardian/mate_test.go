@@ -102,17 +102,21 @@ func TestAFlippedBitInItsFileEndsNoMate(t *testing.T) {
 	})
 }
 
-// Several agents can share a host, so a damaged PID can be that of another agent's backup guardian.
-func TestBackupGuardianYieldsOnlyToOneOfItsDirectory(t *testing.T) {
+// Several agents can share a host, so a damaged or reused PID can be that of another agent's
+// backup guardian. A guardian that adopted it would share its page and then kill it.
+func TestOnlyABackupGuardianOfTheSameDirectoryIsRecognised(t *testing.T) {
 	page, err := NewPage()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer page.f.Close()
-	dir := t.TempDir()
-	for serves, want := range map[string]bool{dir: true, dir + "2": false} {
-		other := exec.Command("sh", "-c", "echo; read line", serves)
-		other.ExtraFiles = []*os.File{page.f}
+	dir, link := t.TempDir(), filepath.Join(t.TempDir(), "link")
+	if err := os.Symlink(dir, link); err != nil {
+		t.Fatal(err)
+	}
+	for serves, want := range map[string]bool{dir: true, link: true, filepath.Base(dir): true, "-dir=" + dir + "/": true, t.TempDir(): false} {
+		other := exec.Command("sh", "-c", "echo; read line", "sh", serves)
+		other.Dir, other.ExtraFiles = filepath.Dir(dir), []*os.File{page.f}
 		in, _ := other.StdinPipe()
 		out, _ := other.StdoutPipe()
 		if err := other.Start(); err != nil {
@@ -121,6 +125,9 @@ func TestBackupGuardianYieldsOnlyToOneOfItsDirectory(t *testing.T) {
 		out.Read(make([]byte, 1))
 		if err := named(filepath.Join(dir, mateFile), strconv.Itoa(other.Process.Pid)); err != nil {
 			t.Fatal(err)
+		}
+		if _, former := formerPage(dir); (former != nil) != want {
+			t.Errorf("the other process serves %s: a new guardian adopts it: %t", serves, former != nil)
 		}
 		if got := replaced(dir); got != want {
 			t.Errorf("the other process serves %s: replaced is %t", serves, got)
