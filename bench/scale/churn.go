@@ -21,6 +21,10 @@ type churn struct {
 	created       int
 }
 
+func (c *churn) step(ctx context.Context, n int) error {
+	return errors.Join(c.injectFaults(ctx, n), c.replaceGroup(ctx))
+}
+
 // replaceGroup replaces the oldest short-lived group that has no running operation. No
 // name is used twice, so that anything kept per name shows as growth.
 func (c *churn) replaceGroup(ctx context.Context) error {
@@ -42,11 +46,6 @@ func (c *churn) replaceGroup(ctx context.Context) error {
 }
 
 func (c *churn) anyGroup() forestall.GroupID { return groupID(c.random.IntN(c.groups())) }
-
-// switchOver adds to the history of a permanent group, unless that group is busy.
-func (c *churn) switchOver(ctx context.Context) {
-	_, _ = c.cluster.StartOperation(ctx, &forestallpb.StartOperationRequest{Group: string(c.anyGroup()), Kind: string(forestall.Switchover), Reason: "soak test"})
-}
 
 // injectFaults crashes an instance in every 5th step, and reboots a node in every 60th.
 func (c *churn) injectFaults(ctx context.Context, step int) error {

@@ -28,7 +28,7 @@ func (f *fleet) runSoak(ctx context.Context) error {
 	var samples [][]reading
 	began, before, ticks := time.Now(), c.created, time.Tick(churnEvery)
 	for step := 0; len(samples) < soakSamples; step++ {
-		if err := errors.Join(c.injectFaults(ctx, step), c.replaceGroup(ctx)); err != nil {
+		if err := c.step(ctx, step); err != nil {
 			fmt.Fprintln(os.Stderr, "churn:", err)
 		}
 		if <-ticks; ctx.Err() != nil {
@@ -52,13 +52,12 @@ func (f *fleet) runSoak(ctx context.Context) error {
 	return errors.Join(err, f.untilServing(ctx))
 }
 
-// warmUp fills the stores that grow up to a fixed size, with faster churn. The largest are
-// the Raft log and the remembered request IDs. At the normal rate, that takes over two hours.
+// warmUp runs the same churn faster, to fill the stores that grow up to a fixed size: the
+// Raft log, the request IDs and each group's decisions. At the normal rate, that takes hours.
 func (c *churn) warmUp(ctx context.Context) error {
 	began := time.Now()
 	for step := 0; c.created < c.warmUpGroups; step++ {
-		c.switchOver(ctx)
-		if err := c.replaceGroup(ctx); err != nil && step > 2*c.warmUpGroups {
+		if err := c.step(ctx, step); err != nil && step > 2*c.warmUpGroups {
 			return fmt.Errorf("warm-up: %w", err)
 		}
 		if err := sleep(ctx, churnEvery/20); err != nil {
