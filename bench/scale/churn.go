@@ -54,9 +54,7 @@ func (c *churn) injectFaults(ctx context.Context, step int) error {
 	}
 	switch step % 60 {
 	case 15:
-		for _, env := range environments { // fails unless the faults have started storm mode
-			_, _ = c.cluster.ClearStorm(ctx, &forestallpb.ClearStormRequest{Environment: string(env), Reason: "soak test"})
-		}
+		c.clearStorms(ctx)
 	case 1:
 		i := c.random.IntN(c.size)
 		err := c.call(i, "Worker.Stop", nodeID(i))

@@ -180,6 +180,10 @@ func (f *fleet) measureLeaderChange(ctx context.Context) error {
 // measureMassFailure powers off one environment, a third of the fleet. That starts storm
 // mode, so the benchmark then does what an operator would.
 func (f *fleet) measureMassFailure(ctx context.Context) error {
+	f.results.add("environments in storm mode before the loss", "%d", f.clearStorms(ctx))
+	if err := f.untilMetrics(ctx, "the end of storm mode", func(m metrics) bool { return m.sum("forestall_alert", "Storm") == 0 }); err != nil {
+		return err
+	}
 	var lost []forestall.NodeID
 	began := time.Now()
 	for i := 0; i < f.size; i += len(environments) {
