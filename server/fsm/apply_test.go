@@ -436,12 +436,12 @@ func TestATokenAdmitsOneAndTheSameAgain(t *testing.T) {
 	if err := errors.Join(use("e1"), use("e1")); err != nil {
 		t.Fatal(err)
 	}
+	if err := use("e2"); !errors.Is(err, forestall.ErrPermissionDenied) {
+		t.Errorf("a second user: %v", err)
+	}
 	r.at = r.at.Add(2 * time.Hour) // a repeated call may come late
 	if err := use("e1"); err != nil {
 		t.Error(err)
-	}
-	if err := use("e2"); !errors.Is(err, forestall.ErrPermissionDenied) {
-		t.Errorf("a second user: %v", err)
 	}
 	r.must(PutToken{forestall.JoinToken{ID: "t-2", Hash: hash, Role: "agent", ExpiresAt: r.at.Add(time.Second)}})
 	r.at = r.at.Add(time.Second)

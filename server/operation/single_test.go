@@ -2,6 +2,7 @@ package operation
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,6 +18,19 @@ import (
 // the state machine refuses what was proposed.
 func TestASingleWriterIsNeverOneOfTwoAndLosesNothingOnTheWay(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) { moves(rt, &world{}, none) })
+}
+
+func TestSwitchoverIsRolledBackWithoutThePrimarysFinalPosition(t *testing.T) {
+	w := database(t)
+	w.procs["shop-1"].hidesPosition = true
+	begin(w)
+	w.settled(time.Hour)
+	if op := w.newest(); op.State == forestall.Succeeded || !strings.Contains(op.Error, "final replication position") {
+		t.Errorf("the switchover is %s: %s", op.State, op.Error)
+	}
+	if !w.procs["shop-1"].writes || w.procs["shop-2"].writes {
+		t.Errorf("shop-1 is no longer the primary:\n%s", w.out.String())
+	}
 }
 
 // mutant is a rule that a world breaks: each must be caught, or the property

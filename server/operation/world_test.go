@@ -90,6 +90,8 @@ type proc struct {
 	stuck  bool      // a standby that replays nothing more
 	free   bool      // handed back: nobody guards it
 	told   lists
+
+	hidesPosition bool // it stops without reporting its final position
 }
 
 type router struct {
@@ -133,7 +135,7 @@ func (w *world) single(t forestall.Task, p *proc, res forestall.TaskResult) fore
 			res.OK, res.Empty, res.Position = true, true, p.at
 			return res
 		}
-		if p.writes && p.running && t.How == forestall.Gracefully {
+		if p.writes && p.running && t.How == forestall.Gracefully && !p.hidesPosition {
 			w.follow(p)
 			res.Position = p.at
 		}
