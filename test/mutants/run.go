@@ -27,7 +27,7 @@ type suite struct {
 }
 
 // limit is how long a suite may take.
-const limit = 3 * time.Minute
+const limit = 15 * time.Minute
 
 // suites are those that may see what goes wrong, the cheapest first.
 var suites = []suite{
@@ -277,12 +277,13 @@ func (r *runner) try(ctx context.Context, m Mutant, number, next int) error {
 	return nil
 }
 
-// sound makes sure, once, that a test which caught something passes without it.
+// sound checks once that a test which caught a mutant passes without it. After a panic or
+// timeout, it checks the whole suite, which may simply be too slow for this machine.
 func (r *runner) sound(ctx context.Context, s suite, path, test string) error {
-	if r.passes[s.pkg+test] || test == hung {
+	if r.passes[s.pkg+test] {
 		return nil
 	}
-	res, err := r.run(ctx, s, path, 0, test)
+	res, err := r.run(ctx, s, path, 0, strings.TrimPrefix(test, hung))
 	if err == nil && res.Caught != "" {
 		err = fmt.Errorf("%s of %s fails without any mutant; fix that first", test, s.pkg)
 	}
