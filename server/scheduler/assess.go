@@ -175,7 +175,11 @@ func (p *patient) still() string {
 }
 
 // suspect: k of m over the enter threshold, from two signals or a hard fault.
+// A standby that has just become ready still has the scores of its own start.
 func (p *patient) suspect() bool {
+	if p.Role == forestall.RoleStandby && p.now.Sub(p.PhaseSince) < evidenceTTL {
+		return false
+	}
 	return p.scored() && (p.score.Signals >= 2 || p.score.Hard) && over(p.score, p.policy.PreProvision, p.policy.Suspicion)
 }
 

@@ -53,6 +53,8 @@ func TestHealthFollowsWhatIsSeen(t *testing.T) {
 		{"a score of 1001 permille says nothing", []func(*patient){score(1001), func(p *patient) { p.score = nil }}, "", ""},
 		{"probes that fail degrade", []func(*patient){failing(0, "west-1")}, fsm.T4, forestall.Unwell},
 		{"not one that has just been started, by what failed before", []func(*patient){failing(time.Minute, "west-1", "west-2"), func(p *patient) { p.PhaseSince = noon.Add(-time.Second) }}, "", ""},
+		{"a standby's scores from its own start do not degrade it", []func(*patient){standby, score(800), func(p *patient) { p.PhaseSince = noon.Add(-time.Second) }}, "", ""},
+		{"later ones do", []func(*patient){standby, score(800), func(p *patient) { p.PhaseSince = noon.Add(-5 * time.Second) }}, fsm.T4, forestall.Unwell},
 		{"not while another passes", []func(*patient){failing(0, "west-1"), func(p *patient) { p.seen.PassingFrom = []forestall.NodeID{"east-2"} }}, "", ""},
 		{"maintenance learns nothing bad", []func(*patient){failing(0, "west-1"), score(900), held}, "", ""},
 		{"below clear for the hold-down heals", []func(*patient){health(forestall.Unwell, 10*time.Second)}, fsm.T5, forestall.Healthy},
@@ -143,6 +145,35 @@ func TestHoldDownGrowsWithFlapsUpToAPoint(t *testing.T) {
 		p.Health, p.Flaps = forestall.Unwell, flaps
 		if got, _ := p.assess(false); !got.HoldDown.Equal(noon.Add(want)) {
 			t.Errorf("%d flaps: %s", flaps, got.HoldDown.Sub(noon))
+		}
+	}
+}
+
+// One unreachable host degrades its own resources, and the standbys that replicate from it.
+// Storm mode would then block the failover.
+func TestDegradedStandbyOfAnUnhealthyPrimaryDoesNotCountTowardsAStorm(t *testing.T) {
+	resource := func(group forestall.GroupID, node forestall.NodeID, role forestall.Role, health forestall.Health) patient {
+		p := well()
+		p.Group, p.Node, p.Role, p.Health, p.HealthSince = group, node, role, health, noon
+		if health == forestall.Unknown {
+			p.score = nil
+		}
+		return p
+	}
+	for name, c := range map[string]struct {
+		third patient
+		want  bool
+	}{
+		"its degraded standby":       {resource("db", "e2", forestall.RoleStandby, forestall.Unwell), false},
+		"its standby, not reporting": {resource("db", "e2", forestall.RoleStandby, forestall.Unknown), true},
+		"another primary's standby":  {resource("cache", "e2", forestall.RoleStandby, forestall.Unwell), true},
+	} {
+		all := []patient{
+			c.third, resource("db", "e1", forestall.RoleWriter, forestall.Unwell), resource("shop", "e1", forestall.RoleServing, forestall.Unwell),
+			resource("cache", "e3", forestall.RoleWriter, forestall.Healthy),
+		}
+		if got := latch(fsm.State{}, all, nil, map[forestall.EnvironmentID]bool{}, noon); (len(got) == 1) != c.want {
+			t.Errorf("%s: %v", name, got)
 		}
 	}
 }

@@ -26,7 +26,9 @@ type stormTally struct {
 	hosts                            map[forestall.NodeID]bool // with an unhealthy resource
 }
 
-func (d *stormTally) add(r *forestall.Resource, health forestall.Health) {
+// add counts a resource. A degraded standby of an unhealthy primary counts as healthy: it is
+// a symptom of that primary, whose failover storm mode would block.
+func (d *stormTally) add(r *forestall.Resource, health forestall.Health, primaryUnhealthy func(forestall.GroupID) bool) {
 	if r.Phase == forestall.Quarantine || r.Phase == forestall.Provisioning || r.Phase == forestall.Retiring {
 		return
 	}
@@ -35,6 +37,9 @@ func (d *stormTally) add(r *forestall.Resource, health forestall.Health) {
 	case forestall.Unknown:
 		d.unknown++
 	case forestall.Unwell:
+		if r.Role == forestall.RoleStandby && primaryUnhealthy(r.Group) {
+			return
+		}
 		d.degraded++
 	case forestall.Broken:
 		d.failed++
@@ -44,10 +49,30 @@ func (d *stormTally) add(r *forestall.Resource, health forestall.Health) {
 	d.hosts[r.Node] = true
 }
 
+// nextHealth is the health after this pass, if storm mode starts in it.
+func (p *patient) nextHealth() forestall.Health {
+	if t, ok := p.assess(true); ok && t.Health != "" {
+		return t.Health
+	}
+	return p.Health
+}
+
 // latch returns the commands that start storm mode, and adds those environments to
 // storms. The assessed resources count with their next health and the others, which may
 // be nil, with their committed health.
 func latch(s fsm.State, assessed []patient, others iter.Seq[*forestall.Resource], storms map[forestall.EnvironmentID]bool, now time.Time) []fsm.Command {
+	unhealthyPrimary := map[forestall.GroupID]bool{}
+	for i := range assessed {
+		if p := &assessed[i]; p.Role == forestall.RoleWriter && p.nextHealth() != forestall.Healthy {
+			unhealthyPrimary[p.Group] = true
+		}
+	}
+	inAssessed := func(g forestall.GroupID) bool { return unhealthyPrimary[g] }
+	inState := func(g forestall.GroupID) bool {
+		return slices.ContainsFunc(s.ResourcesOf(g), func(r forestall.Resource) bool {
+			return r.Role == forestall.RoleWriter && r.Health != forestall.Healthy
+		})
+	}
 	domains := map[forestall.EnvironmentID]*stormTally{}
 	for i := range assessed {
 		p := &assessed[i]
@@ -57,11 +82,7 @@ func latch(s fsm.State, assessed []patient, others iter.Seq[*forestall.Resource]
 		if domains[p.Environment] == nil {
 			domains[p.Environment] = &stormTally{hosts: map[forestall.NodeID]bool{}}
 		}
-		health := p.Health
-		if t, ok := p.assess(true); ok && t.Health != "" {
-			health = t.Health
-		}
-		domains[p.Environment].add(&p.Resource, health)
+		domains[p.Environment].add(&p.Resource, p.nextHealth(), inAssessed)
 	}
 	maps.DeleteFunc(domains, func(env forestall.EnvironmentID, d *stormTally) bool { return storms[env] || len(d.hosts) == 0 })
 	if len(domains) > 0 && others != nil {
@@ -71,7 +92,7 @@ func latch(s fsm.State, assessed []patient, others iter.Seq[*forestall.Resource]
 		}
 		for r := range others {
 			if d := domains[r.Environment]; d != nil {
-				if d.add(r, r.Health); d.atMost*100 < d.total*stormPercent { // the rest cannot make it a storm
+				if d.add(r, r.Health, inState); d.atMost*100 < d.total*stormPercent { // the rest cannot make it a storm
 					delete(domains, r.Environment)
 				}
 			}
