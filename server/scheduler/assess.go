@@ -175,7 +175,8 @@ func (p *patient) still() string {
 }
 
 // suspect: k of m over the enter threshold, from two signals or a hard fault.
-// A standby that has just become ready still has the scores of its own start.
+// It ignores a standby that has just become ready, whose recent scores include the probes
+// that failed while it was starting.
 func (p *patient) suspect() bool {
 	if p.Role == forestall.RoleStandby && p.now.Sub(p.PhaseSince) < evidenceTTL {
 		return false

@@ -26,8 +26,8 @@ type stormTally struct {
 	hosts                            map[forestall.NodeID]bool // with an unhealthy resource
 }
 
-// add counts a resource. A degraded standby of an unhealthy primary counts as healthy: it is
-// a symptom of that primary, whose failover storm mode would block.
+// add counts a resource. A degraded standby of an unhealthy primary counts as healthy.
+// Otherwise one unreachable host could start storm mode, which blocks its failover.
 func (d *stormTally) add(r *forestall.Resource, health forestall.Health, primaryUnhealthy func(forestall.GroupID) bool) {
 	if r.Phase == forestall.Quarantine || r.Phase == forestall.Provisioning || r.Phase == forestall.Retiring {
 		return
@@ -61,14 +61,12 @@ func (p *patient) nextHealth() forestall.Health {
 // storms. The assessed resources count with their next health and the others, which may
 // be nil, with their committed health.
 func latch(s fsm.State, assessed []patient, others iter.Seq[*forestall.Resource], storms map[forestall.EnvironmentID]bool, now time.Time) []fsm.Command {
-	unhealthyPrimary := map[forestall.GroupID]bool{}
-	for i := range assessed {
-		if p := &assessed[i]; p.Role == forestall.RoleWriter && p.nextHealth() != forestall.Healthy {
-			unhealthyPrimary[p.Group] = true
+	primaryUnhealthy := func(g forestall.GroupID) bool {
+		for i := range assessed {
+			if p := &assessed[i]; p.Group == g && p.Role == forestall.RoleWriter {
+				return p.nextHealth() != forestall.Healthy
+			}
 		}
-	}
-	inAssessed := func(g forestall.GroupID) bool { return unhealthyPrimary[g] }
-	inState := func(g forestall.GroupID) bool {
 		return slices.ContainsFunc(s.ResourcesOf(g), func(r forestall.Resource) bool {
 			return r.Role == forestall.RoleWriter && r.Health != forestall.Healthy
 		})
@@ -82,7 +80,7 @@ func latch(s fsm.State, assessed []patient, others iter.Seq[*forestall.Resource]
 		if domains[p.Environment] == nil {
 			domains[p.Environment] = &stormTally{hosts: map[forestall.NodeID]bool{}}
 		}
-		domains[p.Environment].add(&p.Resource, p.nextHealth(), inAssessed)
+		domains[p.Environment].add(&p.Resource, p.nextHealth(), primaryUnhealthy)
 	}
 	maps.DeleteFunc(domains, func(env forestall.EnvironmentID, d *stormTally) bool { return storms[env] || len(d.hosts) == 0 })
 	if len(domains) > 0 && others != nil {
@@ -92,7 +90,7 @@ func latch(s fsm.State, assessed []patient, others iter.Seq[*forestall.Resource]
 		}
 		for r := range others {
 			if d := domains[r.Environment]; d != nil {
-				if d.add(r, r.Health, inState); d.atMost*100 < d.total*stormPercent { // the rest cannot make it a storm
+				if d.add(r, r.Health, primaryUnhealthy); d.atMost*100 < d.total*stormPercent { // the rest cannot make it a storm
 					delete(domains, r.Environment)
 				}
 			}
