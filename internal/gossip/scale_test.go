@@ -60,8 +60,8 @@ func TestLargePool(t *testing.T) {
 		}
 		waitForAll := func(what string, ok func(*Gossip) bool) {
 			began = time.Now()
-			for _, g := range p.member {
-				wait(what, func() bool { return ok(g) })
+			for name, g := range p.member {
+				wait(what+" (checking "+name+")", func() bool { return ok(g) })
 			}
 			t.Logf("%s after %s", what, time.Since(began))
 		}

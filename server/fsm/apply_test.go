@@ -443,6 +443,9 @@ func TestATokenAdmitsOneAndTheSameAgain(t *testing.T) {
 	if err := use("e1"); err != nil {
 		t.Error(err)
 	}
+	if err := use("e2"); !errors.Is(err, forestall.ErrPermissionDenied) {
+		t.Errorf("a second user after the token expired: %v", err)
+	}
 	r.must(PutToken{forestall.JoinToken{ID: "t-2", Hash: hash, Role: "agent", ExpiresAt: r.at.Add(time.Second)}})
 	r.at = r.at.Add(time.Second)
 	if err := r.do(ActorLeader, UseToken{ID: "t-2", Hash: hash, Role: "agent", By: "e3"}); !errors.Is(err, forestall.ErrPermissionDenied) {
