@@ -35,11 +35,16 @@ func (s *Stores) openBolt(path string) error {
 	if err := checkBolt(path); err != nil {
 		return err
 	}
-	b, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
-		Timeout:        lockTimeout,
-		NoFreelistSync: true, // else each commit writes all free pages again
-		FreelistType:   bbolt.FreelistMapType,
-	}})
+	b, err := raftboltdb.New(raftboltdb.Options{
+		Path: path,
+		// Despite its name, this selects the encoding of all releases. They cannot read the default.
+		MsgpackUseNewTimeFormat: true,
+		BoltOptions: &bbolt.Options{
+			Timeout:        lockTimeout,
+			NoFreelistSync: true, // else each commit writes all free pages again
+			FreelistType:   bbolt.FreelistMapType,
+		},
+	})
 	if err != nil {
 		return fmt.Errorf("open %s (is another server running on this directory?): %w", path, err)
 	}
