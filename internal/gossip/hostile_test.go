@@ -47,6 +47,11 @@ func (f fields) pack(kind byte) []byte {
 		switch v := f[k].(type) {
 		case string:
 			raw(v)
+		case []string:
+			out = append(out, 0x90|byte(len(v)))
+			for _, s := range v {
+				raw(s)
+			}
 		case int:
 			out = binary.BigEndian.AppendUint64(append(out, 0xd3), uint64(v))
 		}
