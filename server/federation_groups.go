@@ -134,6 +134,10 @@ func (f *federation) planExports(log fsm.State, spec forestall.GroupSpec) (expor
 		if _, own := local.Group(id); !own || slices.Contains(covered, id) {
 			continue
 		}
+		if have, need := log.Cluster().Rules, local.Cluster().Rules; have < need { // the group's state may have fields that a member cannot read
+			return nil, log, fmt.Errorf("%w: group %s cannot become cross-site while the federation log has feature version %d and %s has %d; upgrade the other members (see forestall federation status)",
+				forestall.ErrRefused, id, have, f.name, need)
+		}
 		c := fsm.ExportGroups{Group: id, To: federationLog}
 		after, err := sites.Try(local, c)
 		if err != nil {

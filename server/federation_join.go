@@ -194,6 +194,10 @@ func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.Admit
 		return nil, fmt.Errorf("%w: the token is mistyped, revoked or not a federation token; create one in %s: forestall federation token NAME", forestall.ErrPermissionDenied, a.name)
 	}
 	add := func(record *fsm.Federation) error {
+		// Raising the log's version changes the record, so this check is then repeated.
+		if need := max(a.state().Cluster().Rules, fsm.Federated); fsm.Rules(r.GetRules()) < need {
+			return fmt.Errorf("%w: incompatible version: the federation requires cluster feature version %d, but %s has %d; upgrade its servers", forestall.ErrRefused, need, d.Name, r.GetRules())
+		}
 		if old := record.Datacenter(d.Name); old != nil && old.CA == d.CA {
 			return nil
 		}
@@ -204,11 +208,9 @@ func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.Admit
 	if err := cmp.Or(add(new(a.record().Clone())), checkAddresses(d.Servers)); err != nil {
 		return nil, err
 	}
-	switch invited, need := invitee(t), max(a.state().Cluster().Rules, fsm.Federated); {
+	switch invited := invitee(t); {
 	case invited != d.Name:
 		return nil, fmt.Errorf("%w: the token invites %s, but this cluster is named %s; create one with: forestall federation token %s", forestall.ErrPermissionDenied, invited, d.Name, d.Name)
-	case fsm.Rules(r.GetRules()) < need:
-		return nil, fmt.Errorf("%w: incompatible version: the federation requires cluster feature version %d, but %s has %d; upgrade its servers", forestall.ErrRefused, need, d.Name, r.GetRules())
 	case tlsx.CheckBundle(r.GetCa()) != nil:
 		return nil, &forestall.FieldError{Field: "ca", Remedy: "send the cluster's CA certificates as PEM"}
 	}

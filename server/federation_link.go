@@ -39,7 +39,7 @@ func (l federationLink) DescribeLog(ctx context.Context, r *forestallpb.Describe
 	if _, err := l.caller(ctx); err != nil {
 		return nil, err
 	}
-	out := &forestallpb.DescribeLogResponse{Id: string(l.log.cfg.ID)}
+	out := &forestallpb.DescribeLogResponse{Id: string(l.log.cfg.ID), ClusterRules: uint32(l.log.federation.local.node.State().Cluster().Rules)}
 	out.LastTerm, out.LastIndex = l.log.node.LastEntry()
 	for _, m := range l.log.node.Servers() {
 		if out.Members = append(out.Members, string(m.ID)); m.Voter {

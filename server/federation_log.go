@@ -74,9 +74,9 @@ func (s *Server) commit(ctx context.Context, actor string, commands ...fsm.Comma
 func (s *Server) leadFederation(ctx context.Context, term uint64) error {
 	local := s.federation.local
 	for s.node.State().ClusterID() == "" {
-		r := s.federation.record()
+		r, founder := s.federation.record(), local.node.State().Cluster()
 		err := s.commit(ctx, fsm.ActorLeader,
-			fsm.InitCluster{ID: federationLog, LeaseTTL: local.node.State().Cluster().LeaseTTL, Rules: fsm.Federated},
+			fsm.InitCluster{ID: federationLog, LeaseTTL: founder.LeaseTTL, Rules: founder.Rules},
 			fsm.PutFederation{Federation: fsm.Federation{ID: r.ID, Datacenters: r.Datacenters, Log: true}})
 		if err != nil && !pause(ctx, time.Second) {
 			return nil
@@ -94,6 +94,7 @@ func (s *Server) leadFederation(ctx context.Context, term uint64) error {
 	defer cancel()
 	running.Go(func() { s.keepVoters(ctx) })
 	running.Go(func() { s.evacuate(ctx) })
+	running.Go(func() { s.raiseLogVersion(ctx) })
 	return s.lead(ctx, crossSiteTerms+term)
 }
 

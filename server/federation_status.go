@@ -72,9 +72,11 @@ func (a federationAPI) GetFederation(ctx context.Context, _ *forestallpb.GetFede
 			out.Datacenters = append(out.Datacenters, &forestallpb.Datacenter{Name: d.Name, Witness: d.Witness, Servers: int32(len(d.Servers))})
 		}
 	}
+	versions := a.memberVersions(ctx)
 	for _, d := range out.Datacenters {
-		d.Reachable, d.Access = a.reachable(d.GetName()), record.Access[d.GetName()]
+		d.Reachable, d.Access, d.FeatureVersion = a.reachable(d.GetName()), record.Access[d.GetName()], uint32(versions[d.GetName()])
 	}
+	out.FeatureVersion = uint32(a.state().Cluster().Rules)
 	out.Datacenter, out.Warnings = a.name, a.problems()
 	for _, alert := range a.ownAlerts() {
 		out.Warnings = append(out.Warnings, alert.Summary)

@@ -67,6 +67,7 @@ type GetFederationResponse struct {
 	AutomaticFailover bool                   `protobuf:"varint,4,opt,name=automatic_failover,json=automaticFailover,proto3" json:"automatic_failover,omitempty"` // the federation log survives the loss of any one site
 	Groups            []*CrossSiteGroup      `protobuf:"bytes,5,rep,name=groups,proto3" json:"groups,omitempty"`
 	Warnings          []string               `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	FeatureVersion    uint32                 `protobuf:"varint,7,opt,name=feature_version,json=featureVersion,proto3" json:"feature_version,omitempty"` // of the federation log; at most that of each member
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -143,19 +144,27 @@ func (x *GetFederationResponse) GetWarnings() []string {
 	return nil
 }
 
+func (x *GetFederationResponse) GetFeatureVersion() uint32 {
+	if x != nil {
+		return x.FeatureVersion
+	}
+	return 0
+}
+
 type Datacenter struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Witness       bool                   `protobuf:"varint,2,opt,name=witness,proto3" json:"witness,omitempty"`
-	Reachable     bool                   `protobuf:"varint,3,opt,name=reachable,proto3" json:"reachable,omitempty"` // from the responding server
-	Servers       int32                  `protobuf:"varint,4,opt,name=servers,proto3" json:"servers,omitempty"`
-	Voters        int32                  `protobuf:"varint,5,opt,name=voters,proto3" json:"voters,omitempty"`            // in the federation log
-	Access        string                 `protobuf:"bytes,6,opt,name=access,proto3" json:"access,omitempty"`             // highest role of its users in the responding datacenter
-	Environments  []string               `protobuf:"bytes,7,rep,name=environments,proto3" json:"environments,omitempty"` // shared with the federation
-	Evacuated     bool                   `protobuf:"varint,8,opt,name=evacuated,proto3" json:"evacuated,omitempty"`      // an evacuation is running or complete
-	Evacuation    []*EvacuationStep      `protobuf:"bytes,9,rep,name=evacuation,proto3" json:"evacuation,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Witness        bool                   `protobuf:"varint,2,opt,name=witness,proto3" json:"witness,omitempty"`
+	Reachable      bool                   `protobuf:"varint,3,opt,name=reachable,proto3" json:"reachable,omitempty"` // from the responding server
+	Servers        int32                  `protobuf:"varint,4,opt,name=servers,proto3" json:"servers,omitempty"`
+	Voters         int32                  `protobuf:"varint,5,opt,name=voters,proto3" json:"voters,omitempty"`            // in the federation log
+	Access         string                 `protobuf:"bytes,6,opt,name=access,proto3" json:"access,omitempty"`             // highest role of its users in the responding datacenter
+	Environments   []string               `protobuf:"bytes,7,rep,name=environments,proto3" json:"environments,omitempty"` // shared with the federation
+	Evacuated      bool                   `protobuf:"varint,8,opt,name=evacuated,proto3" json:"evacuated,omitempty"`      // an evacuation is running or complete
+	Evacuation     []*EvacuationStep      `protobuf:"bytes,9,rep,name=evacuation,proto3" json:"evacuation,omitempty"`
+	FeatureVersion uint32                 `protobuf:"varint,10,opt,name=feature_version,json=featureVersion,proto3" json:"feature_version,omitempty"` // of its own cluster; 0 if it is unreachable
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Datacenter) Reset() {
@@ -249,6 +258,13 @@ func (x *Datacenter) GetEvacuation() []*EvacuationStep {
 		return x.Evacuation
 	}
 	return nil
+}
+
+func (x *Datacenter) GetFeatureVersion() uint32 {
+	if x != nil {
+		return x.FeatureVersion
+	}
+	return 0
 }
 
 type CrossSiteGroup struct {
@@ -1233,6 +1249,7 @@ type DescribeLogResponse struct {
 	Members       []string               `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
 	Voters        []string               `protobuf:"bytes,5,rep,name=voters,proto3" json:"voters,omitempty"`
 	Status        *GetFederationResponse `protobuf:"bytes,6,opt,name=status,proto3" json:"status,omitempty"`
+	ClusterRules  uint32                 `protobuf:"varint,7,opt,name=cluster_rules,json=clusterRules,proto3" json:"cluster_rules,omitempty"` // feature version of the server's own cluster
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1307,6 +1324,13 @@ func (x *DescribeLogResponse) GetStatus() *GetFederationResponse {
 		return x.Status
 	}
 	return nil
+}
+
+func (x *DescribeLogResponse) GetClusterRules() uint32 {
+	if x != nil {
+		return x.ClusterRules
+	}
+	return 0
 }
 
 type ProposeEntryRequest struct {
@@ -1514,7 +1538,7 @@ var File_forestall_v1_federation_proto protoreflect.FileDescriptor
 const file_forestall_v1_federation_proto_rawDesc = "" +
 	"\n" +
 	"\x1dforestall/v1/federation.proto\x12\fforestall.v1\x1a\x1cforestall/v1/forestall.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\"\x16\n" +
-	"\x14GetFederationRequest\"\x8c\x02\n" +
+	"\x14GetFederationRequest\"\xb5\x02\n" +
 	"\x15GetFederationResponse\x12\x1e\n" +
 	"\n" +
 	"datacenter\x18\x01 \x01(\tR\n" +
@@ -1523,7 +1547,8 @@ const file_forestall_v1_federation_proto_rawDesc = "" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x12-\n" +
 	"\x12automatic_failover\x18\x04 \x01(\bR\x11automaticFailover\x124\n" +
 	"\x06groups\x18\x05 \x03(\v2\x1c.forestall.v1.CrossSiteGroupR\x06groups\x12\x1a\n" +
-	"\bwarnings\x18\x06 \x03(\tR\bwarnings\"\xa2\x02\n" +
+	"\bwarnings\x18\x06 \x03(\tR\bwarnings\x12'\n" +
+	"\x0ffeature_version\x18\a \x01(\rR\x0efeatureVersion\"\xcb\x02\n" +
 	"\n" +
 	"Datacenter\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
@@ -1536,7 +1561,9 @@ const file_forestall_v1_federation_proto_rawDesc = "" +
 	"\tevacuated\x18\b \x01(\bR\tevacuated\x12<\n" +
 	"\n" +
 	"evacuation\x18\t \x03(\v2\x1c.forestall.v1.EvacuationStepR\n" +
-	"evacuation\"\x8d\x02\n" +
+	"evacuation\x12'\n" +
+	"\x0ffeature_version\x18\n" +
+	" \x01(\rR\x0efeatureVersion\"\x8d\x02\n" +
 	"\x0eCrossSiteGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06owners\x18\x02 \x03(\tR\x06owners\x12\x14\n" +
@@ -1608,7 +1635,7 @@ const file_forestall_v1_federation_proto_rawDesc = "" +
 	"\x05steps\x18\x01 \x03(\v2\x1c.forestall.v1.EvacuationStepR\x05steps\"H\n" +
 	"\x12DescribeLogRequest\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\bR\x06status\x12\x1a\n" +
-	"\bevacuate\x18\x02 \x01(\tR\bevacuate\"\xd0\x01\n" +
+	"\bevacuate\x18\x02 \x01(\tR\bevacuate\"\xf5\x01\n" +
 	"\x13DescribeLogResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tlast_term\x18\x02 \x01(\x04R\blastTerm\x12\x1d\n" +
@@ -1616,7 +1643,8 @@ const file_forestall_v1_federation_proto_rawDesc = "" +
 	"last_index\x18\x03 \x01(\x04R\tlastIndex\x12\x18\n" +
 	"\amembers\x18\x04 \x03(\tR\amembers\x12\x16\n" +
 	"\x06voters\x18\x05 \x03(\tR\x06voters\x12;\n" +
-	"\x06status\x18\x06 \x01(\v2#.forestall.v1.GetFederationResponseR\x06status\"+\n" +
+	"\x06status\x18\x06 \x01(\v2#.forestall.v1.GetFederationResponseR\x06status\x12#\n" +
+	"\rcluster_rules\x18\a \x01(\rR\fclusterRules\"+\n" +
 	"\x13ProposeEntryRequest\x12\x14\n" +
 	"\x05entry\x18\x01 \x01(\fR\x05entry\"F\n" +
 	"\x14ProposeEntryResponse\x12\x14\n" +

@@ -38,12 +38,14 @@ func drawDatacenters(r *forestallpb.GetFederationResponse) string {
 	var rows [][]string
 	for _, d := range r.GetDatacenters() {
 		state := cmp.Or(when(d.GetReachable(), "reachable"), "UNREACHABLE") + when(d.GetWitness(), ", witness") + when(d.GetEvacuated(), ", evacuated")
-		rows = append(rows, []string{d.GetName(), state, number(d.GetServers()), number(d.GetVoters()), d.GetAccess(), strings.Join(d.GetEnvironments(), ",")})
+		rows = append(rows, []string{d.GetName(), state, featureVersion(d.GetFeatureVersion()), number(d.GetServers()), number(d.GetVoters()), d.GetAccess(), strings.Join(d.GetEnvironments(), ",")})
 	}
 	var w strings.Builder
-	table(&w, "DATACENTER STATE SERVERS VOTERS ACCESS-HERE SHARED", rows)
+	table(&w, "DATACENTER STATE FEATURE-VERSION SERVERS VOTERS ACCESS-HERE SHARED", rows)
 	return w.String()
 }
+
+func featureVersion(v uint32) string { return cmp.Or(when(v > 0, number(uint64(v))), "unknown") }
 
 func drawEvacuation(steps []*forestallpb.EvacuationStep) string {
 	var rows [][]string

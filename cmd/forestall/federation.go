@@ -56,7 +56,7 @@ func drawFederation(r *forestallpb.GetFederationResponse) string {
 	}
 	var w strings.Builder
 	facts(&w, "datacenter", r.GetDatacenter(), "log leader", cmp.Or(r.GetLeader(), "none; this information may be stale"),
-		"cross-site failover", cmp.Or(when(r.GetAutomaticFailover(), "automatic"), "manual"))
+		"cross-site failover", cmp.Or(when(r.GetAutomaticFailover(), "automatic"), "manual"), "feature version", featureVersion(r.GetFeatureVersion()))
 	fmt.Fprintln(&w, "\n"+drawDatacenters(r))
 	var rows [][]string
 	for _, g := range r.GetGroups() {

@@ -13,7 +13,7 @@ export default function Datacenters() {
   return (
     <Page title="Datacenters">
       <Loaded query={query}>
-        {({ datacenter, datacenters, groups, warnings }) => (
+        {({ datacenter, datacenters, groups, warnings, feature_version }) => (
           <>
             {warnings?.map((warning) => (
               <Notice key={warning} tone="warn">
@@ -30,11 +30,15 @@ export default function Datacenters() {
                   Datacenter: (d) => <b>{d.name}</b>,
                   Status: (d) => <Status of={d.reachable ? "connected" : "unreachable"} />,
                   Votes: (d) => (d.witness ? `${d.voters ?? 0} (witness)` : `${d.voters ?? 0} of ${d.servers} servers`),
+                  "Feature version": (d) => d.feature_version ?? "Unknown",
                   "Shared environments": (d) => d.environments?.join(", "),
                   "Access here": (d) => (d.name === datacenter ? "This datacenter" : (d.access ?? "none")),
                   Actions: (d) => !d.witness && <Evacuate name={d.name ?? ""} cancel={!!d.evacuated} />,
                 }}
               />
+              {feature_version && (
+                <Hint>{`Cross-site groups use feature version ${feature_version}. It rises when all members have a higher one.`}</Hint>
+              )}
             </Panel>
             {datacenters
               ?.filter((d) => d.evacuated)

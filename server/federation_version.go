@@ -1,0 +1,46 @@
+package server
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/sites"
+)
+
+// memberVersions returns the feature version of each reachable member's own cluster.
+func (f *federation) memberVersions(ctx context.Context) map[string]fsm.Rules {
+	versions := map[string]fsm.Rules{}
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	for _, m := range f.alive() {
+		asking.Go(func() {
+			r, err := f.describe(ctx, m, &forestallpb.DescribeLogRequest{})
+			if err != nil {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			// A follower may lag, and release 0f86fe7 reports no version.
+			versions[m.Datacenter] = max(versions[m.Datacenter], fsm.Rules(r.GetClusterRules()), fsm.Federated)
+		})
+	}
+	asking.Wait()
+	return versions
+}
+
+// raiseLogVersion raises the feature version of the federation log once every member has
+// raised its own. Each has then passed its time for a downgrade, so the log does not wait again.
+func (s *Server) raiseLogVersion(ctx context.Context) {
+	for s.node.State().Cluster().Rules < fsm.Newest && pause(ctx, 10*time.Second) {
+		commands := sites.RaiseVersion(s.node.State(), s.federation.memberVersions(ctx))
+		if len(commands) == 0 {
+			continue
+		}
+		if err := s.commit(ctx, fsm.ActorLeader, commands...); err != nil && ctx.Err() == nil {
+			s.log.Warn("failed to raise the feature version of the federation log", "err", err)
+		}
+	}
+}
