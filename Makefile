@@ -121,13 +121,20 @@ fuzz-short: ## Run each fuzz target for 2 s
 wire-corpus: ## Record this build's wire and storage formats for compatibility tests
 	go test -count=1 -run 'OfEvery(Version|Release)' ./server/fsm ./agent/guardian ./api/convert -write-corpus
 
-# FROM is the release that this tree must stay compatible with.
-FROM ?= 9d2153f
-.PHONY: compat
-compat: build tools/node_modules/.stamp ## Check that the APIs, names and stored data of release FROM still work
-	tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -p 1 -run '^TestReleased' ./test/compat ./test/smoke
+# RELEASES are the releases that this tree must stay compatible with, oldest first.
+RELEASES := 9d2153f 0f86fe7
+FROM     ?= $(lastword $(RELEASES))
+.PHONY: compat release-data
+compat: build tools/node_modules/.stamp ## Check that the APIs, names and stored data of each release (or of FROM) still work
+	for release in $(if $(filter file,$(origin FROM)),$(RELEASES),$(FROM)); do \
+		tools/with-release.sh $$release go test -tags grpcnotrace,smoke -count=1 -p 1 -run '^TestReleased' ./test/compat ./test/smoke; \
+	done
 
-upgrade-test: build ## Test a rolling upgrade from release FROM, and a rollback, under load
+release-data: build ## Record the files that release FROM stores, as test data
+	FORESTALL_ARCHIVE=$(CURDIR)/internal/releasedata/testdata/$(FROM).tar.gz \
+		tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -run '^TestRecordReleaseData$$' ./test/smoke
+
+upgrade-test: build ## Test a rolling upgrade from release FROM (the latest), and a rollback, under load
 	tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -v -run 'UpgradeThereAndBack|AgentUpgradeKeeps' ./test/smoke
 
 .PHONY: test-versions

@@ -342,6 +342,10 @@ var table = []row{
 		why:   "parts of the server that do not depend on Raft or the planner",
 	},
 	{
+		from: "internal/releasedata", may: []string{".", "api/..."}, third: []string{anyone},
+		why: "reads a cluster's records through the API, for the compatibility tests",
+	},
+	{
 		from: "internal/specref",
 		may:  []string{"."},
 		why:  "finds the programs, files and secrets in group specs, for the API and the agent",

@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -17,16 +16,14 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
 
-	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/releasedata"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// TestReleasedDataOpensIntact runs a PostgreSQL pair and a service on the last release,
+// TestReleasedDataOpensIntact runs a PostgreSQL pair and a service on a release,
 // stops all servers and agents, and starts this build on their data directories. It then
 // restores the release's snapshot on empty servers.
 func TestReleasedDataOpensIntact(t *testing.T) {
@@ -66,7 +63,7 @@ func TestReleasedDataOpensIntact(t *testing.T) {
 		}
 	}
 	inspect(&summary)
-	declared, history := storedRecords(t, c)
+	before := storedRecords(t, c)
 	epoch := epochOf(t, c)
 
 	// Servers stop first, so that they do not react to the missing agents.
@@ -82,9 +79,9 @@ func TestReleasedDataOpensIntact(t *testing.T) {
 	if err := c.UntilConnected(t.Context(), time.Minute, len(agents)); err != nil {
 		t.Fatal(err)
 	}
-	declaredNow, historyNow := storedRecords(t, c)
-	checkPreserved(t, "upgraded", declared, declaredNow)
-	checkPreserved(t, "upgraded", history, historyNow)
+	now := storedRecords(t, c)
+	checkPreserved(t, "upgraded", before.Declared, now.Declared)
+	checkPreserved(t, "upgraded", before.History, now.History)
 	untilRows(t, db, "UPDATE kept SET n = n + 1", 100)
 	if now := epochOf(t, c); now < epoch {
 		t.Errorf("epoch fell from %d to %d", epoch, now)
@@ -108,16 +105,15 @@ func TestReleasedDataOpensIntact(t *testing.T) {
 		t.Fatal(err)
 	}
 	cli("snapshot", "restore", snapshot, "--reason", "compatibility test", "--yes")
-	declaredNow, _ = storedRecords(t, c)
-	checkPreserved(t, "restored", declared, declaredNow)
+	checkPreserved(t, "restored", before.Declared, storedRecords(t, c).Declared)
 }
 
-// releasedPrograms returns the directory of the last release's binaries.
+// releasedPrograms returns the directory of the release's binaries.
 func releasedPrograms(t *testing.T) string {
 	t.Helper()
 	root := os.Getenv("FORESTALL_RELEASE")
 	if root == "" {
-		t.Skip("needs a build of the last release: run make compat or make upgrade-test")
+		t.Skip("needs a build of a release: run make compat or make upgrade-test")
 	}
 	return filepath.Join(root, "bin")
 }
@@ -160,88 +156,19 @@ func untilRows(t *testing.T, listen, statement string, want int64) {
 	}
 }
 
-// storedRecords returns, as JSON by name, the records that do not change on their own.
-// A snapshot holds the declared ones. Only the Raft log holds the history.
-func storedRecords(t *testing.T, c *cluster.Cluster) (declared, history map[string]any) {
+func storedRecords(t *testing.T, c *cluster.Cluster) releasedata.Records {
 	t.Helper()
-	ctx := t.Context()
-	environments, err1 := c.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{})
-	nodes, err2 := c.ListNodes(ctx, &forestallpb.ListNodesRequest{})
-	groups, err3 := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{})
-	resources, err4 := c.ListResources(ctx, &forestallpb.ListResourcesRequest{})
-	holds, err5 := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{})
-	operations, err6 := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{})
-	decisions, err7 := c.ListDecisions(ctx, &forestallpb.ListDecisionsRequest{})
-	tokens, err8 := c.ListTokens(ctx, &forestallpb.ListTokensRequest{})
-	servers, err9 := c.ListServers(ctx, &forestallpb.ListServersRequest{})
-	if err := errors.Join(err1, err2, err3, err4, err5, err6, err7, err8, err9); err != nil {
+	r, err := releasedata.Read(t.Context(), c.Client)
+	if err != nil {
 		t.Fatal(err)
 	}
-	fields := func(m proto.Message, except ...string) (out map[string]any) {
-		data, err := protojson.Marshal(m)
-		if err := errors.Join(err, json.Unmarshal(data, &out)); err != nil {
-			t.Fatal(err)
-		}
-		maps.DeleteFunc(out, func(key string, _ any) bool { return slices.Contains(except, key) })
-		return out
-	}
-	declared, history = map[string]any{}, map[string]any{}
-	for _, e := range environments.GetEnvironments() {
-		declared["environment "+e.GetId()] = fields(e, "index", "etag")
-	}
-	for _, n := range nodes.GetNodes() {
-		declared["node "+n.GetId()] = n.GetEnvironment() + " " + n.GetAddress()
-	}
-	for _, g := range groups.GetGroups() {
-		declared["group "+g.GetSpec().GetId()] = fields(g.GetSpec())
-	}
-	for _, r := range resources.GetResources() {
-		declared["resource "+r.GetId()] = r.GetGroup() + " " + r.GetNode()
-	}
-	for _, h := range holds.GetHolds() {
-		declared["hold "+h.GetName()] = fields(h, "index")
-	}
-	for _, o := range operations.GetOperations() {
-		if forestall.OperationState(o.GetState()).Final() {
-			history["operation "+o.GetId()] = fields(o, "index", "etag", "outcome")
-		}
-	}
-	for _, d := range decisions.GetDecisions() {
-		if d.GetOperation() != "" { // a decision to wait is updated in place
-			history["decision "+d.GetId()] = fields(d, "waited", "outcome")
-		}
-	}
-	for _, token := range tokens.GetTokens() {
-		history["token "+token.GetId()] = fields(token)
-	}
-	for _, s := range servers.GetServers() { // one that rejects its log rejoins under a new ID
-		history["server "+s.GetId()] = s.GetAddress()
-	}
-	t.Logf("%d declared and %d historical records", len(declared), len(history))
-	return declared, history
+	t.Logf("%d declared and %d historical records", len(r.Declared), len(r.History))
+	return r
 }
 
-// checkPreserved compares two JSON values. Objects may have gained keys.
 func checkPreserved(t *testing.T, path string, before, now any) {
 	t.Helper()
-	switch before := before.(type) {
-	case map[string]any:
-		object, _ := now.(map[string]any)
-		for key, value := range before {
-			checkPreserved(t, path+"/"+key, value, object[key])
-		}
-	case []any:
-		list, _ := now.([]any)
-		if len(list) != len(before) {
-			t.Errorf("%s: got %v, want %v", path, now, before)
-			return
-		}
-		for i := range before {
-			checkPreserved(t, fmt.Sprintf("%s[%d]", path, i), before[i], list[i])
-		}
-	default:
-		if now != before {
-			t.Errorf("%s: got %v, want %v", path, now, before)
-		}
+	if err := releasedata.Preserved(path, before, now); err != nil {
+		t.Error(err)
 	}
 }

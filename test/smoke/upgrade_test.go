@@ -22,7 +22,7 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// TestAnUpgradeThereAndBackFailsNoRequest follows docs/operations.md with real
+// TestAnUpgradeThereAndBackFailsNoRequest follows docs/upgrading.md with real
 // programs of two releases: servers and agents are replaced one by one, there and back,
 // while callers work through a router, a Redis takes writes, and people have both moved.
 func TestAnUpgradeThereAndBackFailsNoRequest(t *testing.T) {

@@ -1,0 +1,208 @@
+package releasedata
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/postgres"
+	"github.com/forestall/forestall/drivers/process"
+	"github.com/forestall/forestall/drivers/redis"
+	"github.com/forestall/forestall/internal/recording"
+	"github.com/forestall/forestall/routing/proxy"
+	"github.com/forestall/forestall/scoring/consolidate"
+)
+
+// releases lists every release, and whether it stores format v2.
+var releases = map[string]bool{"9d2153f": false, "0f86fe7": true}
+
+func eachRelease(t *testing.T, test func(t *testing.T, a *archive)) {
+	for name, v2 := range releases {
+		t.Run(name, func(t *testing.T) { test(t, unpack(t, name, v2)) })
+	}
+}
+
+func TestServersAndAgentsOpenReleasedDirectories(t *testing.T) {
+	eachRelease(t, func(t *testing.T, a *archive) {
+		a.files(t, "north/s?/raft/snapshots/*/state.bin")
+		if a.v2 {
+			a.files(t, "*/s?/federation/raft/snapshots/*/state.bin")
+		}
+		synctest.Test(t, func(t *testing.T) {
+			h := a.boot(t)
+			for name := range a.Datacenters {
+				h.startServers(name)
+			}
+			for name, d := range a.Datacenters {
+				api := h.dial(name)
+				// Agents stay down, because their reports could hide a gap.
+				h.until(name+": records", func(ctx context.Context) error {
+					now, err := Read(ctx, api)
+					return errors.Join(err, Preserved("declared", d.Records.Declared, now.Declared), Preserved("history", d.Records.History, now.History))
+				})
+				for group, epoch := range d.Epochs {
+					if g, err := api.GetGroup(t.Context(), &forestallpb.GetGroupRequest{Id: group}); err != nil || g.GetGroup().GetEpoch() != epoch {
+						t.Errorf("%s: epoch %d, %v; want %d", group, g.GetGroup().GetEpoch(), err, epoch)
+					}
+				}
+				audit, err := ReadAudit(t.Context(), api)
+				check(t, err)
+				if a.v2 && len(d.Audit) == 0 {
+					t.Errorf("%s: the archive has no audit records", name)
+				}
+				for _, record := range d.Audit {
+					if !slices.Contains(audit, record) {
+						t.Errorf("%s: audit record %q is missing", name, record)
+					}
+				}
+			}
+			if a.v2 {
+				api := h.dial("south")
+				h.until("federation", func(ctx context.Context) error {
+					r, err := api.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
+					if err == nil && (r.GetLeader() == "" || len(r.GetDatacenters()) != 2 || len(r.GetGroups()) != 1 || r.GetFeatureVersion() != 5 ||
+						slices.ContainsFunc(r.GetDatacenters(), func(d *forestallpb.Datacenter) bool { return d.GetFeatureVersion() != 5 })) {
+						err = errors.New(r.String())
+					}
+					return err
+				})
+			}
+			for name, d := range a.Datacenters {
+				for _, node := range d.Agents {
+					h.startAgent(name, node)
+				}
+				api := h.dial(name)
+				h.until(name+": connected agents", func(ctx context.Context) error {
+					s, err := api.GetStatus(ctx, &forestallpb.GetStatusRequest{})
+					if err == nil && int(s.GetNodesConnected()) != len(d.Agents) {
+						err = errors.New(s.String())
+					}
+					return err
+				})
+			}
+		})
+		for _, pattern := range []string{"*/*/*.damaged", "*/*/federation.old", "*/*/s?.2"} {
+			if discarded, _ := filepath.Glob(a.path(pattern)); len(discarded) > 0 {
+				t.Errorf("stored data was discarded: %v", discarded)
+			}
+		}
+	})
+}
+
+func TestReleasedSnapshotRestores(t *testing.T) {
+	eachRelease(t, func(t *testing.T, a *archive) {
+		for _, id := range serverIDs {
+			check(t, os.RemoveAll(a.path("north", id)))
+		}
+		file, err := os.ReadFile(a.path("north", "saved.snapshot"))
+		check(t, err)
+		want := a.Datacenters["north"].Records.Declared
+		maps.DeleteFunc(want, func(name string, _ any) bool { return strings.Contains(name, " remote") }) // it is in the federation log
+		synctest.Test(t, func(t *testing.T) {
+			h := a.boot(t)
+			h.startServers("north")
+			api, sum := h.dial("north"), sha256.Sum256(file)
+			h.until("upload", func(ctx context.Context) error {
+				_, err := api.StageSnapshot(ctx, &forestallpb.StageSnapshotRequest{Id: "released", Data: file})
+				return err
+			})
+			_, err := api.RestoreSnapshot(t.Context(), &forestallpb.RestoreSnapshotRequest{Id: "released", Parts: 1, Sha256: sum[:], Reason: "test"})
+			check(t, err)
+			h.until("records", func(ctx context.Context) error {
+				now, err := Read(ctx, api)
+				return errors.Join(err, Preserved("restored", want, now.Declared))
+			})
+		})
+	})
+}
+
+func TestReleasedEpochsAndRoutesLoad(t *testing.T) {
+	eachRelease(t, func(t *testing.T, a *archive) {
+		highest := map[string]uint64{}
+		for _, file := range a.files(t, "north/*/guardian/guard") {
+			g, err := guardian.New(guardian.Config{Dir: filepath.Dir(file), Log: strictLog(t)})
+			check(t, err)
+			epochs, err := g.Epochs(t.Context())
+			check(t, err)
+			for group, epoch := range epochs {
+				highest[string(group)] = max(highest[string(group)], epoch)
+			}
+		}
+		router, err := proxy.New(proxy.Config{File: a.path("north/c1/routes.json"), Log: strictLog(t)})
+		check(t, err)
+		routed := map[string]uint64{}
+		for _, r := range router.Routes() {
+			routed[string(r.Group)] = r.Epoch
+		}
+		for _, group := range []string{"db", "cache"} {
+			if want := a.Datacenters["north"].Epochs[group]; want == 0 || highest[group] != want || routed[group] != want {
+				t.Errorf("%s: the guardians have epoch %d and the router %d, want %d", group, highest[group], routed[group], want)
+			}
+		}
+	})
+}
+
+func TestDriversReadReleasedStateFiles(t *testing.T) {
+	eachRelease(t, func(t *testing.T, a *archive) {
+		spec := forestall.GroupSpec{Process: &forestall.ProcessSpec{}, Postgres: &forestall.PostgresSpec{}, Redis: &forestall.RedisSpec{}}
+		for name, driver := range map[string]drivers.Driver{
+			"postgres": postgres.New(postgres.Config{Log: strictLog(t)}),
+			"redis":    redis.New(redis.Config{Log: strictLog(t)}),
+			"process":  process.New(process.Config{Log: strictLog(t)}),
+		} {
+			for _, file := range a.files(t, "*/*/resources/*/"+name+".json") {
+				dir := filepath.Dir(file)
+				o, err := driver.Monitor(t.Context(), drivers.Ref{Resource: forestall.ResourceID(filepath.Base(dir)), Dir: dir, Spec: spec})
+				if err != nil || o.Running != "no" || o.Address == "" {
+					t.Errorf("%s: got %+v, %v; want a stopped resource with its address", file, o, err)
+				}
+			}
+		}
+	})
+}
+
+func TestReleasedModelsAndRecordingsLoad(t *testing.T) {
+	eachRelease(t, func(t *testing.T, a *archive) {
+		model, err := os.ReadFile(a.path("learned.json.gz"))
+		check(t, err)
+		_, err = consolidate.Offered(model)
+		check(t, err)
+		if !a.v2 {
+			return
+		}
+		model, err = os.ReadFile(a.path("scorer.json"))
+		check(t, err)
+		_, err = consolidate.ParseScorer(model)
+		check(t, err)
+
+		f, err := os.Open(a.files(t, "north/c1/recordings/*")[0])
+		check(t, err)
+		defer f.Close()
+		r, err := recording.NewReader(f)
+		check(t, err)
+		samples := 0
+		for e, err := r.Next(); !errors.Is(err, io.EOF); e, err = r.Next() {
+			check(t, err)
+			if age := a.Stopped.Sub(e.At); age < 0 || age > 10*time.Minute {
+				t.Fatalf("an entry has the time %s, but the agent stopped at %s", e.At, a.Stopped)
+			}
+			samples += len(e.Samples)
+		}
+		if samples == 0 {
+			t.Error("the recording has no samples")
+		}
+	})
+}
