@@ -38,4 +38,6 @@ for entry in bash:bash-completion/completions/forestall fish:fish/vendor_complet
 	bin/forestall completion "${entry%%:*}" >"$file"
 done
 cp -r --no-preserve=mode docs/. LICENSE NOTICE "$doc"
+sed 's,](docs/,](,g' CHANGELOG.md >"$doc/CHANGELOG.md"
+sed -i 's,](\.\./CHANGELOG,](CHANGELOG,' "$doc"/*.md
 install -m 644 tools/package/{server,agent}.yaml "$doc/examples"
