@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forestall/forestall/internal/local"
 )
 
 func bare() *Agent {
@@ -87,12 +89,11 @@ func TestAnAddressThatCannotBeUsedIsAnErrorAtTheStart(t *testing.T) {
 }
 
 func freeAddress(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addresses, err := local.Ports(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close()
-	return l.Addr().String()
+	return addresses[0]
 }
 
 func get(t *testing.T, address string) {

@@ -38,6 +38,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/local"
 	"github.com/forestall/forestall/internal/tlsx"
 	"github.com/forestall/forestall/internal/version"
 )
@@ -135,10 +136,11 @@ func measure(ctx context.Context, dir string, warm, lasts time.Duration, gauges 
 	group.Go(func() error { return server.Serve(l) })
 	defer func() { server.Stop(); err = errors.Join(err, group.Wait()) }()
 
-	metrics, err := freeAddress()
+	addresses, err := local.Ports(1)
 	if err != nil {
 		return f, err
 	}
+	metrics := addresses[0]
 	self, err := os.Executable()
 	if err != nil {
 		return f, err
@@ -204,14 +206,6 @@ func pause(ctx context.Context, d time.Duration) error {
 	case <-t.C:
 		return nil
 	}
-}
-
-func freeAddress() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return l.Addr().String(), l.Close()
 }
 
 // usage is what had been used at a moment.

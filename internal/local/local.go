@@ -8,8 +8,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -141,31 +139,6 @@ func Until(ctx context.Context, limit time.Duration, what string, f func(context
 		case <-tick.C:
 		}
 	}
-}
-
-// Ports returns n loopback addresses that are free for TCP and UDP. The ports are
-// below the kernel's ephemeral range and the agents' range, so neither takes them in
-// the meantime.
-func Ports(n int) ([]string, error) {
-	var out []string
-	for try := 0; len(out) < n; try++ {
-		if try > 1000 {
-			return nil, errors.New("no free ports between 10000 and 20000")
-		}
-		addr := fmt.Sprintf("127.0.0.1:%d", 10000+rand.IntN(10000))
-		l, err := net.Listen("tcp", addr)
-		if err != nil {
-			continue
-		}
-		defer l.Close() //nolint:errcheck // all are held until the last is known
-		u, err := net.ListenPacket("udp", addr)
-		if err != nil {
-			continue
-		}
-		defer u.Close() //nolint:errcheck // as above
-		out = append(out, addr)
-	}
-	return out, nil
 }
 
 // Command is the command line of a process, with spaces.

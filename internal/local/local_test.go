@@ -73,10 +73,3 @@ func TestOnlyWhatDescendsFromUsIsSweptAway(t *testing.T) {
 		}
 	}
 }
-
-func TestPortsAreFreeAndDiffer(t *testing.T) {
-	got, err := Ports(20)
-	if err != nil || len(slices.Compact(slices.Sorted(slices.Values(got)))) != 20 {
-		t.Errorf("%v, %v", got, err)
-	}
-}

@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/forestall/forestall/internal/local"
 )
 
 // BinDir returns the directory of the PostgreSQL programs under test:
@@ -123,13 +125,12 @@ func place(tb testing.TB, size int64) *Server {
 			tb.Fatal(err)
 		}
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addresses, err := local.Ports(1)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	s.Address = l.Addr().String()
+	s.Address = addresses[0]
 	_, s.port, _ = net.SplitHostPort(s.Address)
-	l.Close() //nolint:errcheck // the server takes the port
 	return s
 }
 

@@ -11,6 +11,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/local"
 	"github.com/forestall/forestall/probes"
 )
 
@@ -33,11 +34,10 @@ func TestAServicePassesWhileItServes(t *testing.T) {
 	h.SetServingStatus("stock", healthpb.HealthCheckResponse_NOT_SERVING)
 	address := serve(t, func(s *grpc.Server) { healthpb.RegisterHealthServer(s, h) })
 	dumb := serve(t, func(*grpc.Server) {})
-	gone, err := net.Listen("tcp", "127.0.0.1:0")
+	gone, err := local.Ports(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	gone.Close() //nolint:errcheck // a test's
 	for _, c := range []struct {
 		address, service string
 		verdict          probes.Verdict
@@ -48,7 +48,7 @@ func TestAServicePassesWhileItServes(t *testing.T) {
 		{address, "stock", probes.Fail, `"stock" is NOT_SERVING`},
 		{address, "none", probes.Fail, `no service "none"`},
 		{dumb, "", probes.Inconclusive, "does not implement"},
-		{gone.Addr().String(), "", probes.Fail, "refused"},
+		{gone[0], "", probes.Fail, "refused"},
 	} {
 		r := Probe(t.Context(), probes.Target{Address: c.address, Spec: forestall.ProbeSpec{Options: map[string]string{"service": c.service}, Timeout: forestall.Duration(20 * time.Second)}})
 		if r.Verdict != c.verdict || !strings.Contains(r.Reason, c.reason) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/local"
 	"github.com/forestall/forestall/internal/resp"
 	"github.com/forestall/forestall/probes"
 )
@@ -34,13 +35,12 @@ func start(t *testing.T, settings ...string) server {
 	if testing.Short() {
 		t.Skip("starts real servers: not in -short")
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addresses, err := local.Ports(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := server{address: l.Addr().String()}
+	s := server{address: addresses[0]}
 	_, port, _ := net.SplitHostPort(s.address)
-	l.Close() //nolint:errcheck // the server takes the port
 	dir := t.TempDir()
 	secret := filepath.Join(dir, "secret")
 	conf := strings.Join(append([]string{

@@ -4,11 +4,16 @@ import (
 	"net"
 	"testing"
 
+	"github.com/forestall/forestall/internal/local"
 	"github.com/forestall/forestall/probes"
 )
 
 func TestAPortThatAcceptsPassesAndOneThatDoesNotFails(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addresses, err := local.Ports(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := net.Listen("tcp", addresses[0])
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -178,7 +178,11 @@ func TestAnAgentThatStartsWithoutServersAnswersByTheLastRoute(t *testing.T) {
 
 func TestAPortThatAnotherHasIsAFaultOfTheRoute(t *testing.T) {
 	t.Parallel()
-	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	addresses, err := local.Ports(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	taken, err := net.Listen("tcp", addresses[0])
 	if err != nil {
 		t.Fatal(err)
 	}

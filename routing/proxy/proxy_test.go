@@ -24,6 +24,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/bitrot"
+	"github.com/forestall/forestall/internal/local"
 )
 
 // backend is a real TCP endpoint: it says its name, then echoes until the
@@ -64,12 +65,11 @@ func (b *backend) address() string { return b.Addr().String() }
 
 // closedPort is an address where nothing listens.
 func closedPort(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addresses, err := local.Ports(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close()
-	return l.Addr().String()
+	return addresses[0]
 }
 
 func run(t *testing.T, cfg Config) *Proxy {

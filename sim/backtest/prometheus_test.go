@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -15,6 +14,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/forestall/forestall/internal/local"
 )
 
 // began is when the history of the Prometheus of these tests begins.
@@ -67,12 +68,11 @@ func scraped(from string) Recording {
 // serve runs a real Prometheus on data, and returns its URL when it answers.
 func serve(t *testing.T, data string) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addresses, err := local.Ports(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	address := l.Addr().String()
-	_ = l.Close()
+	address := addresses[0]
 	conf := filepath.Join(t.TempDir(), "prometheus.yml")
 	if err := os.WriteFile(conf, nil, 0o600); err != nil {
 		t.Fatal(err)

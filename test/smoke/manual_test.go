@@ -136,7 +136,7 @@ func own(host, text string) string {
 		switch key, _, _ := strings.Cut(line, ":"); key {
 		case "id", "node":
 			line = key + ": " + host + "\n"
-		case "listen", "gossip", "address":
+		case "listen", "gossip", "peer", "address":
 			line = regexp.MustCompile(`(10\.0\.\d)\.1`).ReplaceAllString(line, "${1}."+n)
 		}
 		out.WriteString(line)
@@ -151,6 +151,7 @@ func (r *reader) follow(s step) {
 	case s.file == "server.yaml":
 		r.write(serverHosts, s)
 	case s.file == "agent.yaml":
+		s.text += "peer: 10.0.1.1:7600\n" // the default port would be shared on one machine
 		r.write(agentHosts, s)
 	case s.file != "":
 		r.t.Fatalf("%s: whose file is %s?", s.section, s.file)

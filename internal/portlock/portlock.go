@@ -1,0 +1,33 @@
+// Package portlock reserves port numbers between processes. A port that was checked
+// and found free can be handed out again until its server binds it, and whenever that
+// server restarts. A reservation covers those gaps.
+//
+// A reservation is an abstract Unix socket named after the port. Like the port, it
+// belongs to the network namespace. It needs no file or permission, and the kernel
+// releases it when its process exits. It is advisory: it does not prevent a bind.
+// ui/test/ports.js takes the same reservations.
+package portlock
+
+import (
+	"errors"
+	"net"
+	"strconv"
+	"syscall"
+)
+
+// Reserve reserves port for all addresses and protocols, and reports false if the port
+// is already reserved. The reservation lasts while release is reachable and has not
+// been called.
+//
+// If the system does not permit the socket, Reserve succeeds without a reservation, so
+// that callers can still use a port that is free.
+func Reserve(port int) (release func(), ok bool) {
+	// Some versions of Node.js pad the name to the full length of sun_path, so all callers do.
+	var name [108]byte
+	copy(name[:], "@forestall-port-"+strconv.Itoa(port))
+	l, err := net.Listen("unix", string(name[:]))
+	if err != nil {
+		return func() {}, !errors.Is(err, syscall.EADDRINUSE)
+	}
+	return func() { _ = l.Close() }, true
+}
