@@ -2,12 +2,16 @@ package owned
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"net"
+	"os"
 	"strconv"
+	"sync"
 
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/portlock"
 )
 
 // Address returns host:port, or "" if port is 0.
@@ -24,13 +28,14 @@ const firstPort, lastPort = 20000, 32767
 
 // FreePort returns the port for a server and checks that it is free. It uses the port
 // from the spec, or else the previous port had. If both are 0, it searches from a hash
-// of the resource's directory, so that two agents on one host rarely pick the same
-// port.
+// of the resource's directory for a port that no other resource on this host has
+// reserved.
 func FreePort(ref drivers.Ref, spec, had int) (int, error) {
 	if want := cmp.Or(spec, had); want != 0 {
 		if err := free(ref.Host, want); err != nil {
 			return 0, fmt.Errorf("port %d is not available; stop the process that uses it or configure another port: %w", want, err)
 		}
+		reserve(ref.Dir, want) // a configured or recorded port is used even if it is reserved
 		return want, nil
 	}
 	h := fnv.New32a()
@@ -38,11 +43,43 @@ func FreePort(ref drivers.Ref, spec, had int) (int, error) {
 	const n = lastPort - firstPort + 1
 	for i := range uint32(1000) {
 		port := firstPort + int((h.Sum32()+i*7919)%n)
-		if free(ref.Host, port) == nil {
+		if reserve(ref.Dir, port) && free(ref.Host, port) == nil {
 			return port, nil
 		}
 	}
 	return 0, fmt.Errorf("no free port on %s between %d and %d", ref.Host, firstPort, lastPort)
+}
+
+// reservations holds this process's port reservations, by resource directory.
+var reservations = struct {
+	sync.Mutex
+	byDir map[string]reservation
+}{byDir: map[string]reservation{}}
+
+type reservation struct {
+	port    int
+	release func()
+}
+
+// reserve makes port the one reservation of the resource in dir, and reports false if
+// another resource holds it. It also releases the ports of removed resources.
+func reserve(dir string, port int) bool {
+	reservations.Lock()
+	defer reservations.Unlock()
+	if reservations.byDir[dir].port == port {
+		return true
+	}
+	for other, r := range reservations.byDir {
+		if _, err := os.Stat(other); other == dir || errors.Is(err, os.ErrNotExist) {
+			r.release()
+			delete(reservations.byDir, other)
+		}
+	}
+	release, ok := portlock.Reserve(port)
+	if ok {
+		reservations.byDir[dir] = reservation{port, release}
+	}
+	return ok
 }
 
 func free(host string, port int) error {

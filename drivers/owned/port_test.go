@@ -1,0 +1,53 @@
+package owned
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/forestall/forestall/drivers"
+)
+
+// The second process uses the same directory, so its search starts at the same port.
+func TestFreePortIsReservedUntilResourceIsRemoved(t *testing.T) {
+	const childDir = "FORESTALL_TEST_PORT_OF"
+	pick := func(dir string) int {
+		port, err := FreePort(drivers.Ref{Host: "127.0.0.1", Dir: dir}, 0, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return port
+	}
+	if dir := os.Getenv(childDir); dir != "" {
+		fmt.Println(pick(dir))
+		return
+	}
+	dir := t.TempDir()
+	pickInOtherProcess := func() (port int) {
+		cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), childDir+"="+dir)
+		out, err := cmd.Output()
+		if err == nil {
+			_, err = fmt.Sscan(string(out), &port)
+		}
+		if err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return port
+	}
+	first := pick(dir)
+	if again := pick(dir); again != first {
+		t.Errorf("the same resource got port %d and then %d", first, again)
+	}
+	if pickInOtherProcess() == first {
+		t.Errorf("another process also got port %d", first)
+	}
+	if err := os.Remove(dir); err != nil {
+		t.Fatal(err)
+	}
+	pick(t.TempDir())
+	if got := pickInOtherProcess(); got != first {
+		t.Errorf("another process got port %d, want the removed resource's port %d", got, first)
+	}
+}
