@@ -16,6 +16,7 @@ import (
 
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/internal/virt"
 	"github.com/forestall/forestall/test/lab/libvirt"
 	"github.com/forestall/forestall/test/smoke/cluster"
@@ -71,7 +72,7 @@ type hypervisor struct {
 
 func startHypervisor(t *testing.T, programs ...string) hypervisor {
 	t.Helper()
-	lab, err := libvirt.Start(t.Context(), t.TempDir(), 1)
+	lab, err := libvirt.Start(t.Context(), testdir.New(t, "libvirt"), 1)
 	t.Cleanup(lab.Stop)
 	check(t, err)
 	if len(programs) > 0 {
@@ -129,7 +130,7 @@ func startSite(t *testing.T, provider string) site {
 	for _, name := range names {
 		run(t, exec.Command("ip", "addr", "replace", on(name).Address()+"/24", "dev", "lan"))
 	}
-	c, err := cluster.Up(t.Context(), cluster.Config{Bin: repo(t, "bin"), Dir: t.TempDir(), Agents: map[string]string{"east-1": "east"}, On: on})
+	c, err := cluster.Up(t.Context(), cluster.Config{Bin: repo(t, "bin"), Dir: testdir.New(t, "cost"), Agents: map[string]string{"east-1": "east"}, On: on})
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := c.Command("forestall", "events").CombinedOutput()

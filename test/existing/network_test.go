@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/test/lab/network"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
@@ -22,7 +23,7 @@ type uplink struct {
 
 func startUplink(t *testing.T) uplink {
 	t.Helper()
-	dir := t.TempDir()
+	dir := testdir.New(t, "existing")
 	lab, err := network.Start(t.Context(), dir)
 	t.Cleanup(func() { check(t, lab.Close()) })
 	check(t, err)

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/test/lab/network"
 	"github.com/forestall/forestall/test/lab/systemd"
 	"github.com/forestall/forestall/test/smoke/cluster"
@@ -44,7 +45,7 @@ func policy() string {
 
 func startSite(t *testing.T, unitSettings string) site {
 	t.Helper()
-	dir := t.TempDir()
+	dir := testdir.New(t, "existing")
 	options := systemd.Options{Share: []string{dir, repository(t, "bin")}, Units: []string{"nginx.service"}, Copy: []string{"/etc/nginx"}}
 	control := network.Namespace(systemd.Start(t, options).PID)
 	check(t, control.Forward())

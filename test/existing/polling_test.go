@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/forestall/forestall/internal/snmp"
+	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/test/lab/network"
 	"github.com/forestall/forestall/test/lab/systemd"
 	"github.com/forestall/forestall/test/smoke/cluster"
@@ -28,7 +29,7 @@ func BenchmarkPolling(b *testing.B) {
 	for name, measure := range map[string]func(*testing.B, network.Namespace, string, map[string]string){"polls": measurePolls, "agent": measureAgent} {
 		for _, version := range []string{"v2c", "v3"} {
 			b.Run(name+"/"+version, func(b *testing.B) {
-				dir, options := b.TempDir(), map[string]string{}
+				dir, options := testdir.New(b, "existing"), map[string]string{}
 				if secret := filepath.Join(dir, "passphrase"); version == "v3" {
 					check(b, os.WriteFile(secret, []byte("benchmark"), 0o600))
 					options = map[string]string{"user": "bench", "auth_file": secret, "privacy_file": secret}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/testdir"
 )
 
 // site is a cluster with a Prometheus and an Alertmanager.
@@ -37,8 +38,7 @@ func newSite(t *testing.T, servers int) *site {
 	s.check(err)
 	s.ports, err = local.Ports(16)
 	s.check(err)
-	s.dir, err = os.MkdirTemp("", "monitoring") // the workload user cannot enter t.TempDir
-	s.check(err)
+	s.dir = testdir.New(t, "monitoring")
 	t.Cleanup(func() {
 		for name, p := range s.processes {
 			if p.Kill(); t.Failed() {
@@ -46,10 +46,9 @@ func newSite(t *testing.T, servers int) *site {
 				t.Logf("%s:\n%s", name, log[max(0, len(log)-1500):])
 			}
 		}
-		local.Sweep(s.dir)
-		s.check(local.Until(context.Background(), time.Minute, "cleanup", func(context.Context) (bool, error) {
-			err := os.RemoveAll(s.dir)
-			return err == nil, err
+		s.check(local.Until(context.Background(), time.Minute, "exit of all processes", func(context.Context) (bool, error) {
+			local.Sweep(s.dir)
+			return len(local.Below(s.dir)) == 0, nil
 		}))
 	})
 	s.run("chmod 755 .; install %q shop", filepath.Join(s.bin, "shop"))

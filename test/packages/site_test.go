@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/test/lab/systemd"
 )
 
@@ -58,6 +59,7 @@ func newSite(t *testing.T, names ...string) *site {
 	repo, err := filepath.Abs("../..")
 	s := &site{T: t, repo: repo, hosts: map[string]*systemd.Host{}}
 	s.check(err)
+	logs := testdir.New(t, "packages")
 	s.outside("ip link add lan type bridge; ip address add 192.168.56.1/24 dev lan; ip link set lan up")
 	t.Cleanup(func() { s.outside("ip link delete lan") })
 	for _, name := range names {
@@ -83,6 +85,8 @@ func newSite(t *testing.T, names ...string) *site {
 			if t.Failed() {
 				out, _ := h.Try("journalctl", "--lines=25", "--output=cat", "--unit=forestall-*")
 				t.Logf("journal of %s:\n%s", name, out)
+				out, _ = h.Try("bash", "-c", "journalctl; tail -v -n +1 /var/lib/forestall-agent/{guardian/*.log,resources/*/log/*} 2>/dev/null")
+				s.check(os.WriteFile(filepath.Join(logs, name+".log"), []byte(out), 0o600))
 			}
 		})
 	}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
@@ -85,9 +86,7 @@ func start(t *testing.T) fixture {
 	f := fixture{t: t}
 	bin, err := filepath.Abs("../../bin")
 	f.check(err)
-	dir, err := os.MkdirTemp("", "prediction") // short enough for socket paths
-	f.check(err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := testdir.New(t, "prediction")
 	f.Cluster, err = cluster.Up(t.Context(), cluster.Config{Bin: bin, Dir: dir, Agents: map[string]string{"east-1": "east"}, More: map[string]string{"east-1": "record: 1h\nslots: 64\n"}})
 	t.Cleanup(f.Down)
 	f.check(err)

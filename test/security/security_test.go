@@ -23,6 +23,7 @@ import (
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/local"
 	"github.com/forestall/forestall/internal/pgtest"
+	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
@@ -146,11 +147,11 @@ func start(t *testing.T) lab {
 		t.Skip("switching users needs root")
 	}
 	l := lab{t: t}
-	dir, err1 := os.MkdirTemp("", "forestall-security")
-	ports, err2 := local.Ports(2)
-	bin, err3 := filepath.Abs("../../bin")
+	dir := testdir.New(t, "security")
+	ports, err1 := local.Ports(2)
+	bin, err2 := filepath.Abs("../../bin")
 	self, err := os.ReadFile("/proc/self/exe")
-	l.must(errors.Join(err1, err2, err3, err))
+	l.must(errors.Join(err1, err2, err))
 	l.must(errors.Join(os.Chmod(dir, 0o755), os.Mkdir(dir+"/out", 0o777), os.Chmod(dir+"/out", 0o777)))
 	l.expand = strings.NewReplacer("{dir}", dir, "{db}", ports[0], "{web}", ports[1], "{pg}", pgtest.BinDir()).Replace
 	l.write("bin/web", string(self), 0o755)
@@ -161,13 +162,7 @@ func start(t *testing.T) lab {
 	l.Cluster, err = cluster.Up(t.Context(), cluster.Config{
 		Bin: bin, Dir: dir, LeaseTTL: "20s", Agents: map[string]string{"e1": "east", "w1": "west"}, More: map[string]string{"e1": config, "w1": config},
 	})
-	t.Cleanup(func() {
-		if l.Down(); t.Failed() {
-			t.Log("the logs are in", dir)
-		} else {
-			l.must(os.RemoveAll(dir))
-		}
-	})
+	t.Cleanup(l.Down)
 	l.must(err)
 	return l
 }

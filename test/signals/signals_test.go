@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
@@ -40,7 +41,7 @@ func check(t *testing.T, err error) {
 func start(t *testing.T) lab {
 	bin, err := filepath.Abs("../../bin")
 	check(t, err)
-	dir := t.TempDir()
+	dir := testdir.New(t, "signals")
 	check(t, os.WriteFile(dir+"/smartctl", []byte(failingDisk), 0o755))
 	failing := "smartctl: " + dir + "/smartctl\n"
 	c, err := cluster.Up(t.Context(), cluster.Config{

@@ -21,6 +21,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
@@ -39,22 +40,10 @@ func programs(t *testing.T) string {
 	return bin
 }
 
-// temporary is a directory for one cluster, with a short name because unix
-// sockets need one. It is kept when the test fails.
+// temporary returns a directory for one cluster. It is kept if the test fails.
 func temporary(t *testing.T) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "forestall-smoke-")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("logs are kept in %s", dir)
-			return
-		}
-		_ = os.RemoveAll(dir)
-	})
-	return dir
+	return testdir.New(t, "smoke")
 }
 
 // up is a running cluster that ends with the test.

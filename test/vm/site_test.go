@@ -23,6 +23,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/internal/virt"
 	"github.com/forestall/forestall/test/lab/libvirt"
 	"github.com/forestall/forestall/test/smoke/cluster"
@@ -93,12 +94,10 @@ func (h host) Command(args []string) []string {
 }
 
 func newSite(t *testing.T) *site {
-	s, dir := &site{T: t, began: time.Now()}, t.TempDir()
+	s, dir := &site{T: t, began: time.Now()}, testdir.New(t, "libvirt")
 	bin, err := filepath.Abs("../../bin")
 	s.must(err)
-	state, err := os.MkdirTemp("", "vm") // short enough for the guardians' sockets
-	s.must(err)
-	t.Cleanup(func() { s.must(os.RemoveAll(state)) })
+	state := testdir.New(t, "vm")
 	for _, node := range []string{"h1", "h2"} {
 		data := filepath.Join(state, node)
 		s.must(os.Mkdir(data, 0o700))
