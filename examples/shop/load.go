@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"math"
 	"math/rand/v2"
 	"net"
@@ -31,10 +32,14 @@ type tally struct {
 	P50MS   float64 `json:"p50_ms"`           // since the last line
 	P99MS   float64 `json:"p99_ms"`
 	GapMS   float64 `json:"longest_gap_ms"` // between two good answers
+	// Stalled counts the failed requests that timed out because the machine stalled.
+	// StallMS is the total duration of all stalls.
+	Stalled int     `json:"stalled"`
+	StallMS float64 `json:"stall_ms"`
 	// FirstFailure and Recovered bound the time in which requests failed.
 	FirstFailure *time.Time `json:"first_failure,omitempty"`
 	LastFailure  *time.Time `json:"last_failure,omitempty"`
-	Error        string     `json:"error,omitempty"` // the newest
+	Error        string     `json:"error,omitempty"` // the newest that was not caused by a stall
 }
 
 // generator is an open loop: requests start on time, whatever became of others.
@@ -44,6 +49,7 @@ type generator struct {
 	slow    time.Duration
 	client  *http.Client
 	run     string
+	stalls  *stallMeter
 
 	mu     sync.Mutex // guards all below
 	t      tally
@@ -72,6 +78,15 @@ func load(ctx context.Context, args []string) error {
 		return err
 	}
 	g := &generator{target: *target, timeout: *timeout, slow: *slow, client: newClient(*timeout), run: fmt.Sprintf("%d-%d", *seed, os.Getpid()), lastOK: time.Now()}
+	measuring, stop := context.WithCancel(context.Background()) // requests outlast ctx
+	defer stop()
+	control := io.Discard
+	if f, err := os.CreateTemp("", "shop-control-"); err == nil { // otherwise disk stalls go undetected
+		defer f.Close()
+		_ = os.Remove(f.Name())
+		control = f
+	}
+	g.stalls = startStallMeter(measuring, control)
 	if *lasts > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, *lasts)
@@ -98,6 +113,16 @@ func (r rhythm) every(t time.Duration) time.Duration {
 	return time.Duration(float64(time.Second) / rate)
 }
 
+// next returns when the request after the one due at last is due. It skips the requests
+// that were missed during a stall, because sending them at once would overload the target.
+func (r rhythm) next(began, last time.Time) time.Time {
+	const maxCatchUp = 25 * time.Millisecond
+	if now := time.Now(); now.Sub(last) > maxCatchUp {
+		last = now
+	}
+	return last.Add(r.every(last.Sub(began)))
+}
+
 func (g *generator) fire(ctx context.Context, often rhythm, r *rand.Rand) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -111,7 +136,7 @@ func (g *generator) fire(ctx context.Context, often rhythm, r *rand.Rand) {
 			method, id = http.MethodPut, fmt.Sprintf("order-%s-%06d", g.run, i)
 		}
 		wg.Go(func() { g.request(method, id, i) })
-		next = next.Add(often.every(next.Sub(began)))
+		next = often.next(began, next)
 		select {
 		case <-ctx.Done():
 			return
@@ -136,7 +161,11 @@ func (g *generator) request(method, id string, n int) {
 	g.t.Sent++
 	if err != nil {
 		g.t.Failed++
-		g.t.Error = err.Error()
+		if g.causedByStall(began, err) {
+			g.t.Stalled++
+		} else {
+			g.t.Error = err.Error()
+		}
 		g.t.LastFailure = &now
 		if g.t.FirstFailure == nil {
 			g.t.FirstFailure = &began
@@ -153,6 +182,15 @@ func (g *generator) request(method, id string, n int) {
 	if method == http.MethodPut {
 		g.acked = append(g.acked, id)
 	}
+}
+
+// causedByStall reports whether a request timed out while the machine was stalled for at
+// least a quarter of the timeout. The meter covers one process, and a request waits for
+// three: this one, the router and the instance. No other kind of failure is attributed to
+// the machine.
+func (g *generator) causedByStall(began time.Time, err error) bool {
+	var failure net.Error
+	return errors.As(err, &failure) && failure.Timeout() && g.stalls.during(span{began, began.Add(g.timeout)}) >= g.timeout/4
 }
 
 func (g *generator) exchange(method, id, rid string) error {
@@ -225,6 +263,7 @@ func (g *generator) print(final bool) {
 	}
 	g.recent = g.recent[:0]
 	g.t.Final = final
+	g.t.StallMS = float64(g.stalls.sum().Milliseconds())
 	g.t.GapMS = max(g.t.GapMS, 0)
 	_ = json.NewEncoder(os.Stdout).Encode(g.t)
 }
