@@ -4,8 +4,10 @@ package smoke
 
 import (
 	"encoding/json"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -72,5 +74,34 @@ func TestDev(t *testing.T) {
 	}
 	if left, _ := filepath.Glob(filepath.Join(dir, "forestall-*")); len(left) > 0 {
 		t.Errorf("left behind: %q", left)
+	}
+}
+
+func TestDevKeepsLogsOfFailedScenario(t *testing.T) {
+	t.Parallel()
+	dir := temporary(t)
+	// In this kit the load generator exits at once, which fails the scenario.
+	for _, name := range []string{"kit.yaml", "shop.yaml"} {
+		text, err := os.ReadFile(filepath.Join("../../examples/shop", name))
+		if err == nil {
+			text = regexp.MustCompile(`(?m)^load: .*`).ReplaceAll(text, []byte(`load: ["false"]`))
+			err = os.WriteFile(filepath.Join(dir, name), text, 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Cleanup(func() { local.Sweep(dir) })
+	cmd := exec.Command(filepath.Join(programs(t), "forestall"), "dev", "--kit", dir, "--scenario", "kill")
+	cmd.Env = append(os.Environ(), "TMPDIR="+dir)
+	got := run(t, cmd)
+	_, kept, found := strings.Cut(strings.TrimSpace(got.errout), "; logs are in ")
+	if got.code != 1 || !found {
+		t.Fatalf("exit %d, want 1 and the location of the logs:\n%s", got.code, got.errout)
+	}
+	for _, pattern := range []string{"s1.log", "east-1.log", "*/resources/*/log/stderr"} {
+		if logs, _ := filepath.Glob(filepath.Join(kept, pattern)); len(logs) == 0 {
+			t.Errorf("%s contains no %s", kept, pattern)
+		}
 	}
 }

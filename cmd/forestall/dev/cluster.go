@@ -73,7 +73,7 @@ func Up(ctx context.Context, bin string, ends Ends, disk forestall.Bytes, throug
 	if err := c.dial(); err != nil {
 		return c, err
 	}
-	if err := c.until(ctx, 15*time.Second, "leader", func(ctx context.Context) (bool, error) {
+	if err := local.Until(ctx, 15*time.Second, "leader", func(ctx context.Context) (bool, error) {
 		s, err := c.API.GetStatus(ctx, &forestallpb.GetStatusRequest{})
 		return err == nil && s.Leader != "", err
 	}); err != nil {
@@ -165,7 +165,7 @@ func (c *Cluster) startAgents(ctx context.Context, ends Ends) error {
 			}
 		}
 	}
-	return c.until(ctx, 20*time.Second, "four agents", func(ctx context.Context) (bool, error) {
+	return local.Until(ctx, 20*time.Second, "four agents", func(ctx context.Context) (bool, error) {
 		s, err := c.API.GetStatus(ctx, &forestallpb.GetStatusRequest{})
 		if err != nil {
 			return false, err
@@ -201,14 +201,6 @@ func (c *Cluster) onDisk(node string, args []string) ([]string, error) {
 		return nil, fmt.Errorf("make a disk for %s: %w: %s", node, err, out)
 	}
 	return append([]string{"unshare", "--mount", "sh", "-c", `mount -o loop "$0" "$1" && rmdir "$1/lost+found" && shift && exec "$@"`, image, at}, args...), nil
-}
-
-// until waits for what; a limit that passed says where to look.
-func (c *Cluster) until(ctx context.Context, limit time.Duration, what string, f func(context.Context) (bool, error)) error {
-	if err := local.Until(ctx, limit, what, f); err != nil {
-		return fmt.Errorf("%w; logs are in %s", err, c.Dir)
-	}
-	return nil
 }
 
 // Leader returns the process of the current leader.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -50,9 +51,12 @@ type Result struct {
 	Departs   []string  `json:"policy_departs_from_defaults"`
 }
 
+var errScenarios = errors.New("not every scenario passed")
+
 // Run starts a cluster, runs the scenarios, prints a report and always shuts the
-// cluster down. It returns an error if a scenario fails.
-func Run(ctx context.Context, o Options) error {
+// cluster down. It returns an error if a scenario fails. The files of a cluster that
+// had a failure are kept, and the error says where.
+func Run(ctx context.Context, o Options) (err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -77,9 +81,18 @@ func Run(ctx context.Context, o Options) error {
 		disk = scenarios[0].Disk
 	}
 	c, err := Up(ctx, bin, kit.Environments, disk, through, o.Err)
+	var failedIn []string // directories of the clusters that had a failure
+	down := func() { c.Down(o.Keep || slices.Contains(failedIn, c.Dir)) }
 	defer func() {
+		scr.close()
 		if c != nil {
-			c.Down(o.Keep)
+			if err != nil && ctx.Err() == nil && !errors.Is(err, errScenarios) {
+				failedIn = append(failedIn, c.Dir)
+			}
+			down()
+		}
+		if err != nil && len(failedIn) > 0 {
+			err = fmt.Errorf("%w; logs are in %s", err, strings.Join(slices.Compact(failedIn), ", "))
 		}
 	}()
 	if err != nil {
@@ -108,7 +121,7 @@ func Run(ctx context.Context, o Options) error {
 	for _, sc := range scenarios {
 		for _, over := range sc.speeds(o.Over, r.rand) {
 			if len(res.Scenarios) > 0 && (c.disk > 0 || sc.Disk > 0) { // no other is to find a disk that was filled
-				c.Down(o.Keep)
+				down()
 				if c, err = Up(ctx, bin, kit.Environments, sc.Disk, through, o.Err); err != nil {
 					return err
 				}
@@ -119,6 +132,9 @@ func Run(ctx context.Context, o Options) error {
 			res.Scenarios = append(res.Scenarios, rep)
 			if ctx.Err() != nil {
 				return ctx.Err()
+			}
+			if !rep.Passed {
+				failedIn = append(failedIn, c.Dir)
 			}
 			if err != nil {
 				scr.say("%s: %v", sc.Name, err)
@@ -136,7 +152,7 @@ func Run(ctx context.Context, o Options) error {
 	}
 	if !res.Passed {
 		load, _ := os.ReadFile("/proc/loadavg") // without it nobody is blamed
-		return fmt.Errorf("not every scenario passed (seed %d)%s", o.Seed, busy(load))
+		return fmt.Errorf("%w (seed %d)%s", errScenarios, o.Seed, busy(load))
 	}
 	return nil
 }
@@ -303,11 +319,12 @@ func table(w io.Writer, res *Result) {
 				lost = "unknown"
 			}
 			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%d\t%d\t%.0f ms\t%s\t%d\t%s\t%s\n", rep.Name, l.Prediction, secs(l.FailedS), secs(l.LeadTimeS),
-				l.Load.Failed, l.Load.Slow, l.Load.GapMS, lost, l.Load.Doubled, did, pass)
+				l.Load.faults(), l.Load.Slow, l.Load.GapMS, lost, l.Load.Doubled, did, pass)
 		}
 	}
 	_ = t.Flush()
 	fmt.Fprintf(w, "\n%d of %d faults averted without a failed request; %d of %d groups were moved unnecessarily\n", res.Averted, res.Faults, res.Moved, res.Harmless)
+	printStalls(w, res)
 	for _, rep := range res.Scenarios {
 		for _, l := range rep.Lives {
 			if len(l.Steps) == 0 {
@@ -329,9 +346,34 @@ func table(w io.Writer, res *Result) {
 			fmt.Fprintf(w, "  %s: %s\n", l.Group, l.Said)
 		}
 		if rep.Why != "" {
-			fmt.Fprintf(w, "  %s did not pass: %s\n", rep.Name, rep.Why)
+			fmt.Fprintf(w, "  %s did not pass: %s\n", rep.Name, rep.Why+stallHint(rep))
 		}
 	}
+}
+
+// printStalls lists the groups whose requests timed out because the machine stalled.
+func printStalls(w io.Writer, res *Result) {
+	heading := "\nmachine stalls (these timeouts are not counted as failed requests):\n"
+	for _, rep := range res.Scenarios {
+		for _, l := range rep.Lives {
+			if l.Load.Stalled > 0 {
+				fmt.Fprintf(w, "%s  %s: %d of %d requests timed out during %.1f s of stalls\n", heading, l.Group, l.Load.Stalled, l.Load.Sent, l.Load.StallMS/1000)
+				heading = ""
+			}
+		}
+	}
+}
+
+// stallHint mentions stalls that were long enough to affect a scenario's result.
+func stallHint(rep *Report) string {
+	var ms float64
+	for _, l := range rep.Lives {
+		ms = max(ms, l.Load.StallMS)
+	}
+	if ms < 1000 {
+		return ""
+	}
+	return fmt.Sprintf(" (the machine stalled for %.1f s during this scenario)", ms/1000)
 }
 
 // quantile is by nearest rank: percent of the values are no larger.

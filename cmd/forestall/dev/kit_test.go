@@ -73,6 +73,11 @@ func TestAReportPassesOnlyWithWhatItsScenarioPromises(t *testing.T) {
 	}{
 		{"moved early", movedEarly, func(*Life) {}, true},
 		{"moved early with a failed request", movedEarly, func(l *Life) { l.Load.Failed = 1 }, false},
+		{"moved early with a timeout in a stall", movedEarly, func(l *Life) { l.Load.Failed, l.Load.Stalled = 1, 1 }, true},
+		{"moved early with a stall and a failed request", movedEarly, func(l *Life) { l.Load.Failed, l.Load.Stalled = 2, 1 }, false},
+		{"lost an item despite a stall", movedEarly, func(l *Life) { l.Load.Failed, l.Load.Stalled, l.Load.Lost = 1, 1, 1 }, false},
+		{"did not move despite a stall", movedEarly, func(l *Life) { l.Load.Failed, l.Load.Stalled, l.Moved = 1, 1, false }, false},
+		{"moved manually with a timeout in a stall", moved, func(l *Life) { l.Load.Failed, l.Load.Stalled = 1, 1 }, true},
 		{"moved too late", movedEarly, func(l *Life) { l.LeadTimeS = nil }, false},
 		{"moved by hand", moved, func(*Life) {}, true},
 		{"moved by hand with a failed request", moved, func(l *Life) { l.Load.Failed = 1 }, false},
@@ -88,6 +93,18 @@ func TestAReportPassesOnlyWithWhatItsScenarioPromises(t *testing.T) {
 		c.change(l)
 		if why := judge(&Report{Expect: c.expect, Lives: []*Life{l}}); (why == "") != c.passes {
 			t.Errorf("%s: %q", c.name, why)
+		}
+	}
+}
+
+func TestTableReportsStallsSeparatelyFromFailures(t *testing.T) {
+	var out strings.Builder
+	table(&out, &Result{Scenarios: []*Report{{Name: "leak", Why: "g did not move", Lives: []*Life{
+		{Group: "g", Load: Tally{Sent: 90, Failed: 7, Stalled: 5, StallMS: 1500}},
+	}}}})
+	for _, want := range []string{"g: 5 of 90 requests timed out during 1.5 s of stalls", "g did not move (the machine stalled for 1.5 s"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the report lacks %q:\n%s", want, &out)
 		}
 	}
 }

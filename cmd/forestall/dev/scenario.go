@@ -55,7 +55,15 @@ type Tally struct {
 	FirstFailure *time.Time `json:"first_failure,omitempty"`
 	LastFailure  *time.Time `json:"last_failure,omitempty"`
 	Error        string     `json:"error,omitempty"`
+	// Stalled counts the requests among Failed that timed out because the machine stalled,
+	// and StallMS is the total duration of the stalls. A load generator that reports them
+	// must measure stalls without involving its target.
+	Stalled int     `json:"stalled,omitempty"`
+	StallMS float64 `json:"stall_ms,omitempty"`
 }
+
+// faults returns the number of failed requests that a machine stall does not explain.
+func (t Tally) faults() int { return t.Failed - t.Stalled }
 
 // Life is the result of one fault for one group.
 type Life struct {
@@ -321,7 +329,7 @@ func (r *runner) apply(ctx context.Context, l *Life) error {
 	if err := r.settled(ctx, serveIn, l); err != nil {
 		return err
 	}
-	return r.c.until(ctx, 5*time.Second, "router for "+l.Group, func(ctx context.Context) (bool, error) {
+	return local.Until(ctx, 5*time.Second, "router for "+l.Group, func(ctx context.Context) (bool, error) {
 		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", l.spec.Listen.Address)
 		if err != nil {
 			return false, err
@@ -335,7 +343,7 @@ func (r *runner) apply(ctx context.Context, l *Life) error {
 // commits wait; it notes who carries the work.
 func (r *runner) settled(ctx context.Context, limit time.Duration, l *Life) error {
 	floor := slices.ContainsFunc(l.spec.Standbys, func(s forestall.StandbyRule) bool { return s.When.Always })
-	return r.c.until(ctx, limit, "serving "+l.Group, func(ctx context.Context) (bool, error) {
+	return local.Until(ctx, limit, "serving "+l.Group, func(ctx context.Context) (bool, error) {
 		g, err := r.c.API.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: l.Group})
 		if err != nil {
 			return false, err
@@ -371,7 +379,7 @@ func (r *runner) moves(ctx context.Context, l *Life, n int) error {
 		l.pause = 0
 		l.mu.Unlock()
 		var began *forestallpb.StartOperationResponse
-		if err := r.c.until(ctx, serveIn, fmt.Sprintf("start of move %d", i+1), func(ctx context.Context) (_ bool, err error) { // another may be quicker
+		if err := local.Until(ctx, serveIn, fmt.Sprintf("start of move %d", i+1), func(ctx context.Context) (_ bool, err error) { // another may be quicker
 			began, err = r.c.API.StartOperation(ctx, &forestallpb.StartOperationRequest{
 				Group: l.Group, Kind: string(forestall.Switchover), Reason: "manual switchover in a demo", RequestId: fmt.Sprintf("dev-%s-%d", l.Group, i),
 			})
@@ -380,7 +388,7 @@ func (r *runner) moves(ctx context.Context, l *Life, n int) error {
 			return err
 		}
 		var op *forestallpb.Operation
-		if err := r.c.until(ctx, serveIn, "switchover of "+l.Group, func(ctx context.Context) (bool, error) {
+		if err := local.Until(ctx, serveIn, "switchover of "+l.Group, func(ctx context.Context) (bool, error) {
 			got, err := r.c.API.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: began.GetOperation().GetId()})
 			op = got.GetOperation()
 			return op.GetEndedAt() != nil, err
@@ -407,7 +415,7 @@ func (r *runner) moves(ctx context.Context, l *Life, n int) error {
 func (r *runner) retire(l *Life) {
 	ctx, cancel := context.WithTimeout(context.Background(), retireIn)
 	defer cancel()
-	if err := r.c.until(ctx, retireIn, "end of "+l.Group, func(ctx context.Context) (bool, error) {
+	if err := local.Until(ctx, retireIn, "end of "+l.Group, func(ctx context.Context) (bool, error) {
 		local.SweepWorkloads(r.c.Dir, l.Group) // what is under way for it ends then, which a deletion waits for
 		_, err := r.c.API.DeleteGroup(ctx, &forestallpb.DeleteGroupRequest{Id: l.Group, Disposition: forestallpb.Disposition_DISPOSITION_RELEASE})
 		return err == nil, err
@@ -487,7 +495,7 @@ func (l *Life) recovery(err error) {
 
 // untilServing waits until somebody carries the group's work again.
 func (r *runner) untilServing(ctx context.Context, l *Life) error {
-	return r.c.until(ctx, recoverIn, "recovery of "+l.Group, func(context.Context) (bool, error) {
+	return local.Until(ctx, recoverIn, "recovery of "+l.Group, func(context.Context) (bool, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for _, res := range l.group.GetResources() {
@@ -501,7 +509,7 @@ func (r *runner) untilServing(ctx context.Context, l *Life) error {
 
 // untilRecovered waits for the end of the reactive operation.
 func (r *runner) untilRecovered(ctx context.Context, l *Life, fault time.Time) error {
-	if err := r.c.until(ctx, recoverIn, "reaction", func(context.Context) (bool, error) {
+	if err := local.Until(ctx, recoverIn, "reaction", func(context.Context) (bool, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for _, op := range l.ops {
@@ -520,7 +528,7 @@ func (r *runner) untilRecovered(ctx context.Context, l *Life, fault time.Time) e
 // starts it again a little later.
 func (r *runner) killLeader(ctx context.Context, rep *Report, lasts time.Duration) error {
 	l := rep.Lives[0]
-	if err := r.c.until(ctx, r.normal()+lasts+recoverIn, "switchover in progress", func(context.Context) (bool, error) {
+	if err := local.Until(ctx, r.normal()+lasts+recoverIn, "switchover in progress", func(context.Context) (bool, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for _, op := range l.ops {
@@ -627,8 +635,8 @@ func judge(rep *Report) string {
 				return l.Group + " did not move: " + l.Said
 			case l.LeadTimeS == nil || *l.LeadTimeS <= 0:
 				return l.Group + " moved too late"
-			case l.Load.Failed > 0:
-				return fmt.Sprintf("%s: %d requests failed: %s", l.Group, l.Load.Failed, l.Load.Error)
+			case l.Load.faults() > 0:
+				return fmt.Sprintf("%s: %d requests failed: %s", l.Group, l.Load.faults(), l.Load.Error)
 			case l.Load.Lost > 0:
 				return fmt.Sprintf("%s: %d acknowledged items lost", l.Group, l.Load.Lost)
 			}
@@ -637,8 +645,8 @@ func judge(rep *Report) string {
 				return fmt.Sprintf("%s: %d answered, %d acknowledged items lost", l.Group, l.Load.OK, l.Load.Lost)
 			}
 		case moved:
-			if l.Load.OK == 0 || l.Load.Failed > 0 || l.Load.Lost > 0 {
-				return fmt.Sprintf("%s: %d answered, %d failed, %d acknowledged items lost: %s", l.Group, l.Load.OK, l.Load.Failed, l.Load.Lost, l.Load.Error)
+			if l.Load.OK == 0 || l.Load.faults() > 0 || l.Load.Lost > 0 {
+				return fmt.Sprintf("%s: %d answered, %d failed, %d acknowledged items lost: %s", l.Group, l.Load.OK, l.Load.faults(), l.Load.Lost, l.Load.Error)
 			}
 		case unmoved:
 			if l.Moved {

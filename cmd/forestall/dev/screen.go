@@ -109,9 +109,16 @@ func (s *screen) line() {
 		for _, r := range l.group.GetResources() {
 			parts = append(parts, fmt.Sprintf("%s %s %.0f", r.Node, r.State, scoreOf(l.group, r.Id).GetPercent()))
 		}
-		fmt.Fprintf(s.out, "%s %-28s %s | p99 %.0f ms, %d failed\n", time.Now().Format(time.TimeOnly), l.Group, strings.Join(parts, ", "), l.line.P99MS, l.line.Failed)
+		fmt.Fprintf(s.out, "%s %-28s %s | p99 %.0f ms, %d failed%s\n", time.Now().Format(time.TimeOnly), l.Group, strings.Join(parts, ", "), l.line.P99MS, l.line.faults(), stallNote(l.line))
 		l.mu.Unlock()
 	}
+}
+
+func stallNote(t Tally) string {
+	if t.Stalled == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", %d timed out in machine stalls", t.Stalled)
 }
 
 func scoreOf(g *forestallpb.Group, id string) *forestallpb.FailureScore {
@@ -192,7 +199,7 @@ func (s *screen) life(put func(string, ...any), l *Life) {
 			put("  %s: %s", op.Kind, strings.Join(steps, " > "))
 		}
 	}
-	put("  load: %d sent, %d failed, %d slowed, p50 %.0f ms, p99 %.0f ms, longest gap %.0f ms", l.line.Sent, l.line.Failed, l.line.Slow, l.line.P50MS, l.line.P99MS, l.line.GapMS)
+	put("  load: %d sent, %d failed%s, %d slowed, p50 %.0f ms, p99 %.0f ms, longest gap %.0f ms", l.line.Sent, l.line.faults(), stallNote(l.line), l.line.Slow, l.line.P50MS, l.line.P99MS, l.line.GapMS)
 	if n := len(l.events); n > 0 {
 		put("  planner: %s", l.events[n-1])
 	}
