@@ -224,7 +224,7 @@ docs-check: build ## Fail if the generated references are out of date
 	go run ./internal/docgen -check
 
 smoke: ## Run the built programs end to end (needs build)
-	go test -tags grpcnotrace,smoke -count=1 -timeout 20m $(SMOKE_FLAGS) ./test/smoke/...
+	go test -tags grpcnotrace,smoke -count=1 -timeout 20m ./test/smoke/...
 
 # Each run prints its SEED, which repeats the same faults. NEMESIS is a comma-separated
 # list of faults; see `bin/forestall-jepsen -h`.
@@ -332,12 +332,10 @@ check: export RAPID_SEED := 1
 check: ## Run everything CI runs
 	@$(call run,$(STEPS))
 
-# These suites mostly wait for timers, so two run side by side. TestDev runs alone, because
-# it fails if the load of another suite makes one request time out.
+# These suites mostly wait for timers, so two run side by side.
 .PHONY: check-clusters check-beside-smoke
 check-clusters: build
-	@$(MAKE) smoke SMOKE_FLAGS='-run "^TestDev\b"'
-	@$(MAKE) -j2 --output-sync=recurse smoke check-beside-smoke SMOKE_FLAGS='-skip "^TestDev\b"'
+	@$(MAKE) -j2 --output-sync=recurse smoke check-beside-smoke
 check-beside-smoke:
 	@$(call run,test-ui $(call AS_ROOT,test-field-short jepsen-short))
 
