@@ -1,7 +1,6 @@
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, readdirSync, readFileSync } from "node:fs";
-import { createServer } from "node:net";
+import { existsSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { delimiter, join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -19,12 +18,13 @@ export async function until(what, check) {
   throw new Error(`timed out waiting for ${what}`);
 }
 
-export async function freeAddress() {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address();
-  await once(server.close(), "close");
-  return `127.0.0.1:${port}`;
+/** Removes dir when this process succeeds. After a failure it keeps dir and prints the path. */
+export function keepOnFailure(dir) {
+  process.on("exit", (code) => {
+    if (code === 0) rmSync(dir, { recursive: true });
+    else console.error(`logs are kept in ${dir}`);
+  });
+  return dir;
 }
 
 export function startBrowser() {
@@ -42,7 +42,7 @@ export function startBrowser() {
 
 /** Runs "forestall dev --serve": three servers and four agents on loopback. */
 export async function startCluster() {
-  const dev = spawn(join(bin, "forestall"), ["dev", "--serve"], { cwd: join(bin, "..") });
+  const dev = spawn(join(bin, "forestall"), ["dev", "--serve", "--keep"], { cwd: join(bin, "..") });
   const exited = once(dev, "exit");
   let output = "";
   for (const stream of [dev.stdout, dev.stderr]) stream.on("data", (text) => (output += text));
@@ -55,7 +55,7 @@ export async function startCluster() {
   return {
     env,
     cliAs,
-    dir: resolve(env.FORESTALL_KEY, "../../.."),
+    dir: keepOnFailure(resolve(env.FORESTALL_KEY, "../../..")),
     link: output.match(/http\S+#code=\S+/)[0],
     cli: (...args) => cliAs(env, ...args),
     json: async (...args) => JSON.parse(await cliAs(env, ...args, "-o", "json")),

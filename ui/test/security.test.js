@@ -1,17 +1,18 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, readFile, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { stringify } from "yaml";
-import { bin, freeAddress, run, startBrowser, until } from "./cluster.js";
+import { bin, keepOnFailure, run, startBrowser, until } from "./cluster.js";
 import { startIssuer } from "./issuer/issuer.js";
+import { freeAddress } from "./ports.js";
 
 // The steps build on each other.
 test("single sign-on, approvals and key rotation", async (t) => {
-  const dir = await mkdtemp(join(tmpdir(), "forestall-oidc-"));
+  const dir = keepOnFailure(await mkdtemp(join(tmpdir(), "forestall-oidc-")));
   const [listen, gossip, web, issuer, callback] = await Promise.all(Array.from({ length: 5 }, freeAddress));
   const client = {
     client_id: "forestall",
@@ -52,7 +53,7 @@ test("single sign-on, approvals and key rotation", async (t) => {
   t.after(async () => {
     server.kill();
     await exited;
-    await rm(dir, { recursive: true });
+    await writeFile(join(dir, "s1.log"), log);
   });
   await until("the server", () => {
     assert.equal(server.exitCode, null, log);

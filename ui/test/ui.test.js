@@ -5,7 +5,8 @@ import { join } from "node:path";
 import { test } from "node:test";
 import AxeBuilder from "@axe-core/playwright";
 import { parse, stringify } from "yaml";
-import { bin, freeAddress, run, startBrowser, startCluster, until } from "./cluster.js";
+import { bin, run, startBrowser, startCluster, until } from "./cluster.js";
+import { freeAddress, reserve } from "./ports.js";
 
 const shop = join(bin, "shop");
 const markup = '<img src=x onerror="alert(1)"> & <b>text</b>';
@@ -330,6 +331,10 @@ test("web UI against a real cluster", async (t) => {
       ),
     );
   });
+
+  await t.test("ports reserved by Go are not available to these tests", async () =>
+    assert.equal(await reserve(cluster.env.FORESTALL_ADDR.split(":").at(-1)), false),
+  );
 
   await t.test("there was no accessibility violation, script error, CSP violation or request to another host", () =>
     assert.deepEqual([...new Set(problems)], []),
