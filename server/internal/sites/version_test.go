@@ -22,8 +22,8 @@ func TestLogVersionFollowsLowestMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, versions := range map[string]map[string]fsm.Rules{
-		"one datacenter is old":  {"east": newest, "west": old, "witness": newest},
-		"the witness is old":     {"east": newest, "west": newest, "witness": old},
+		"one datacenter is old":   {"east": newest, "west": old, "witness": newest},
+		"the witness is old":      {"east": newest, "west": newest, "witness": old},
 		"a member is unreachable": {"east": newest, "witness": newest},
 	} {
 		if commands := RaiseVersion(log, versions); commands != nil {
