@@ -6153,9 +6153,10 @@ type Hello struct {
 	Environment   string     `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
 	Address       string     `protobuf:"bytes,12,opt,name=address,proto3" json:"address,omitempty"`
 	Slots         int32      `protobuf:"varint,13,opt,name=slots,proto3" json:"slots,omitempty"`
-	Complete      bool       `protobuf:"varint,14,opt,name=complete,proto3" json:"complete,omitempty"`    // false if the inventory is incomplete because the guardian did not respond
-	Deltas        bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`        // true if the agent accepts assignment deltas
-	Federates     bool       `protobuf:"varint,230,opt,name=federates,proto3" json:"federates,omitempty"` // the agent accepts ConnectResponse.cross_site
+	Complete      bool       `protobuf:"varint,14,opt,name=complete,proto3" json:"complete,omitempty"`                    // false if the inventory is incomplete because the guardian did not respond
+	Deltas        bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`                        // true if the agent accepts assignment deltas
+	Federates     bool       `protobuf:"varint,230,opt,name=federates,proto3" json:"federates,omitempty"`                 // the agent accepts ConnectResponse.cross_site
+	CrossSite     []string   `protobuf:"bytes,231,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"` // groups that the federation log managed at the last assignment
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6279,6 +6280,13 @@ func (x *Hello) GetFederates() bool {
 		return x.Federates
 	}
 	return false
+}
+
+func (x *Hello) GetCrossSite() []string {
+	if x != nil {
+		return x.CrossSite
+	}
+	return nil
 }
 
 // Holding is one resource in a node's inventory.
@@ -8074,6 +8082,7 @@ type StandsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	BreakGlass    bool                   `protobuf:"varint,3,opt,name=break_glass,json=breakGlass,proto3" json:"break_glass,omitempty"` // report a writer of any epoch, and set leader_reachable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8122,11 +8131,19 @@ func (x *StandsRequest) GetEpoch() uint64 {
 	return 0
 }
 
+func (x *StandsRequest) GetBreakGlass() bool {
+	if x != nil {
+		return x.BreakGlass
+	}
+	return false
+}
+
 type StandsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Left          *durationpb.Duration   `protobuf:"bytes,1,opt,name=left,proto3" json:"left,omitempty"` // counted from the request; 0 if the node has no writer for the epoch
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Left            *durationpb.Duration   `protobuf:"bytes,1,opt,name=left,proto3" json:"left,omitempty"`                                               // counted from the request; 0 if the node has no writer for the epoch
+	LeaderReachable bool                   `protobuf:"varint,2,opt,name=leader_reachable,json=leaderReachable,proto3" json:"leader_reachable,omitempty"` // the node reaches the leader that manages the group
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StandsResponse) Reset() {
@@ -8164,6 +8181,13 @@ func (x *StandsResponse) GetLeft() *durationpb.Duration {
 		return x.Left
 	}
 	return nil
+}
+
+func (x *StandsResponse) GetLeaderReachable() bool {
+	if x != nil {
+		return x.LeaderReachable
+	}
+	return false
 }
 
 var File_forestall_v1_forestall_proto protoreflect.FileDescriptor
@@ -8626,7 +8650,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2\x13.forestall.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06report\x18\x02 \x01(\v2\x14.forestall.v1.ReportH\x00R\x06report\x12.\n" +
 	"\x04task\x18\x03 \x01(\v2\x18.forestall.v1.TaskUpdateH\x00R\x04taskB\x06\n" +
-	"\x04item\"\xd0\x03\n" +
+	"\x04item\"\xf0\x03\n" +
 	"\x05Hello\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x1f\n" +
@@ -8642,7 +8666,9 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05slots\x18\r \x01(\x05R\x05slots\x12\x1a\n" +
 	"\bcomplete\x18\x0e \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06deltas\x18< \x01(\bR\x06deltas\x12\x1d\n" +
-	"\tfederates\x18\xe6\x01 \x01(\bR\tfederates\x1a9\n" +
+	"\tfederates\x18\xe6\x01 \x01(\bR\tfederates\x12\x1e\n" +
+	"\n" +
+	"cross_site\x18\xe7\x01 \x03(\tR\tcrossSite\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"i\n" +
@@ -8801,12 +8827,15 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05known\x18\x02 \x03(\tR\x05known\x12\x1a\n" +
 	"\bunproven\x18\x03 \x03(\tR\bunproven\x12\x18\n" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x18\n" +
-	"\amessage\x18\x05 \x01(\tR\amessage\";\n" +
+	"\amessage\x18\x05 \x01(\tR\amessage\"\\\n" +
 	"\rStandsRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"?\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1f\n" +
+	"\vbreak_glass\x18\x03 \x01(\bR\n" +
+	"breakGlass\"j\n" +
 	"\x0eStandsResponse\x12-\n" +
-	"\x04left\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04left*\x95\x01\n" +
+	"\x04left\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04left\x12)\n" +
+	"\x10leader_reachable\x18\x02 \x01(\bR\x0fleaderReachable*\x95\x01\n" +
 	"\vDisposition\x12\x1b\n" +
 	"\x17DISPOSITION_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10DISPOSITION_STOP\x10\x01\x12\x17\n" +

@@ -58,8 +58,12 @@ const (
 	// ListedMembers enables groups whose spec lists existing endpoints or units.
 	ListedMembers Rules = 5
 
+	// FederatedRecovery keeps a restored datacenter from taking over cross-site groups
+	// (docs/adr/0150).
+	FederatedRecovery Rules = 6
+
 	// Newest is the highest cluster feature version that this release supports.
-	Newest = Availability
+	Newest = FederatedRecovery
 )
 
 // known refuses those of a later release.
