@@ -181,3 +181,32 @@ func TestFrozenDaemonProvesNothing(t *testing.T) {
 		t.Errorf("Fence returned %+v, %v", res, err)
 	}
 }
+
+func TestMovingVMKeepsTPMState(t *testing.T) {
+	f, d := newFixture(t), &Driver{}
+	ref := f.ref(t, "app-1")
+	_, err := d.Activate(t.Context(), ref)
+	check(t, err)
+	o, err := d.Monitor(t.Context(), ref)
+	check(t, err)
+	ref.VM.Definition, ref.How = o.VM.Definition, forestall.AtOnce
+	_, err = d.Fence(t.Context(), ref)
+	check(t, err)
+	def, _, err := parseDefinition(ref.VM.Definition)
+	check(t, err)
+	withTPM := filepath.Join(f.host.Dir, "tpm.xml")
+	check(t, os.WriteFile(withTPM, []byte(strings.Replace(def.XML, "</devices>", "<tpm model='tpm-tis'><backend type='emulator' version='2.0'/></tpm></devices>", 1)), 0o600))
+	state := filepath.Join(f.host.Dir, "var/lib/libvirt/swtpm", def.UUID.String(), "tpm2")
+	for name, verb := range map[string]func(context.Context, drivers.Ref) (drivers.Result, error){"receive": d.Receive, "vacate": d.Vacate} {
+		_, err = d.Receive(t.Context(), ref) // restores the state file
+		check(t, err)
+		f.virsh(t, "define", withTPM)
+		check(t, os.MkdirAll(state, 0o700))
+		_, err = verb(t.Context(), ref)
+		check(t, err)
+		f.expect(t, "", 2)
+		if _, err := os.Stat(state); err != nil {
+			t.Errorf("%s deleted the TPM state: %v", name, err)
+		}
+	}
+}

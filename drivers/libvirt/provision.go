@@ -8,7 +8,6 @@ import (
 	"os"
 	"time"
 
-	lv "github.com/digitalocean/go-libvirt"
 	"github.com/google/uuid"
 	"libvirt.org/go/libvirtxml"
 
@@ -201,13 +200,4 @@ func leave(ctx context.Context, ref drivers.Ref, cleanUp func(*vm) error) error 
 		}
 	}
 	return book.Remove(owned.PlaceOf(ref.Dir))
-}
-
-// undefine removes the definition and saved memory of a domain that is on another node.
-func (v *vm) undefine() error {
-	err := v.DomainUndefineFlags(v.domain(), lv.DomainUndefineManagedSave|lv.DomainUndefineKeepNvram)
-	if virt.Is(err, lv.ErrNoDomain) {
-		return nil
-	}
-	return err
 }

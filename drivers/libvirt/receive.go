@@ -42,7 +42,7 @@ func (d *Driver) Receive(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 			return "", err
 		}
 		// From here on, a persistent definition shows that the migration finished.
-		if err := next.undefine(); err != nil {
+		if err := v.Undefine(next.domain()); err != nil {
 			return "", err
 		}
 		return "its networks, disks and memory are available", v.save(func(r *record) { *r = next.record })
@@ -163,7 +163,7 @@ func (d *Driver) Vacate(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 		if err := v.Destroy(v.domain()); err != nil {
 			return err
 		}
-		if err := v.undefine(); err != nil || v.spec.Storage == forestall.StorageShared {
+		if err := v.Undefine(v.domain()); err != nil || v.spec.Storage == forestall.StorageShared {
 			return err
 		}
 		disks, err := v.writableDisks(dom)

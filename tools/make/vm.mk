@@ -1,7 +1,7 @@
 .PHONY: deps-vm demo-vm test-vm test-vm-short bench-vm
 
 deps-vm: ## Install libvirt and QEMU for the VM tests
-	@tools/apt-get.sh /usr/sbin/libvirtd:libvirt-daemon virsh:libvirt-clients qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils cpio:cpio ip:iproute2
+	@tools/apt-get.sh /usr/sbin/libvirtd:libvirt-daemon virsh:libvirt-clients qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils cpio:cpio ip:iproute2 swtpm:swtpm swtpm_setup:swtpm-tools
 
 VM_TEST = go test -tags grpcnotrace,smoke -count=1 -v -p 1 -timeout 40m
 
