@@ -205,7 +205,8 @@ func (d *Driver) seen(ctx context.Context, ref drivers.Ref, p place, port int, n
 }
 
 // sendersKnow gives the list of a new session, and a standby whose sender has
-// another priority than it gives.
+// another priority than it gives. The senders of a standby are skipped: their priority
+// is always 0, and they read the list again when they restart streaming after a promotion.
 func (d *Driver) sendersKnow(ctx context.Context, ref drivers.Ref, p place, port int, priorities map[string]int) (names, other string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askFor)
 	defer cancel()
@@ -214,7 +215,7 @@ func (d *Driver) sendersKnow(ctx context.Context, ref drivers.Ref, p place, port
 		return "", "", err
 	}
 	defer pglogin.Close(c)
-	rows, err := c.Query(ctx, "SELECT current_setting('synchronous_standby_names'), coalesce(application_name, ''), coalesce(sync_priority, 0) FROM (SELECT) one LEFT JOIN pg_stat_replication ON flush_lsn IS NOT NULL")
+	rows, err := c.Query(ctx, "SELECT current_setting('synchronous_standby_names'), coalesce(application_name, ''), coalesce(sync_priority, 0) FROM (SELECT) one LEFT JOIN pg_stat_replication ON flush_lsn IS NOT NULL AND NOT pg_is_in_recovery()")
 	if err != nil {
 		return "", "", err
 	}

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"context"
 	"errors"
 	"os"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
@@ -266,4 +268,30 @@ func TestAFlippedBitInTheConfigurationIsMendedBeforeAServerStarts(t *testing.T) 
 		t.Fatal(err)
 	}
 	bitrot.Mend(t, ref.Dir, write)
+}
+
+// After a switchover, a third copy can reconnect to the former primary while that rejoins.
+func TestSynchronizeOnStandbyIgnoresCascadingSenders(t *testing.T) {
+	b := newBench(t)
+	one, two := b.pair(t)
+	three, _ := b.Server(t, "pg-3", b.Observe(t, two).Address, 1)
+	conformance.Until(t, "pg-3 replicates from pg-2", func() bool {
+		return must(t, two, "SELECT count(flush_lsn) FROM pg_stat_replication") == "1"
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+	defer cancel()
+	want := forestall.Synchrony{K: 2, Members: []forestall.ResourceID{one.Resource, three.Resource}}
+	if _, err := b.Driver.Synchronize(ctx, two, want); err != nil {
+		t.Fatal(err)
+	}
+
+	// The set applies to the same sender after a promotion.
+	two.MinPosition, two.Epoch = b.Do(t, (*Driver).Fence, one).Position, 2
+	b.Do(t, (*Driver).Activate, two)
+	conformance.Until(t, "pg-3 is a synchronous standby", func() bool {
+		return slices.Contains(b.Observe(t, two).Data.Synchronous, three.Resource)
+	})
+	if got := b.Observe(t, two).Data.Waits; got == nil || !got.Equal(want) {
+		t.Errorf("commits wait for %v, want %v", got, want)
+	}
 }

@@ -14,7 +14,8 @@ import (
 // group records what the store holds for one group, so that it can be removed.
 type group struct {
 	members []forestall.ResourceID
-	former  map[string]forestall.ResourceID // members without a role, by address
+	primary forestall.ResourceID            // empty if the group has no writer
+	former  map[string]forestall.ResourceID // members that no standby should replicate from, by address
 	shadows []string                        // models with a shadow score gauge
 }
 
@@ -94,8 +95,8 @@ func (s *Store) Urgent() []forestall.GroupID {
 }
 
 // setMembers drops the resources that have left a group. It also records the addresses of
-// members without a role: if one is started outside Forestall, standbys that still
-// replicate from it consider themselves ready.
+// members other than the primary. When a former primary rejoins or is started outside
+// Forestall, standbys that still replicate from it consider themselves ready.
 func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 	g := s.groups[id]
 	if g == nil {
@@ -111,9 +112,15 @@ func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 	}
 	g.members = g.members[:0]
 	clear(g.former)
+	var primary forestall.Resource
+	if i := slices.IndexFunc(members, func(m forestall.Resource) bool { return m.Role == forestall.RoleWriter }); i >= 0 {
+		primary = members[i]
+	}
+	g.primary = primary.ID
 	for _, m := range members {
 		g.members, s.groupOf[m.ID] = append(g.members, m.ID), id
-		if m.Role == forestall.RoleNone && m.Address != "" {
+		cascades := m.Role == forestall.RoleStandby && primary.ID != ""
+		if (m.Role == forestall.RoleNone || cascades) && m.Address != "" && m.Address != primary.Address {
 			g.former[m.Address] = m.ID
 		}
 	}

@@ -317,11 +317,11 @@ func (s *Store) avoided(group forestall.GroupID, now time.Time) map[forestall.Re
 	return out
 }
 
-// follows takes readiness from a standby that receives from a former member.
+// follows marks a standby as not ready if it replicates from a member other than the primary.
 func (s *Store) follows(o forestall.Observed) forestall.Observed {
 	if d, g := o.Data, s.groups[s.groupOf[o.Resource]]; d != nil && g != nil && o.Ready && d.Role == forestall.RoleStandby {
 		if from := g.former[d.Source]; from != "" && from != o.Resource {
-			o.Ready, o.ReadyWhy = false, fmt.Sprintf("replicating from %s, which no longer has a role in the group", from)
+			o.Ready, o.ReadyWhy = false, fmt.Sprintf("replicating from %s, which is not the primary", from)
 		}
 	}
 	return o
