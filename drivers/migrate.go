@@ -13,6 +13,10 @@ type Migrator interface {
 	Migrate(ctx context.Context, ref Ref) (Result, error)
 	// Settle ends any transfer from or to this node and returns Result.Presence. On the
 	// destination, forestall.VMAbsent proves that the resource never ran there.
+	//
+	// If ref.Source is set, Settle changes nothing and checks node ref.VM.Node at that
+	// address instead. It sets Result.Address if that host responds, and reports
+	// forestall.VMRunning if the resource accepts connections.
 	Settle(ctx context.Context, ref Ref) (Result, error)
 	// Vacate removes what remains on this node of a resource that is on another one. It
 	// never stops a running resource or removes shared storage.

@@ -210,3 +210,24 @@ func TestMovingVMKeepsTPMState(t *testing.T) {
 		}
 	}
 }
+
+func TestHostCheckDistinguishesStoppedGuestFromHungHost(t *testing.T) {
+	f, d := newFixture(t), &Driver{}
+	ref := f.ref(t, "app-1")
+	_, err := d.Activate(t.Context(), ref)
+	check(t, err)
+	o, err := d.Monitor(t.Context(), ref)
+	check(t, err)
+	ref.VM.Definition, ref.Source, ref.Spec.Libvirt.Migration.URI = o.VM.Definition, f.host.IP, "qemu+tcp://${host}/system"
+	expect := func(address string, presence forestall.Presence) {
+		t.Helper()
+		if res, err := d.Settle(t.Context(), ref); err != nil || res.Address != address || res.Presence != presence {
+			t.Errorf("got %+v, %v; want %q and %q", res, err, address, presence)
+		}
+	}
+	expect(f.host.IP, forestall.VMRunning)
+	f.virsh(t, "destroy", "app-1")
+	expect(f.host.IP, "")
+	check(t, syscall.Kill(f.host.PIDs("libvirtd")[0], syscall.SIGSTOP))
+	expect("", "")
+}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -88,10 +87,7 @@ func (v *vm) planMigration() (*migration, error) {
 	if err := cmp.Or(storedErr, liveErr); err != nil || !slices.Equal(checked, disks) {
 		return nil, cmp.Or(err, errors.New("the running domain's disks differ from its persistent definition; make them the same with virsh attach-disk or detach-disk"))
 	}
-	spec, host := v.spec.Migration, v.ref.VM.Host
-	if strings.Contains(host, ":") {
-		host = "[" + host + "]"
-	}
+	spec := v.spec.Migration
 	copying := v.spec.Storage == forestall.StorageLocal && len(disks) > 0
 	m := &migration{vm: v, flags: lv.MigrateLive | lv.MigratePersistDest | lv.MigrateUndefineSource | lv.MigrateAbortOnError}
 	for flag, on := range map[lv.DomainMigrateFlags]bool{lv.MigrateNonSharedDisk: copying, lv.MigrateUnsafe: spec.Unsafe, lv.MigrateAutoConverge: spec.AutoConverge, lv.MigrateTLS: spec.TLS} {
@@ -107,9 +103,9 @@ func (v *vm) planMigration() (*migration, error) {
 	if spec.Bandwidth > 0 {
 		m.params = append(m.params, lv.TypedParam{Field: "bandwidth", Value: *lv.NewTypedParamValueUllong(uint64(spec.Bandwidth >> 20))})
 	}
-	m.set("migrate_uri", "tcp://"+host)
+	m.set("migrate_uri", "tcp://"+uriHost(v.ref.VM.Host))
 	var err error
-	m.uri, err = forestall.Variables{"host": host, "node": string(v.ref.VM.Node)}.Expand(spec.URI)
+	m.uri, err = peerURI(spec, v.ref.VM.Node, v.ref.VM.Host)
 	return m, err
 }
 

@@ -108,6 +108,10 @@ func (d *Driver) Settle(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("settle", err)
 	}
+	if ref.Source != "" {
+		res, err := checkHost(ctx, ref, def.identity)
+		return res, ref.Wrap("settle", err)
+	}
 	var s state
 	err = poll(ctx, ref, func() error {
 		v, err := connect(ctx, ref, record{identity: def.identity})

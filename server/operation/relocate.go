@@ -159,8 +159,8 @@ func (r run) fenceVM() Step {
 		return r.moved(fsm.ProofPower, r.v.PoweredOff[node])
 	case manual != nil && manual.PoweredOff == node && !r.reachable(r.src) && !seen.At.After(r.op.CreatedAt):
 		return r.moved(fsm.ProofPower, fmt.Sprintf("%s confirmed that %s is powered off", r.op.RequestedBy, node))
-	case manual == nil && r.reachable(r.src) && seen.Ready && !seen.Isolated && seen.At.After(r.op.CreatedAt):
-		return r.abort("%s has recovered", r.src.ID)
+	case manual == nil && r.reachable(r.src) && (seen.Ready || seen.Running == "yes") && !seen.Isolated && seen.At.After(r.op.CreatedAt):
+		return r.abort("%s is running on %s", r.src.ID, node)
 	case done && r.reachable(r.src) && r.since() >= r.pause("fence"):
 		return do(r.again("fencing not confirmed: %s", bad))
 	}
@@ -168,6 +168,10 @@ func (r run) fenceVM() Step {
 	patience := freshFor // a new leader may not have heard from the agent yet
 	if r.reachable(r.src) {
 		step, patience = r.inFlight(t, res), agentStopsWithin
+	} else if r.op.RequestedBy == fsm.ActorPlanner {
+		if spared := r.spareHost(); spared != nil {
+			return *spared
+		}
 	}
 	if min(r.now.Sub(Since(r.op)), r.now.Sub(r.v.Since)) > patience {
 		step.PowerOff = r.src.ID

@@ -1,6 +1,7 @@
 package operation
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ type hypervisors struct {
 	presence map[forestall.NodeID]forestall.Presence
 	off      map[forestall.NodeID]string
 	tasks    []string
+	host     forestall.TaskResult // of a check of another node
 }
 
 // newHypervisors creates one VM on e1 for each name. Its group and resource have that name.
@@ -37,7 +39,7 @@ func newHypervisors(t *testing.T, names ...string) *hypervisors {
 
 func (h *hypervisors) begin(group string, op forestall.Operation) forestall.OperationID {
 	op.ID, op.Group = forestall.OperationID(group+"-"+string(op.Kind)), forestall.GroupID(group)
-	op.State, op.Step, op.RequestedBy = forestall.Running, FirstStep(op.Kind), "operator"
+	op.State, op.Step, op.RequestedBy = forestall.Running, FirstStep(op.Kind), cmp.Or(op.RequestedBy, "operator")
 	h.must(fsm.StartOperation{Operation: op})
 	return op.ID
 }
@@ -64,7 +66,11 @@ func (h *hypervisors) drive(id forestall.OperationID) (op forestall.Operation, s
 			h.must(step.Commands...)
 		}
 		for _, t := range step.Tasks {
-			if v.Connected[t.Node] {
+			switch {
+			case !v.Connected[t.Node]:
+			case t.Verb == forestall.VerbSettle && t.VM.Node == "e1":
+				v.Tasks[t.ID] = h.host
+			default:
 				v.Tasks[t.ID] = forestall.TaskResult{Done: true, OK: t.Verb != forestall.VerbMigrate, Presence: h.presence[t.Node], Address: "192.0.2.1:22"}
 				h.tasks = append(h.tasks, fmt.Sprint(t.Verb, "@", t.Node))
 			}
@@ -119,6 +125,44 @@ func TestLostVMRestartsOnlyAfterPowerOff(t *testing.T) {
 	h.off = map[forestall.NodeID]string{"e1": "confirmed"}
 	if op, _ := h.drive(id); op.State != forestall.Succeeded || h.s.UsedSlots("w1") != 1 || h.s.UsedSlots("e1") != 0 {
 		t.Errorf("with proof: %s on %s", op.State, h.resource("vm").Node)
+	}
+}
+
+// failOver fails the VM, stops its agent and starts an automatic failover.
+func (h *hypervisors) failOver() forestall.OperationID {
+	h.presence = map[forestall.NodeID]forestall.Presence{"w1": forestall.VMAbsent}
+	h.must(fsm.Transition{Resource: "vm", Trigger: fsm.T7, Hard: true})
+	return h.begin("vm", forestall.Operation{Kind: forestall.Failover, Source: "vm", SourceNode: "e1", Node: "w1", RequestedBy: fsm.ActorPlanner})
+}
+
+func TestHypervisorIsPoweredOffOnlyIfItDoesNotRespond(t *testing.T) {
+	for name, c := range map[string]struct {
+		host     forestall.TaskResult
+		state    forestall.OperationState
+		powerOff bool
+	}{
+		"guest is rebooting": {forestall.TaskResult{Done: true, OK: true, Address: "e1"}, forestall.Running, false},
+		"guest has rebooted": {forestall.TaskResult{Done: true, OK: true, Address: "e1", Presence: forestall.VMRunning}, forestall.Undone, false},
+		"check failed":       {forestall.TaskResult{Done: true}, forestall.Running, false},
+		"host is lost":       {forestall.TaskResult{Done: true, OK: true}, forestall.Running, true},
+		"older agent":        {forestall.TaskResult{Done: true, OK: true, Presence: forestall.VMAbsent}, forestall.Running, true},
+	} {
+		h := newHypervisors(t, "vm")
+		h.host = c.host
+		if op, step := h.drive(h.failOver()); op.State != c.state || (step.PowerOff != "") != c.powerOff {
+			t.Errorf("%s: the failover is %s with step %+v", name, op.State, step)
+		}
+	}
+}
+
+func TestReturningAgentDoesNotStopRebootingGuest(t *testing.T) {
+	h := newHypervisors(t, "vm")
+	h.host = forestall.TaskResult{Done: true, OK: true, Address: "e1"}
+	id := h.failOver()
+	h.drive(id)
+	booting := View{Connected: map[forestall.NodeID]bool{"e1": true}, Seen: map[forestall.ResourceID]Sight{"vm": {Running: "yes", At: h.now}}}
+	if step := Next(h.s, id, booting, h.now); !step.undoes() {
+		t.Errorf("got step %+v, want a rollback", step)
 	}
 }
 

@@ -29,6 +29,9 @@ func TasksOf(s fsm.State, op forestall.Operation, now time.Time) []forestall.Tas
 	if op.Kind == forestall.RollingRestart {
 		return append(ids, restartTaskOf(op))
 	}
+	if op.Relocates() {
+		ids = append(ids, hostCheckOf(op, now))
+	}
 	if op.Rollout != nil && op.Rollout.Gate != "" {
 		ids = append(ids, asksOf(op, now)...)
 	}

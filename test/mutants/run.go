@@ -32,6 +32,8 @@ const limit = 15 * time.Minute
 // suites are those that may see what goes wrong, the cheapest first.
 var suites = []suite{
 	{pkg: "server/lease"},
+	{pkg: "internal/virt"},
+	{pkg: "internal/snmp"},
 	{pkg: "server/internal/sites"},
 	{pkg: "server/internal/wan"},
 	{pkg: "server/reconcile"},

@@ -1,0 +1,53 @@
+package libvirt
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/virt"
+)
+
+// respondWithin is how long another hypervisor may take to respond before it counts as lost.
+const respondWithin = 4 * time.Second
+
+// checkHost reports whether the hypervisor at ref.Source, or the VM on it, responds. A TCP
+// connection to the host would not show that, because the kernel of a hung host accepts one.
+func checkHost(ctx context.Context, ref drivers.Ref, id identity) (drivers.Result, error) {
+	guest := vm{record: record{identity: id}, spec: ref.Spec.Libvirt.Resolved()}
+	uri, err := peerURI(guest.spec.Migration, ref.VM.Node, ref.Source)
+	if err != nil {
+		return drivers.Result{}, err
+	}
+	if guest.dial(ctx) == nil {
+		return drivers.Result{Address: ref.Source, Presence: forestall.VMRunning, Message: "the guest accepts connections"}, nil
+	}
+	attempts, cancel := context.WithTimeout(ctx, respondWithin)
+	defer cancel()
+	err = poll(attempts, ref, func() error {
+		c, err := virt.Dial(attempts, uri)
+		if err == nil {
+			c.Close()
+		}
+		return err
+	})
+	if err != nil {
+		return drivers.Result{Message: fmt.Sprintf("%s does not respond: %v", ref.VM.Node, err)}, ctx.Err()
+	}
+	return drivers.Result{Address: ref.Source, Message: "its libvirtd responds"}, nil
+}
+
+// peerURI returns the address of another node's libvirt daemon.
+func peerURI(spec forestall.MigrationSpec, node forestall.NodeID, host string) (string, error) {
+	return forestall.Variables{"host": uriHost(host), "node": string(node)}.Expand(spec.URI)
+}
+
+func uriHost(host string) string {
+	if strings.Contains(host, ":") {
+		return "[" + host + "]"
+	}
+	return host
+}

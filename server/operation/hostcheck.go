@@ -1,0 +1,40 @@
+package operation
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// hostCheckEvery is how often the destination of a failover checks the VM's former host.
+const hostCheckEvery = 10 * time.Second
+
+// hostCheckOf returns the ID of the current host check of op.
+func hostCheckOf(op forestall.Operation, now time.Time) forestall.TaskID {
+	return forestall.TaskID(fmt.Sprintf("%s-host-%d", TaskOf(op), now.Sub(op.StepSince)/hostCheckEvery))
+}
+
+// spareHost returns the step to take instead of powering off the host of a VM whose agent is
+// not reporting, or nil if the host is lost too. A stopped agent and a rebooting guest look
+// like a lost host, but a power-off would also kill the host's other guests. The destination
+// checks, because it has a network path and credentials for the other hypervisors.
+func (r run) spareHost() *Step {
+	host, _ := r.s.Node(r.src.Node)
+	t := r.task(forestall.VerbSettle, r.src, hostCheckEvery)
+	t.ID, t.Node, t.Source, t.VM.Node = hostCheckOf(r.op, r.now), r.op.Node, host.Address, host.ID
+	res := r.v.Tasks[t.ID]
+	switch {
+	case !res.Done && !r.v.Connected[t.Node] && r.waited() > returnWithin:
+		return new(r.abort("the agent on %s is not reporting", t.Node))
+	case !res.Done:
+		return &Step{Tasks: []forestall.Task{t}, Waiting: fmt.Sprintf("checking from %s whether %s responds", t.Node, host.ID)}
+	case !res.OK:
+		return new(wait("%s could not check whether %s responds: %s", t.Node, host.ID, res.Message))
+	case res.Address == "":
+		return nil
+	case res.Presence == forestall.VMRunning:
+		return new(r.abort("%s has recovered: %s", r.src.ID, res.Message))
+	}
+	return new(wait("not powering off %s, because %s; start its agent, or run forestall group failover %s to power it off with all its guests", host.ID, res.Message, r.op.Group))
+}
