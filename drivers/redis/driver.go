@@ -338,7 +338,8 @@ func reached(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (stat
 			return s, err
 		}
 		at := s.position()
-		if at.Less(r.Final) && s.timeline == r.Final.Timeline { // it is what it was when it stopped
+		// An append-only file has every write but no offset. A snapshot has its own offset.
+		if s.logged && at.Less(r.Final) && s.timeline == r.Final.Timeline {
 			at = r.Final
 		}
 		switch {
@@ -346,6 +347,8 @@ func reached(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (stat
 			err = fmt.Errorf("the full synchronization from %s is incomplete: %w", r.Source, forestall.ErrRefused)
 		case !at.Less(ref.MinPosition):
 			return s, nil
+		case r.Source == "":
+			err = fmt.Errorf("the server restarted at position %s, behind %s, and would erase its replicas' data; fail over instead: %w", at, ref.MinPosition, forestall.ErrRefused)
 		default:
 			err = fmt.Errorf("%w: replayed %s, needed %s: %w", errTooFew, at, ref.MinPosition, forestall.ErrRefused)
 		}

@@ -330,6 +330,8 @@ func (r run) task(verb forestall.TaskVerb, res forestall.Resource, timeout time.
 		Role:     r.roleFor(verb, res),
 		Tier:     res.Tier,
 		Timeout:  forestall.Duration(timeout),
+
+		MinPosition: r.minPosition(verb, res),
 	}, res)
 }
 

@@ -401,7 +401,7 @@ func (r run) promoted() Step {
 	if r.op.Kind == forestall.Failover && r.spec.Capabilities().Synchronous && r.dst.ID != r.src.ID && r.acknowledgedFence() {
 		t.Source = r.src.Address // the standby first fetches the log that it has not received
 	}
-	if !fsm.AcceptsLoss(r.op) {
+	if !fsm.AcceptsLoss(r.op) && t.MinPosition.Less(r.op.Final) {
 		t.MinPosition = r.op.Final
 	}
 	res, done, bad := r.outcome(t)
@@ -502,8 +502,14 @@ func (r run) regrant(undone fsm.EndOperation) Step {
 	res, done, bad := r.outcome(t)
 	switch {
 	case bad != "":
-		if best, _ := r.candidate(); best.ID != "" && r.src.Health == forestall.Broken && r.mayEscalate() {
+		best, _ := r.candidate()
+		lostData := res.Refused && fsm.Volatile(r.spec) // the standbys have all that is left
+		switch {
+		case best.ID == "":
+		case r.src.Health == forestall.Broken && (r.mayEscalate() || lostData):
 			return r.escalate()
+		case lostData:
+			return do(fsm.Transition{Resource: r.src.ID, Trigger: fsm.T7, Hard: true, Observers: []forestall.NodeID{r.src.Node}, Reason: bad})
 		}
 		if pause := r.pause("undo"); r.since() < pause {
 			return wait("could not restart %s as the primary: %s; retrying after %s", r.src.ID, bad, pause)

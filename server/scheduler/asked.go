@@ -107,7 +107,7 @@ func (k *situation) askedGuards(p proposal) []check {
 	case forestall.Failover:
 		return []check{operation, carrierThere, promotable, room, fenceable, lossless, hold, storm, ready}
 	case forestall.Restart:
-		return []check{operation, carrierThere, stillFailing, hold}
+		return []check{operation, carrierThere, keepsStandbyData, stillFailing, hold}
 	case forestall.RollingRestart:
 		return []check{operation, allRunning, hold}
 	case forestall.Drill:

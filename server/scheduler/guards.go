@@ -382,6 +382,8 @@ func kept(k *situation, p proposal) forestall.Guard {
 	switch {
 	case !can.HoldsData:
 		return guard(name, true, "the driver does not manage replicated data", limit, "")
+	case k.lostItsData():
+		return guard(name, true, "the primary held its data only in memory, so the standbys have all that is left", limit, "")
 	case can.Sync.Standbys == 0:
 		said := k.pol.AutonomyFor[forestall.Failover] != "" || k.autonomy(p) != forestall.Auto
 		return guard(name, said, "replication is asynchronous, so writes that no standby has received would be lost", limit, "run forestall group failover with --accept-data-loss; for automatic failover, set postgres.sync, or accept the loss with policy.autonomy_for.failover: auto")

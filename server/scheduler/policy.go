@@ -144,7 +144,7 @@ func (k *situation) reviveGroup() proposal {
 // again, and the policy wants that or there is nothing better. A restart that
 // failed, or that must ask where a move need not, is no better.
 func (k *situation) restartable() bool {
-	if k.in.Spec.Capabilities().Unmanaged {
+	if k.in.Spec.Capabilities().Unmanaged || k.erasedByRestart() != nil {
 		return false
 	}
 	if !k.failed() || !k.gone(k.source) && !k.readOnly(k.source) || !k.site(k.source).Connected || k.source.Restarts >= k.pol.OnFailure.Restarts {
@@ -158,7 +158,7 @@ func (k *situation) restartable() bool {
 // its place unasked, and its host works. Whatever the policy prefers, it is then
 // started again, less often the oftener that was in vain.
 func (k *situation) irreplaceable() bool {
-	if k.in.Spec.WriterPolicy == forestall.Multi || !k.failed() || !k.gone(k.source) && !k.readOnly(k.source) || !k.site(k.source).Connected {
+	if k.in.Spec.WriterPolicy == forestall.Multi || !k.failed() || !k.gone(k.source) && !k.readOnly(k.source) || !k.site(k.source).Connected || k.erasedByRestart() != nil {
 		return false
 	}
 	apart := k.in.Spec.Capabilities().Sync.Standbys == 0 && !k.abreast()
@@ -208,10 +208,13 @@ func (k *situation) replace() proposal {
 	switch {
 	case k.in.Spec.Capabilities().HoldsData && p.source.Health == forestall.Broken:
 		why := p.why + ", and a new one cannot be copied from a failed primary; "
-		if k.site(p.source).Connected {
-			why += "check its probes and network, or run forestall group restart " + string(k.in.Spec.ID)
-		} else {
+		switch erased := k.erasedByRestart(); {
+		case !k.site(p.source).Connected:
 			why += "bring " + string(p.source.Node) + " back"
+		case erased != nil:
+			why += "a restart would erase the data on " + names(ids(erased)) + "; discard that data with forestall group standby remove"
+		default:
+			why += "check its probes and network, or run forestall group restart " + string(k.in.Spec.ID)
 		}
 		if len(k.lost)+len(k.broken)+len(k.quar) > 0 {
 			why += ", or promote another copy with forestall group failover " + string(k.in.Spec.ID) + " --accept-data-loss"

@@ -1,0 +1,50 @@
+package redis
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/forestall/forestall"
+)
+
+func TestPrimaryThatLostDataIsNotPromotedAgain(t *testing.T) {
+	for _, how := range []string{"crash", "crash after a snapshot", "stop after a snapshot"} {
+		t.Run(how, func(t *testing.T) {
+			b := newBench(t)
+			b.Spec.Redis.Settings = map[string]string{"appendonly": "no"}
+			writer, standby, at := b.pair(t)
+			if how != "crash" {
+				mustAdmin(t, writer, "SAVE")
+			}
+			must(t, at.Address, "SET", "k", "v")
+			for written := b.Observe(t, writer).Data.Replayed; writer.MinPosition.Less(written); {
+				must(t, at.Address, "WAIT", "1", "1000")
+				writer.MinPosition = b.Observe(t, standby).Data.Replayed
+			}
+			if how == "stop after a snapshot" {
+				b.Do(t, (*Driver).Fence, writer)
+			} else {
+				crash(t, writer)
+			}
+			writer.Epoch, standby.Epoch = 2, 3
+			if _, err := b.Try(t, (*Driver).Activate, writer); !errors.Is(err, forestall.ErrRefused) {
+				t.Fatalf("got %v, want a refusal", err)
+			}
+			if v := must(t, b.Do(t, (*Driver).Activate, standby).Address, "GET", "k"); v != "v" {
+				t.Errorf("the standby has %v", v)
+			}
+		})
+	}
+}
+
+func TestMemoryOnlyPrimaryKeepsItsPositionInRollingRestart(t *testing.T) {
+	b := newBench(t)
+	b.Spec.Redis.Settings = map[string]string{"appendonly": "no"}
+	writer, _, at := b.pair(t)
+	must(t, at.Address, "SET", "k", "v")
+	writer.Restarting, writer.MinPosition = true, b.Observe(t, writer).Data.Replayed
+	b.Do(t, (*Driver).Fence, writer)
+	if v := must(t, b.Do(t, (*Driver).Activate, writer).Address, "GET", "k"); v != "v" {
+		t.Errorf("the key is %v", v)
+	}
+}

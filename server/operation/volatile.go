@@ -1,0 +1,23 @@
+package operation
+
+import (
+	"slices"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// minPosition returns the position that res must have if the task starts it as the primary
+// again. With less, it would erase the data of the standbys that replicate from it.
+func (r run) minPosition(verb forestall.TaskVerb, res forestall.Resource) (least forestall.Position) {
+	starts := slices.Contains([]forestall.TaskVerb{forestall.VerbActivate, forestall.VerbRestart, forestall.VerbReconfigure}, verb)
+	if !starts || res.Role != forestall.RoleWriter && res.ID != r.op.Source || r.roleFor(verb, res) != forestall.RoleWriter || fsm.AcceptsLoss(r.op) {
+		return least
+	}
+	for _, m := range r.s.ResourcesOf(r.op.Group) {
+		if at := r.v.Seen[m.ID].Replayed; m.Role == forestall.RoleStandby && m.ID != res.ID && least.Less(at) {
+			least = at
+		}
+	}
+	return fsm.RestartPosition(r.spec, least)
+}
