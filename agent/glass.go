@@ -13,7 +13,10 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/tlsx"
@@ -101,24 +104,26 @@ func (p *peers) around(ctx context.Context, as Assigned, epoch uint64, answer *f
 	unproven := func(format string, args ...any) {
 		answer.Unproven = append(answer.Unproven, fmt.Sprintf(format, args...))
 	}
-	ctx, cancel := context.WithTimeout(ctx, askServers)
-	defer cancel()
-	if _, err := p.servers(ctx, group, epoch); err == nil {
+	if p.reachesLeader(ctx, group, epoch, askServers) {
 		return fmt.Errorf("the servers are reachable and have a leader: use forestall group failover %s: %w", group, forestall.ErrRefused)
 	}
 	known("this node cannot reach a server that has a leader")
 	unproven("the servers are really down; if this node is only partitioned from them, they may keep the primary or promote another standby")
 	members := p.a.current.Load().Members[group]
-	left, errs := make([]time.Duration, len(members)), make([]error, len(members))
+	ctx, cancel := context.WithTimeout(ctx, askServers)
+	defer cancel()
+	found, errs := make([]*forestallpb.StandsResponse, len(members)), make([]error, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
-		wg.Go(func() { left[i], errs[i] = peersOf{p}.ask(ctx, m, group, epoch) })
+		wg.Go(func() { found[i], errs[i] = p.askForWriter(ctx, m, group, epoch) })
 	}
 	wg.Wait()
 	for i, m := range members {
 		switch {
-		case left[i] > 0:
+		case found[i].GetLeft().AsDuration() > 0:
 			return fmt.Errorf("the primary of %s is still running on %s: %w", group, m.Node, forestall.ErrRefused)
+		case found[i].GetLeaderReachable():
+			return fmt.Errorf("%s reaches a leader, which may promote another standby: use forestall group failover %s from there: %w", m.Node, group, forestall.ErrRefused)
 		case errs[i] != nil:
 			unproven("%s is down or has no primary of %s; its agent is not responding", m.Node, group)
 		case m.Node != p.a.cfg.Node:
@@ -134,6 +139,39 @@ func (p *peers) around(ctx context.Context, as Assigned, epoch uint64, answer *f
 	}
 	unproven("%s has all acknowledged writes, and no other standby is further ahead", as.Resource.ID)
 	return nil
+}
+
+// reachesLeader reports whether the leader that manages group responds in time. For a cross-site
+// group, that is the leader of the federation log.
+func (p *peers) reachesLeader(ctx context.Context, group forestall.GroupID, epoch uint64, within time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	_, err := p.servers(ctx, group, epoch)
+	return err == nil
+}
+
+// findWriter reports what this node knows against a break-glass promotion elsewhere. Any epoch
+// counts, because a node without servers misses a failover.
+func (p *peers) findWriter(ctx context.Context, group forestall.GroupID, epoch uint64) (*forestallpb.StandsResponse, error) {
+	held, err := p.guard.Leases(ctx)
+	if left := held[group].Left; err != nil || left > 0 {
+		return &forestallpb.StandsResponse{Left: durationpb.New(left)}, err
+	}
+	return &forestallpb.StandsResponse{LeaderReachable: p.reachesLeader(ctx, group, epoch, askServers/2)}, nil
+}
+
+// askForWriter calls findWriter on a member's node. An agent of release 0f86fe7 or earlier
+// reports only a writer of epoch.
+func (p *peers) askForWriter(ctx context.Context, m lease.Member, group forestall.GroupID, epoch uint64) (*forestallpb.StandsResponse, error) {
+	if m.Node == p.a.cfg.Node || m.Peer == "" {
+		left, err := peersOf{p}.ask(ctx, m, group, epoch)
+		return &forestallpb.StandsResponse{Left: durationpb.New(left)}, err
+	}
+	c, err := peersOf{p}.to(m)
+	if err != nil {
+		return nil, err
+	}
+	return c.Stands(ctx, &forestallpb.StandsRequest{Group: string(group), Epoch: epoch, BreakGlass: true})
 }
 
 // letGo ends this node's promises to the writer before, and waits for the last.

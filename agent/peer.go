@@ -134,6 +134,10 @@ func (p *peers) Stands(ctx context.Context, r *forestallpb.StandsRequest) (*fore
 	if _, _, err := p.caller(ctx); err != nil {
 		return nil, err
 	}
+	if r.GetBreakGlass() {
+		found, err := p.findWriter(ctx, forestall.GroupID(r.GetGroup()), r.GetEpoch())
+		return found, convert.Status(err).Err()
+	}
 	left, err := p.left(ctx, forestall.GroupID(r.GetGroup()), r.GetEpoch())
 	if err != nil {
 		return nil, convert.Status(err).Err()
