@@ -301,6 +301,7 @@ func (a *Agent) newUplink(l *links) *uplink {
 				Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots), //nolint:gosec // the configuration was checked
 			}
 			h.Holdings, h.Complete = a.holdings(ctx)
+			h.CrossSite = a.current.Load().message.GetCrossSite()
 			for g, e := range a.epochs.read(ctx) {
 				h.Epochs[string(g)] = e
 			}

@@ -77,8 +77,13 @@ func share(r *fsm.Federation, environments []string) {
 func (a federationAPI) CreateFederationToken(ctx context.Context, r *forestallpb.CreateFederationTokenRequest) (*forestallpb.CreateFederationTokenResponse, error) {
 	name, ttl, w := r.GetDatacenter(), cmp.Or(r.GetTtl().AsDuration(), time.Hour), rpc.Write{Caller: rpc.CallerOf(ctx)}
 	self, err := a.describeSelf()
-	if err := cmp.Or(err, a.checkGrant(r.GetAccess(), r.GetShare()), checkDatacenterName(name, self), checkDatacenterName(name, a.record().Datacenters...)); err != nil {
+	// A member that was restored without its membership needs a token too. Its CA must match.
+	others := slices.DeleteFunc(slices.Clone(a.record().Datacenters), func(d fsm.Datacenter) bool { return d.Name == name })
+	if err := cmp.Or(err, a.checkGrant(r.GetAccess(), r.GetShare()), checkDatacenterName(name, self), checkDatacenterName(name, others...)); err != nil {
 		return nil, err
+	}
+	if record := a.record(); record.ID == "" && len(record.Unconfirmed) > 0 {
+		return nil, fmt.Errorf("%w: %s", forestall.ErrRefused, a.rejoinAdvice())
 	}
 	if ttl < time.Second || ttl > 7*24*time.Hour {
 		return nil, &forestall.FieldError{Field: "ttl", Value: ttl.String(), Remedy: "use 1s to 168h"}
@@ -199,6 +204,7 @@ func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.Admit
 			return fmt.Errorf("%w: incompatible version: the federation requires cluster feature version %d, but %s has %d; upgrade its servers", forestall.ErrRefused, need, d.Name, r.GetRules())
 		}
 		if old := record.Datacenter(d.Name); old != nil && old.CA == d.CA {
+			old.Servers = d.Servers
 			return nil
 		}
 		err := checkDatacenterName(d.Name, record.Datacenters...)

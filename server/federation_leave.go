@@ -23,6 +23,10 @@ func (a federationAPI) LeaveFederation(ctx context.Context, r *forestallpb.Leave
 	return &forestallpb.LeaveFederationResponse{}, a.exclusively(ctx, func() error {
 		record := a.record()
 		switch {
+		case len(record.Unconfirmed) > 0 && name == a.name && r.GetForce() && a.leader().Address == "": // the rest of the federation is lost
+			return a.forgetMembership(ctx, actor)
+		case len(record.Unconfirmed) > 0:
+			return fmt.Errorf("%w: %s", forestall.ErrRefused, a.rejoinAdvice())
 		case record.ID == "":
 			return errNotFederated
 		case record.Datacenter(name) == nil:
@@ -44,10 +48,14 @@ func (a federationAPI) LeaveFederation(ctx context.Context, r *forestallpb.Leave
 				return err
 			}
 		}
-		return a.changeLocal(ctx, actor, "left the federation", func(record *fsm.Federation) error {
-			*record = fsm.Federation{Index: record.Index}
-			return nil
-		})
+		return a.forgetMembership(ctx, actor)
+	})
+}
+
+func (f *federation) forgetMembership(ctx context.Context, actor string) error {
+	return f.changeLocal(ctx, actor, "left the federation", func(record *fsm.Federation) error {
+		*record = fsm.Federation{Index: record.Index}
+		return nil
 	})
 }
 
@@ -112,7 +120,7 @@ func (a federationAPI) RecoverFederation(ctx context.Context, r *forestallpb.Rec
 		return nil, &forestall.FieldError{Field: "reason", Remedy: "give a reason for the event log"}
 	case a.leader().Address != "":
 		return nil, fmt.Errorf("%w: the federation log has a leader (%s) and needs no recovery", forestall.ErrRefused, a.leader().Name())
-	case len(a.copies(ctx, lost, record.Datacenter(lost).Servers)) > 0:
+	case slices.ContainsFunc(a.copies(ctx, lost, record.Datacenter(lost).Servers), func(c sites.Copy) bool { return c.Index > 0 }): // restored servers have an empty log
 		return nil, fmt.Errorf("%w: a server of %s is responding, so that datacenter is not lost", forestall.ErrRefused, lost)
 	}
 	newest, complete := sites.Newest(a.copies(ctx, a.name, a.local.addresses()))

@@ -225,7 +225,7 @@ func (t *tap) Recv() (*forestallpb.ConnectRequest, error) {
 		t.hello = h
 		return m, err
 	}
-	if err != nil || s.Federation().Index == 0 || !t.hello.GetFederates() {
+	if f := s.Federation(); err != nil || f.Index == 0 || len(f.Unconfirmed) > 0 || !t.hello.GetFederates() {
 		return m, err
 	}
 	t.f.relay.mu.Lock()
@@ -271,14 +271,16 @@ func (t *tap) connect(s fsm.State) {
 	}
 	relay.taps[t.node], t.reported = t, time.Now()
 	n, _ := s.Node(t.node)
+	published, _ := t.f.state().Node(t.node)
 	if !slices.Contains(s.Federation().Environments, n.Environment) {
-		if t.close(); t.withdrawn != fmt.Sprint(s.SharedGroups()) {
+		// After a restore, the federation log may still have resources on the node.
+		if t.close(); published.InstanceID != n.InstanceID && t.withdrawn != fmt.Sprint(s.SharedGroups()) {
 			t.withdrawn = fmt.Sprint(s.SharedGroups())
 			t.assign(&forestallpb.Assignment{CrossSite: retype[string](s.SharedGroups())})
 		}
 		return
 	}
-	if published, _ := t.f.state().Node(t.node); !t.open && relay.send != nil && published.InstanceID == n.InstanceID {
+	if !t.open && relay.send != nil && published.InstanceID == n.InstanceID {
 		t.open, t.idle, t.withdrawn = true, nil, ""
 		t.forward(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: &forestallpb.Hello{
 			Node: string(t.node), Cluster: federationLog, InstanceId: n.InstanceID, Peer: t.hello.GetPeer(), Environment: string(published.Environment),

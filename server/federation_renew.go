@@ -25,8 +25,12 @@ var errElsewhere = fmt.Errorf("%w: the group is managed by another log", foresta
 // restored state predates the reservation relies on the agent.
 func renewedElsewhere(s fsm.State, req *forestallpb.RenewRequest) bool {
 	id := forestall.GroupID(req.GetGroup())
-	if _, known := s.Group(id); s.Federation().Log {
+	_, known := s.Group(id)
+	if s.Federation().Log {
 		return !known
+	}
+	if !known && (req.GetCrossSite() || s.MayBeCrossSite(id)) {
+		return true
 	}
 	return s.Shares(id) || req.GetCrossSite() && s.Recovers(id)
 }

@@ -110,7 +110,11 @@ func (f *federation) ownAlerts() (all []forestall.Alert) {
 			all = append(all, forestall.Alert{Name: "DatacenterUnreachable", Subject: d.Name, Severity: "warning", Summary: fmt.Sprintf("%s is unreachable from %s", d.Name, f.name)})
 		}
 	}
-	if record.ID != "" && f.leader().Address == "" {
+	switch {
+	case f.leader().Address != "":
+	case len(record.Unconfirmed) > 0:
+		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: f.rejoinAdvice()})
+	case record.ID != "":
 		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: f.name + " cannot reach a leader of the federation log, so cross-site groups cannot fail over here; local groups are not affected"})
 	}
 	return all

@@ -38,10 +38,17 @@ func (f *federation) lead(ctx context.Context) error {
 		})
 	}
 	repeat(100*time.Millisecond, "the relay", func() error { return f.relayTo(ctx, f.leader()) })
-	var published [2]uint64
+	type inputs struct {
+		local, log uint64
+		keepNodes  bool
+	}
+	var published inputs
+	began := time.Now()
 	repeat(250*time.Millisecond, "publishing", func() (err error) {
-		if now := [2]uint64{f.local.node.State().Index(), f.state().Index()}; now != published {
-			if err = f.publish(ctx); err == nil {
+		local := f.local.node.State()
+		restored := !local.Cluster().Known.IsZero()
+		if now := (inputs{local.Index(), f.state().Index(), restored && time.Since(began) < reportWithin}); now != published {
+			if err = f.publish(ctx, now.keepNodes); err == nil {
 				published = now
 			}
 		}
@@ -49,7 +56,7 @@ func (f *federation) lead(ctx context.Context) error {
 	})
 	confined := map[forestall.GroupID]time.Time{}
 	repeat(time.Second, "upkeep", func() error {
-		return errors.Join(f.publishSelf(ctx), f.exclusively(ctx, func() error {
+		return errors.Join(f.confirmGroups(ctx), f.publishSelf(ctx), f.exclusively(ctx, func() error {
 			return errors.Join(f.completeExport(ctx), f.reclaim(ctx, confined, reclaimAfter))
 		}))
 	})
@@ -116,13 +123,18 @@ func (f *federation) follow(ctx context.Context) error {
 	})
 }
 
-// publish copies the shared environments and their nodes to the federation log.
-func (f *federation) publish(ctx context.Context) error {
+// publish copies the shared environments and their nodes to the federation log. With keepNodes,
+// it removes no node that has resources there.
+func (f *federation) publish(ctx context.Context, keepNodes bool) error {
 	local, log := f.local.node.State(), f.state()
 	if d := log.Federation().Datacenter(f.name); d == nil || d.Leaving {
 		return nil
 	}
 	commands, _ := sites.Publish(local, log)
+	commands = slices.DeleteFunc(commands, func(c fsm.Command) bool {
+		d, deletes := c.(fsm.DeleteNode)
+		return deletes && keepNodes && len(log.ResourcesOn(d.ID)) > 0
+	})
 	if floor := local.Cluster().EpochFloor; floor > log.Cluster().EpochFloor {
 		commands = append(commands, fsm.PutFederation{Federation: log.Federation(), EpochFloor: floor})
 	}

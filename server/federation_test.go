@@ -17,11 +17,22 @@ import (
 )
 
 func TestFederationNeverReleasesWriterInTransit(t *testing.T) {
-	for _, record := range []fsm.Federation{{ID: "f", Log: true}, {ID: "f", Shared: []forestall.GroupID{"db"}}} {
+	for _, record := range []fsm.Federation{{ID: "f", Log: true}, {ID: "f", Shared: []forestall.GroupID{"db"}}, {Unconfirmed: []forestall.GroupID{"db"}}} {
 		s, err := sites.Try(fsm.New(), fsm.PutFederation{Federation: record})
 		if err != nil || !renewedElsewhere(s, &forestallpb.RenewRequest{Group: "db"}) {
 			t.Errorf("a log with %+v answers for a group that it does not have (%v)", record, err)
 		}
+	}
+}
+
+// An agent of release 0f86fe7 does not list its cross-site groups.
+func TestInventoryOmitsCrossSiteResources(t *testing.T) {
+	holding := func(group, environment string) *forestallpb.Holding {
+		return &forestallpb.Holding{Resource: &forestallpb.Resource{Id: group + "-1", Group: group, Environment: environment}, Spec: []byte(`{"id":"` + group + `"}`)}
+	}
+	h, err := holdings("e1", "key", &forestallpb.Hello{Cluster: "east", Environment: "main", Holdings: []*forestallpb.Holding{holding("orders", "east.main"), holding("web", "main")}})
+	if err != nil || len(h.Found) != 1 || len(h.Specs) != 1 || h.Specs[0].ID != "web" || len(h.CrossSite) != 1 || h.CrossSite[0] != "orders" {
+		t.Errorf("got %+v, %v; want the local group web and the cross-site group orders", h, err)
 	}
 }
 

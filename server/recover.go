@@ -96,6 +96,9 @@ func (s *Server) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller,
 	if err != nil {
 		return err
 	}
+	if !state.Has(fsm.FederatedRecovery) { // new and recovered servers have it; others have a current federation record
+		what.CrossSite = nil
+	}
 	has := fsm.NoteHoldings{Node: node, Holdings: what}
 	if err := state.MayWrite(has); err != nil {
 		return fmt.Errorf("record the inventory of node %s: %w", node, err)
@@ -122,7 +125,7 @@ func unheardOf(s fsm.State, c rpc.Caller) bool {
 }
 
 func holdings(node forestall.NodeID, key string, h *forestallpb.Hello) (fsm.Holdings, error) {
-	out := fsm.Holdings{Epochs: map[forestall.GroupID]uint64{}, Node: forestall.Node{
+	out := fsm.Holdings{Epochs: map[forestall.GroupID]uint64{}, CrossSite: crossSiteGroups(h), Node: forestall.Node{
 		ID: node, Environment: forestall.EnvironmentID(h.GetEnvironment()), Address: h.GetAddress(), Slots: int(h.GetSlots()),
 		InstanceID: h.GetInstanceId(), Version: h.GetVersion(), Key: key,
 	}}
@@ -130,6 +133,9 @@ func holdings(node forestall.NodeID, key string, h *forestallpb.Hello) (fsm.Hold
 		out.Epochs[forestall.GroupID(g)] = e
 	}
 	for _, x := range h.GetHoldings() {
+		if slices.Contains(out.CrossSite, forestall.GroupID(x.GetResource().GetGroup())) {
+			continue
+		}
 		var spec forestall.GroupSpec
 		if err := json.Unmarshal(x.GetSpec(), &spec); err != nil {
 			return out, fmt.Errorf("spec of %s on %s: %w: %w", x.GetResource().GetId(), node, forestall.ErrInvalid, err)

@@ -156,7 +156,7 @@ func (a *app) federationLeave() *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r.Datacenter = strings.Join(args, "")
 		name := cmp.Or(r.Datacenter, "this datacenter")
-		if err := a.confirm("remove " + name + " from the federation"); err != nil {
+		if err := a.confirm("remove " + name + " from the federation" + when(r.Force, " (this can cause split brain if another site still runs its cross-site groups)")); err != nil {
 			return err
 		}
 		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {

@@ -28,7 +28,8 @@ type Backup struct {
 }
 
 // Saved returns the part of s that belongs in a backup: environments, nodes, groups,
-// resources, holds and users' access records. It omits history and usable join tokens.
+// resources, holds, users' access records and the federation membership. It omits history
+// and usable join tokens.
 func (s State) Saved() State {
 	t := &tx{State: State{index: s.index, now: s.now, cluster: s.cluster, seq: s.seq}}
 	for e := range s.Environments() {
@@ -52,6 +53,10 @@ func (s State) Saved() State {
 		t.tokens.put(tok.ID, tok)
 	}
 	t.copySecurity(s)
+	if f := s.Federation(); f.ID != "" {
+		f.Outgoing = nil // a repeated transfer would import an outdated state of its groups
+		t.federation.put(federationKey, f)
+	}
 	t.settle(anyTable.freeze)
 	return t.State
 }
@@ -144,6 +149,9 @@ func (s State) Changes(b Backup) []string {
 		case now.Index != g.Index:
 			out = append(out, fmt.Sprintf("group %s reverts to the spec in the snapshot", g.Spec.ID))
 		}
+	}
+	if b.State.Federation().ID != "" && s.Federation().Index == 0 {
+		out = append(out, "the datacenter rejoins its federation, which keeps managing the cross-site groups")
 	}
 	return append(out, fmt.Sprintf("operations are blocked for each group until you run: forestall group accept (%d nodes are asked for their inventory)", nodes))
 }

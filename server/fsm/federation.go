@@ -40,6 +40,8 @@ type Federation struct {
 	// Synced of the federation log.
 	Shared []forestall.GroupID `json:"shared,omitempty"`
 	Synced uint64              `json:"synced,omitempty"`
+	// Unconfirmed lists the names that may belong to cross-site groups, after a restore.
+	Unconfirmed []forestall.GroupID `json:"unconfirmed,omitempty"`
 
 	// Outgoing holds exported groups until the other log has imported them. Received is
 	// the Transfer.Index of the last import from each log, and Arrived is the revision
@@ -81,7 +83,7 @@ func (f Federation) Datacenter(name string) *Datacenter {
 // Clone returns a copy of f whose own lists and maps can be modified.
 func (f Federation) Clone() Federation {
 	f.Datacenters, f.Environments = slices.Clone(f.Datacenters), slices.Clone(f.Environments)
-	f.Shared, f.Outgoing = slices.Clone(f.Shared), slices.Clone(f.Outgoing)
+	f.Shared, f.Unconfirmed, f.Outgoing = slices.Clone(f.Shared), slices.Clone(f.Unconfirmed), slices.Clone(f.Outgoing)
 	f.Access, f.Received, f.Arrived = maps.Collect(maps.All(f.Access)), maps.Collect(maps.All(f.Received)), maps.Collect(maps.All(f.Arrived))
 	return f
 }
@@ -138,7 +140,9 @@ func (t *tx) putFederation(c PutFederation) error {
 		return fmt.Errorf("the federation record has changed: %w", forestall.ErrConflict)
 	}
 	for _, id := range f.Shared {
-		if _, ok := t.Group(id); ok {
+		if g, ok := t.Group(id); ok && g.Recovery != nil && t.MayBeCrossSite(id) {
+			t.forgetRestored(id)
+		} else if ok {
 			return no("group %s exists in this datacenter, so a cross-site group cannot use its name", id)
 		}
 	}
@@ -164,6 +168,9 @@ func (t *tx) storeFederation(f Federation) {
 
 // reserved rejects a new group whose name belongs to a group of the other log.
 func (t *tx) reserved(id forestall.GroupID) error {
+	if t.MayBeCrossSite(id) {
+		return no("group %s was cross-site before this datacenter was restored; rejoin the federation first (see forestall federation status)", id)
+	}
 	if t.Shares(id) || slices.Contains(t.Federation().InTransit(), id) {
 		return fmt.Errorf("group %s is a cross-site group, or is being transferred; apply it again in a few seconds: %w", id, forestall.ErrBusy)
 	}
@@ -173,7 +180,11 @@ func (t *tx) reserved(id forestall.GroupID) error {
 // overlayFederation restores the membership from a snapshot, unless the cluster has a
 // newer record. A group that became a cross-site group since must not come back.
 func (t *tx) overlayFederation(old State) error {
-	if f := old.Federation(); f.ID != "" && t.Federation().Index == 0 {
+	switch f, now := old.Federation(), t.Federation(); {
+	case f.ID == "" || now.ID != "" || now.Index > 0 && len(now.Unconfirmed) == 0:
+	case t.Has(FederatedRecovery):
+		t.restoreMembership(f)
+	default:
 		t.storeFederation(f)
 	}
 	for g := range old.Groups() {

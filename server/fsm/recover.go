@@ -29,6 +29,9 @@ type Holdings struct {
 	Specs []forestall.GroupSpec `json:"specs,omitempty"`
 	// Epochs are the highest epochs stored by the node's guardian.
 	Epochs map[forestall.GroupID]uint64 `json:"epochs,omitempty"`
+	// CrossSite lists the groups that the node runs or routes for the federation log. Found
+	// omits their resources.
+	CrossSite []forestall.GroupID `json:"cross_site,omitempty"`
 }
 
 // Limits on an uploaded snapshot file.
@@ -262,6 +265,7 @@ func (t *tx) noteHoldings(c NoteHoldings) error {
 	}
 	n.Recovery, n.Index = "", t.index
 	t.putNodeRecord(n)
+	t.noteCrossSite(h.CrossSite)
 	for _, spec := range h.Specs {
 		t.foreign(spec)
 	}
@@ -357,6 +361,9 @@ func (t *tx) acceptGroup(c AcceptGroup) error {
 	}
 	if g.Recovery == nil {
 		return nil
+	}
+	if t.MayBeCrossSite(c.Group) {
+		return t.reserved(c.Group)
 	}
 	if left := t.Awaited(); len(left) > 0 {
 		return no("accept group %s: guard nodes: %s; bring each node back, or exclude it once its resources can no longer run: forestall node waive %s", c.Group, Silent(left), left[0])

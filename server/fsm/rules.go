@@ -87,9 +87,19 @@ func since(c Command) Rules {
 		return Security
 	}
 	switch c := c.(type) {
-	case StageSnapshot, RestoreSnapshot, NoteHoldings, WaiveNode, AcceptGroup:
+	case NoteHoldings:
+		if len(c.Holdings.CrossSite) > 0 {
+			return FederatedRecovery
+		}
 		return Recovery
-	case PutFederation, ExportGroups, ImportGroups:
+	case StageSnapshot, RestoreSnapshot, WaiveNode, AcceptGroup:
+		return Recovery
+	case PutFederation:
+		if len(c.Federation.Unconfirmed) > 0 {
+			return FederatedRecovery
+		}
+		return Federated
+	case ExportGroups, ImportGroups:
 		return Federated
 	case NoteFollower:
 		return Followers

@@ -101,7 +101,9 @@ func (a *Assigner) Update(s fsm.State) (nodes []forestall.NodeID, all bool) {
 }
 
 // kept returns the groups for which nodes keep their previous assignment.
-func kept(s fsm.State) []forestall.GroupID { return s.Recovering() }
+func kept(s fsm.State) []forestall.GroupID {
+	return append(s.Recovering(), s.Federation().Unconfirmed...)
+}
 
 // updateNodes selects probing nodes again after nodes have joined, left or changed their
 // environment. It returns the groups for which the selection differs.

@@ -28,7 +28,11 @@ func Publish(local, log fsm.State) (commands []fsm.Command, warnings []string) {
 	p.nodes()
 	p.holds()
 	for e := range log.Environments() {
-		if log.DatacenterOf(e.ID) == self && !p.shared[e.ID] {
+		switch _, name := Split(log.Federation(), e.ID); {
+		case log.DatacenterOf(e.ID) != self || p.shared[e.ID]:
+		case p.crossSite[string(e.ID)] > 0:
+			p.warnings = append(p.warnings, fmt.Sprintf("%s has cross-site resources but is not shared, so they are not monitored; run in %s: forestall federation grant --share %s", e.ID, self, name))
+		default:
 			p.commands = append(p.commands, fsm.DeleteEnvironment{ID: e.ID})
 		}
 	}
@@ -147,6 +151,24 @@ func (p *publisher) holds() {
 			p.commands = append(p.commands, fsm.LiftHold{Mode: h.Mode, Scope: h.Scope, Name: h.Name, Actor: h.Actor})
 		}
 	}
+}
+
+// Confirm is like Follow, and also settles the given unconfirmed names: it reserves those that the
+// federation log has, and drops the others. log must be newer than the reports of these names.
+func Confirm(local, log fsm.State, ids []forestall.GroupID) fsm.Federation {
+	f := Follow(local, log)
+	if log.Federation().ID != f.ID {
+		return f
+	}
+	for _, id := range ids {
+		if _, exists := log.Group(id); exists || slices.Contains(log.Federation().InTransit(), id) {
+			f.Shared = append(f.Shared, id)
+		}
+	}
+	slices.Sort(f.Shared)
+	f.Shared = slices.Compact(f.Shared)
+	f.Unconfirmed = slices.DeleteFunc(f.Unconfirmed, func(id forestall.GroupID) bool { return slices.Contains(ids, id) })
+	return f
 }
 
 // Follow returns a datacenter's federation record, updated from a copy of the federation log.

@@ -1,0 +1,59 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/sites"
+)
+
+// reportWithin is how long the leader of a restored cluster waits for nodes that joined after the
+// snapshot, before the federation log forgets them and their resources.
+const reportWithin = 10 * time.Minute
+
+// crossSiteGroups returns the groups that an agent runs or routes for the federation log. Agents
+// of release 0f86fe7 do not list them, but such a resource's environment names its datacenter.
+func crossSiteGroups(h *forestallpb.Hello) []forestall.GroupID {
+	ids := retype[forestall.GroupID](h.GetCrossSite())
+	qualified := sites.Qualified(h.GetCluster(), forestall.EnvironmentID(h.GetEnvironment()))
+	for _, x := range h.GetHoldings() {
+		if r := x.GetResource(); r.GetEnvironment() == string(qualified) {
+			ids = append(ids, forestall.GroupID(r.GetGroup()))
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// confirmGroups checks the unconfirmed names of a restored state against the federation log.
+func (f *federation) confirmGroups(ctx context.Context) error {
+	ids := f.record().Unconfirmed
+	if len(ids) == 0 || !f.state().Federation().Log {
+		return nil
+	}
+	// A new copy of the log is first replayed. An entry that changes nothing shows when it is current.
+	res, err := f.propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.PutFederation{Federation: f.state().Federation()}}})
+	if err != nil || f.state().Index() < res.Index {
+		return err
+	}
+	return f.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
+		*r = sites.Confirm(f.local.node.State(), f.state(), ids)
+		return nil
+	})
+}
+
+// rejoinAdvice describes how a restored datacenter gets its cross-site groups back.
+func (f *federation) rejoinAdvice() string {
+	record := f.record()
+	problem := fmt.Sprintf("%s was restored and has not reached the federation log, which manages %s", f.name, strings.Join(retype[string](record.Unconfirmed), ", "))
+	if record.ID == "" {
+		return fmt.Sprintf("%s; to rejoin, run in another datacenter: forestall federation token %s, and then here: forestall federation join", problem, f.name)
+	}
+	return fmt.Sprintf("%s; check the other datacenters, and without a witness run there: forestall federation recover --lost %s", problem, f.name)
+}
