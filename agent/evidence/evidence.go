@@ -302,8 +302,10 @@ func (p *Pipeline) ObserveProbe(id forestall.ResourceID, ps forestall.ProbeSpec,
 		return w.out
 	}
 	w.add(forestall.Evidence{Signal: name, Measure: res.Took.Seconds(), Unit: "seconds", Reason: res.Reason})
-	p.learn(r, w.t, at, &collect.Sample{Series: name, Value: res.Took.Seconds(), Unit: "seconds", Role: collect.RoleLatency}, spec.CallerTimeout.D())
-	r.resumeLatency(name, w.t)
+	if ps.Type != "snmp" { // a device's management CPU responds, and no client waits for it
+		p.learn(r, w.t, at, &collect.Sample{Series: name, Value: res.Took.Seconds(), Unit: "seconds", Role: collect.RoleLatency}, spec.CallerTimeout.D())
+		r.resumeLatency(name, w.t)
+	}
 	forecast := func(name string) {
 		if s := r.series[name]; s != nil {
 			s.probe = true

@@ -364,3 +364,15 @@ func TestTheEndOfACertificateIsForetoldAndNoReasonToMove(t *testing.T) {
 		}
 	}
 }
+
+func TestSNMPResponseTimeIsNotForecast(t *testing.T) {
+	p := New(Config{Node: "west-1"})
+	for i := range 40 {
+		slower := probes.Result{Verdict: probes.Pass, Took: time.Duration(20+20*i) * time.Millisecond}
+		for _, e := range p.ObserveProbe("r", forestall.ProbeSpec{Name: "work", Type: "snmp"}, slower, noon.Add(time.Duration(i)*time.Second), spec()) {
+			if e.Value > 0 {
+				t.Fatalf("after %s: %+v", slower.Took, e)
+			}
+		}
+	}
+}

@@ -99,27 +99,6 @@ func (t table) find(name string) (string, error) {
 	return "", fmt.Errorf("%w: the device has no interface %q; its %d interfaces include %.40q", ErrConfig, name, len(names), names[:min(len(names), 12)])
 }
 
-// Check returns nil if the device responds and the named interfaces are up.
-func Check(c *gosnmp.GoSNMP, interfaces []string) error {
-	if len(interfaces) == 0 {
-		_, err := Get(c, sysUpTime+".0")
-		return err
-	}
-	t := table{}
-	if err := t.walk(c, ifName, ifDescr, ifOperStatus); err != nil {
-		return err
-	}
-	var unknown error
-	for _, name := range interfaces {
-		row, err := t.find(name)
-		if err == nil && !t.up(row) {
-			return fmt.Errorf("interface %s is down", name)
-		}
-		unknown = cmp.Or(unknown, err)
-	}
-	return unknown
-}
-
 // traffic is what passed through one or more interfaces between two polls. Arrays hold
 // the inbound and the outbound value.
 type traffic struct {
@@ -140,10 +119,10 @@ func (a *traffic) add(b traffic) {
 // Otherwise a few stray frames on an idle port would look like heavy loss.
 const idleRate = 100
 
-// loss returns the share of packets lost in the worse direction.
+// loss returns the share of packets lost in the worse direction. It ignores inbound discards,
+// because devices count frames of unknown protocols and VLANs among them.
 func (a *traffic) loss(seconds float64) (worst float64) {
-	for d := range a.packets {
-		lost := a.errors[d] + a.discards[d]
+	for d, lost := range [2]float64{a.errors[0], a.errors[1] + a.discards[1]} {
 		worst = max(worst, lost/max(a.packets[d]+lost, idleRate*seconds))
 	}
 	return worst

@@ -157,7 +157,7 @@ func (p *Poller) allPorts(t, old table, seconds float64) []Sample {
 
 func (p *Poller) link(name string, a traffic, seconds float64) []Sample {
 	errors, discards, cause := a.errors[0]+a.errors[1], a.discards[0]+a.discards[1], "host"
-	if a.utilization >= congested && discards > errors {
+	if a.utilization >= congested && a.discards[1] > errors {
 		cause = "workload" // the standby would be congested too
 	}
 	return []Sample{

@@ -47,7 +47,10 @@ func TestRatesSurviveWrapsResetsAndReboots(t *testing.T) {
 		want          float64
 	}{
 		"errors":           {port(0, nil), port(1000, lossy), "loss", 0.02},
-		"idle port":        {port(0, nil), port(1000, values{ifInDiscards: uint(5)}), "loss", 0.005},
+		"idle port":        {port(0, nil), port(1000, values{ifInErrors: uint(5)}), "loss", 0.005},
+		"unknown protocol": {port(0, nil), port(1000, values{ifInDiscards: uint(80)}), "loss", 0},
+		"inbound discards": {port(0, nil), port(1000, values{ifInDiscards: uint(80)}), "discards", 8},
+		"output drops":     {port(0, values{ifOutDiscards: uint(0)}), port(1000, values{ifOutDiscards: uint(80)}), "loss", 0.08},
 		"32-bit wrap":      {port(0, values{packets: uint(top - 99), ifInErrors: uint(top - 99)}), port(1000, values{packets: uint(9700), ifInErrors: uint(100)}), "loss", 0.02},
 		"64-bit wrap":      {port(0, values{packets64: uint64(math.MaxUint64 - 99)}), port(1000, values{packets64: uint64(9700), ifInErrors: uint(200)}), "loss", 0.02},
 		"cleared counters": {port(0, lossy), port(1000, nil), "loss", omitted},
@@ -135,7 +138,7 @@ func TestPollsRealAgent(t *testing.T) {
 	} {
 		p.Address = addresses[0]
 		_, pollErr := p.Poll(t.Context())
-		checkErr := Session(t.Context(), p.Address, p.Options, func(c *gosnmp.GoSNMP) error { return Check(c, append(p.Interfaces, "lo")) })
+		checkErr := Session(t.Context(), p.Address, p.Options, func(c *gosnmp.GoSNMP) error { return new(Checker).Check(c, append(p.Interfaces, "lo")) })
 		if !errors.Is(pollErr, ErrConfig) || !errors.Is(checkErr, ErrConfig) {
 			t.Errorf("%s: got %v and %v, want errors in the settings", name, pollErr, checkErr)
 		}

@@ -13,6 +13,7 @@ const (
 	// valuesPerResponse keeps a response within one Ethernet frame. Fragments would
 	// multiply the loss on a degrading link.
 	valuesPerResponse = 54
+	valuesPerGet      = 24 // of which two thirds are names
 	maxRows           = 10_000
 )
 
@@ -23,15 +24,33 @@ type table map[string]map[string]any
 // walk adds whole columns to t. It reads them side by side, so that the counters of one
 // row come from the same moment. A column that the device lacks stays empty.
 func (t table) walk(c *gosnmp.GoSNMP, columns ...string) error {
-	columns, next := slices.Clone(columns), slices.Clone(columns)
+	return t.resume(c, t.begin(columns...))
+}
+
+// cursor is the position of a walk.
+type cursor struct {
+	columns, next []string // the unfinished columns, and the last object read of each
+	budget        int      // values per response
+}
+
+// errBadTable marks a walk that cannot be resumed.
+var errBadTable = fmt.Errorf("repeats a row or has more than %d", maxRows)
+
+// begin empties the columns, and returns the position at their start.
+func (t table) begin(columns ...string) *cursor {
 	for _, column := range columns {
 		t[column] = map[string]any{}
 	}
-	for budget := valuesPerResponse; len(columns) > 0; {
-		width := min(len(columns), budget)
-		reply, err := c.GetBulk(next[:width], 0, uint32(budget/width))
-		if err == nil && reply.Error == gosnmp.TooBig && budget > 1 {
-			budget /= 2
+	return &cursor{slices.Clone(columns), slices.Clone(columns), valuesPerResponse}
+}
+
+// resume continues a walk. It can be called again after a failed request.
+func (t table) resume(c *gosnmp.GoSNMP, at *cursor) error {
+	for len(at.columns) > 0 {
+		columns, next, width := at.columns, at.next, min(len(at.columns), at.budget)
+		reply, err := c.GetBulk(next[:width], 0, uint32(at.budget/width))
+		if err == nil && reply.Error == gosnmp.TooBig && at.budget > 1 {
+			at.budget /= 2
 			continue
 		}
 		if err := requestError(reply, err); err != nil {
@@ -48,13 +67,43 @@ func (t table) walk(c *gosnmp.GoSNMP, columns ...string) error {
 			case columns[i] == "" || !inside || v.Type == gosnmp.EndOfMibView:
 				columns[i], next[i] = "", ""
 			case repeated || len(rows) >= maxRows:
-				return fmt.Errorf("table %s repeats a row or has more than %d", columns[i], maxRows)
+				return fmt.Errorf("table %s %w", columns[i], errBadTable)
 			default:
 				rows[row], next[i] = v.Value, v.Name
 			}
 		}
 		finished := func(oid string) bool { return oid == "" }
-		columns, next = slices.DeleteFunc(columns, finished), slices.DeleteFunc(next, finished)
+		at.columns, at.next = slices.DeleteFunc(columns, finished), slices.DeleteFunc(next, finished)
+	}
+	return nil
+}
+
+// get adds single rows of the columns to t. An object that the device lacks is nil.
+func (t table) get(c *gosnmp.GoSNMP, rows []string, columns ...string) error {
+	var oids []string
+	for _, row := range rows {
+		for _, column := range columns {
+			oids = append(oids, column+"."+row)
+		}
+	}
+	t.begin(columns...)
+	for done, budget := 0, valuesPerGet; done < len(oids); {
+		asked := oids[done:min(len(oids), done+budget)]
+		reply, err := c.Get(asked)
+		if err == nil && reply.Error == gosnmp.TooBig && budget > 1 {
+			budget /= 2
+			continue
+		}
+		if err := requestError(reply, err); err != nil {
+			return err
+		}
+		if !slices.EqualFunc(reply.Variables, asked, func(v gosnmp.SnmpPDU, oid string) bool { return v.Name == oid }) {
+			return errors.New("the response is for different objects")
+		}
+		for _, v := range reply.Variables {
+			t[columns[done%len(columns)]][rows[done/len(columns)]] = v.Value
+			done++
+		}
 	}
 	return nil
 }

@@ -20,8 +20,8 @@ import (
 
 // Probe implements the snmp probe type. Unless the port option is set, it uses port 161
 // or the port at which the group is polled.
-// If the device reports that it rejects the credentials, the probe is
-// inconclusive.
+// The probe is inconclusive if the device reports that it rejects the credentials, or
+// responds too slowly for the group's interfaces to be read.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
@@ -34,14 +34,14 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	}
 	err = snmp.Session(ctx, address, t.Spec.Options, func(c *gosnmp.GoSNMP) (err error) {
 		if t.Spec.Name == forestall.DefaultProbeName {
-			device, _ := t.Group.Endpoint(t.Resource)
+			endpoint, _ := t.Group.Endpoint(t.Resource)
 			a.Reason = "the device responds"
-			return snmp.Check(c, device.Interfaces)
+			return withChecker(device{t.Resource, address}, func(k *snmp.Checker) error { return k.Check(c, endpoint.Interfaces) })
 		}
 		a, err = read(c, "."+strings.TrimPrefix(t.Spec.Options["oid"], "."))
 		return err
 	})
-	if errors.Is(err, snmp.ErrConfig) {
+	if errors.Is(err, snmp.ErrConfig) || errors.Is(err, snmp.ErrIncomplete) {
 		err = probes.Unclear(err)
 	}
 	return a, err

@@ -6,8 +6,8 @@
 //	         +--- r2 ---+
 //
 // The routers run snmpd, and the client sends a steady stream of packets that the server
-// echoes. The cables between the client and the routers can damage frames. The router's
-// kernel discards and counts those, as it would on a bad link.
+// echoes. The cables between the client and the routers can lose frames. The router's
+// kernel counts those as outbound discards.
 package network
 
 import (
@@ -15,7 +15,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -51,11 +50,15 @@ type Router struct {
 	Name    string // also the name of the client's interface towards it
 	Address string // host:port of its SNMP agent, whose community is public
 
-	loss atomic.Pointer[float64]
+	lan *os.File
 }
 
-// SetLoss sets the share of the client's frames that arrive damaged.
-func (r *Router) SetLoss(share float64) { r.loss.Store(&share) }
+// SetLoss sets the share of the frames to the client that the router discards.
+func (r *Router) SetLoss(share float64) {
+	if err := dropRandomly(r.lan, share); err != nil {
+		panic(fmt.Errorf("set the loss of %s: %w", r.Name, err))
+	}
+}
 
 // Start builds the network, with static routes through the first router. Logs are written
 // to dir. The caller must call Close, also after an error.
@@ -102,16 +105,15 @@ func (l *Lab) boot(n *Namespace) error {
 func (l *Lab) attach(ctx context.Context, r *Router, number int, dir string) error {
 	lan, wan := fmt.Sprintf("10.0.%d.", number), fmt.Sprintf("10.0.1%d.", number)
 	r.Address = lan + "2:161"
-	r.SetLoss(0)
 	near, nearErr := l.Client.tap(r.Name)
 	far, farErr := r.tap("lan")
 	l.closers = append(l.closers, near, far)
 	if err := errors.Join(nearErr, farErr); err != nil {
 		return err
 	}
-	random := rand.New(rand.NewPCG(1, uint64(number)))
-	l.tasks.Go(func() error { return cable(far, near, func() bool { return random.Float64() < *r.loss.Load() }) })
-	l.tasks.Go(func() error { return cable(near, far, func() bool { return false }) })
+	r.lan = far
+	l.tasks.Go(func() error { return cable(far, near) })
+	l.tasks.Go(func() error { return cable(near, far) })
 	if err := errors.Join(l.Client.assign(ctx, r.Name, lan+"1"), r.assign(ctx, "lan", lan+"2"), Connect(ctx, "wan-"+r.Name, l.Server, wan+"1", r.Namespace, wan+"2")); err != nil {
 		return err
 	}
@@ -122,13 +124,10 @@ func (l *Lab) attach(ctx context.Context, r *Router, number int, dir string) err
 	return err
 }
 
-// cable copies frames until it is closed. A damaged frame gets an unassigned EtherType.
-func cable(to, from *os.File, damaged func() bool) error {
+// cable copies frames until it is closed.
+func cable(to, from *os.File) error {
 	for frame := make([]byte, 2048); ; {
 		n, err := from.Read(frame)
-		if damaged() {
-			frame[12], frame[13] = 0x88, 0xb5
-		}
 		if err == nil {
 			_, err = to.Write(frame[:n]) // fails while the interface is down
 		}
