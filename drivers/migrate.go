@@ -17,6 +17,10 @@ type Migrator interface {
 	// If ref.Source is set, Settle changes nothing and checks node ref.VM.Node at that
 	// address instead. It sets Result.Address if that host responds, and reports
 	// forestall.VMRunning if the resource accepts connections.
+	//
+	// If ref.VM.Node is empty, Settle changes nothing and reports forestall.VMRunning for
+	// any copy with a process, even a paused one. It sets Result.Address if the copy runs.
+	// A task that starts the resource then has a node with a stopped copy in ref.From.
 	Settle(ctx context.Context, ref Ref) (Result, error)
 	// Vacate removes what remains on this node of a resource that is on another one. It
 	// never stops a running resource or removes shared storage.

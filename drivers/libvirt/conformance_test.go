@@ -231,3 +231,36 @@ func TestHostCheckDistinguishesStoppedGuestFromHungHost(t *testing.T) {
 	check(t, syscall.Kill(f.host.PIDs("libvirtd")[0], syscall.SIGSTOP))
 	expect("", "")
 }
+
+func TestCopyIsFoundAndOutdatedDisksAreNotBooted(t *testing.T) {
+	f, d := newFixture(t), &Driver{}
+	ref := f.ref(t, "app-1")
+	_, err := d.Activate(t.Context(), ref)
+	check(t, err)
+	o, err := d.Monitor(t.Context(), ref)
+	check(t, err)
+	ref.VM.Definition, ref.From, ref.Spec.Libvirt.Storage = o.VM.Definition, "h2", forestall.StorageLocal
+	expect := func(presence forestall.Presence, runs bool) {
+		t.Helper()
+		if res, err := d.Settle(t.Context(), ref); err != nil || res.Presence != presence || (res.Address != "") != runs {
+			t.Errorf("got %+v, %v; want %s", res, err, presence)
+		}
+	}
+	expect(forestall.VMRunning, true)
+	f.virsh(t, "suspend", "app-1")
+	expect(forestall.VMRunning, false)
+	f.virsh(t, "destroy", "app-1")
+	expect(forestall.VMHalted, false)
+	_, err = d.Restart(t.Context(), ref) // libvirt saw it stop here
+	check(t, err)
+
+	f.virsh(t, "destroy", "app-1")
+	check(t, syscall.Kill(f.host.PIDs("libvirtd")[0], syscall.SIGKILL))
+	conformance.Until(t, "libvirtd is back", func() bool {
+		out, _ := f.host.Run(t.Context(), "virsh", "domstate", "--reason", "app-1")
+		return out == "shut off (unknown)"
+	})
+	if _, err := d.Restart(t.Context(), ref); err == nil || !strings.Contains(err.Error(), "may be newer") || len(f.qemu(ref)) > 0 {
+		t.Errorf("Restart returned %v", err)
+	}
+}

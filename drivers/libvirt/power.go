@@ -114,6 +114,8 @@ func (v *vm) boot(ctx context.Context, s state) error {
 		if err := v.Destroy(v.domain()); err != nil {
 			return err
 		}
+	} else if err := v.checkLatestDisks(); err != nil {
+		return err
 	}
 	if v.dial(ctx) == nil {
 		return fmt.Errorf("%s already accepts connections, so domain %s may be running on another host; stop that copy or free the address", v.address(), v.Name)

@@ -33,7 +33,7 @@ func (d *Driver) Receive(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 			return "", fmt.Errorf("another domain on this node is named %s; rename or undefine it", def.Name)
 		}
 		if s, err := next.state(); err != nil || s != undefined && s != shutOff && s != migrated {
-			return "", cmp.Or(err, fmt.Errorf("domain %s is already %s on this node; destroy that copy if it is left from an earlier migration", def.Name, s))
+			return "", cmp.Or(err, fmt.Errorf("domain %s is already %s on this node; check with virsh which copy is in use", def.Name, s))
 		}
 		if err := errors.Join(v.CheckHost(dom), v.checkDevices(dom), v.checkMemory(dom)); err != nil {
 			return "", err
@@ -108,8 +108,12 @@ func (d *Driver) Settle(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("settle", err)
 	}
-	if ref.Source != "" {
+	switch {
+	case ref.Source != "":
 		res, err := checkHost(ctx, ref, def.identity)
+		return res, ref.Wrap("settle", err)
+	case ref.VM.Node == "":
+		res, err := findCopy(ctx, ref, def.identity)
 		return res, ref.Wrap("settle", err)
 	}
 	var s state

@@ -20,10 +20,21 @@ func (l *Loop) recordVMs(ctx context.Context, groups []forestall.GroupID) {
 			continue
 		}
 		for _, r := range s.ResourcesOf(g.Spec.ID) {
-			if o, _ := l.cfg.Seen.Observed(r.ID); o.VM.Domain != "" && o.VM != r.VM && len(o.VM.Definition) <= fsm.MaxDefinition {
+			if o, _ := l.cfg.Seen.Observed(r.ID); replacesDefinition(r, o) {
 				b.add(l.warn("VM definition not committed", "resource", r.ID), fsm.SetVM{Resource: r.ID, VM: o.VM})
 			}
 		}
 	}
 	l.flush(ctx, &b)
+}
+
+// replacesDefinition reports whether o describes the VM better than r does.
+func replacesDefinition(r forestall.Resource, o forestall.Observed) bool {
+	switch {
+	case o.VM.Domain == "" || o.VM == r.VM || len(o.VM.Definition) > fsm.MaxDefinition:
+		return false
+	case leftItsNode(r):
+		return o.Running == "yes" // a restarted libvirtd reports a migrated domain as merely shut off
+	}
+	return o.VM.Definition != "" || r.VM.Definition != "" // a domain that is being created has not left
 }

@@ -1,0 +1,125 @@
+package reconcile
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
+)
+
+const (
+	// searchWithin limits the task that looks for a VM on one node.
+	searchWithin = 4 * time.Second
+	// searchWidth is the number of nodes up to which a search extends beyond the group's environments.
+	searchWidth = 32
+)
+
+// copies is what the other nodes have of a VM. A node that cannot be asked has nothing.
+type copies struct {
+	pending  forestall.NodeID // has not responded yet
+	active   forestall.NodeID // has a QEMU process for it
+	settled  bool             // that process runs the guest, and no migration is pending
+	inactive forestall.NodeID // has only its definition
+}
+
+// findCopies asks the nodes that could run vm, except the given ones, whether they have it.
+// Calls with the same name share their results.
+func (l *Loop) findCopies(s fsm.State, g forestall.Group, vm forestall.Resource, name string, now time.Time, except ...forestall.NodeID) (found copies) {
+	for _, node := range hypervisors(s, g, vm) {
+		if slices.Contains(except, node) {
+			continue
+		}
+		t := forestall.Task{
+			ID: forestall.TaskID(name + "-on-" + string(node)), Node: node, Verb: forestall.VerbSettle, Group: vm.Group, Resource: vm.ID,
+			Epoch: g.Epoch, Timeout: forestall.Duration(searchWithin), VM: forestall.VMTask{Definition: vm.VM.Definition},
+		}
+		res, _ := l.cfg.Seen.Task(t.ID)
+		switch n, _ := l.cfg.Seen.Node(node, now); {
+		case res.Presence == forestall.VMRunning:
+			found.active, found.settled = node, res.Address != ""
+		case res.Presence == forestall.VMHalted:
+			found.inactive = node
+		case res.Done:
+		case n.Connected:
+			l.order(s, []forestall.Task{t}, now)
+			found.pending = node
+		case now.Sub(n.Since) < evidence.TTL, now.Sub(l.cfg.Since) < evidence.TTL: // its agent may be reconnecting
+			found.pending = node
+		}
+	}
+	return found
+}
+
+// hypervisors returns the nodes of the environments that vm may use, and as many others as
+// searchWidth allows, because an operator can move a VM anywhere.
+func hypervisors(s fsm.State, g forestall.Group, vm forestall.Resource) []forestall.NodeID {
+	usable := append([]forestall.EnvironmentID{g.Spec.Home, vm.Environment}, g.Spec.Capabilities().Migration.Environments...)
+	for _, rule := range g.Spec.Standbys {
+		usable = append(usable, rule.Environment)
+	}
+	var near, far []forestall.NodeID
+	for n := range s.Nodes() {
+		if slices.Contains(usable, n.Environment) {
+			near = append(near, n.ID)
+		} else if len(far) < searchWidth {
+			far = append(far, n.ID)
+		}
+	}
+	return append(near, far[:min(len(far), max(0, searchWidth-len(near)))]...)
+}
+
+// startsVM reports whether t may boot an existing VM, or prepares a failover that will.
+func startsVM(op forestall.Operation, t forestall.Task) bool {
+	switch t.Verb {
+	case forestall.VerbActivate:
+		return op.Kind != forestall.Migrate || !op.NoReturn // otherwise the VM has just arrived
+	case forestall.VerbReceive:
+		return op.Kind == forestall.Failover
+	}
+	return t.Verb == forestall.VerbRestart || t.Verb == forestall.VerbReconfigure || t.Verb == forestall.VerbDrill
+}
+
+// nextWithoutSecondCopy returns the next step of op. It holds back a task that starts a VM
+// until the other nodes have reported that they do not run it (safety rule 1). If one does,
+// the operation continues as if the task had failed.
+func (l *Loop) nextWithoutSecondCopy(s fsm.State, op forestall.Operation, seen operation.View, now time.Time) operation.Step {
+	step := operation.Next(s, op.ID, seen, now)
+	g, _ := s.Group(op.Group)
+	i := slices.IndexFunc(step.Tasks, func(t forestall.Task) bool { return startsVM(op, t) })
+	if i < 0 || g.Spec.Libvirt == nil {
+		return step
+	}
+	t := &step.Tasks[i]
+	vm, _ := s.Resource(t.Resource)
+	refuse := func(format string, args ...any) operation.Step {
+		seen.Tasks = maps.Clone(seen.Tasks)
+		seen.Tasks[t.ID] = forestall.TaskResult{ID: t.ID, Done: true, Message: fmt.Sprintf(format, args...)}
+		return operation.Next(s, op.ID, seen, now)
+	}
+	switch {
+	case leftItsNode(vm):
+		return refuse("domain %s left %s outside Forestall; move it back or start it there with virsh, or release the group and adopt it again", vm.VM.Domain, vm.Node)
+	case vm.VM.Definition == "": // it is new
+		return step
+	}
+	switch found := l.findCopies(s, g, vm, string(t.ID), now, vm.Node, op.SourceNode); {
+	case found.active != "":
+		return refuse("domain %s is running on %s, so no second copy is started", vm.VM.Domain, found.active)
+	case found.pending != "":
+		return operation.Step{Tasks: slices.Delete(step.Tasks, i, i+1), Waiting: fmt.Sprintf("checking that %s does not run on %s", vm.ID, found.pending)}
+	default:
+		t.From = string(found.inactive)
+	}
+	return step
+}
+
+// leftItsNode reports whether an active VM was seen to be gone from its node, and has not
+// run there since.
+func leftItsNode(vm forestall.Resource) bool {
+	return vm.Carries() && vm.VM.Domain != "" && vm.VM.Definition == ""
+}

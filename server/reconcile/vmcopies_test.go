@@ -1,0 +1,158 @@
+package reconcile
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/lease"
+)
+
+const guestAddress = "192.0.2.10:22"
+
+// rack is a leader with the hypervisors h1, h2 and h3, and one VM that starts on h1.
+type rack struct {
+	crew
+	t       *testing.T
+	s       fsm.State
+	now     time.Time
+	seen    *evidence.Store
+	loop    *Loop
+	domains map[forestall.NodeID]forestall.Presence // a node without an entry is lost
+	missing bool                                    // libvirt reports the VM as migrated
+	boots   []string
+}
+
+func newRack(t *testing.T, storage string) *rack {
+	r := &rack{t: t, s: fsm.New(), now: noon, domains: map[forestall.NodeID]forestall.Presence{}}
+	commands := []fsm.Command{
+		fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest},
+		fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"east"}}},
+	}
+	for i, n := range []forestall.NodeID{"h1", "h2", "h3"} {
+		r.domains[n] = forestall.VMAbsent
+		commands = append(commands, fsm.PutNode{Node: forestall.Node{ID: n, Environment: "east", Address: fmt.Sprint("192.0.2.", i+1), Slots: 9, InstanceID: "i-" + string(n)}})
+	}
+	r.commit(append(commands, fsm.PutGroup{Spec: forestall.GroupSpec{
+		Schema: forestall.SchemaGroup, ID: "wiki", Kind: forestall.VM, Driver: "libvirt", Home: "east", Policy: forestall.Policy{Autonomy: forestall.Auto},
+		Libvirt: &forestall.LibvirtSpec{Storage: storage, Adopt: &forestall.LibvirtAdopt{Node: "h1", Domain: "wiki"}},
+	}})...)
+	r.domains["h1"] = forestall.VMRunning
+	r.elect()
+	if r.run(20); !r.vm().Carries() || r.vm().VM.Definition == "" {
+		t.Fatalf("the VM was not adopted: %+v", r.vm())
+	}
+	return r
+}
+
+func (r *rack) propose(_ context.Context, req fsm.Request) (fsm.Result, error) {
+	next, results, _ := r.s.Apply(r.s.Index()+1, fsm.Entry{At: r.now, Requests: []fsm.Request{req}})
+	r.s = next
+	return results[0], nil
+}
+
+func (r *rack) commit(commands ...fsm.Command) {
+	r.t.Helper()
+	if res, _ := r.propose(r.t.Context(), fsm.Request{Actor: "ann", Commands: commands}); res.Err != nil {
+		r.t.Fatal(res.Err)
+	}
+}
+
+// elect starts a new leadership, which knows only the replicated state.
+func (r *rack) elect() {
+	var err error
+	if r.seen, err = evidence.NewStore(prometheus.NewRegistry()); err != nil {
+		r.t.Fatal(err)
+	}
+	r.loop = New(Config{
+		Term: r.s.Index(), Since: r.now, Propose: r.propose, State: func() fsm.State { return r.s }, Seen: r.seen,
+		Leases: lease.New(4*time.Second, r.now), Agents: r, Listener: r, Log: slog.New(slog.DiscardHandler),
+	})
+}
+
+func (r *rack) vm() forestall.Resource {
+	vm, _ := r.s.Resource("wiki-1")
+	return vm
+}
+
+func (r *rack) Connected(n forestall.NodeID) bool { return r.domains[n] != "" }
+
+func (r *rack) Order(_ fsm.State, t forestall.Task, _ time.Time) {
+	if !r.Connected(t.Node) {
+		return
+	}
+	res := forestall.TaskResult{ID: t.ID, Done: true, OK: true, Address: guestAddress}
+	switch here := r.domains[t.Node]; t.Verb {
+	case forestall.VerbSettle:
+		res.Presence = here
+	case forestall.VerbActivate, forestall.VerbRestart:
+		if here != forestall.VMRunning {
+			r.domains[t.Node], r.boots = forestall.VMRunning, append(r.boots, strings.TrimSpace(string(t.Node)+" "+t.From))
+		}
+	case forestall.VerbFence:
+		r.domains[t.Node], res.Empty = forestall.VMHalted, true
+	case forestall.VerbVacate:
+		if res.OK = here != forestall.VMRunning; res.OK {
+			r.domains[t.Node] = forestall.VMAbsent
+		}
+	}
+	r.seen.TaskResult(t.Node, res)
+}
+
+func (r *rack) run(seconds int) {
+	for range seconds {
+		r.now = r.now.Add(time.Second)
+		vm := r.vm()
+		o := forestall.Observed{Resource: vm.ID, Running: "no", At: r.now, Address: guestAddress, VM: forestall.VMInfo{Domain: "wiki", Definition: "stored"}}
+		if r.domains[vm.Node] == forestall.VMRunning {
+			o.Running, o.Ready = "yes", true
+		} else if r.missing {
+			o.Running, o.VM.Definition = "unknown", ""
+		}
+		for n := range r.domains {
+			r.seen.Connected(n, true, r.now)
+			r.seen.Report(n, r.now, nil, slices.DeleteFunc([]forestall.Observed{o}, func(forestall.Observed) bool { return n != vm.Node }), nil)
+		}
+		r.loop.Step(r.t.Context(), r.now)
+	}
+}
+
+func TestStoppedVMStartsOnlyIfNoOtherNodeRunsIt(t *testing.T) {
+	for _, storage := range []string{forestall.StorageLocal, forestall.StorageShared} {
+		for onH3, want := range map[forestall.Presence][]string{forestall.VMAbsent: {"h1"}, "": {"h1"}, forestall.VMHalted: {"h1 h3"}, forestall.VMRunning: nil} {
+			r := newRack(t, storage)
+			if r.domains["h1"], r.domains["h3"] = forestall.VMHalted, onH3; onH3 == "" {
+				delete(r.domains, "h3")
+			}
+			r.elect()
+			if r.run(200); !slices.Equal(r.boots, want) {
+				t.Errorf("%s storage, %q on h3: booted on %q, want %q", storage, onH3, r.boots, want)
+			}
+		}
+	}
+}
+
+func TestVMThatLeftIsNotStartedAfterLibvirtForgetsTheMigration(t *testing.T) {
+	r := newRack(t, forestall.StorageLocal)
+	delete(r.domains, "h2") // the VM runs there without an agent
+	r.domains["h1"], r.missing = forestall.VMHalted, true
+	r.run(10)
+	r.missing = false
+	r.elect()
+	if r.run(200); len(r.boots) > 0 {
+		t.Fatalf("booted on %q", r.boots)
+	}
+	r.domains["h1"] = forestall.VMRunning // it was moved back
+	if r.run(5); r.vm().VM.Definition == "" {
+		t.Error("the VM is not protected again")
+	}
+}
