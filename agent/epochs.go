@@ -184,7 +184,15 @@ func answers(ctx context.Context, client *guardian.Client) bool {
 
 // startGuardian starts it apart from us: what ends the agent does not end it.
 func startGuardian(dir string, argv []string) (pid int, err error) {
-	out, err := os.OpenFile(filepath.Join(dir, "guardian.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	// O_CREATE blocks on a frozen file system even if the file exists.
+	path := filepath.Join(dir, "guardian.log")
+	out, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
+	if err != nil {
+		out, err = os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	}
+	if err != nil { // expired writers must be stopped even without a log
+		out, err = os.OpenFile(os.DevNull, os.O_WRONLY, 0)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("start the guardian: %w", err)
 	}

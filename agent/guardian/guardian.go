@@ -21,6 +21,8 @@ import (
 // that waits for something else must not go on for long.
 const stopFor = time.Second
 
+const guardFile = "guard"
+
 // Config configures a Guardian.
 type Config struct {
 	// Dir is the directory of the guard file. If possible, it should not be on the same
@@ -29,9 +31,13 @@ type Config struct {
 	// Stop stops a resource without help from the agent. It must return nil only after all
 	// of the resource's processes have exited, and is retried until it does.
 	Stop func(ctx context.Context, resource forestall.ResourceID) error
+	// Track, if set, is called every Tick for each guarded resource, so that Stop can be
+	// prepared while the disk still responds. It must not block.
+	Track func(resource forestall.ResourceID)
 	// Clock reads the host's clocks. The default is Now.
 	Clock func() Clock
-	Log   *slog.Logger
+	// Log may block without delaying a stop. See NonBlocking.
+	Log *slog.Logger
 	// Page shares the leases with the backup guardian. It is nil if there is none.
 	Page *Page
 	// Mate is the command line of the backup guardian that Serve keeps running. If it is
@@ -39,6 +45,13 @@ type Config struct {
 	Mate []string
 	// Watchdog is an optional device that resets the host if the guardian fails.
 	Watchdog Watchdog
+}
+
+// track reports the resource that g guards, if any, to Track.
+func (cfg Config) track(g Group) {
+	if r := cmp.Or(g.Holder, g.Stopping); r != "" && cfg.Track != nil {
+		cfg.Track(r)
+	}
 }
 
 // Guardian enforces the leases of one node. Its methods are safe for concurrent use.
@@ -49,6 +62,8 @@ type Guardian struct {
 	born uint64        // random: tells this guardian's tickets from an earlier one's
 	kick chan struct{} // holds one: something is to be stopped, or is held now
 	save chan struct{} // holds one: something is to be stored
+
+	flushLog func()
 
 	mu      sync.Mutex // guards what follows; never held while stopping or storing
 	groups  map[forestall.GroupID]Group
@@ -73,11 +88,12 @@ func New(cfg Config) (*Guardian, error) {
 		cfg.Clock = Now
 	}
 	g := &Guardian{
-		cfg: cfg, path: filepath.Join(cfg.Dir, "guard"), born: rand.Uint64(),
+		cfg: cfg, path: filepath.Join(cfg.Dir, guardFile), born: rand.Uint64(),
 		kick: make(chan struct{}, 1), save: make(chan struct{}, 1), changed: make(chan struct{}),
 		halting: map[forestall.ResourceID]bool{},
 		dormant: map[forestall.GroupID]dormantGroup{}, idleSince: map[forestall.GroupID]time.Duration{},
 	}
+	g.cfg.Log, g.flushLog = NonBlocking(cfg.Log)
 	f, err := load(g.path)
 	if err != nil {
 		cfg.Log.Error("guard file is unreadable; this node rejects tasks and leases for every epoch that may have been issued", "err", err)
@@ -203,6 +219,7 @@ func (g *Guardian) until(ctx context.Context, cond func() bool) error {
 // Run checks the leases every Tick, stops writers whose lease has ended, and writes
 // the guard file, until ctx ends. It is idle while no lease is held.
 func (g *Guardian) Run(ctx context.Context) error {
+	defer g.flushLog()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { g.store(ctx) })
@@ -239,6 +256,7 @@ func (g *Guardian) look() (halt []forestall.ResourceID, again time.Duration) {
 			g.cfg.Log.Warn("lease expired; stopping the writer", "group", id, "resource", s.Holder, "epoch", s.Epoch)
 		}
 		g.put(id, next)
+		g.cfg.track(next)
 		if r := next.Stopping; r != "" && !g.halting[r] {
 			g.halting[r] = true
 			halt = append(halt, r)

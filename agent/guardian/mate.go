@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -25,41 +26,65 @@ const PageFD = 3
 // mateFile names the mate of a guardian's directory: its process number.
 const mateFile = "mate"
 
-// Mate runs the backup guardian, which stops writers when the guardian is dead or
-// frozen. It only reads page, and by keeping it open passes the leases on to the next
-// guardian. It returns when ctx ends, another backup guardian replaces it, or dir is
-// removed.
+// Mate is Backup with only the required settings.
 func Mate(ctx context.Context, dir string, page *Page, stop func(context.Context, forestall.ResourceID) error, log *slog.Logger) error {
-	me := strconv.Itoa(os.Getpid())
-	path := filepath.Join(dir, mateFile)
-	if err := named(path, me); err != nil {
-		return err
+	return Backup(ctx, Config{Dir: dir, Page: page, Stop: stop, Log: log})
+}
+
+// Backup runs the backup guardian, which stops writers when the guardian is dead or
+// frozen. It only reads cfg.Page, and by keeping it open passes the leases on to the next
+// guardian. It returns when ctx ends, another backup guardian replaces it, or cfg.Dir is
+// removed. cfg.Mate and cfg.Watchdog apply only to the guardian.
+func Backup(ctx context.Context, cfg Config) error {
+	log, flush := NonBlocking(cfg.Log)
+	defer flush()
+	cfg.Log = log
+	if cfg.Clock == nil {
+		cfg.Clock = Now
 	}
-	m := mate{page: page, stop: stop, log: log, clock: Now}
-	asked := time.Now()
+	m := mate{cfg: cfg}
+	defer m.running.Wait()
+	guarding, retire := context.WithCancel(ctx)
+	defer retire()
+	m.running.Go(func() { keepPIDFile(guarding, cfg.Dir, log); retire() })
 	for {
 		select {
-		case <-ctx.Done():
+		case <-guarding.Done():
 			return nil
 		case <-time.After(m.look(ctx)):
 		}
-		if time.Since(asked) < time.Second {
-			continue
+	}
+}
+
+// keepPIDFile keeps this process's PID in dir. It returns when ctx ends, the file is
+// removed, or another backup guardian has taken over.
+func keepPIDFile(ctx context.Context, dir string, log *slog.Logger) {
+	me, path := strconv.Itoa(os.Getpid()), filepath.Join(dir, mateFile)
+	written, failing := false, false
+	for {
+		content, err := os.ReadFile(path)
+		switch {
+		case written && errors.Is(err, os.ErrNotExist):
+			return
+		case written && (err != nil || string(content) == me):
+		case written && replaced(dir):
+			return
+		default:
+			if written && !failing {
+				log.Warn("rewriting the backup guardian's PID file", "err", fmt.Errorf("%s does not contain the PID of a backup guardian", path))
+			}
+			if err = named(path, me); errors.Is(err, os.ErrNotExist) {
+				return
+			}
+			if err != nil && !failing {
+				log.Warn("cannot write the backup guardian's PID file; retrying", "err", err)
+			}
+			written, failing = written || err == nil, err != nil
 		}
-		asked = time.Now()
-		now, err := os.ReadFile(path)
-		if errors.Is(err, os.ErrNotExist) {
-			return nil
-		}
-		if err != nil || string(now) == me {
-			continue
-		}
-		if replaced(dir) {
-			return nil
-		}
-		log.Warn("rewriting the backup guardian's PID file", "err", fmt.Errorf("%s does not contain the PID of a backup guardian", path))
-		if err := named(path, me); err != nil {
-			log.Error("cannot write the PID file; a restarted guardian will not find the backup guardian", "err", err)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(time.Second):
 		}
 	}
 }
@@ -106,26 +131,34 @@ func named(path, pid string) error {
 }
 
 type mate struct {
-	page  *Page
-	stop  func(context.Context, forestall.ResourceID) error
-	log   *slog.Logger
-	clock func() Clock
-	last  map[forestall.GroupID]Group // the newest page that could be read
+	cfg     Config
+	last    map[forestall.GroupID]Group // the newest page that could be read
+	running sync.WaitGroup
+	// stops has the overdue lease of each group whose stop is running or has succeeded.
+	stops sync.Map
 }
 
-// look stops what is overdue, one after the other: each of it is dead at the
-// first kill, or nothing here can help. It returns when to look again: while
-// anything is held each Tick, or sooner where it may be overdue sooner.
+// overdueLease identifies one expiry of a lease.
+type overdueLease struct {
+	holder forestall.ResourceID
+	epoch  uint64
+	end    time.Duration
+}
+
+// look starts a stop for each overdue writer and does not wait for it. It returns when to
+// look again: after a Tick while a lease is held, or sooner if one is overdue by then.
 func (m *mate) look(ctx context.Context) time.Duration {
-	if groups, err := m.page.read(); err == nil {
+	if groups, err := m.cfg.Page.read(); err == nil {
 		m.last = groups
 	}
 	again := 2 * Tick // no lease is so short
-	now := m.clock()
+	now := m.cfg.Clock()
 	for id, g := range m.last {
 		if g.Holder == "" && g.Stopping == "" {
+			m.stops.Delete(id)
 			continue
 		}
+		m.cfg.track(g)
 		r, _, wait := g.Overdue(now)
 		if again = min(again, Tick); wait > 0 {
 			again = min(again, wait)
@@ -133,14 +166,22 @@ func (m *mate) look(ctx context.Context) time.Duration {
 		if r == "" {
 			continue
 		}
-		err := stop(ctx, m.stop, r)
-		if err == nil {
-			m.log.Warn("the backup guardian stopped a writer whose lease expired, because the guardian did not", "group", id, "resource", r, "epoch", g.Epoch)
-		} else {
-			m.log.Error("cannot stop the writer; retrying", "group", id, "resource", r, "err", err)
+		lease := overdueLease{r, g.Epoch, g.end}
+		if previous, _ := m.stops.Swap(id, lease); previous != lease {
+			m.running.Go(func() { m.halt(ctx, id, lease) })
 		}
 	}
 	return again
+}
+
+// halt stops the holder of a lease. If that fails, the next look tries again.
+func (m *mate) halt(ctx context.Context, id forestall.GroupID, lease overdueLease) {
+	if err := stop(ctx, m.cfg.Stop, lease.holder); err != nil {
+		m.cfg.Log.Error("cannot stop the writer; retrying", "group", id, "resource", lease.holder, "err", err)
+		m.stops.CompareAndDelete(id, lease)
+		return
+	}
+	m.cfg.Log.Warn("the backup guardian stopped a writer whose lease expired, because the guardian did not", "group", id, "resource", lease.holder, "epoch", lease.epoch)
 }
 
 // formerPage is the page of the mate that an earlier guardian of dir left, with
@@ -154,18 +195,45 @@ func formerPage(dir string) (*Page, *os.Process) {
 	if err != nil || pid <= 1 {
 		return nil, nil
 	}
+	return pageOf(pid, dir)
+}
+
+// unlistedPage is like formerPage for a backup guardian that could not write its PID file.
+// Without a guard file, dir is new and must not inherit the leases of a removed directory.
+func unlistedPage(dir string) (*Page, *os.Process) {
+	if _, err := os.Stat(filepath.Join(dir, guardFile)); err != nil {
+		return nil, nil
+	}
+	processes, _ := os.ReadDir("/proc") // on an error, no backup guardian is found
+	for _, entry := range processes {
+		if pid, err := strconv.Atoi(entry.Name()); err == nil && pid != os.Getpid() && hasPage(pid) {
+			if page, p := pageOf(pid, dir); page != nil {
+				return page, p
+			}
+		}
+	}
+	return nil, nil
+}
+
+func pagePath(pid int) string { return fmt.Sprintf("/proc/%d/fd/%d", pid, PageFD) }
+
+func hasPage(pid int) bool {
+	name, err := os.Readlink(pagePath(pid))
+	return err == nil && strings.HasPrefix(name, "/memfd:"+pageName)
+}
+
+// pageOf returns the page and handle of a process, or nil unless it is dir's backup guardian.
+func pageOf(pid int, dir string) (*Page, *os.Process) {
 	// A handle of one process, not of a number that may be another's by now; and
 	// then a look whether it has what only a mate has.
 	p, err := os.FindProcess(pid)
 	if err != nil {
 		return nil, nil
 	}
-	at := fmt.Sprintf("/proc/%d/fd/%d", pid, PageFD)
-	name, err := os.Readlink(at)
-	if err != nil || !strings.HasPrefix(name, "/memfd:"+pageName) || !serves(pid, dir) {
+	if !hasPage(pid) || !serves(pid, dir) {
 		return nil, nil
 	}
-	f, err := os.OpenFile(at, os.O_RDWR, 0)
+	f, err := os.OpenFile(pagePath(pid), os.O_RDWR, 0)
 	if err != nil {
 		return nil, nil
 	}

@@ -47,11 +47,12 @@ func TestTheMateStopsWhatItsGuardianShouldHaveStoppedBeforeTheLeaseIsOver(t *tes
 				now.Boot += ttl
 			}
 			var stopped forestall.ResourceID
-			m := mate{page: page, log: slog.New(slog.DiscardHandler), clock: func() Clock { return now }, stop: func(_ context.Context, r forestall.ResourceID) error {
+			m := mate{cfg: Config{Page: page, Log: slog.New(slog.DiscardHandler), Clock: func() Clock { return now }, Stop: func(_ context.Context, r forestall.ResourceID) error {
 				stopped = r
 				return nil
-			}}
-			if m.look(t.Context()); stopped != c.want {
+			}}}
+			m.look(t.Context())
+			if m.running.Wait(); stopped != c.want {
 				t.Errorf("it stopped %q, want %q", stopped, c.want)
 			}
 		})
@@ -85,6 +86,7 @@ func TestAFlippedBitInItsFileEndsNoMate(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(2 * time.Second)
+			synctest.Wait()
 			select {
 			case err := <-ended:
 				t.Fatalf("bit %d, %q: it left its place: %v", bit, bad, err)
@@ -128,6 +130,12 @@ func TestOnlyABackupGuardianOfTheSameDirectoryIsRecognised(t *testing.T) {
 		}
 		if _, former := formerPage(dir); (former != nil) != want {
 			t.Errorf("the other process serves %s: a new guardian adopts it: %t", serves, former != nil)
+		}
+		if err := os.WriteFile(filepath.Join(dir, guardFile), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, former := unlistedPage(dir); (former != nil) != want {
+			t.Errorf("the other process serves %s: found without the PID file: %t", serves, former != nil)
 		}
 		if got := replaced(dir); got != want {
 			t.Errorf("the other process serves %s: replaced is %t", serves, got)

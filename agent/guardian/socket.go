@@ -54,7 +54,14 @@ func Serve(ctx context.Context, path string, cfg Config) error {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return fmt.Errorf("guardian: %w", err)
 	}
-	lock, err := os.OpenFile(filepath.Join(cfg.Dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	log, flush := NonBlocking(cfg.Log)
+	defer flush()
+	cfg.Log = log
+	// O_CREATE blocks on a frozen file system even if the file exists.
+	lock, err := os.OpenFile(filepath.Join(cfg.Dir, "lock"), os.O_RDWR, 0)
+	if err != nil {
+		lock, err = os.OpenFile(filepath.Join(cfg.Dir, "lock"), os.O_CREATE|os.O_RDONLY, 0o600)
+	}
 	if err != nil {
 		return fmt.Errorf("guardian: %w", err)
 	}
@@ -63,6 +70,9 @@ func Serve(ctx context.Context, path string, cfg Config) error {
 		return fmt.Errorf("guardian: %s is in use by another guardian: %w", cfg.Dir, err)
 	}
 	page, former := formerPage(cfg.Dir)
+	if page == nil {
+		page, former = unlistedPage(cfg.Dir)
+	}
 	if len(cfg.Mate) > 0 {
 		if page == nil {
 			if page, err = NewPage(); err != nil {
@@ -75,23 +85,34 @@ func Serve(ctx context.Context, path string, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	if err := os.Remove(path); err != nil && !os.IsNotExist(err) { // of a guardian that was killed: we hold its lock
-		return fmt.Errorf("guardian: %w", err)
+	eg, ctx := errgroup.WithContext(ctx)
+	eg.Go(func() error { return g.Run(ctx) }) // creating the socket can block on the disk
+	eg.Go(func() error {
+		l, err := createSocket(path)
+		if err != nil {
+			return fmt.Errorf("guardian: %w", err)
+		}
+		if len(cfg.Mate) > 0 {
+			eg.Go(func() error { return accompany(ctx, cfg.Mate, page, former, cfg.Log) })
+		}
+		return g.listen(ctx, l)
+	})
+	return eg.Wait()
+}
+
+// createSocket replaces the socket of a killed guardian. The caller holds the lock.
+func createSocket(path string) (net.Listener, error) {
+	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
+		return nil, err
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
 	if err != nil {
-		return fmt.Errorf("guardian: %w", err)
+		return nil, err
 	}
 	if err := os.Chmod(path, 0o600); err != nil {
-		return errors.Join(fmt.Errorf("guardian: %w", err), l.Close())
+		return nil, errors.Join(err, l.Close())
 	}
-	eg, ctx := errgroup.WithContext(ctx)
-	eg.Go(func() error { return g.Run(ctx) })
-	if len(cfg.Mate) > 0 {
-		eg.Go(func() error { return accompany(ctx, cfg.Mate, page, former, cfg.Log) })
-	}
-	eg.Go(func() error { return g.listen(ctx, l) })
-	return eg.Wait()
+	return l, nil
 }
 
 func (g *Guardian) listen(ctx context.Context, l net.Listener) error {

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/external"
 	"github.com/forestall/forestall/drivers/libvirt"
+	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/drivers/postgres"
 	"github.com/forestall/forestall/drivers/process"
 	"github.com/forestall/forestall/drivers/redis"
@@ -25,6 +26,10 @@ type driverEntry struct {
 	new func(agent.Config, *slog.Logger) drivers.Driver
 	// owns reports whether a resource directory has this driver's state file.
 	owns func(dir string) bool
+	// locate reads the directory ahead of a fence. killer is the substitute if that has not
+	// succeeded, and must not access a disk. Both are nil if the guardian kills nothing.
+	locate func(dir string, id forestall.ResourceID, cgroup string) (owned.Killer, error)
+	killer func(dir string, id forestall.ResourceID, cgroup string) owned.Killer
 	// stop kills the resource without the agent's help. It returns nil only after
 	// it has seen that no process is left.
 	stop func(ctx context.Context, dir string, id forestall.ResourceID, cgroup string) error
@@ -33,15 +38,19 @@ type driverEntry struct {
 // driverTable has one entry for each of forestall.Drivers.
 var driverTable = []driverEntry{
 	{
-		new:  func(_ agent.Config, log *slog.Logger) drivers.Driver { return postgres.New(postgres.Config{Log: log}) },
-		owns: postgres.Owns,
+		new:    func(_ agent.Config, log *slog.Logger) drivers.Driver { return postgres.New(postgres.Config{Log: log}) },
+		owns:   postgres.Owns,
+		locate: func(dir string, _ forestall.ResourceID, _ string) (owned.Killer, error) { return postgres.Locate(dir) },
+		killer: func(dir string, _ forestall.ResourceID, _ string) owned.Killer { return postgres.DefaultKiller(dir) },
 		stop: func(ctx context.Context, dir string, _ forestall.ResourceID, _ string) error {
 			return postgres.Stop(ctx, dir)
 		},
 	},
 	{
-		new:  func(_ agent.Config, log *slog.Logger) drivers.Driver { return redis.New(redis.Config{Log: log}) },
-		owns: redis.Owns,
+		new:    func(_ agent.Config, log *slog.Logger) drivers.Driver { return redis.New(redis.Config{Log: log}) },
+		owns:   redis.Owns,
+		locate: func(dir string, _ forestall.ResourceID, _ string) (owned.Killer, error) { return redis.Locate(dir) },
+		killer: func(dir string, _ forestall.ResourceID, _ string) owned.Killer { return redis.DefaultKiller(dir) },
 		stop: func(ctx context.Context, dir string, _ forestall.ResourceID, _ string) error {
 			return redis.Stop(ctx, dir)
 		},
@@ -53,12 +62,16 @@ var driverTable = []driverEntry{
 				Cgroup: cfg.Cgroup, Check: http.Check, Probes: allProbes(), Log: log,
 			})
 		},
-		owns: process.Owns,
-		stop: process.Stop,
+		owns:   process.Owns,
+		locate: process.Locate,
+		killer: process.DefaultKiller,
+		stop:   process.Stop,
 	},
 	{
-		new:  func(agent.Config, *slog.Logger) drivers.Driver { return systemd.New(allProbes()) },
-		owns: systemd.Owns,
+		new:    func(agent.Config, *slog.Logger) drivers.Driver { return systemd.New(allProbes()) },
+		owns:   systemd.Owns,
+		locate: func(dir string, _ forestall.ResourceID, _ string) (owned.Killer, error) { return systemd.Locate(dir) },
+		killer: func(dir string, _ forestall.ResourceID, _ string) owned.Killer { return systemd.DefaultKiller(dir) },
 		stop: func(ctx context.Context, dir string, _ forestall.ResourceID, _ string) error {
 			return systemd.Stop(ctx, dir)
 		},
@@ -89,6 +102,33 @@ func newDrivers(cfg agent.Config, log *slog.Logger) map[string]drivers.Driver {
 		all[d.Describe().Name] = d
 	}
 	return all
+}
+
+// locateResource returns a Killer for the resource in dir, or nil if dir is unreadable.
+func locateResource(dir string, id forestall.ResourceID, cgroup string) owned.Killer {
+	for _, e := range driverTable {
+		if !e.owns(dir) {
+			continue
+		}
+		if e.locate == nil {
+			return owned.KillAll()
+		}
+		if killer, err := e.locate(dir, id, cgroup); err == nil {
+			return killer
+		}
+	}
+	return nil
+}
+
+// defaultKiller kills the processes that any driver recognizes without reading dir.
+func defaultKiller(dir string, id forestall.ResourceID, cgroup string) owned.Killer {
+	killers := []owned.Killer{owned.PlaceOf(dir).KillMarked()}
+	for _, e := range driverTable {
+		if e.killer != nil {
+			killers = append(killers, e.killer(dir, id, cgroup))
+		}
+	}
+	return owned.KillAll(killers...)
 }
 
 // stopResource is the guardian's way to fence a resource. If no driver owns dir,

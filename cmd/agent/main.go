@@ -261,14 +261,17 @@ func (g guarding) run(ctx context.Context, f func(ctx context.Context, log *slog
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	group, ctx := errgroup.WithContext(ctx)
+	log, flush := guardian.NonBlocking(slog.New(slog.NewTextHandler(os.Stderr, nil)))
+	defer flush()
 	group.Go(func() error { untilGone(ctx, *g.identity); cancel(); return nil })
-	group.Go(func() error { return f(ctx, slog.New(slog.NewTextHandler(os.Stderr, nil))) })
+	group.Go(func() error { defer cancel(); return f(ctx, log) })
 	return group.Wait()
 }
 
-// stop ends a resource's process set, whichever driver made it.
-func (g guarding) stop(ctx context.Context, r forestall.ResourceID) error {
-	return stopResource(ctx, filepath.Join(*g.resources, string(r)), r, *g.cgroup)
+// config returns the settings that the guardian and its backup share.
+func (g guarding) config(log *slog.Logger) guardian.Config {
+	f := newFencer(*g.resources, *g.cgroup)
+	return guardian.Config{Dir: *g.dir, Log: log, Stop: f.stop, Track: f.track}
 }
 
 // runGuardian is the guardian process: it stops what it must by itself.
@@ -283,7 +286,8 @@ func runGuardian(ctx context.Context, args []string) error {
 	}
 	return g.run(ctx, func(ctx context.Context, log *slog.Logger) error {
 		guardian.Harden("forestall-guard", *g.cgroup, log)
-		cfg := guardian.Config{Dir: *g.dir, Log: log, Stop: g.stop, Mate: append([]string{self, "guardian-mate"}, args...)}
+		cfg := g.config(log)
+		cfg.Mate = append([]string{self, "guardian-mate"}, args...)
 		if *g.watchdog != "" {
 			cfg.Watchdog = &guardian.WatchdogDevice{Path: *g.watchdog, Timeout: watchdogTimeout}
 		}
@@ -302,7 +306,9 @@ func runMate(ctx context.Context, args []string) error {
 	}
 	return g.run(ctx, func(ctx context.Context, log *slog.Logger) error {
 		guardian.Harden("forestall-mate", *g.cgroup, log)
-		return guardian.Mate(ctx, *g.dir, guardian.OpenPage(os.NewFile(guardian.PageFD, "page")), g.stop, log)
+		cfg := g.config(log)
+		cfg.Page = guardian.OpenPage(os.NewFile(guardian.PageFD, "page"))
+		return guardian.Backup(ctx, cfg)
 	})
 }
 

@@ -48,7 +48,7 @@ func membersOf(places ...place) ([]procset.Proc, error) {
 		marks = append(marks, p.Marker())
 	}
 	return procset.Find(func(q procset.Proc) bool {
-		return slices.Contains(dirs, q.Directory()) && filepath.Base(q.Program()) == "postgres" || q.Bears(marks...)
+		return servesFrom(q, dirs...) || q.Bears(marks...)
 	})
 }
 
@@ -236,8 +236,8 @@ func (d *Driver) stop(ctx context.Context, p place, grace time.Duration) error {
 }
 
 // Stop kills all processes of the resource in dir and returns nil once none is left.
-// The guardian uses it to fence a server: it needs no agent, epoch or state file, and
-// it touches the disk only after the kill, to remove promotion permits.
+// The guardian uses it to fence a server: it needs no agent, epoch or state file. It
+// can block on a hung disk, so the guardian also runs the Killer from Locate.
 func Stop(ctx context.Context, dir string) error {
 	p := placeOf(drivers.Ref{Dir: dir})
 	drill := place{p.Drill()} // that its agent left behind

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"context"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -39,18 +40,32 @@ func (r record) alive() bool {
 // session counts only if it has a file in the resource directory open. It scans
 // every process of the host (about 15 us each).
 func (r record) members(resourceDir, cgroup string) ([]procset.Proc, error) {
+	mark, below := owned.PlaceOf(resourceDir).Marker(), procset.Resolved(resourceDir)+"/"
+	isMember := r.matcher(resourceDir, below, cgroup)
+	return procset.Find(func(p procset.Proc) bool { return isMember(p) || p.Bears(mark) })
+}
+
+// killer kills the members that can be recognized without the marker or a disk.
+func (r record) killer(resourceDir, cgroup string) owned.Killer {
+	below := owned.PlaceOf(resourceDir).String() + "/"
+	return func(ctx context.Context) error {
+		return procset.Kill(ctx, func() ([]procset.Proc, error) { return procset.Find(r.matcher(resourceDir, below, cgroup)) })
+	}
+}
+
+// matcher recognizes members by cgroup, tag and session, for one scan.
+func (r record) matcher(resourceDir, below, cgroup string) func(procset.Proc) bool {
 	inGroup := cgroupMembers(cgroup)
 	known := r.PID != 0 && r.Boot == boot()
 	first, there := procset.Look(r.PID)
 	if known && there && first.Start != r.Start {
 		known = false // the number was used again, so the old session is extinct
 	}
-	mark, below := owned.PlaceOf(resourceDir).Marker(), procset.Resolved(resourceDir)+"/"
 	tag := tagOf(resourceDir)
-	return procset.Find(func(p procset.Proc) bool {
+	return func(p procset.Proc) bool {
 		insider := known && p.Session == r.PID && p.Start >= r.Start
-		return inGroup[p.PID] || hasTag(p.PID, tag) || p.Bears(mark) || insider && (there || opens(strconv.Itoa(p.PID), below))
-	})
+		return inGroup[p.PID] || hasTag(p.PID, tag) || insider && (there || opens(strconv.Itoa(p.PID), below))
+	}
 }
 
 // opens reports whether a process works in, or has open, anything below a

@@ -27,7 +27,8 @@ type target struct {
 
 // Stop immediately kills all processes of the resource and returns nil once none is
 // left. The guardian uses it, so it needs no agent or epoch. It kills first and only
-// then writes to disk to cancel a pending start.
+// then writes to disk to cancel a pending start. Its reads can block on a hung disk, so
+// the guardian also runs the Killer from Locate.
 func Stop(ctx context.Context, dir string, resource forestall.ResourceID, cgroup string) error {
 	t := target{dir, resource, groupDir(cgroup, resource)}
 	r, err := book.Read(owned.PlaceOf(dir))

@@ -56,7 +56,7 @@ func (p place) members() ([]procset.Proc, error) {
 
 // isServer reports whether program is Redis, Valkey or the spec's redis.server.
 func (p place) isServer(program string) bool {
-	if name := filepath.Base(program); strings.HasPrefix(name, "redis-") || strings.HasPrefix(name, "valkey-") {
+	if hasServerName(program) {
 		return true
 	}
 	r, err := book.Read(p.Place)

@@ -149,22 +149,3 @@ func (d *Driver) removeGate(ctx context.Context, r record) error {
 	}
 	return r.revoke()
 }
-
-// Stop fences the unit of the resource in dir for the guardian, without the agent. It
-// leaves a unit without a start gate alone: Monitor reports such a unit as unfenceable,
-// so the expiry of its lease is never used as proof.
-func Stop(ctx context.Context, dir string) error {
-	r, err := stateFile.Read(owned.PlaceOf(dir))
-	if err != nil { // the permit also names the unit
-		r = record{Entry: owned.Entry{Resource: forestall.ResourceID(filepath.Base(dir))}}
-		name, permitErr := os.ReadFile(r.permit())
-		r.Unit, r.Gated = string(name), permitErr == nil
-	}
-	if !r.Gated {
-		return err
-	}
-	var systemd manager
-	defer systemd.close()
-	// The first two steps do not depend on a responsive systemd.
-	return errors.Join(r.revoke(), kill(ctx, r.Cgroup), systemd.stop(ctx, r.Unit, 0))
-}

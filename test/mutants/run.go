@@ -47,6 +47,7 @@ var suites = []suite{
 	{pkg: "server/scheduler", drawn: true},
 	{pkg: "server/fsm", drawn: true},
 	{pkg: "agent/guardian", drawn: true, skip: "BrokenRule|WhoeverIsKilledOrStopped|GoOnUnderTheLease"},
+	{pkg: "cmd/agent"},
 	{pkg: "server/consensus"},
 	{pkg: "server", drawn: true},
 	{pkg: "server/operation", drawn: true, skip: "BrokenRule"},

@@ -1,0 +1,132 @@
+package guardian
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// hungLog blocks every record until the channel is closed.
+type hungLog struct {
+	slog.Handler
+	recovered chan struct{}
+}
+
+func (h hungLog) Handle(ctx context.Context, r slog.Record) error {
+	<-h.recovered
+	return h.Handler.Handle(ctx, r)
+}
+
+var threeWriters = []forestall.ResourceID{"a", "b", "c"}
+
+// hungDisk returns a configuration whose log blocks, and whose Stop blocks after its kill.
+func hungDisk(t *testing.T) (cfg Config, killed, tracked *stops, recovered chan struct{}) {
+	killed, tracked, recovered = &stops{}, &stops{}, make(chan struct{})
+	return Config{
+		Dir: t.TempDir(), Clock: bubbleClock, Log: slog.New(hungLog{slog.NewTextHandler(t.Output(), nil), recovered}),
+		Track: func(r forestall.ResourceID) { tracked.stop(t.Context(), r) },
+		Stop: func(ctx context.Context, r forestall.ResourceID) error {
+			err := killed.stop(ctx, r)
+			<-recovered
+			return err
+		},
+	}, killed, tracked, recovered
+}
+
+func sorted(s *stops) []forestall.ResourceID { return slices.Sorted(slices.Values(s.seen())) }
+
+func TestGuardianStopsAllWritersOnAHungDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg, killed, tracked, recovered := hungDisk(t)
+		defer close(recovered)
+		g, err := New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		go g.Run(t.Context())
+		for _, r := range threeWriters {
+			ticket, _ := g.Ticket(t.Context(), forestall.GroupID(r))
+			if err := g.Grant(t.Context(), forestall.GroupID(r), ticket, r, 1, ttl); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(ttl / 2)
+		if got := slices.Compact(sorted(tracked)); !slices.Equal(got, threeWriters) {
+			t.Errorf("tracked %v", got)
+		}
+		time.Sleep(ttl / 2)
+		if got := sorted(killed); !slices.Equal(got, threeWriters) {
+			t.Errorf("killed %v by the end of the lease", got)
+		}
+	})
+}
+
+func TestBackupStopsAllWritersOnceOnAFailedDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg, killed, tracked, recovered := hungDisk(t)
+		obstacle := filepath.Join(cfg.Dir, mateFile+".new")
+		if err := os.Mkdir(obstacle, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		page, err := NewPage()
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { page.f.Close() })
+		groups := map[forestall.GroupID]Group{}
+		for _, r := range threeWriters {
+			g := Group{}.Born(1).Look(bubbleClock())
+			if groups[forestall.GroupID(r)], err = g.Grant(g.Ticket(), r, 1, ttl); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := page.write(groups); err != nil {
+			t.Fatal(err)
+		}
+		cfg.Page = page
+		go Backup(t.Context(), cfg)
+		time.Sleep(ttl)
+		if got := sorted(killed); !slices.Equal(got, threeWriters) || !slices.Equal(slices.Compact(sorted(tracked)), threeWriters) {
+			t.Errorf("killed %v by the end of the lease, tracked %v", got, slices.Compact(sorted(tracked)))
+		}
+		close(recovered)
+		if err := os.Remove(obstacle); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(ttl)
+		if got := sorted(killed); !slices.Equal(got, threeWriters) {
+			t.Errorf("%d stops for three writers", len(got))
+		}
+		if _, err := os.Stat(filepath.Join(cfg.Dir, mateFile)); err != nil {
+			t.Errorf("the PID file was not written after the disk recovered: %v", err)
+		}
+	})
+}
+
+func TestBlockedLogDropsAndCountsRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out bytes.Buffer
+		recovered := make(chan struct{})
+		log, flush := NonBlocking(slog.New(hungLog{slog.NewTextHandler(&out, nil), recovered}))
+		log.Info("first")
+		synctest.Wait()
+		for range maxQueuedRecords + 7 {
+			log.Info("queued")
+		}
+		flush() // gives up
+		close(recovered)
+		flush()
+		if got := out.String(); strings.Count(got, "msg=queued") != maxQueuedRecords || !strings.Contains(got, "count=7") {
+			t.Errorf("log:\n%s", got)
+		}
+	})
+}

@@ -1,0 +1,103 @@
+package main
+
+import (
+	"context"
+	"maps"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/drivers/owned"
+)
+
+const (
+	locateInterval = time.Second
+	forgetAfter    = time.Minute
+)
+
+// fencer stops resources for a guardian, even if their directories are on a hung disk. It
+// reads how to recognize a writer's processes while the lease is still valid.
+type fencer struct {
+	resources string // parent of the resource directories
+	cgroup    string
+
+	mu      sync.Mutex // guards writers and its values; never held during I/O
+	writers map[forestall.ResourceID]*writer
+}
+
+type writer struct {
+	killer   owned.Killer // nil until the directory has been read
+	locating bool
+	located  time.Time
+}
+
+func newFencer(resources, cgroup string) *fencer {
+	// An absolute path spares the drivers a lookup of the working directory.
+	return &fencer{resources: owned.PlaceOf(resources).String(), cgroup: cgroup, writers: map[forestall.ResourceID]*writer{}}
+}
+
+func (f *fencer) dir(id forestall.ResourceID) string { return filepath.Join(f.resources, string(id)) }
+
+// track implements guardian.Config.Track.
+func (f *fencer) track(id forestall.ResourceID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	w := f.writers[id]
+	if w == nil {
+		maps.DeleteFunc(f.writers, func(_ forestall.ResourceID, w *writer) bool {
+			return !w.locating && time.Since(w.located) > forgetAfter
+		})
+		w = &writer{}
+		f.writers[id] = w
+	}
+	if w.locating || time.Since(w.located) < locateInterval {
+		return
+	}
+	w.locating = true
+	go func() {
+		killer := locateResource(f.dir(id), id, f.cgroup)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		w.locating, w.located = false, time.Now()
+		if killer != nil { // a failing disk must not erase what is known
+			w.killer = killer
+		}
+	}()
+}
+
+func (f *fencer) killer(id forestall.ResourceID) owned.Killer {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if w := f.writers[id]; w != nil && w.killer != nil {
+		return w.killer
+	}
+	return defaultKiller(f.dir(id), id, f.cgroup)
+}
+
+// stop implements guardian.Config.Stop. The kill needs no disk. Only the driver's stop,
+// which does, can confirm the fence, because it also cancels pending starts.
+func (f *fencer) stop(ctx context.Context, id forestall.ResourceID) error {
+	kill, returned := f.killer(id), make(chan struct{})
+	var killing sync.WaitGroup
+	defer killing.Wait() // a late kill could hit the resource's next instance
+	defer close(returned)
+	killing.Go(func() {
+		// The guardian cannot retry while the driver is blocked, so this outlasts ctx.
+		for {
+			attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+			err := kill(attempt)
+			cancel()
+			if err == nil {
+				return
+			}
+			select {
+			case <-returned:
+				return
+			case <-time.After(guardian.Tick):
+			}
+		}
+	})
+	return stopResource(ctx, f.dir(id), id, f.cgroup)
+}

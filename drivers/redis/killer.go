@@ -1,0 +1,36 @@
+package redis
+
+import (
+	"path/filepath"
+	"strings"
+
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/procset"
+)
+
+// Locate reads dir and returns a Killer for its server.
+func Locate(dir string) (owned.Killer, error) {
+	p := owned.PlaceOf(dir)
+	r, err := book.Read(p)
+	if err != nil {
+		return nil, err
+	}
+	if r.Server != "" {
+		r.Server = procset.Resolved(r.Server)
+	}
+	return owned.KillAll(killServerIn(procset.Resolved(p.Data()), r.Server), p.KillMarked()), nil
+}
+
+// DefaultKiller returns a Killer for a server whose directory could not be read.
+func DefaultKiller(dir string) owned.Killer { return killServerIn(owned.PlaceOf(dir).Data(), "") }
+
+func killServerIn(data, program string) owned.Killer {
+	return owned.KillMatching(func(q procset.Proc) bool {
+		return q.Directory() == data && (hasServerName(q.Program()) || program != "" && q.Program() == program)
+	})
+}
+
+func hasServerName(program string) bool {
+	name := filepath.Base(program)
+	return strings.HasPrefix(name, "redis-") || strings.HasPrefix(name, "valkey-")
+}
