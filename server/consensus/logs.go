@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"hash/crc32"
 	"log/slog"
+	"os"
 	"runtime/debug"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+	wal "github.com/hashicorp/raft-wal"
+	bolterrors "go.etcd.io/bbolt/errors"
 )
 
 // logStore guards a raft.LogStore: it times writes for the stall gate, puts a
@@ -46,15 +49,20 @@ func (s *logStore) IsMonotonic() bool { return true }
 
 // GetLog reads and verifies an entry. A damaged one stops the process.
 func (s *logStore) GetLog(index uint64, l *raft.Log) error {
-	if err := s.inner.GetLog(index, l); err != nil {
-		return err // as it is: raft compares ErrLogNotFound
+	err := caught(s.file, func() error { return s.inner.GetLog(index, l) })
+	switch {
+	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen), errors.Is(err, wal.ErrClosed), errors.Is(err, os.ErrClosed):
+		return err // unwrapped, because raft compares ErrLogNotFound
+	case err != nil:
+		err = fmt.Errorf("entry at index %d is unreadable: %w", index, err)
+	default:
+		err = open(index, l)
 	}
-	if err := open(index, l); err != nil {
+	if err != nil {
 		s.metrics.damaged.Inc()
 		s.fail(doubt("%s: %w", s.file, err))
-		return err
 	}
-	return nil
+	return err
 }
 
 // StoreLog stores one entry.
@@ -107,7 +115,9 @@ func (s *logStore) DeleteRange(lo, hi uint64) error {
 	if lo <= first && hi < last {
 		return s.compact(first, hi)
 	}
-	ahead := replaced && last >= covered
+	// A log that begins after the snapshot is being truncated for an ordinary conflict.
+	// The transport does not pass on a snapshot that this server already has.
+	ahead := replaced && first <= covered && last >= covered
 	if ahead && s.has(covered, term) {
 		return nil // what follows the snapshot may be acknowledged (Raft, figure 13, rule 6)
 	}
