@@ -73,5 +73,5 @@ func (r record) fence(ctx context.Context) error {
 	var systemd manager
 	defer systemd.close()
 	// The first two steps do not depend on a responsive systemd.
-	return errors.Join(r.revoke(), kill(ctx, r.Cgroup), systemd.stop(ctx, r.Unit, 0))
+	return errors.Join(r.revoke(), kill(ctx, r.Cgroup), systemd.stopWithCompanions(ctx, r, 0))
 }

@@ -56,6 +56,15 @@ func (r record) checkGate(u unit) error {
 	return nil
 }
 
+// checkFence returns an error unless the service and its companions are gated and can be stopped.
+func (d *Driver) checkFence(ctx context.Context, dir string, r record, u unit) error {
+	if err := r.checkGate(u); err != nil {
+		return err
+	}
+	c, err := d.systemd.findCompanions(ctx, r, u)
+	return cmp.Or(err, c.checkFenceable(dir), r.checkCompanionGates(c))
+}
+
 // checkGateable returns an error if the gate could not be installed. It changes nothing.
 func (r record) checkGateable(u unit) error {
 	if _, supported := u["ExecCondition"]; !supported {
@@ -114,7 +123,10 @@ func (d *Driver) setGate(ctx context.Context, ref drivers.Ref, r *record, open b
 	if err != nil {
 		return err
 	}
-	return d.installGate(ctx, *r)
+	if err := d.installGate(ctx, *r); err != nil {
+		return err
+	}
+	return d.gateCompanions(ctx, ref.Dir, r)
 }
 
 // grant creates the permit. The lease is checked between creating and renaming a file
@@ -142,6 +154,9 @@ func (d *Driver) removeGate(ctx context.Context, r record) error {
 		err = durable.Remove(r.dropIn())
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if _, err := r.writeCompanionGates(nil); err != nil {
 		return err
 	}
 	if err := d.systemd.reload(ctx); err != nil {

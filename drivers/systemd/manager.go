@@ -66,7 +66,7 @@ func (m *manager) close() {
 	}
 }
 
-// unit holds the D-Bus properties of a service at one moment.
+// unit holds the D-Bus properties of a unit at one moment.
 type unit map[string]any
 
 func property[T any](u unit, name string) T {
@@ -102,9 +102,13 @@ func (u unit) active() bool {
 
 // stopped reports whether the unit is down and systemd is not about to start it.
 func (u unit) stopped() bool {
+	return u.idle() && (u.text("ActiveState") == "inactive" || u.text("ActiveState") == "failed")
+}
+
+// idle reports whether the unit has no job.
+func (u unit) idle() bool {
 	job := property[[]any](u, "Job")
-	idle := len(job) == 0 || job[0] == uint32(0)
-	return idle && (u.text("ActiveState") == "inactive" || u.text("ActiveState") == "failed")
+	return len(job) == 0 || job[0] == uint32(0)
 }
 
 func (u unit) String() string {

@@ -65,7 +65,7 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 		if u.active() {
 			o.Data.Role = forestall.RoleWriter
 		}
-		if err := r.checkGate(u); err != nil {
+		if err := d.checkFence(ctx, ref.Dir, r, u); err != nil {
 			o.Data.Unfenceable = err.Error()
 		}
 	}

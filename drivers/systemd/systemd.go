@@ -29,6 +29,8 @@ type record struct {
 	Managed bool `json:"managed,omitempty"`
 	Warm    bool `json:"warm,omitempty"`  // the unit is stopped on purpose
 	Gated   bool `json:"gated,omitempty"` // see gate.go
+	// Sockets lists the gated socket units, which are started with the service.
+	Sockets []string `json:"sockets,omitempty"`
 }
 
 const stateFile = owned.Book[record, *record]("systemd.json")
@@ -96,6 +98,11 @@ func (d *Driver) open(ctx context.Context, ref drivers.Ref) (r record, u unit, e
 	if err == nil && needsGate(ref.Spec) {
 		err = r.checkGateable(u)
 	}
+	if err == nil && needsGate(ref.Spec) && !r.Managed {
+		var c companions
+		c, err = d.systemd.findCompanions(ctx, r, u)
+		err = cmp.Or(err, c.checkAdoptable(ref.Dir))
+	}
 	return r, u, err
 }
 
@@ -149,6 +156,9 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, r *record, u unit) 
 		if err := stateFile.Edit(place, r, func(r *record) { r.Managed = true }); err != nil {
 			return err
 		}
+		if err := d.systemd.startSockets(ctx, *r); err != nil {
+			return err
+		}
 		if err := d.systemd.start(ctx, u); err != nil {
 			return fmt.Errorf("start %s: %w", r.Unit, err)
 		}
@@ -197,6 +207,9 @@ func (d *Driver) stop(ctx context.Context, ref drivers.Ref, r *record) error {
 	}
 	ref.Report(0, "stopping "+r.Unit)
 	defer d.ready.Forget(ref)
+	if r.Gated {
+		return d.systemd.stopWithCompanions(ctx, *r, grace)
+	}
 	return d.systemd.stop(ctx, r.Unit, grace)
 }
 
@@ -240,7 +253,10 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	case err != nil:
 		return drivers.Result{}, err
 	case ref.Spec.WriterPolicy == forestall.Single:
-		return drivers.Result{Message: "the unit and its start gate are installed; it was not started"}, r.checkGate(u)
+		if r.Warm && u.stopped() && r.checkGate(u) == nil { // its mounts and sockets may have changed
+			err = d.stop(ctx, ref, &r)
+		}
+		return drivers.Result{Message: "the unit and its start gate are installed; it was not started"}, cmp.Or(err, d.checkFence(ctx, ref.Dir, r, u))
 	case !u.stopped():
 		return drivers.Result{Message: "the running unit passed its probes"}, d.awaitReady(ctx, ref, &r)
 	}
@@ -289,9 +305,13 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 }
 
 // Reload implements drivers.Reloader. A gate can be opened only under the lease, so a
-// writer that gains its first standby needs a restart.
-func (d *Driver) Reload(_ context.Context, ref drivers.Ref) ([]forestall.PendingChange, error) {
+// writer that gains its first standby needs a restart. Behind an existing gate, it also
+// gates the mounts and sockets that are not gated yet.
+func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.PendingChange, error) {
 	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
+	if err == nil && r.Gated {
+		err = d.gateCompanions(ctx, ref.Dir, &r)
+	}
 	if err != nil || !needsGate(ref.Spec) || !r.Managed || r.checkGate(d.lastStatus(ref.Resource)) == nil {
 		return nil, err
 	}

@@ -48,6 +48,7 @@ var suites = []suite{
 	{pkg: "server/fsm", drawn: true},
 	{pkg: "agent/guardian", drawn: true, skip: "BrokenRule|WhoeverIsKilledOrStopped|GoOnUnderTheLease"},
 	{pkg: "cmd/agent"},
+	{pkg: "drivers/systemd", skip: "Conformance|Fence|Adoption|Journal|AnotherUnit"}, // those need the systemd lab
 	{pkg: "server/consensus"},
 	{pkg: "server", drawn: true},
 	{pkg: "server/operation", drawn: true, skip: "BrokenRule"},
