@@ -110,7 +110,11 @@ func (f *federation) applyGroup(ctx context.Context, w rpc.Write, spec forestall
 					return err
 				}
 			}
-			res, err := f.propose(ctx, fsm.Request{ID: w.RequestID, Actor: w.Caller.Name, Commands: []fsm.Command{put}})
+			actor := w.Caller.Name
+			if w.Caller.Datacenter == "" {
+				actor += "@" + f.name
+			}
+			res, err := f.propose(ctx, fsm.Request{ID: w.RequestID, Actor: actor, Commands: []fsm.Command{put}})
 			if err := errors.Join(err, res.Err, f.follow(ctx)); err != nil {
 				return err
 			}

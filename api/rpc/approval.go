@@ -39,19 +39,47 @@ func (a Approval) String() string { return strings.TrimSpace(path.Base(a.Method)
 var errApprovalPending = fmt.Errorf("%w: this change needs a second person's approval", forestall.ErrRefused)
 
 // needsApproval reports whether the approval policy applies to a write. It applies to
-// every method that is not listed here.
+// every method that is not listed here. See also onlyStops and unchanged.
 func needsApproval(c Caller, r rule, req proto.Message) bool {
-	switch req := req.(type) {
-	case *forestallpb.SetHoldRequest: // stopping automation must not wait (safety rule 11)
-		if mode := forestall.Mode(req.GetMode()); mode == forestall.Pause || mode == forestall.Kill {
-			return false
-		}
+	switch req.(type) {
 	case *forestallpb.CancelOperationRequest, *forestallpb.PauseOperationRequest, *forestallpb.RevokeTokenRequest, // these only stop something
 		*forestallpb.ApproveOperationRequest, *forestallpb.ReviewApprovalRequest, // these are approvals
 		*forestallpb.StageSnapshotRequest, *forestallpb.AddModelRequest: // uploads, which take effect by a later call
 		return false
 	}
 	return c.Role == RoleOperator && r.need.level() >= Operator.level()
+}
+
+// onlyStops reports whether req sets a pause or kill switch without shortening one that is in
+// force. Stopping automation must not wait for an approval (safety rule 11). If the holds cannot
+// be listed, that is certain only of a hold that never expires.
+func onlyStops(req proto.Message, holds func() ([]forestall.Hold, error)) bool {
+	r, _ := req.(*forestallpb.SetHoldRequest)
+	if mode := forestall.Mode(r.GetMode()); mode != forestall.Pause && mode != forestall.Kill {
+		return false
+	}
+	lasts := r.GetLasts().AsDuration()
+	if lasts <= 0 {
+		return true
+	}
+	current, err := holds()
+	return err == nil && !slices.ContainsFunc(current, func(h forestall.Hold) bool {
+		replaced := string(h.Mode) == r.GetMode() && string(h.Scope) == r.GetScope() && h.Name == r.GetName()
+		return replaced && (h.Until.IsZero() || h.Until.After(time.Now().Add(lasts)))
+	})
+}
+
+// holdsAbroad lists the holds of another datacenter or of the federation log.
+func holdsAbroad(ctx context.Context, conn grpc.ClientConnInterface) (holds []forestall.Hold, _ error) {
+	r, err := forestallpb.NewControlPlaneClient(conn).ListHolds(onBehalf(ctx), &forestallpb.ListHoldsRequest{})
+	for _, m := range r.GetHolds() {
+		h := forestall.Hold{Mode: forestall.Mode(m.GetMode()), Scope: forestall.ScopeKind(m.GetScope()), Name: m.GetName()}
+		if m.GetUntil() != nil {
+			h.Until = m.GetUntil().AsTime()
+		}
+		holds = append(holds, h)
+	}
+	return holds, err
 }
 
 // approved runs a call if it has been approved, and otherwise files a request for approval.

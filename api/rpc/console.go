@@ -141,8 +141,15 @@ func (c console) GetGroupDocument(ctx context.Context, r *forestallpb.GetGroupDo
 	if err != nil {
 		return nil, err
 	}
+	state, err := c.plane.backend.Read(ctx, Stale)
+	if err != nil {
+		return nil, err
+	}
 	caller := CallerOf(ctx)
-	if !caller.May(Operator) || !caller.hasRole(Operator, func(b forestall.RoleBinding) bool { return b.HasGroup(g.Spec.ID) && b.HasEnvironment(g.Spec.Home) }) {
+	covers := func(b forestall.RoleBinding) bool {
+		return b.HasGroup(g.Spec.ID) && limitedRole{b, state, caller.Datacenter}.HasEnvironment(g.Spec.Home)
+	}
+	if !caller.May(Operator) || !caller.hasRole(Operator, covers) {
 		g.Spec = specref.Redact(g.Spec)
 	}
 	return &forestallpb.GetGroupDocumentResponse{Yaml: conf.EncodeGroup(g.Spec), Etag: g.Index}, nil

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"strings"
+	"time"
 	"unicode"
 
 	"google.golang.org/grpc"
@@ -41,7 +42,8 @@ func (i *interceptor) enforce(ctx context.Context, method string, r rule, reques
 	if err := checkScope(c, r.need, v.state, method, req); err != nil {
 		return nil, err
 	}
-	if reviewed && i.security.ApprovalRequired() && !unchanged(v.state, req) {
+	holds := func() ([]forestall.Hold, error) { return v.state.HoldsAt(time.Now()), nil }
+	if reviewed && i.security.ApprovalRequired() && !unchanged(v.state, req) && !onlyStops(req, holds) {
 		resp, approver, err = i.approved(ctx, method, req, next)
 	} else {
 		resp, err = next(ctx, req)
@@ -130,7 +132,8 @@ func (i *interceptor) enforceAbroad(ctx context.Context, conn grpc.ClientConnInt
 	req, _ := request.(proto.Message)
 	c, approver, changes := CallerOf(ctx), "", r.changes(req)
 	send := func(ctx context.Context, req any) (any, error) { return forward(i.abroad(ctx), conn, method, r, req) }
-	if changes && i.security != nil && needsApproval(c, r, req) && i.security.ApprovalRequired() {
+	holds := func() ([]forestall.Hold, error) { return holdsAbroad(i.abroad(ctx), conn) }
+	if changes && i.security != nil && needsApproval(c, r, req) && i.security.ApprovalRequired() && !onlyStops(req, holds) {
 		if home, err := i.elsewhere(ctx, r, req, ctx.Value(forwardedKey{}) != nil); err != nil {
 			return nil, err
 		} else if home != nil {

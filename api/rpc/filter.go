@@ -77,7 +77,7 @@ func eachMessage(m protoreflect.Message, visit func(proto.Message)) {
 func (v view) hiddenGroup(id string) bool {
 	_, exists := v.state.Group(forestall.GroupID(id))
 	return !v.caller.hasRole(Viewer, func(b forestall.RoleBinding) bool { // a deleted group's home is unknown
-		return limitedRole{b, v.state}.group(id) && (exists || len(b.Environments) == 0)
+		return limitedRole{b, v.state, v.caller.Datacenter}.group(id) && (exists || len(b.Environments) == 0)
 	})
 }
 
@@ -133,7 +133,7 @@ func (v view) prune(m proto.Message) {
 
 // edits reports whether the caller is an operator of a group, and so may read all of its spec.
 func (v view) edits(group string) bool {
-	return v.caller.May(Operator) && v.caller.hasRole(Operator, func(b forestall.RoleBinding) bool { return limitedRole{b, v.state}.group(group) })
+	return v.caller.May(Operator) && v.caller.hasRole(Operator, func(b forestall.RoleBinding) bool { return limitedRole{b, v.state, v.caller.Datacenter}.group(group) })
 }
 
 func (v view) redact(m proto.Message) error {

@@ -203,6 +203,9 @@ func (i *interceptor) identify(ctx context.Context) (c Caller, forwarded bool, e
 	if !gateway && i.cfg.Backend.Revoked(claimed) { // which the other server had not heard yet
 		claimed.Access = ""
 	}
+	if suffix := "@" + claimed.Datacenter; claimed.Role == RoleOperator && claimed.Datacenter != "" && !strings.HasSuffix(claimed.Name, suffix) {
+		claimed.Name += suffix // every datacenter audits the events of the federation log
+	}
 	return claimed, !gateway, nil
 }
 

@@ -27,7 +27,7 @@ func (c Caller) hasRole(need Access, covers func(forestall.RoleBinding) bool) bo
 
 // sees reports whether c may read a group.
 func (c Caller) sees(s State, id forestall.GroupID) bool {
-	return c.hasRole(Viewer, func(b forestall.RoleBinding) bool { return limitedRole{b, s}.group(string(id)) })
+	return c.hasRole(Viewer, func(b forestall.RoleBinding) bool { return limitedRole{b, s, c.Datacenter}.group(string(id)) })
 }
 
 // newScope returns the scope of a new token, or nil if its role is not limited.
@@ -44,7 +44,7 @@ func newScope(role string, groups, environments []string) (*forestall.AccessScop
 
 // checkScope returns an error unless one of c's roles covers all that the request affects.
 func checkScope(c Caller, need Access, s State, method string, req proto.Message) error {
-	if need == anybody || strings.HasPrefix(method, "/grpc.") || c.hasRole(need, func(b forestall.RoleBinding) bool { return limitedRole{b, s}.covers(req) }) {
+	if need == anybody || strings.HasPrefix(method, "/grpc.") || c.hasRole(need, func(b forestall.RoleBinding) bool { return limitedRole{b, s, c.Datacenter}.covers(req) }) {
 		return nil
 	}
 	call := strings.TrimSpace(path.Base(method) + " " + targetOf(req))
@@ -55,6 +55,36 @@ func checkScope(c Caller, need Access, s State, method string, req proto.Message
 type limitedRole struct {
 	forestall.RoleBinding
 	state State
+	home  string // the caller's datacenter, if the call came through a federation
+}
+
+// federationLog is the cluster ID of the federation log, which names every environment as
+// DATACENTER.ENVIRONMENT.
+const federationLog = "federation"
+
+// HasEnvironment reports whether the role covers an environment. A name in a role means the
+// environment of the user's own datacenter, unless it has the form DATACENTER.ENVIRONMENT.
+func (l limitedRole) HasEnvironment(id forestall.EnvironmentID) bool {
+	if len(l.Environments) == 0 || id == "" {
+		return l.RoleBinding.HasEnvironment(id)
+	}
+	here := l.state.ClusterID()
+	home, qualified := cmp.Or(l.home, here), string(id)
+	switch _, exists := l.state.Environment(id); {
+	case l.home != "" && here == federationLog:
+		if !exists { // a request may omit the caller's datacenter
+			qualified = home + "." + qualified
+		}
+	case exists || !strings.Contains(qualified, "."):
+		qualified = here + "." + qualified
+	}
+	if name, own := strings.CutPrefix(qualified, home+"."); own && l.RoleBinding.HasEnvironment(forestall.EnvironmentID(name)) {
+		return true
+	}
+	return slices.ContainsFunc(l.Environments, func(pattern string) bool {
+		matches, _ := path.Match(pattern, qualified) // an invalid pattern matches nothing
+		return matches && strings.Contains(pattern, ".")
+	})
 }
 
 // covers denies every request that it does not list. Responses are filtered separately.
@@ -117,6 +147,9 @@ func (l limitedRole) resource(id string) bool {
 }
 
 func (l limitedRole) wholeEnvironment(id string) bool {
+	if l.home == "" && l.RoleBinding.HasEnvironment(forestall.EnvironmentID(id)) { // it may be about to be created
+		return len(l.Groups) == 0
+	}
 	return len(l.Groups) == 0 && l.HasEnvironment(forestall.EnvironmentID(id))
 }
 

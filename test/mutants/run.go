@@ -218,20 +218,22 @@ func cost(m Mutant) int {
 
 // within says which other suites run a package.
 var within = map[string][]string{
-	".":                   {"server/fsm", "server/operation", "server/scheduler", "sim"},
-	"agent/act":           {"sim/bubble"},
-	"agent/guardian":      {"agent/lease", "sim", "sim/bubble"},
-	"agent/lease":         {"sim/bubble"},
-	"scoring/calibrate":   {"server/reconcile", "server"},
-	"scoring/consolidate": {"server/evidence", "sim/bubble"},
-	"server":              {"sim/bubble"},
-	"server/consensus":    {"sim/bubble"},
-	"server/evidence":     {"sim", "sim/bubble"},
-	"server/fsm":          {"server/scheduler", "server/operation", "sim", "sim/bubble"},
-	"server/lease":        {"sim", "sim/bubble"},
-	"server/operation":    {"sim", "sim/bubble"},
-	"server/reconcile":    {"sim", "sim/bubble"},
-	"server/scheduler":    {"sim", "sim/bubble"},
+	".":                     {"server/fsm", "server/operation", "server/scheduler", "sim"},
+	"agent/act":             {"sim/bubble"},
+	"api/rpc":               {"sim/bubble"},
+	"server/internal/sites": {"sim/bubble"},
+	"agent/guardian":        {"agent/lease", "sim", "sim/bubble"},
+	"agent/lease":           {"sim/bubble"},
+	"scoring/calibrate":     {"server/reconcile", "server"},
+	"scoring/consolidate":   {"server/evidence", "sim/bubble"},
+	"server":                {"sim/bubble"},
+	"server/consensus":      {"sim/bubble"},
+	"server/evidence":       {"sim", "sim/bubble"},
+	"server/fsm":            {"server/scheduler", "server/operation", "sim", "sim/bubble"},
+	"server/lease":          {"sim", "sim/bubble"},
+	"server/operation":      {"sim", "sim/bubble"},
+	"server/reconcile":      {"sim", "sim/bubble"},
+	"server/scheduler":      {"sim", "sim/bubble"},
 }
 
 // try has the suite at place next run with one mutant awake, unless that is known.
