@@ -235,5 +235,8 @@ func (d *Data) look(o *forestall.Observed) {
 	case o.Ready && !followed:
 		o.Ready, o.ReadyWhy = false, "not replicating from "+c.source
 	}
+	if !followed || !c.running {
+		state.Source = ""
+	}
 	o.Data = &state
 }

@@ -4,7 +4,7 @@
 //
 // The probe tests only the server itself. Its commit does not wait for synchronous
 // standbys, and a standby that receives no WAL is inconclusive, because the primary
-// may be the cause.
+// may be the cause. So is a standby whose replay waits for a query.
 package postgres
 
 import (
@@ -145,7 +145,8 @@ func (p *prober) write(ctx context.Context, c *pgx.Conn) (string, error) {
 }
 
 const replayQuery = `SELECT r.pid IS NOT NULL, coalesce(r.status, ''), coalesce(pg_last_wal_replay_lsn() - '0/0', 0)::bigint,
-	coalesce(greatest(r.latest_end_lsn, pg_last_wal_receive_lsn()) - '0/0', 0)::bigint, pg_get_wal_replay_pause_state(), current_setting('recovery_min_apply_delay')
+	coalesce(greatest(r.latest_end_lsn, pg_last_wal_receive_lsn()) - '0/0', 0)::bigint, pg_get_wal_replay_pause_state(), current_setting('recovery_min_apply_delay'),
+	EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND (wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin')))
 	FROM (SELECT) one LEFT JOIN pg_stat_wal_receiver r ON true`
 
 // replays proves that a standby has all that its writer sent, or that it gets
@@ -153,10 +154,10 @@ const replayQuery = `SELECT r.pid IS NOT NULL, coalesce(r.status, ''), coalesce(
 func replays(ctx context.Context, c *pgx.Conn) (string, error) {
 	from, first := int64(0), true
 	for {
-		var receives bool
+		var receives, conflict bool
 		var status, paused, delay string
 		var at, end int64
-		err := c.QueryRow(ctx, replayQuery).Scan(&receives, &status, &at, &end, &paused, &delay)
+		err := c.QueryRow(ctx, replayQuery).Scan(&receives, &status, &at, &end, &paused, &delay, &conflict)
 		switch {
 		case err != nil && !first:
 			return "", fmt.Errorf("WAL replay has stalled at %s: %w", lsn(from), err)
@@ -174,6 +175,8 @@ func replays(ctx context.Context, c *pgx.Conn) (string, error) {
 			return "", fmt.Errorf("replay is delayed by %s (recovery_min_apply_delay): %w", delay, errUnclear)
 		case paused != "not paused":
 			return "", fmt.Errorf("replay is %s at %s, %d bytes behind", paused, lsn(at), end-at)
+		case conflict:
+			return "", fmt.Errorf("replay is waiting for a query on the standby (max_standby_streaming_delay), %d bytes behind: %w", end-at, errUnclear)
 		case first:
 			from, first = at, false
 		}

@@ -17,6 +17,10 @@ type group struct {
 	primary forestall.ResourceID            // empty if the group has no writer
 	former  map[string]forestall.ResourceID // members that no standby should replicate from, by address
 	shadows []string                        // models with a shadow score gauge
+
+	written   forestall.Position // as last reported by the primary
+	writtenAt time.Time
+	progress  map[forestall.ResourceID]progress // of the standbys, under this primary
 }
 
 // Tick updates resource ownership from state, drops deleted resources and scores the
@@ -107,6 +111,7 @@ func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 		if s.groupOf[old] == id && !slices.ContainsFunc(members, func(m forestall.Resource) bool { return m.ID == old }) {
 			delete(s.resources, old)
 			delete(s.trails, old)
+			delete(g.progress, old)
 			delete(s.groupOf, old)
 		}
 	}
@@ -116,7 +121,9 @@ func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 	if i := slices.IndexFunc(members, func(m forestall.Resource) bool { return m.Role == forestall.RoleWriter }); i >= 0 {
 		primary = members[i]
 	}
-	g.primary = primary.ID
+	if g.primary != primary.ID {
+		g.primary, g.writtenAt, g.progress = primary.ID, time.Time{}, nil
+	}
 	for _, m := range members {
 		g.members, s.groupOf[m.ID] = append(g.members, m.ID), id
 		cascades := m.Role == forestall.RoleStandby && primary.ID != ""

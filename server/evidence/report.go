@@ -92,6 +92,9 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 			if o.Running != r.observed.Running || o.Ready != r.observed.Ready {
 				s.urgent[s.groupOf[o.Resource]] = true
 			}
+			if g := s.groups[s.groupOf[o.Resource]]; g != nil {
+				g.noteFlush(o)
+			}
 			r.observed = o
 			r.told(o.At)
 			if o.Ready {

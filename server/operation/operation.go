@@ -58,6 +58,10 @@ type Sight struct {
 	Failing bool
 	// Isolated is true if the resource works but no other node can reach it.
 	Isolated bool
+	// UnreachedSince is when probes began to fail, if they fail on other nodes and pass on none of them.
+	UnreachedSince time.Time
+	// Flush is a standby's progress in flushing the primary's log.
+	Flush Flush
 	// Config reports whether the group spec is in effect. It is nil if that is unknown.
 	Config *forestall.ConfigState
 

@@ -1,7 +1,6 @@
 package operation
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -56,12 +55,14 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 		}
 		can.Sync = forestall.SyncPolicy{}
 	}
-	if seen.Isolated { // its standbys must stay eligible for the failover
+	// The standbys of an isolated primary must stay eligible for the failover. Isolation is
+	// established only after the grace period.
+	if seen.Isolated || !seen.UnreachedSince.IsZero() && now.Sub(seen.UnreachedSince) < g.Spec.WithDefaults().Policy.OnFailure.Grace.D()+freshFor {
 		can.Sync.Degrades = false
 	}
 	order := fsm.OrderSync{Group: id, Epoch: g.Epoch}
 	var change bool
-	if order.Next, change = members(can.Sync, writer, all, agreed, now); !change {
+	if order.Next, change = members(can.Sync, writer, all, agreed, v.Seen, now); !change {
 		order.Next = agreed.Ordered
 	}
 	waits := seen.Waits != nil && seen.Waits.K > 0
@@ -144,40 +145,6 @@ func Lacking(s fsm.State, g forestall.Group) int {
 		}
 	}
 	return max(k, 0)
-}
-
-// members are those for whom writer is to wait; false: it is to go on as it does.
-// With fewer standbys than are asked for it acknowledges nothing; the policy may
-// say that after some time it waits for those that there are.
-func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.Resource, agreed forestall.SyncState, now time.Time) (forestall.Synchrony, bool) {
-	var there []forestall.ResourceID
-	var left []time.Time
-	for _, m := range all {
-		switch {
-		case m.ID == writer.ID:
-		case follows(m):
-			there = append(there, m.ID)
-		case m.Role == forestall.RoleStandby, slices.Contains(agreed.Ordered.Members, m.ID): // attempts to add others do not restart the delay
-			left = append(left, slices.MaxFunc([]time.Time{m.PhaseSince, m.HealthSince}, time.Time.Compare))
-		}
-	}
-	slices.Sort(there)
-	if p.Standbys == 0 {
-		return forestall.Synchrony{}, true
-	}
-	if len(there) >= p.Standbys {
-		return forestall.Synchrony{K: p.Standbys, Members: there}, true
-	}
-	// They became too few when that many of those that left were there still.
-	since := slices.MaxFunc([]time.Time{writer.PhaseSince, agreed.Since}, time.Time.Compare)
-	slices.SortFunc(left, func(a, b time.Time) int { return cmp.Compare(b.UnixNano(), a.UnixNano()) })
-	if i := p.Standbys - len(there) - 1; i < len(left) {
-		since = left[i]
-	}
-	if p.Degrades && now.Sub(since) >= p.DegradeAfter {
-		return forestall.Synchrony{K: len(there), Members: there}, true
-	}
-	return forestall.Synchrony{}, false
 }
 
 // alone says why the group's writer may still wait for a standby; empty: it waits

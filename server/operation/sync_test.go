@@ -129,7 +129,7 @@ func commits(rt *rapid.T, m mutant) (wrong string, held int) {
 		v := View{Tasks: w.v.Tasks, Seen: map[forestall.ResourceID]Sight{"shop-1": {Running: "yes", At: w.now, Waits: &p.lists[len(p.lists)-1]}}}
 		for _, id := range standbys {
 			if !away[id] {
-				v.Seen[id] = Sight{Running: "yes", At: w.now, Received: at(p.have[id])}
+				v.Seen[id] = Sight{Running: "yes", At: w.now, Received: at(p.have[id]), Flush: Flush{Flushing: true, At: w.now}}
 			}
 		}
 		step := Synchronize(w.s, shop, v, w.now)
@@ -186,7 +186,14 @@ func TestAWriterWaitsForFewerOnlyAsItsPolicySays(t *testing.T) {
 		"nobody is asked for":                 {0, "", []forestall.Resource{b}, "nobody", true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, change := members(forestall.GroupSpec{Driver: "postgres", Postgres: &forestall.PostgresSpec{Sync: x.sync, SyncPolicy: x.policy}}.Capabilities().Sync, writer, append(x.others, writer), forestall.SyncState{}, noon)
+			flushes := Sight{At: noon, Flush: Flush{Flushing: true, At: noon}}
+			seen := map[forestall.ResourceID]Sight{"a": {At: noon, Role: forestall.RoleWriter}}
+			for _, m := range x.others {
+				if m.Health == forestall.Healthy {
+					seen[m.ID] = flushes
+				}
+			}
+			got, change := members(forestall.GroupSpec{Driver: "postgres", Postgres: &forestall.PostgresSpec{Sync: x.sync, SyncPolicy: x.policy}}.Capabilities().Sync, writer, append(x.others, writer), forestall.SyncState{}, seen, noon)
 			if got.String() != x.want || change != x.change {
 				t.Errorf("got %s %t, want %s %t", got, change, x.want, x.change)
 			}

@@ -145,7 +145,10 @@ func (l *Loop) sights(s fsm.State, group forestall.GroupID, tasks ...forestall.T
 		if o, ok := l.cfg.Seen.Observed(r.ID); ok {
 			seen, probed := sight(o), l.probed[r.ID]
 			seen.Failing = slices.Contains(probed.FailingFrom, r.Node) && len(probed.PassingFrom) == 0
-			seen.Isolated = probed.Isolated
+			seen.Isolated, seen.Flush = probed.Isolated, operation.Flush(l.cfg.Seen.Flush(r.ID))
+			if remote := func(n forestall.NodeID) bool { return n != r.Node }; slices.ContainsFunc(probed.FailingFrom, remote) && !slices.ContainsFunc(probed.PassingFrom, remote) {
+				seen.UnreachedSince = probed.FailingSince
+			}
 			v.Seen[r.ID] = seen
 		}
 	}

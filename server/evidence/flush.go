@@ -1,0 +1,72 @@
+package evidence
+
+import (
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// stalledAfter is how long a standby and its primary must both report without the
+// standby making progress before it counts as stalled.
+const stalledAfter = 2 * time.Second
+
+// Flush describes whether a standby flushes the log of the current primary. If neither
+// Flushing nor Stalled is true, that is unknown.
+type Flush struct {
+	Flushing bool
+	Stalled  bool
+	At       time.Time // of the last progress, or of the first report under this primary
+}
+
+// progress tracks the Flush of one standby. It outlasts the standby's restarts, so a
+// standby that crashes repeatedly stays stalled.
+type progress struct {
+	Flush
+	highest forestall.Position // that the standby has reported
+	target  forestall.Position // the primary's position at Flush.At
+}
+
+// Flush returns the flush progress of a standby.
+func (s *Store) Flush(id forestall.ResourceID) Flush {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if g := s.groups[s.groupOf[id]]; g != nil {
+		return g.progress[id].Flush
+	}
+	return Flush{}
+}
+
+// noteFlush updates the flush progress of a group from an accepted observation.
+func (g *group) noteFlush(o forestall.Observed) {
+	d := o.Data
+	if o.Resource == g.primary {
+		if d != nil && d.Role == forestall.RoleWriter {
+			g.written, g.writtenAt = d.Received, o.At
+		}
+		return
+	}
+	if g.writtenAt.IsZero() {
+		return
+	}
+	p, known := g.progress[o.Resource]
+	if !known {
+		p.At, p.target = o.At, g.written
+	}
+	streams := d != nil && d.Role == forestall.RoleStandby && d.Source != "" && g.former[d.Source] == ""
+	switch {
+	// A ready standby is within the lag limit, so any advance counts.
+	case streams && (!d.Received.Less(p.target) || known && o.Ready && p.highest.Less(d.Received)):
+		p.Flush, p.target = Flush{Flushing: true, At: o.At}, g.written
+	case d == nil && o.Running != "no": // it may still flush while it cannot be queried
+		p.Flushing = false
+	case min(o.At.Sub(p.At), g.writtenAt.Sub(p.At)) >= stalledAfter:
+		p.Flushing, p.Stalled = false, true
+	}
+	if d != nil && p.highest.Less(d.Received) {
+		p.highest = d.Received
+	}
+	if g.progress == nil {
+		g.progress = map[forestall.ResourceID]progress{}
+	}
+	g.progress[o.Resource] = p
+}

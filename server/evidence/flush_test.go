@@ -1,0 +1,80 @@
+package evidence
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+func TestFlushProgress(t *testing.T) {
+	const primary, other = "10.0.0.1:5432", "10.0.0.3:5432"
+	position := func(offset int) forestall.Position { return forestall.Position{Timeline: 1, Offset: uint64(offset)} }
+	standby := func(ready bool, source string, offset int) forestall.Observed {
+		return forestall.Observed{Running: "yes", Ready: ready, Data: &forestall.DataState{Role: forestall.RoleStandby, Source: source, Received: position(offset)}}
+	}
+	// The primary is at 100 * (second + 1). The standby keeps up until second 3.
+	for name, c := range map[string]struct {
+		report      func(second int) forestall.Observed
+		primaryDown bool
+		want        Flush
+	}{
+		"replay is blocked": {
+			report: func(n int) forestall.Observed { return standby(false, primary, 100*(n+1)) },
+			want:   Flush{Flushing: true, At: at(20)},
+		},
+		"lags within the limit": {
+			report: func(n int) forestall.Observed { return standby(true, primary, 400+n) },
+			want:   Flush{Flushing: true, At: at(20)},
+		},
+		"falls behind the limit": {
+			report: func(n int) forestall.Observed { return standby(false, primary, 400+n) },
+			want:   Flush{Stalled: true, At: at(4)},
+		},
+		"restarts on a full disk": {
+			report: func(n int) forestall.Observed {
+				return []forestall.Observed{{Running: "no"}, {Running: "yes"}, standby(true, primary, 300), standby(true, primary, 399)}[n%4]
+			},
+			want: Flush{Stalled: true, At: at(3)},
+		},
+		"cascades": {
+			report: func(n int) forestall.Observed { return standby(true, other, 100*(n+1)) },
+			want:   Flush{Stalled: true, At: at(3)},
+		},
+		"cannot be queried": {
+			report: func(int) forestall.Observed { return forestall.Observed{Running: "yes"} },
+			want:   Flush{At: at(3)},
+		},
+		"loses its primary": {
+			report:      func(int) forestall.Observed { return standby(false, "", 400) },
+			primaryDown: true,
+			want:        Flush{Flushing: true, At: at(3)},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newStore(t)
+			s.Tick(state{resources: []forestall.Resource{
+				{ID: "shop-1", Group: "shop", Node: "east-1", Role: forestall.RoleWriter, Address: primary},
+				{ID: "shop-2", Group: "shop", Node: "west-1", Role: forestall.RoleStandby},
+				{ID: "shop-3", Group: "shop", Node: "east-2", Role: forestall.RoleStandby, Address: other},
+			}}, noon)
+			report := func(node forestall.NodeID, id forestall.ResourceID, now time.Time, o forestall.Observed) {
+				o.Resource, o.At = id, now
+				s.Report(node, now, nil, []forestall.Observed{o}, nil)
+			}
+			for n := range 21 {
+				if n <= 3 || !c.primaryDown {
+					report("east-1", "shop-1", at(n), forestall.Observed{Running: "yes", Data: &forestall.DataState{Role: forestall.RoleWriter, Received: position(100 * (n + 1))}})
+				}
+				o := standby(true, primary, 100*(n+1))
+				if n > 3 {
+					o = c.report(n)
+				}
+				report("west-1", "shop-2", at(n), o)
+			}
+			if got := s.Flush("shop-2"); got != c.want {
+				t.Errorf("got %+v, want %+v", got, c.want)
+			}
+		})
+	}
+}

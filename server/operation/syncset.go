@@ -1,0 +1,90 @@
+package operation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// Flush describes whether a standby flushes the log of the current primary. If neither
+// Flushing nor Stalled is true, that is unknown.
+type Flush struct {
+	Flushing bool
+	Stalled  bool
+	At       time.Time // of the last progress
+}
+
+// probesFailWithin is how long a healthy member must be stalled before it is dropped. If
+// the cause is that the primary is cut off, probes of the primary have failed by then.
+const probesFailWithin = 4 * time.Second
+
+// members returns the synchronous standby set that the primary should use, or false if
+// it should keep its current one.
+//
+// A standby joins only while it flushes the primary's log. A member that flushes stays
+// for as long as it is needed, whatever its health. If too few are left, commits block
+// until the policy allows a smaller set. Delays are measured up to the primary's last
+// report, because standbys also stall when the primary has failed.
+func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.Resource, agreed forestall.SyncState, seen map[forestall.ResourceID]Sight, now time.Time) (forestall.Synchrony, bool) {
+	if p.Standbys == 0 {
+		return forestall.Synchrony{}, true
+	}
+	primary := seen[writer.ID]
+	if primary.Role != forestall.RoleWriter && primary.Waits == nil { // only its agent responds
+		return forestall.Synchrony{}, false
+	}
+	current := agreed.Ordered
+	if agreed.Index == 0 { // a new primary uses the set that it was given as a standby
+		current.K = p.Standbys
+		if primary.Waits != nil {
+			current = *primary.Waits
+		}
+	}
+	var fit, unfit []forestall.ResourceID // the unfit flush, but are unhealthy or not ready
+	var left []time.Time                  // when each missing member stopped confirming commits
+	for _, m := range all {
+		s := seen[m.ID]
+		flushing := s.Flush.Flushing && now.Sub(s.At) <= freshFor
+		member, ordered := slices.Contains(current.Members, m.ID), slices.Contains(agreed.Ordered.Members, m.ID)
+		changed := latest(m.PhaseSince, m.HealthSince)
+		switch {
+		case m.ID == writer.ID:
+		case follows(m) && (flushing || ordered && !s.Flush.Stalled):
+			if !ordered && changed.After(primary.At) {
+				continue
+			}
+			fit = append(fit, m.ID)
+		case ordered && (changed.After(primary.At) || follows(m) && primary.At.Sub(s.Flush.At) < probesFailWithin):
+			return forestall.Synchrony{}, false
+		case member && flushing && m.Role == forestall.RoleStandby && m.Tier == forestall.Hot && (m.Phase == forestall.Steady || m.Phase == forestall.Provisioning):
+			unfit = append(unfit, m.ID)
+		case !ordered && (agreed.Index > 0 || m.Role != forestall.RoleStandby): // attempts to add others do not restart the delay
+		case s.Flush.Stalled:
+			left = append(left, s.Flush.At)
+		default:
+			left = append(left, latest(changed, s.Flush.At))
+		}
+	}
+	if len(fit) < p.Standbys {
+		fit = append(fit, unfit...)
+	}
+	slices.Sort(fit)
+	next := forestall.Synchrony{K: min(p.Standbys, len(fit)), Members: fit}
+	missing := min(p.Standbys, current.K) - next.K
+	if missing <= 0 {
+		return next, true
+	}
+	// Commits have been blocked since one member too many left.
+	since := latest(writer.PhaseSince, agreed.Since)
+	slices.SortFunc(left, func(a, b time.Time) int { return b.Compare(a) })
+	if missing <= len(left) {
+		since = latest(writer.PhaseSince, left[missing-1])
+	}
+	if p.Degrades && primary.At.Sub(since) >= p.DegradeAfter {
+		return next, true
+	}
+	return forestall.Synchrony{}, false
+}
+
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
