@@ -76,8 +76,12 @@ func (k *situation) siteSurplus(site string) int {
 	return len(slices.DeleteFunc(all, func(m *Member) bool { return k.datacenter(m) != site })) - k.siteFloor(site)
 }
 
-// needsStandby reports whether a rule has fewer standbys than it asks for.
+// needsStandby reports whether a rule has fewer standbys than it asks for, or can provide
+// a synchronous standby that the group lacks.
 func (k *situation) needsStandby(r forestall.StandbyRule) bool {
+	if r.When.Always && r.Tier != forestall.Warm && k.have() < k.in.Spec.Capabilities().Sync.Standbys {
+		return true
+	}
 	if k.countsPerSite() && r.When.Always {
 		return k.siteSurplus(k.ruleSite(r)) < 0
 	}
@@ -89,7 +93,7 @@ func (k *situation) floorStatus(r forestall.StandbyRule) string {
 	if site := k.ruleSite(r); k.countsPerSite() {
 		return fmt.Sprintf("the group has %d of %d permanent standbys in %s", k.siteFloor(site)+k.siteSurplus(site), k.siteFloor(site), site)
 	}
-	return fmt.Sprintf("the group has %d of %d permanent standbys", k.have(), r.Count)
+	return fmt.Sprintf("the group has %d of %d permanent standbys", k.have(), max(r.Count, k.in.Spec.Capabilities().Sync.Standbys))
 }
 
 // crossSite checks a move to another datacenter.

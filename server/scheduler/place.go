@@ -51,7 +51,7 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 			}
 		}
 	}
-	var first, slow, risky *placement
+	var first, slow, risky, crowded *placement
 	for _, o := range append(options, further...) {
 		p := k.try(o.env, o.rule.Tier)
 		p.checks = append(p.checks, k.otherDomain(o.env), k.spend(p.hourly))
@@ -65,6 +65,8 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 		e := k.place(o.env)
 		if !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady }) && (e == nil || !e.Storm) {
 			switch {
+			case k.hasCopy(p.node):
+				crowded = cmp.Or(crowded, p)
 			case k.bootsTooSlowly(p, forecast):
 				slow = cmp.Or(slow, p)
 			case p.risky:
@@ -77,7 +79,13 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 			first = p
 		}
 	}
-	return cmp.Or(risky, slow, first)
+	return cmp.Or(risky, slow, crowded, first)
+}
+
+// hasCopy reports whether a node already hosts a standby with the group's data. A second
+// copy would fail with the first, and cannot use the same port.
+func (k *situation) hasCopy(n forestall.NodeID) bool {
+	return k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(slices.Concat(k.standby, k.coming), func(m *Member) bool { return m.Node == n })
 }
 
 // placeHome is a placement in the group's home: what carries the work belongs

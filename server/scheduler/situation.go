@@ -222,7 +222,8 @@ func (k *situation) have() int {
 }
 
 // floor is how many standbys are kept whatever the score: the largest floor of
-// the rules, and those at home that wait for the way back.
+// the rules, those at home that wait for the way back, and at least as many as
+// each commit must wait for.
 func (k *situation) floor() int {
 	n := 0
 	for _, r := range k.in.Spec.Standbys {
@@ -236,7 +237,7 @@ func (k *situation) floor() int {
 	if k.away() && k.returns() {
 		n = max(n, len(k.at(k.in.Spec.Home)))
 	}
-	return n
+	return max(n, k.in.Spec.Capabilities().Sync.Standbys)
 }
 
 func (k *situation) kind(r forestall.StandbyRule) bool {
