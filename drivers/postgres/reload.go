@@ -120,7 +120,7 @@ func (d *Driver) applySpec(ctx context.Context, ref drivers.Ref, p place, r *rec
 		}
 		last = reloaded{inputs: inputs, err: err, at: time.Now()}
 	}
-	return errors.Join(last.err, d.applyPassword(ctx, ref, p, *r, a, &last), d.shareConfig(ctx, r.usable(ref), p, r))
+	return errors.Join(last.err, checkAlterSystem(p, *r), d.applyPassword(ctx, ref, p, *r, a, &last), d.shareConfig(ctx, r.usable(ref), p, r))
 }
 
 // reloadInputs returns a string that changes when the server must be reloaded.
@@ -221,7 +221,7 @@ func (d *Driver) setPassword(ctx context.Context, ref drivers.Ref, p place, r re
 		return err
 	}
 	// The commit must not wait for standbys that need the new password to connect.
-	statements := "SET synchronous_commit = local; ALTER ROLE " + pgx.Identifier{ref.Spec.Postgres.User}.Sanitize() + " PASSWORD '" + verifier + "';"
+	statements := "SET synchronous_commit = local; SET default_transaction_read_only = off; ALTER ROLE " + pgx.Identifier{ref.Spec.Postgres.User}.Sanitize() + " PASSWORD '" + verifier + "';"
 	if err := d.statement(ctx, ref, p, r.Port, statements); pglogin.Code(err) != insufficientPrivilege {
 		return err
 	}

@@ -154,3 +154,15 @@ func TestReload(t *testing.T) {
 		wantSQL(t, one, "SHOW work_mem", "9MB")
 	})
 }
+
+func TestReloadReportsAlterSystemThatPreventsAStart(t *testing.T) {
+	b := newBench(t)
+	one, _ := b.Server(t, "pg-1", "", 1)
+	b.Do(t, (*Driver).Activate, one)
+	b.mustReload(t, one)
+	must(t, one, "ALTER SYSTEM SET listen_addresses = '*'")
+	_, err := b.tryReload(t, one)
+	wantRefusal(t, err, "listen_addresses")
+	must(t, one, "ALTER SYSTEM RESET listen_addresses")
+	b.mustReload(t, one)
+}

@@ -54,7 +54,7 @@ type sharedRules struct {
 // so is never copied to another.
 func hostSpecific(name string) bool {
 	return slices.Contains(decided, name) || strings.HasPrefix(name, "recovery_target") || slices.Contains([]string{
-		"cluster_name", "config_file", "data_directory", "default_transaction_read_only", "external_pid_file", "hba_file", "ident_file",
+		"cluster_name", "config_file", "data_directory", "external_pid_file", "hba_file", "ident_file",
 		"listen_addresses", "port", "promote_trigger_file", "recovery_min_apply_delay", "synchronized_standby_slots",
 		"unix_socket_directories", "unix_socket_group", "archive_cleanup_command",
 	}, name)

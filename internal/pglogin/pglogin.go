@@ -102,7 +102,11 @@ func (l Login) Config(name string) (*pgx.ConnConfig, error) {
 		return nil, fmt.Errorf("connection settings: %w", err)
 	}
 	cfg.Password = ""
-	cfg.RuntimeParams = map[string]string{"application_name": name}
+	cfg.RuntimeParams = map[string]string{
+		"application_name": name,
+		// An operator's write freeze must not fail a probe or a promotion.
+		"default_transaction_read_only": "off",
+	}
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol // one round trip, and nothing prepared to be lost
 	if l.SSLMode == "prefer" {
 		cfg.TLSConfig, cfg.Fallbacks, cfg.DialFunc = nil, nil, preferTLS(cfg.DialFunc)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -73,12 +74,12 @@ func TestAWriterPassesByAWriteThatIsCommitted(t *testing.T) {
 		s.SQL(t, "ALTER SYSTEM RESET synchronous_standby_names")
 		s.SQL(t, "SELECT pg_reload_conf()")
 	})
-	t.Run("read-only fails", func(t *testing.T) {
+	t.Run("a write freeze passes", func(t *testing.T) {
 		s.SQL(t, "ALTER SYSTEM SET default_transaction_read_only = on")
 		s.SQL(t, "SELECT pg_reload_conf()")
 		for s.SQL(t, "SHOW default_transaction_read_only") != "on" {
 		}
-		expect(t, w, probes.Fail, "read-only transaction")
+		expect(t, w, probes.Pass, "committed write")
 		s.SQL(t, "ALTER SYSTEM RESET default_transaction_read_only")
 		s.SQL(t, "SELECT pg_reload_conf()")
 		for s.SQL(t, "SHOW default_transaction_read_only") != "off" {
@@ -174,7 +175,7 @@ func TestAStandbyPassesByReplayingWhatItReceived(t *testing.T) {
 	standby.SQL(t, "SELECT pg_wal_replay_resume()")
 	until(t, w, probes.Pass, "replayed all received WAL")
 
-	t.Run("one whose replay hangs fails", func(t *testing.T) {
+	t.Run("replay that waits for a query is inconclusive", func(t *testing.T) {
 		// A reader's snapshot that holds the replay of a vacuum back, for 30 s.
 		s.SQL(t, "CREATE TABLE hold AS SELECT generate_series(1, 1000) AS n")
 		c := client(t, standby)
@@ -185,9 +186,35 @@ func TestAStandbyPassesByReplayingWhatItReceived(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.SQL(t, "DROP TABLE hold")
-		until(t, soon(w), probes.Fail, "replay has stalled at")
+		until(t, soon(w), probes.Inconclusive, "waiting for a query")
 		pglogin.Close(c)
 		until(t, w, probes.Pass, "replayed all received WAL")
+	})
+	t.Run("replay of a vacuum that waits for a snapshot is inconclusive", func(t *testing.T) {
+		s.SQL(t, "CREATE TABLE report AS SELECT generate_series(1, 1000) AS n; GRANT SELECT ON report TO app")
+		for standby.SQL(t, "SELECT to_regclass('report') IS NOT NULL") != "t" {
+		}
+		c := client(t, standby)
+		if _, err := c.Exec(t.Context(), "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM report"); err != nil {
+			t.Fatal(err)
+		}
+		s.SQL(t, "DELETE FROM report")
+		s.SQL(t, "VACUUM report")
+		until(t, soon(w), probes.Inconclusive, "waiting for a query")
+		pglogin.Close(c)
+		until(t, w, probes.Pass, "replayed all received WAL")
+	})
+	t.Run("replay that hangs fails", func(t *testing.T) {
+		pid, err := strconv.Atoi(standby.SQL(t, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+			t.Fatal(err)
+		}
+		defer syscall.Kill(pid, syscall.SIGCONT) //nolint:errcheck // the server's end is waited for
+		s.SQL(t, "INSERT INTO t VALUES (1)")
+		until(t, soon(w), probes.Fail, "replay has stalled at")
 	})
 	t.Run("one whose writer is gone is not blamed", func(t *testing.T) {
 		s.Stop(t)
