@@ -93,8 +93,8 @@ func (d *Driver) check(ctx context.Context, ref drivers.Ref, p place, words []st
 const aheadFor = 5 * time.Second
 
 // Prepare implements drivers.Preparer. It rejects a switchover that would be unsafe or
-// would interrupt long-running work, and warns about a stuck archiver. It then runs a
-// checkpoint while clients can still write, to shorten the shutdown.
+// would interrupt long-running work, and warns about a stuck archiver. While clients can
+// still write, it waits for long transactions and runs a checkpoint, to shorten the pause.
 func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(&ref)
 	if err != nil {
@@ -109,6 +109,12 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
 	warning += d.checkArchiver(ctx, ref, p)
+	if err := d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
+		_, _, err := awaitTransactions(ctx, c, ref, longTransaction)
+		return err
+	}); err != nil {
+		return drivers.Result{}, ref.Wrap("prepare", err)
+	}
 	began := time.Now()
 	soon, cancel := context.WithTimeout(ctx, aheadFor)
 	defer cancel()
@@ -156,28 +162,52 @@ func drain(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (string, error) {
 	if len(vetoes) > 0 {
 		return "", inTheWay(vetoes)
 	}
-	began, spec := time.Now(), ref.Spec.Postgres
-	var from time.Time
-	if err := c.QueryRow(ctx, "SELECT now()").Scan(&from); err != nil {
+	began := time.Now()
+	from, left, err := awaitTransactions(ctx, c, ref, 0)
+	switch {
+	case err != nil:
 		return "", err
+	case len(left) > 0:
+		return end(ctx, c, from, left)
 	}
+	return fmt.Sprintf("open transactions finished after %v", time.Since(began).Round(time.Millisecond)), nil
+}
+
+// longTransaction is the age from which a transaction is waited for before routers
+// queue clients.
+const longTransaction = time.Second
+
+// awaitTransactions waits for the transactions that are at least age old, and returns
+// the time before which they began. What happens to those that outlast drain_for depends
+// on postgres.long_transactions: they are returned for termination, or the error is a refusal.
+func awaitTransactions(ctx context.Context, c *pgx.Conn, ref drivers.Ref, age time.Duration) (from time.Time, left []string, err error) {
+	began, spec := time.Now(), ref.Spec.Postgres
+	terminates := spec.LongTransactions == forestall.TerminateTransactions
+	if err := c.QueryRow(ctx, "SELECT now()").Scan(&from); err != nil {
+		return from, nil, err
+	}
+	overdue := from.Add(-spec.DrainFor.D())
+	from = from.Add(-age)
 	for {
 		left, err := texts(ctx, c, "SELECT 'process ' || pid || ' of ' || coalesce(usename, '?') || ', ' || state || ' for ' || date_trunc('second', now() - xact_start) "+openQuery, from)
-		if err != nil {
-			return "", err
+		if err != nil || len(left) == 0 {
+			return from, nil, err
 		}
 		late := time.Since(began) >= spec.DrainFor.D()
+		if terminates && !late { // there is no need to wait if all are older than drain_for
+			if err := c.QueryRow(ctx, "SELECT coalesce(max(xact_start) < $2, false) "+openQuery, from, overdue).Scan(&late); err != nil {
+				return from, nil, err
+			}
+		}
 		switch {
-		case len(left) == 0:
-			return fmt.Sprintf("open transactions finished after %v", time.Since(began).Round(time.Millisecond)), nil
-		case late && spec.LongTransactions == forestall.TerminateTransactions:
-			return end(ctx, c, from, left)
+		case late && terminates:
+			return from, left, nil
 		case late || spec.LongTransactions == forestall.PostponeTheMove:
-			return "", fmt.Errorf("transactions are still open after %v: %s; end them, or change postgres.drain_for or postgres.long_transactions: %w", time.Since(began).Round(time.Millisecond), strings.Join(left, "; "), forestall.ErrRefused)
+			return from, nil, fmt.Errorf("transactions are still open after %v: %s; end them, or change postgres.drain_for or postgres.long_transactions: %w", time.Since(began).Round(time.Millisecond), strings.Join(left, "; "), forestall.ErrRefused)
 		}
 		ref.Report(50, fmt.Sprintf("waiting for %d transactions: %s", len(left), left[0]))
 		if err := owned.Sleep(ctx, 10*time.Millisecond); err != nil {
-			return "", err
+			return from, nil, err
 		}
 	}
 }

@@ -1,0 +1,65 @@
+package postgres
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/conformance"
+)
+
+// Prepare runs while clients can still write, and Drain while routers queue them.
+func TestPrepareWaitsForLongTransactions(t *testing.T) {
+	b := newBench(t)
+	ref, _ := b.Server(t, "pg-1", "", 1)
+	b.Do(t, (*Driver).Activate, ref)
+	must(t, ref, "CREATE ROLE app LOGIN PASSWORD 'app'")
+	policy := func(what string, bound time.Duration) drivers.Ref {
+		out, spec := ref, *ref.Spec.Postgres
+		spec.LongTransactions, spec.DrainFor = what, forestall.Duration(bound)
+		out.Spec.Postgres = &spec
+		return out
+	}
+	c := client(t, ref)
+	begin := func() {
+		t.Helper()
+		_, err := c.Exec(t.Context(), "BEGIN")
+		noError(t, err)
+		conformance.Until(t, "the transaction is over a second old", func() bool {
+			return must(t, ref, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app' AND xact_start < now() - interval '1 s'") == "1"
+		})
+	}
+
+	begin()
+	_, err := b.Try(t, (*Driver).Prepare, policy(forestall.WaitForTransactions, 20*time.Millisecond))
+	wantRefusal(t, err, "of app, idle in transaction")
+	_, err = b.Try(t, (*Driver).Prepare, policy(forestall.PostponeTheMove, time.Minute))
+	wantRefusal(t, err, "of app, idle in transaction")
+
+	// The move can still be rejected after Prepare, so Prepare terminates nothing.
+	b.Do(t, (*Driver).Prepare, policy(forestall.TerminateTransactions, 20*time.Millisecond))
+	var commit sync.Once
+	committed := false
+	waits := policy(forestall.WaitForTransactions, limit)
+	waits.Progress = func(int, string) {
+		commit.Do(func() {
+			_, err := c.Exec(context.Background(), "COMMIT")
+			committed = err == nil
+		})
+	}
+	if b.Do(t, (*Driver).Prepare, waits); !committed {
+		t.Fatal("Prepare did not wait for the transaction to commit")
+	}
+
+	// Clients are not queued for a transaction that has already had its time.
+	begin()
+	ends := policy(forestall.TerminateTransactions, time.Second)
+	ends.Progress = func(_ int, message string) { t.Errorf("Drain reported %q, want no wait", message) }
+	if res := b.Do(t, (*Driver).Drain, ends); !strings.Contains(res.Message, "terminated 1") {
+		t.Errorf("got %q, want one terminated session", res.Message)
+	}
+}
