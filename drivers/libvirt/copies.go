@@ -13,19 +13,16 @@ import (
 
 // findCopy reports what this node has of a VM that is assigned to another one.
 func findCopy(ctx context.Context, ref drivers.Ref, id identity) (drivers.Result, error) {
-	s := undefined
 	v, err := connect(ctx, ref, record{identity: id})
-	if err == nil {
-		defer v.Close()
-		s, err = v.state()
+	if err != nil {
+		return drivers.Result{}, err
 	}
+	defer v.Close()
+	s, err := v.state()
 	res := drivers.Result{Presence: forestall.VMRunning, Message: "the domain is " + string(s)}
 	switch {
 	case err != nil:
-		if all, _ := qemuOf(id.UUID); len(all) == 0 { // a guest outlives libvirtd
-			return drivers.Result{}, err
-		}
-		res.Message = "the domain has a QEMU process"
+		return drivers.Result{}, err
 	case s == running:
 		res.Address = v.address()
 	case s == undefined:

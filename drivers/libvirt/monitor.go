@@ -92,19 +92,16 @@ func findQEMU(ref drivers.Ref) owned.Look {
 		if err != nil || rec.UUID == uuid.Nil {
 			return first, nil, err
 		}
-		if all, err = qemuOf(rec.UUID); len(all) > 0 {
+		argument := []byte("\x00-uuid\x00" + rec.UUID.String() + "\x00")
+		all, err = procset.Find(func(p procset.Proc) bool {
+			line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID))
+			return bytes.Contains(line, argument)
+		})
+		if len(all) > 0 {
 			first = all[0]
 		}
 		return first, all, err
 	}
-}
-
-func qemuOf(id uuid.UUID) ([]procset.Proc, error) {
-	argument := []byte("\x00-uuid\x00" + id.String() + "\x00")
-	return procset.Find(func(p procset.Proc) bool {
-		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID))
-		return bytes.Contains(line, argument)
-	})
 }
 
 // read runs do with a deadline if the resource's domain is running.

@@ -77,7 +77,8 @@ func hypervisors(s fsm.State, g forestall.Group, vm forestall.Resource) []forest
 func startsVM(op forestall.Operation, t forestall.Task) bool {
 	switch t.Verb {
 	case forestall.VerbActivate:
-		return op.Kind != forestall.Migrate || !op.NoReturn // otherwise the VM has just arrived
+		arrived := op.Kind == forestall.Migrate && op.NoReturn
+		return !arrived && op.Kind != forestall.PreProvision // which has just adopted or created the VM
 	case forestall.VerbReceive:
 		return op.Kind == forestall.Failover
 	}
