@@ -46,3 +46,34 @@ func (v *vm) checkLatestDisks() error {
 	}
 	return fmt.Errorf("domain %s is also defined on %s, whose disks may be newer; start the right copy with virsh start, or undefine the one on %[2]s", v.Name, v.ref.From)
 }
+
+// takeOver makes a domain that has arrived on this node persistent, and gives it a state
+// file. Both are missing only if an operator moved it.
+func (v *vm) takeOver() error {
+	persistent, err := v.DomainIsPersistent(v.domain())
+	if err != nil {
+		return err
+	}
+	if persistent == 0 {
+		_, text, err := v.describe(lv.DomainXMLInactive | lv.DomainXMLSecure)
+		if err != nil {
+			return err
+		}
+		if _, err := v.DomainDefineXML(text); err != nil {
+			return err
+		}
+	}
+	_, err = book.AdmitAnd(v.ref, func(r *record) error {
+		if r.UUID != v.UUID {
+			*r = record{Entry: r.Entry, identity: v.identity, Activated: true}
+		}
+		return nil
+	})
+	return err
+}
+
+// stays records that a failed migration left the VM running on this node.
+func (v *vm) stays() error {
+	_, err := book.AdmitAnd(v.ref, func(r *record) error { r.Sent = false; return nil })
+	return err
+}

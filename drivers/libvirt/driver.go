@@ -54,6 +54,8 @@ type record struct {
 	Incoming string `json:"incoming,omitempty"`
 	// Copies lists the disks that a migration created on this node.
 	Copies []string `json:"copies,omitempty"`
+	// Sent is true if a migration by this driver may have copied the disks to another node.
+	Sent bool `json:"sent,omitempty"`
 }
 
 const book = owned.Book[record, *record]("libvirt.json")

@@ -52,6 +52,9 @@ func (d *Driver) Migrate(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 			return "", fmt.Errorf("libvirt.migration.uri: %w", err)
 		}
 		defer m.peer.Close()
+		if err := v.save(func(r *record) { r.Sent = true }); err != nil {
+			return "", err
+		}
 		if err := m.run(ctx, abort); err != nil {
 			return "", cmp.Or(context.Cause(ctx), err)
 		}

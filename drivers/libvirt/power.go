@@ -83,7 +83,7 @@ func (v *vm) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := v.save(func(r *record) { r.Incoming = "" }); err != nil {
+	if err := v.save(func(r *record) { r.Incoming, r.Sent = "", false }); err != nil {
 		return err
 	}
 	switch s {

@@ -123,8 +123,16 @@ func (d *Driver) Settle(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 			return err
 		}
 		defer v.Close()
-		s, err = v.settle(ref.Node == ref.VM.Node)
-		return err
+		destination := ref.Node == ref.VM.Node
+		switch s, err = v.settle(destination); {
+		case err != nil:
+			return err
+		case destination && s != undefined:
+			return v.takeOver()
+		case !destination && s == running:
+			return v.stays()
+		}
+		return nil
 	})
 	presence := map[state]forestall.Presence{running: forestall.VMRunning, undefined: forestall.VMAbsent}[s]
 	return drivers.Result{Presence: cmp.Or(presence, forestall.VMHalted), Message: "the domain is " + string(s)}, ref.Wrap("settle", err)
@@ -154,7 +162,7 @@ func (v *vm) settle(destination bool) (state, error) {
 }
 
 // Vacate implements drivers.Migrator. Of local disks, it deletes those that Forestall
-// created and renames the others, so that the VM can return.
+// created and copied, and renames the others, so that the VM can return.
 func (d *Driver) Vacate(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	def, dom, err := parseDefinition(ref.VM.Definition)
 	if err != nil {
@@ -176,7 +184,8 @@ func (d *Driver) Vacate(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 		}
 		disks, err := v.writableDisks(dom)
 		for _, disk := range disks {
-			if slices.Contains(v.Volumes, disk.path) || slices.Contains(v.Copies, disk.path) {
+			created := slices.Contains(v.Volumes, disk.path) || slices.Contains(v.Copies, disk.path)
+			if created && (v.Sent || v.Incoming != "") { // an operator's migration may not have copied it
 				err = errors.Join(err, v.DeleteVolumes(disk.path))
 			} else if kept := setAside(disk.path); kept != "" {
 				notes = append(notes, "the outdated disk is kept as "+kept)

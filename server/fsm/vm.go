@@ -10,6 +10,12 @@ import (
 // VirtualMachines enables the libvirt driver and moving a resource between nodes.
 const VirtualMachines Rules = 5
 
+// FollowVMs enables migrations that record a move which an operator has already made.
+const FollowVMs Rules = 6
+
+// StepFollow is the first step of such a migration.
+const StepFollow = "follow"
+
 // EventResourceMoved reports that a VM is now on another node.
 const EventResourceMoved = "resource.moved"
 
@@ -72,6 +78,7 @@ func (t *tx) claimForRelocation(g forestall.Group, o *forestall.Operation) error
 	r, ok := t.Resource(o.Source)
 	n, known := t.Node(o.Node)
 	can, failover := g.Spec.Capabilities(), o.Kind == forestall.Failover
+	anyHealth := o.Manual != nil || o.Step == StepFollow && t.Has(FollowVMs)
 	switch {
 	case !ok || r.Group != o.Group:
 		return unknown("resource of "+string(o.Group), o.Source)
@@ -85,7 +92,7 @@ func (t *tx) claimForRelocation(g forestall.Group, o *forestall.Operation) error
 		return no("guard destination: %s is already on %s", r.ID, o.Node)
 	case r.Claim != "":
 		return no("guard claim: source %s is claimed by operation %s", r.ID, r.Claim)
-	case !carrying(failover)(r) && !(o.Manual != nil && r.Carries()):
+	case !carrying(failover)(r) && !(anyHealth && r.Carries()):
 		return no("guard source: %s is %s, which does not allow a %s", r.ID, r.State(), o.Kind)
 	}
 	used := t.UsedSlots(n.ID) + 1

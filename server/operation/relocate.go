@@ -85,7 +85,7 @@ func (r run) relocate() Step {
 			return do(r.another("cleanup", "the VM has not left %s", r.op.SourceNode))
 		}
 		return r.settleSource()
-	case "settle", "recheck":
+	case "settle", "recheck", fsm.StepFollow:
 		return r.settleSource()
 	case "locate":
 		return r.locate()
@@ -179,6 +179,9 @@ func (r run) fenceVM() Step {
 	return step
 }
 
+// follows reports whether the operation records a move that an operator has already made.
+func (r run) follows() bool { return r.op.Steps[0].Name == fsm.StepFollow }
+
 // settleSource asks the source node what became of a migration that did not succeed. In
 // step recheck, the destination has already confirmed that it does not run the VM.
 func (r run) settleSource() Step {
@@ -187,6 +190,8 @@ func (r run) settleSource() Step {
 	switch {
 	case pending != nil:
 		return *pending
+	case bad == "" && res.Presence == forestall.VMRunning && r.follows():
+		return r.abort("the VM is running on %s", from)
 	case bad == "" && res.Presence == forestall.VMRunning:
 		return do(r.another("cleanup", "the VM is still running on %s", from))
 	case bad == "":
@@ -205,6 +210,8 @@ func (r run) locate() Step {
 	switch {
 	case pending != nil:
 		return *pending
+	case bad == "" && res.Presence == forestall.VMAbsent && r.follows():
+		return r.abort("the VM has left %s", r.op.Node)
 	case bad == "" && res.Presence == forestall.VMAbsent:
 		return do(r.another("resume", "the VM never ran on %s", r.op.Node))
 	case bad == "":

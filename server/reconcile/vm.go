@@ -20,7 +20,7 @@ func (l *Loop) recordVMs(ctx context.Context, groups []forestall.GroupID) {
 			continue
 		}
 		for _, r := range s.ResourcesOf(g.Spec.ID) {
-			if o, _ := l.cfg.Seen.Observed(r.ID); replacesDefinition(r, o) {
+			if o, _ := l.cfg.Seen.Observed(r.ID); !l.followVM(ctx, s, g, r, o) && replacesDefinition(r, o) {
 				b.add(l.warn("VM definition not committed", "resource", r.ID), fsm.SetVM{Resource: r.ID, VM: o.VM})
 			}
 		}

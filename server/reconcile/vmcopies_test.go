@@ -29,6 +29,7 @@ type rack struct {
 	loop    *Loop
 	domains map[forestall.NodeID]forestall.Presence // a node without an entry is lost
 	missing bool                                    // libvirt reports the VM as migrated
+	paused  bool                                    // a copy on another node does not run its guest
 	boots   []string
 }
 
@@ -93,7 +94,9 @@ func (r *rack) Order(_ fsm.State, t forestall.Task, _ time.Time) {
 	res := forestall.TaskResult{ID: t.ID, Done: true, OK: true, Address: guestAddress}
 	switch here := r.domains[t.Node]; t.Verb {
 	case forestall.VerbSettle:
-		res.Presence = here
+		if res.Presence = here; r.paused {
+			res.Address = ""
+		}
 	case forestall.VerbActivate, forestall.VerbRestart:
 		if here != forestall.VMRunning {
 			r.domains[t.Node], r.boots = forestall.VMRunning, append(r.boots, strings.TrimSpace(string(t.Node)+" "+t.From))
@@ -154,5 +157,32 @@ func TestVMThatLeftIsNotStartedAfterLibvirtForgetsTheMigration(t *testing.T) {
 	r.domains["h1"] = forestall.VMRunning // it was moved back
 	if r.run(5); r.vm().VM.Definition == "" {
 		t.Error("the VM is not protected again")
+	}
+}
+
+func TestGroupFollowsVMThatOperatorMoved(t *testing.T) {
+	for _, storage := range []string{forestall.StorageLocal, forestall.StorageShared} {
+		for name, source := range map[string]func(*rack){
+			"reports the migration": func(r *rack) { r.domains["h1"], r.missing = forestall.VMHalted, true },
+			"reports a shut-off":    func(r *rack) { r.domains["h1"] = forestall.VMHalted },
+			"is lost":               func(r *rack) { delete(r.domains, "h1"); r.seen.Connected("h1", false, r.now) },
+		} {
+			r := newRack(t, storage)
+			r.domains["h3"] = forestall.VMRunning
+			source(r)
+			r.run(60)
+			g, _ := r.s.Group("wiki")
+			if vm := r.vm(); vm.Node != "h3" || vm.Health == forestall.Broken || vm.VM.Definition == "" || g.Operation != "" || len(r.boots) > 0 || r.domains["h1"] == forestall.VMHalted {
+				t.Errorf("%s storage, the source %s: got %+v in operation %q, with boots on %q and domains %v", storage, name, vm, g.Operation, r.boots, r.domains)
+			}
+		}
+	}
+}
+
+func TestPausedCopyIsNeitherFollowedNorDuplicated(t *testing.T) {
+	r := newRack(t, forestall.StorageShared)
+	r.domains["h1"], r.domains["h3"], r.paused = forestall.VMHalted, forestall.VMRunning, true
+	if r.run(200); r.vm().Node != "h1" || len(r.boots) > 0 {
+		t.Errorf("the VM is on %s, with boots on %q", r.vm().Node, r.boots)
 	}
 }
