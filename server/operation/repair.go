@@ -9,14 +9,24 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// restart repairs a source whose process set is gone, in place, on its own data.
+// stepVerify is the last step of a manual restart.
+const stepVerify = "verify"
+
+// restart starts a failed source again, in place and on its own data. The planner restarts
+// only a source that has exited or is read-only. An operator can also restart one that
+// hangs, so a manual restart stops the source first and verifies the result.
 func (r run) restart() Step {
-	if r.single() && r.op.Step == FirstStep(forestall.Restart) {
+	switch first := r.op.Step == FirstStep(forestall.Restart); {
+	case r.op.Step == stepVerify:
+		return r.verifyRestart()
+	case first && r.single():
 		return r.anew()
+	case first && r.manual():
+		return r.stopForRestart()
 	}
 	t := r.task(forestall.VerbRestart, r.src, r.startLimit(restartWithin))
-	// A driver restarts a database that was fenced as a standby, so it must be activated.
-	if r.verb() == string(forestall.VerbActivate) || r.single() && r.spec.Capabilities().HoldsData {
+	// A driver restarts a fenced resource as a standby, so it must be activated.
+	if r.verb() == string(forestall.VerbActivate) || r.manual() || r.single() && r.spec.Capabilities().HoldsData {
 		t.Verb = forestall.VerbActivate
 	}
 	res, done, bad := r.outcome(t)
@@ -31,9 +41,70 @@ func (r run) restart() Step {
 	return r.restarted(res)
 }
 
-// restarted is what follows when the source works again.
+func (r run) manual() bool { return r.op.RequestedBy != fsm.ActorPlanner }
+
+// stopForRestart stops whatever is left of a multi-writer source.
+func (r run) stopForRestart() Step {
+	t := r.task(forestall.VerbFence, r.src, retireWithin)
+	t.ID += "-stop"
+	switch res, done, bad := r.outcome(t); {
+	case bad != "":
+		return r.fail("cannot stop %s: %s", r.src.ID, bad)
+	case !done && r.lost(r.src):
+		return r.fail("cannot stop %s: the agent on %s stopped reporting", r.src.ID, r.src.Node)
+	case !done:
+		return r.inFlight(t, res)
+	case !res.Empty:
+		return r.fail("could not confirm that all processes of %s have exited: %s", r.src.ID, res.Message)
+	default:
+		return do(r.another(string(forestall.VerbActivate), "stopped: %s", res.Message))
+	}
+}
+
+// verifyRestart ends the operation once the source has stayed ready and passes its probes.
+func (r run) verifyRestart() Step {
+	ready, why := r.serves(r.src)
+	seen := r.v.Seen[r.src.ID]
+	stable := seen.At.Sub(r.op.StepSince) >= stableFor
+	switch {
+	case ready && stable:
+		return do(append(r.reassess(forestall.TaskResult{Message: "it is ready"}), r.end())...)
+	case r.waited() > proveWithin, stable && seen.Running == "no":
+		return r.fail("%s is not working after its restart: %s", r.src.ID, cmp.Or(why, "no recent report"))
+	case ready:
+		return wait("checking that %s stays ready", r.src.ID)
+	}
+	return wait("%s is not ready yet: %s", r.src.ID, why)
+}
+
+// serves reports whether res is ready and its probes do not fail.
+func (r run) serves(res forestall.Resource) (bool, string) {
+	ready, why := r.ready(res)
+	if ready && r.v.Seen[res.ID].Failing {
+		return false, "its probes fail"
+	}
+	return ready, why
+}
+
+// restarted routes clients to the source after its driver has started it.
 func (r run) restarted(res forestall.TaskResult) Step {
 	var c []fsm.Command
+	moved := res.Address != "" && res.Address != r.src.Address
+	if moved || !r.manual() {
+		c = r.reassess(res)
+	}
+	elsewhere := moved && slices.ContainsFunc(r.g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == r.src.ID && e.Address != res.Address })
+	if elsewhere || r.single() && r.g.Route.Epoch != r.g.Epoch {
+		c = append(c, r.route(routing.Readdress(r.g.Route, r.src.ID, cmp.Or(res.Address, r.src.Address)), r.g.Epoch))
+	}
+	if r.manual() {
+		return do(append(c, r.advance(stepVerify, "%s", res.Message))...)
+	}
+	return do(append(c, r.end())...)
+}
+
+// reassess resets the health of the restarted source and stores its new address.
+func (r run) reassess(res forestall.TaskResult) (c []fsm.Command) {
 	moved := res.Address != "" && res.Address != r.src.Address
 	// Healthy is for fresh evidence to say, not for the one who repaired it; it
 	// may have said so already, but not about another address.
@@ -45,17 +116,14 @@ func (r run) restarted(res forestall.TaskResult) Step {
 		back.Trigger, back.Health, back.Address = fsm.T6, forestall.Unknown, res.Address
 		c = append(c, back)
 	}
-	elsewhere := moved && slices.ContainsFunc(r.g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == r.src.ID && e.Address != res.Address })
-	if elsewhere || r.single() && r.g.Route.Epoch != r.g.Epoch {
-		c = append(c, r.route(routing.Readdress(r.g.Route, r.src.ID, cmp.Or(res.Address, r.src.Address)), r.g.Epoch))
-	}
-	return do(append(c, r.end())...)
+	return c
 }
 
 // anew starts a writer that is seen gone under the next epoch, since the one before
 // may be burned. Its links are of an epoch that is over, so the route gets the new one.
 // One that runs and takes no writes, as after a start by other means than ours, is made
 // the writer as it runs: under its epoch, and where that is burned under the next.
+// A manual restart kills a running writer instead.
 func (r run) anew() Step {
 	s, ok := r.v.Seen[r.src.ID]
 	fresh := ok && r.now.Sub(s.At) <= freshFor
@@ -67,14 +135,14 @@ func (r run) anew() Step {
 		return do(r.nextEpoch("", forestall.Position{}), r.another(string(forestall.VerbActivate), "%s; epoch %d granted to %s for another attempt", res.Message, r.g.NextEpoch(), r.src.ID))
 	case res.Done:
 		return r.fail("%s is read-only: %s", r.src.ID, res.Message)
-	case fresh && s.Running == "yes" && (s.Role == forestall.RoleStandby || s.Role == forestall.RoleWriter && s.Ready) && r.waited() <= restartWithin+taskSlack:
+	case fresh && !r.manual() && s.Running == "yes" && (s.Role == forestall.RoleStandby || s.Role == forestall.RoleWriter && s.Ready) && r.waited() <= restartWithin+taskSlack:
 		// If it writes already, a new leader asks again and gets the result from the agent's journal.
 		return r.inFlight(t, res)
 	case fresh && s.Running == "no":
 		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.another(string(forestall.VerbRestart), "all its processes have exited; epoch %d granted to %s for the restart", r.g.NextEpoch(), r.src.ID))
 	case r.waited() > proveWithin, r.lost(r.src):
 		return r.fail("%s was not restarted, because its agent did not confirm that its processes have exited", r.src.ID)
-	case fresh && r.op.RequestedBy != fsm.ActorPlanner: // it hangs, and an operator chose to kill it
+	case fresh && r.manual(): // it hangs, and an operator chose to kill it
 		kill := r.task(forestall.VerbFence, r.src, restartWithin)
 		kill.ID, kill.How = kill.ID+"-kill", forestall.AtOnce
 		return r.inFlight(kill, forestall.TaskResult{})

@@ -287,7 +287,7 @@ func (r run) originalRoute(m forestall.Resource) forestall.Route {
 
 // verifyMember waits until m has stayed ready, then returns its traffic.
 func (r run) verifyMember(m forestall.Resource) Step {
-	ready, why := r.ready(m)
+	ready, why := r.serves(m)
 	seen := r.v.Seen[m.ID]
 	stable := seen.At.Sub(r.op.StepSince) >= stableFor
 	switch {

@@ -91,6 +91,7 @@ type proc struct {
 	free   bool      // handed back: nobody guards it
 	told   lists
 
+	fenced        bool // activation starts it again
 	hidesPosition bool // it stops without reporting its final position
 }
 
@@ -395,7 +396,7 @@ func (w *world) effect(a *agent, t forestall.Task) forestall.TaskResult {
 	case forestall.VerbProvision, forestall.VerbRestart:
 		p.running = true
 	case forestall.VerbActivate:
-		if !p.running {
+		if p.running = p.running || p.fenced; !p.running {
 			res.Message = "it is not running"
 			return res
 		}
@@ -405,7 +406,7 @@ func (w *world) effect(a *agent, t forestall.Task) forestall.TaskResult {
 	case forestall.VerbDeprovision:
 		delete(w.procs, t.Resource)
 	case forestall.VerbFence:
-		p.running, res.Empty = false, true
+		p.running, p.fenced, res.Empty = false, true, true
 	case forestall.VerbDrill, forestall.VerbRelease:
 	}
 	res.OK, res.Address, res.Message = true, p.address, string(t.Verb)+" done"
