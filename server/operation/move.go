@@ -163,8 +163,21 @@ func (r run) drainSource() Step {
 	return do(
 		r.order(r.src.ID, fsm.T8, "%s", r.op.Reason),
 		r.route(routing.Drain(r.g.Route, r.src.ID, deadline), r.g.Epoch),
-		r.advance("drain", "%s receives all traffic; draining %s until %s at the latest", r.dst.ID, r.src.ID, deadline.UTC().Format(time.TimeOnly)),
+		r.advance("drain", "%s receives all traffic%s; draining %s until %s at the latest", r.dst.ID, r.unused(), r.src.ID, deadline.UTC().Format(time.TimeOnly)),
 	)
+}
+
+// unused returns a note if the destination has passed on its probes alone.
+func (r run) unused() string {
+	for _, st := range r.v.Routers {
+		if slices.ContainsFunc(st.Endpoints, func(e forestall.EndpointStatus) bool { return e.Resource == r.dst.ID && e.Total > 0 }) {
+			return ""
+		}
+	}
+	if r.spec.Listen == nil {
+		return ""
+	}
+	return ", but no client request has reached it yet"
 }
 
 // trouble says what is wrong at the destination since it has weight: errors of

@@ -29,6 +29,7 @@ const unnoticed = 0.001
 // what this leader was told of both. A new leader begins anew.
 type trial struct {
 	canary.Trial
+	clients             *clientErrors
 	points              map[string]*canary.Points // by signal
 	copies              *canary.Errors            // nil: there were none
 	probes, connections *canary.Errors
@@ -52,7 +53,8 @@ type served struct {
 
 func newTrial() *trial {
 	t := &trial{
-		points: map[string]*canary.Points{}, counted: map[measured]time.Time{}, served: map[served]canary.Count{}, copied: map[forestall.NodeID]forestall.Copies{},
+		clients: &clientErrors{},
+		points:  map[string]*canary.Points{}, counted: map[measured]time.Time{}, served: map[served]canary.Count{}, copied: map[forestall.NodeID]forestall.Copies{},
 		probes: &canary.Errors{Name: "probes", Least: enough}, connections: &canary.Errors{Name: "requests through the routers"},
 	}
 	t.Errors = []*canary.Errors{t.probes, t.connections}
@@ -81,8 +83,9 @@ func (l *Loop) judge(s fsm.State, op forestall.Operation, now time.Time) foresta
 	}
 	if dst.Carries() && len(peers) > 0 && op.Step != "warm" { // for that its caches are to fill
 		if beside := alike[0].ID == op.Baseline; beside != t.beside { // what was measured beside others says nothing of these
+			clients := t.clients
 			t = newTrial()
-			l.trials[op.ID], t.beside = t, beside
+			l.trials[op.ID], t.beside, t.clients = t, beside, clients
 		}
 		if t.step != op.Step {
 			t.step = op.Step
@@ -107,7 +110,11 @@ func (l *Loop) judge(s fsm.State, op forestall.Operation, now time.Time) foresta
 	if t.beside {
 		v.Why += "; compared with " + string(op.Baseline)
 	}
-	return v
+	t.clients.observe(l.cfg.Seen.Routers(op.Group), op)
+	if g.Spec.Listen == nil || g.Spec.WriterPolicy == forestall.Single || op.Weight == 0 {
+		return v
+	}
+	return t.clients.apply(v, g.Spec.WithDefaults().Policy.Ramp.MaxErrors)
 }
 
 // rivals are with whom the new release of op is compared: all that have at least as much

@@ -1,0 +1,67 @@
+package reconcile
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+func TestClientErrorsFailDestinationWithAllTraffic(t *testing.T) {
+	var commands []fsm.Command
+	for _, c := range serving() {
+		if g, ok := c.(fsm.PutGroup); ok {
+			g.Spec.Listen = &forestall.ListenSpec{Address: ":80", Protocol: forestall.ProtocolHTTP}
+			c = g
+		}
+		commands = append(commands, c)
+	}
+	s, results, _ := fsm.New().Apply(1, fsm.Entry{At: noon.Add(-time.Hour), Requests: []fsm.Request{{Actor: "ann", Commands: commands}}})
+	if results[0].Err != nil {
+		t.Fatal(results[0].Err)
+	}
+	type load struct{ requests, errors uint64 } // per second
+	for name, c := range map[string]struct {
+		source, early, late load // the source and the destination at 25 %, and the destination at 100 %
+		fail                bool
+		why                 string
+	}{
+		"every request fails":          {load{}, load{}, load{2, 2}, true, "client requests failed"},
+		"errors begin under full load": {load{9000, 0}, load{3000, 0}, load{100, 10}, true, "client requests failed"},
+		"no errors":                    {load{75, 0}, load{25, 0}, load{100, 0}, false, ""},
+		"below max_errors":             {load{750, 0}, load{250, 0}, load{1000, 5}, false, ""},
+		"as many errors as the source": {load{60, 12}, load{20, 4}, load{80, 16}, false, ""},
+		"no traffic":                   {load{}, load{}, load{}, false, "no client request"},
+	} {
+		for _, kind := range []forestall.OperationKind{forestall.Rollout, forestall.Switchover} {
+			seen, err := evidence.NewStore(prometheus.NewRegistry())
+			if err != nil {
+				t.Fatal(err)
+			}
+			l := New(Config{State: func() fsm.State { return s }, Seen: seen})
+			op := forestall.Operation{ID: "move", Kind: kind, Group: "shop", Source: "shop-1", Destination: "shop-2"}
+			src, dst := forestall.EndpointStatus{Resource: "shop-1"}, forestall.EndpointStatus{Resource: "shop-2"}
+			var v forestall.Verdict
+			for second := 0; second < 40 && v.Judgement != forestall.Fail; second++ {
+				from, to := c.source, c.early
+				if op.Step, op.Weight = "ramp-25", 25; second >= 30 {
+					op.Step, op.Weight, from, to = "ramp-100", 100, load{}, c.late
+				}
+				src.Total, src.Errors = src.Total+from.requests, src.Errors+from.errors
+				dst.Total, dst.Errors = dst.Total+to.requests, dst.Errors+to.errors
+				now := noon.Add(time.Duration(second) * time.Second)
+				seen.Tick(s, now)
+				seen.Report("e1", now, nil, nil, []forestall.RouterStatus{{Group: "shop", Endpoints: []forestall.EndpointStatus{src, dst}}})
+				v = l.judge(s, op, now)
+			}
+			if (v.Judgement == forestall.Fail) != c.fail || !strings.Contains(v.Why, c.why) {
+				t.Errorf("%s, %s: %s: %s", kind, name, v.Judgement, v.Why)
+			}
+		}
+	}
+}
