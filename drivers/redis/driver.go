@@ -626,7 +626,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
 }
 
 // Monitor implements drivers.Driver. A server that does not respond is reported as
-// running but not ready, with an unknown role and position.
+// not ready, with an unknown role and position. It counts as running unless it is suspended.
 func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
 	ctx, cancel := context.WithTimeout(ctx, askFor)
 	defer cancel()
@@ -645,6 +645,11 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 		return o, nil
 	}
 	d.judge(ctx, ref, p, r, &o)
+	if o.Data == nil { // distinguish a suspended server from a busy one
+		if server, ok := p.server(); ok && server.Stopped() {
+			o.Running, o.ReadyWhy = "unknown", "the server is suspended"
+		}
+	}
 	return o, nil
 }
 

@@ -46,12 +46,16 @@ type reach struct {
 	clientServedAt   time.Time
 	advancedAt       time.Time // the replication position last changed
 	unreachableSince time.Time
+
+	serial bool      // one slow command blocks all clients
+	busyAt time.Time // it last ran without responding to its agent
 }
 
 // describe copies what reachability depends on from the cluster state.
 func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members []forestall.Resource) {
 	r.address, r.policy, r.replicas = "", spec.Policy.OnFailure, r.replicas[:0]
 	r.virtual, r.guest = m.VM.Domain != "", spec.GuestNode(m)
+	r.serial = spec.Driver == "redis"
 	l := spec.Listen
 	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass
 	if m.Carries() {
@@ -155,6 +159,11 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 	grace := max(r.policy.Grace.D(), muteAfter)
 	silent := now.Sub(s.node(r.owner).reported) >= grace && now.Sub(s.since) >= grace
 	seen.Silent = silent
+	if seen.Running == "yes" && r.observed.Data == nil {
+		r.busyAt = r.observed.At
+	}
+	// Busy outlasts the command, because the agent may get a response before the probes do.
+	seen.Busy = r.serial && seen.Running == "yes" && now.Sub(r.busyAt) <= TTL && !s.node(r.owner).mute(now)
 	refused := r.leaderHasPath() && r.dialedAt.After(r.connectedAt) && now.Sub(r.dialedAt) <= TTL
 	witnesses := 0
 	for _, n := range seen.FailingFrom {

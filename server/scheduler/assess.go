@@ -157,11 +157,17 @@ func (p *patient) stuck() bool {
 	return p.visible() && len(p.seen.FailingFrom) > 0 && (len(p.seen.PassingFrom) == 0 || p.seen.Isolated)
 }
 
+// busyGrace is how long one command may block a server before it counts as hung.
+const busyGrace = time.Minute
+
 // down: enough vantage points have seen no progress for the grace. A writer that
 // commits for those who are in, and lets nobody new in for lack of CPU or of
 // connections, is overloaded: another one would be so too, and have lost them all.
 func (p *patient) down() bool {
 	f := p.policy.OnFailure
+	if p.seen != nil && p.seen.Busy {
+		f.Grace = max(f.Grace, forestall.Duration(busyGrace))
+	}
 	return p.stuck() && (!p.seen.Commits || p.seen.Isolated) && len(p.seen.FailingFrom)+len(p.seen.Confirmed) >= f.Observers &&
 		!p.seen.FailingSince.IsZero() && p.now.Sub(p.seen.FailingSince) >= f.Grace.D()
 }
@@ -170,6 +176,9 @@ func (p *patient) down() bool {
 func (p *patient) still() string {
 	if p.seen.Commits {
 		return "; existing sessions can still commit"
+	}
+	if p.seen.Busy {
+		return "; it is running and may be executing a slow command"
 	}
 	return ""
 }

@@ -183,6 +183,9 @@ func freshness(k *situation, _ proposal) forestall.Guard {
 }
 
 func cause(k *situation, p proposal) forestall.Guard {
+	if k.seen(k.source) && k.source.Seen.Busy {
+		return guard("cause", false, "the server is busy", "host", "wait for the running command to end; a move would abort it")
+	}
 	if k.cause() == forestall.CauseHost && k.source.Score.AnomalyOnly && p.kind != forestall.PreProvision {
 		return guard("cause", false, "anomalies only", "a forecast, errors or failing probes", "check the resource, and switch over manually if a move would help")
 	}

@@ -100,6 +100,9 @@ type Seen struct {
 	// Commits is true if the resource completes its agent's test commits, even if new
 	// connections fail.
 	Commits bool `json:"commits,omitempty"`
+	// Busy is true if the resource runs one command at a time, is neither stopped nor
+	// suspended, and has just failed to respond to its agent.
+	Busy bool `json:"busy,omitempty"`
 	// ReadOnly is true if the resource's agent reports that it is running as a standby.
 	ReadOnly bool `json:"read_only,omitempty"`
 	// Probed is the number of probe results that this leader has received since the

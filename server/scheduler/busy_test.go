@@ -1,0 +1,36 @@
+package scheduler
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+func TestBusyPrimaryFailsOnlyAfterAMinute(t *testing.T) {
+	for _, c := range []struct {
+		busy    bool
+		failing time.Duration
+		want    bool
+	}{{false, 4 * time.Second, true}, {true, 7 * time.Second, false}, {true, 59 * time.Second, false}, {true, time.Minute, true}} {
+		in := database()
+		p := patient{Resource: in.Members[0].Resource, policy: in.Spec.Policy, now: noon, seen: &Seen{
+			Running: "yes", Busy: c.busy, At: noon, FailingFrom: []forestall.NodeID{"east-1", "west-1"}, FailingSince: noon.Add(-c.failing),
+		}}
+		p.Health = forestall.Unwell
+		if got, _ := p.assess(false); (got.Health == forestall.Broken) != c.want {
+			t.Errorf("%+v: %+v", c, got)
+		}
+	}
+}
+
+func TestBusyPrimaryIsNotMovedPredictively(t *testing.T) {
+	for _, busy := range []bool{false, true} {
+		in := base()
+		in.Members[0] = carrier("shop-1", "east", 950)
+		in.Members[0].Seen.Busy = busy
+		if d := Decide(in); (d.Operation == forestall.Switchover) == busy {
+			t.Errorf("busy %t: %s", busy, d.Reason)
+		}
+	}
+}

@@ -1,0 +1,58 @@
+//go:build smoke
+
+package smoke
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/test/smoke/cluster"
+)
+
+func TestMemoryOnlyRedisSurvivesSlowScriptAndCrash(t *testing.T) {
+	if _, err := os.Stat("/usr/bin/redis-server"); err != nil {
+		t.Skip("Redis is not installed: make deps")
+	}
+	dir, listen := temporary(t), port(t)
+	document, word := redis(t, dir, listen, "w1")
+	document = strings.NewReplacer("redis: {", `redis: {settings: {appendonly: "no"}, `, "on_failure: {action: move, grace: 2s}, ", "").Replace(document)
+	c := up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
+	t.Cleanup(func() { tell(t, c) })
+	if _, err := c.Apply(t.Context(), document); err != nil {
+		t.Fatal(err)
+	}
+	primary, replica := standing(t, c)
+	run := func(args ...string) any {
+		t.Helper()
+		conn, err := resp.Dial(t.Context(), listen, "default", word)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		v, err := conn.Do(t.Context(), args...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
+	pid := redisOf(t, filepath.Join(dir, primary.GetNode()))
+	run("EVAL", `local stop = redis.call('TIME')[1] + 10 while tonumber(redis.call('TIME')[1]) < stop do end return redis.call('SET', 'k', 'v')`, "0")
+	wait(t, 6*time.Second)
+	if now := redisOf(t, filepath.Join(dir, primary.GetNode())); now != pid {
+		t.Fatal("the primary was restarted after the script")
+	}
+
+	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	overTo(t, c, replica.GetId())
+	standing(t, c)
+	if v := run("GET", "k"); v != "v" {
+		t.Errorf("after the crash, the key is %v", v)
+	}
+}
