@@ -46,7 +46,6 @@ func (r run) manual() bool { return r.op.RequestedBy != fsm.ActorPlanner }
 // stopForRestart stops whatever is left of a multi-writer source.
 func (r run) stopForRestart() Step {
 	t := r.task(forestall.VerbFence, r.src, retireWithin)
-	t.ID += "-stop"
 	switch res, done, bad := r.outcome(t); {
 	case bad != "":
 		return r.fail("cannot stop %s: %s", r.src.ID, bad)
