@@ -281,7 +281,7 @@ func TestAFenceKillsWhatIsStopped(t *testing.T) {
 	if err := q.Signal(unix.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	if o := b.Observe(t, writer); o.Running != "yes" || o.Ready || o.Data.Role != "" {
+	if o := b.Observe(t, writer); o.Running != "unknown" || o.Ready || o.Data.Role != "" {
 		t.Errorf("a server that does not answer is unknown: %+v", o)
 	}
 	writer.Epoch, writer.How = 2, forestall.AtOnce
