@@ -33,6 +33,13 @@ type Capabilities struct {
 	// RoleCommands is true if activation has effects outside the route, so that a resource
 	// must be deactivated when traffic leaves it.
 	RoleCommands bool `json:"-"`
+	// SingleThreaded is true if one slow command blocks all clients.
+	SingleThreaded bool `json:"-"`
+	// StandbysResync is true if a standby replaces its data with that of a primary that has less.
+	StandbysResync bool `json:"-"`
+	// Volatile is true if the group's resources keep no log of their writes, so that a
+	// crashed one restarts empty or from an older snapshot.
+	Volatile bool `json:"-"`
 
 	// Sync is the group's synchronous replication policy.
 	Sync SyncPolicy `json:"-"`
@@ -84,9 +91,10 @@ var driverTable = []driverEntry{
 		configure:    GroupSpec.postgresCapabilities,
 	},
 	{
-		Capabilities: Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true},
+		Capabilities: Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, SingleThreaded: true, StandbysResync: true},
 		defaults:     func(s GroupSpec) GroupSpec { s.Redis = s.Redis.withDefaults(); return s },
 		validate:     GroupSpec.validateRedis,
+		configure:    GroupSpec.redisCapabilities,
 	},
 	{
 		Capabilities: Capabilities{Driver: "external", Kinds: []Kind{Service, Database, Network, VM}, Adoption: true, FixedMembers: true, Unmanaged: true},

@@ -2,7 +2,9 @@ package forestall
 
 import (
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"strings"
 	"time"
 )
@@ -97,4 +99,16 @@ func (s GroupSpec) validateRedis(f *faults) {
 	}
 	f.amount("redis.max_lag", r.MaxLag, 1, math.MaxInt64)
 	f.span("redis.stop_grace", r.StopGrace, time.Millisecond, time.Hour)
+}
+
+func (s GroupSpec) redisCapabilities(c Capabilities) Capabilities {
+	if s.Redis == nil {
+		return c
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Redis.Settings)) { // the last spelling applies
+		if strings.EqualFold(name, "appendonly") {
+			c.Volatile = !strings.EqualFold(strings.Trim(s.Redis.Settings[name], `"' `), "yes")
+		}
+	}
+	return c
 }

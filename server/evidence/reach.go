@@ -55,7 +55,7 @@ type reach struct {
 func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members []forestall.Resource) {
 	r.address, r.policy, r.replicas = "", spec.Policy.OnFailure, r.replicas[:0]
 	r.virtual, r.guest = m.VM.Domain != "", spec.GuestNode(m)
-	r.serial = spec.Driver == "redis"
+	r.serial = spec.Capabilities().SingleThreaded
 	l := spec.Listen
 	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass
 	if m.Carries() {

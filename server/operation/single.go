@@ -503,7 +503,7 @@ func (r run) regrant(undone fsm.EndOperation) Step {
 	switch {
 	case bad != "":
 		best, _ := r.candidate()
-		lostData := res.Refused && fsm.Volatile(r.spec) // the standbys have all that is left
+		lostData := res.Refused && r.spec.Capabilities().Volatile // the standbys have all that is left
 		switch {
 		case best.ID == "":
 		case r.src.Health == forestall.Broken && (r.mayEscalate() || lostData):

@@ -10,6 +10,9 @@ import (
 // minPosition returns the position that res must have if the task starts it as the primary
 // again. With less, it would erase the data of the standbys that replicate from it.
 func (r run) minPosition(verb forestall.TaskVerb, res forestall.Resource) (least forestall.Position) {
+	if !r.spec.Capabilities().StandbysResync {
+		return least
+	}
 	starts := slices.Contains([]forestall.TaskVerb{forestall.VerbActivate, forestall.VerbRestart, forestall.VerbReconfigure}, verb)
 	if !starts || res.Role != forestall.RoleWriter && res.ID != r.op.Source || r.roleFor(verb, res) != forestall.RoleWriter || fsm.AcceptsLoss(r.op) {
 		return least
@@ -19,5 +22,8 @@ func (r run) minPosition(verb forestall.TaskVerb, res forestall.Resource) (least
 			least = at
 		}
 	}
-	return fsm.RestartPosition(r.spec, least)
+	if !r.spec.Capabilities().Volatile { // an append-only file has no offset, but its timeline shows if it is lost or outdated
+		return forestall.Position{Timeline: least.Timeline}
+	}
+	return least
 }

@@ -4,13 +4,12 @@ import (
 	"fmt"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/server/fsm"
 )
 
 // erasedByRestart returns the standbys whose data a restart of the failed primary would
 // erase. A standby that is not reporting counts, because it may still be running.
 func (k *situation) erasedByRestart() []*Member {
-	if !fsm.Volatile(k.in.Spec) {
+	if !k.in.Spec.Capabilities().Volatile {
 		return nil
 	}
 	var erased []*Member
@@ -24,7 +23,7 @@ func (k *situation) erasedByRestart() []*Member {
 
 // lostItsData reports whether the primary held its data only in a process that has exited.
 func (k *situation) lostItsData() bool {
-	return fsm.Volatile(k.in.Spec) && k.source != nil && (k.gone(k.source) || k.readOnly(k.source))
+	return k.in.Spec.Capabilities().Volatile && k.source != nil && (k.gone(k.source) || k.readOnly(k.source))
 }
 
 // keepsStandbyData checks that a restart does not erase the only copy of the data.
