@@ -226,7 +226,7 @@ func every(how loss) []string {
 		forestall.Switchover:   {"check", "activate", "activate done", "canary", "ramp-50", "ramp-100", "drain", "drain done", "commit", "undo"},
 		forestall.Failback:     {"check", "activate", "activate done", "canary", "ramp-50", "ramp-100", "drain", "drain done", "commit"},
 		forestall.Failover:     {"fence", "activate", "activate done"},
-		forestall.Restart:      {"restart", "restart done"},
+		forestall.Restart:      {"restart", "restart done", "activate-1", "activate-1 done", "verify"},
 		forestall.Deprovision: {
 			"deprovision", "deprovision done",
 			"drain-1", "drain-1 done", "fence-2", "fence-2 done", "deprovision-3", "deprovision-3 done", // of a group that is deleted
