@@ -86,6 +86,7 @@ func allListed(t *testing.T, dir string) {
 	for _, lock := range locks {
 		if err := filepath.WalkDir(filepath.Dir(lock), func(path string, e fs.DirEntry, err error) error {
 			name, _ := filepath.Rel(dir, path)
+			name = strings.TrimSuffix(name, ".new") // the process was killed while it replaced this file
 			switch {
 			case err != nil:
 				return err
