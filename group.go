@@ -55,6 +55,10 @@ type GroupSpec struct {
 	WriterPolicy WriterPolicy `json:"writer_policy,omitempty"`
 	// Home is the environment in which the group normally runs. Required.
 	Home EnvironmentID `json:"home"`
+	// Confined keeps routers and probes in the environments that the spec names: home,
+	// standbys and libvirt.migration.environments. It is set automatically when a role that
+	// is limited to environments applies the spec. Default: false.
+	Confined bool `json:"confined,omitempty"`
 	// Instances is the number of active instances. More than one requires writer_policy
 	// multi. Default: 1.
 	Instances int `json:"instances,omitempty"`
@@ -225,7 +229,8 @@ type ProbeSpec struct {
 type ListenSpec struct {
 	// Address is the host:port on which each router listens. Required.
 	Address string `json:"address"`
-	// Nodes lists the nodes that route for this group. Default: all nodes.
+	// Nodes lists the nodes that route for this group. Default: all nodes, or with
+	// confined, those in the group's environments.
 	Nodes []NodeID `json:"nodes,omitempty"`
 	// HoldFor is how long a connection or request is queued while no endpoint is
 	// available. Default: 2s.

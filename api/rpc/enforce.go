@@ -42,6 +42,9 @@ func (i *interceptor) enforce(ctx context.Context, method string, r rule, reques
 	if err := checkScope(c, r.need, v.state, method, req); err != nil {
 		return nil, err
 	}
+	if err := confine(c, r.need, v.state, i.cfg.Backend.Live, req); err != nil {
+		return nil, err
+	}
 	holds := func() ([]forestall.Hold, error) { return v.state.HoldsAt(time.Now()), nil }
 	if reviewed && i.security.ApprovalRequired() && !unchanged(v.state, req) && !onlyStops(req, holds) {
 		resp, approver, err = i.approved(ctx, method, req, next)

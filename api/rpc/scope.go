@@ -171,6 +171,9 @@ func (l limitedRole) spec(spec *forestallpb.GroupSpec) bool {
 	for _, r := range l.state.ResourcesOf(forestall.GroupID(spec.GetId())) {
 		ok = ok && l.HasEnvironment(r.Environment)
 	}
+	for _, id := range spec.GetListen().GetNodes() {
+		ok = ok && l.node(id)
+	}
 	for _, id := range spec.GetDependsOn() {
 		ok = ok && l.group(id)
 	}
@@ -184,8 +187,10 @@ func (l limitedRole) spec(spec *forestallpb.GroupSpec) bool {
 // operator can always fail it over.
 func (l limitedRole) start(r *forestallpb.StartOperationRequest) bool {
 	g, _ := l.state.Group(forestall.GroupID(r.GetGroup()))
-	to := forestall.EnvironmentID(r.GetEnvironment())
-	ok := l.group(r.GetGroup()) && (to == "" || l.HasEnvironment(to) || slices.ContainsFunc(g.Spec.Standbys, func(s forestall.StandbyRule) bool { return s.Environment == to }))
+	g.Spec.Confined = true
+	permitted := func(to forestall.EnvironmentID) bool { return to == "" || l.HasEnvironment(to) || g.Spec.Reaches(to) }
+	destination, _ := l.state.Node(forestall.NodeID(r.GetNode()))
+	ok := l.group(r.GetGroup()) && permitted(forestall.EnvironmentID(r.GetEnvironment())) && permitted(destination.Environment)
 	if kind := forestall.OperationKind(r.GetKind()); !r.GetAlone() && (kind == forestall.Switchover || kind == forestall.Failback) {
 		for _, id := range l.state.Units()[g.Spec.ID] {
 			ok = ok && l.group(string(id))

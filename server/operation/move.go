@@ -221,7 +221,13 @@ func (r run) blind(confirmed int) string {
 // Routers yields the nodes that route a group, in order of ID.
 func Routers(s fsm.State, spec forestall.GroupSpec) iter.Seq[forestall.Node] {
 	if spec.Listen != nil && len(spec.Listen.Nodes) == 0 {
-		return s.Nodes()
+		return func(yield func(forestall.Node) bool) {
+			for n := range s.Nodes() {
+				if spec.Reaches(n.Environment) && !yield(n) {
+					return
+				}
+			}
+		}
 	}
 	return func(yield func(forestall.Node) bool) {
 		if spec.Listen == nil {

@@ -126,6 +126,10 @@ func (a *Assigner) updateNodes(s fsm.State) (groups []forestall.GroupID) {
 	}
 	joined = slices.Grow(joined, peersPerResource)
 	for id, g := range a.groups {
+		if g.spec.Confined { // its routers and probing nodes are not cached
+			groups = append(groups, id)
+			continue
+		}
 		for i := range g.resources {
 			r := &g.resources[i]
 			if guest := g.spec.GuestNode(r.Resource); guest != "" && slices.ContainsFunc(joined, func(n forestall.Node) bool { return n.ID == guest }) {
@@ -166,7 +170,8 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 	}
 	resources := s.ResourcesOf(id)
 	c, shares := old.update(s, g, resources), map[forestall.NodeID]share{}
-	if c.routed != nil && len(g.Spec.Listen.Nodes) == 0 {
+	reached := a.reached(g.Spec)
+	if c.routed != nil && len(g.Spec.Listen.Nodes) == 0 && !g.Spec.Confined {
 		a.everywhere[id] = c.routed
 	} else {
 		for _, m := range c.hosted.Members {
@@ -176,18 +181,21 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 			for _, n := range g.Spec.Listen.Nodes {
 				shares[n] = share{group: c.routed}
 			}
+			for i := 0; len(g.Spec.Listen.Nodes) == 0 && i < len(reached); i++ {
+				shares[reached[i].ID] = share{group: c.routed}
+			}
 		}
 	}
 	for _, r := range resources {
 		cached, nodes := old.resource(r, c.spec), []forestall.NodeID{r.Node}
 		if r.Address != "" {
-			if cached.vantage == nil {
-				cached.vantage = Vantage(r, a.nodes)
+			if cached.vantage == nil || g.Spec.Confined || old.spec.Confined {
+				cached.vantage = Vantage(r, reached)
 			}
 			nodes = append(nodes, probers(r, resources, cached.vantage)...)
 		}
 		if guest := g.Spec.GuestNode(r); guest != "" && !slices.Contains(nodes, guest) {
-			if _, joined := s.Node(guest); joined {
+			if n, joined := s.Node(guest); joined && g.Spec.Reaches(n.Environment) {
 				nodes = append(nodes, guest)
 			}
 		}
@@ -203,6 +211,19 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 		a.shares[n][id], c.nodes = sh, append(c.nodes, n)
 	}
 	a.groups[id] = c
+}
+
+// reached returns the nodes that may route or probe for a group without being named in it.
+func (a *Assigner) reached(spec forestall.GroupSpec) (nodes []forestall.Node) {
+	if !spec.Confined {
+		return a.nodes
+	}
+	for _, n := range a.nodes {
+		if spec.Reaches(n.Environment) {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
 }
 
 func (c cachedGroup) update(s fsm.State, g forestall.Group, resources []forestall.Resource) cachedGroup {

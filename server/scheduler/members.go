@@ -26,7 +26,7 @@ func (c *census) adoptees(spec forestall.GroupSpec) (all []Adoptee) {
 		}
 		a := Adoptee{ID: m.ID, Node: m.Node, Environment: spec.Home, Standby: m.Standby, Tier: m.Tier}
 		for n := range c.state.Nodes() {
-			if n.ID == m.Node || a.Node == "" && n.Address == strings.Trim(m.Host, "[]") && c.view.Nodes[n.ID].Connected && c.state.UsedSlots(n.ID) < n.Slots {
+			if n.ID == m.Node || a.Node == "" && spec.Reaches(n.Environment) && n.Address == strings.Trim(m.Host, "[]") && c.view.Nodes[n.ID].Connected && c.state.UsedSlots(n.ID) < n.Slots {
 				a.Node, a.Environment = n.ID, n.Environment
 			}
 		}

@@ -1,0 +1,54 @@
+package rpc
+
+import (
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// confinedSince is the cluster feature version that enables the spec field confined.
+const confinedSince = 6
+
+// confine sets confined in a spec from a caller whose role is limited to environments.
+// Without it, nodes in every environment would listen for the group and run its probes.
+func confine(c Caller, need Access, s State, live func() Live, req proto.Message) error {
+	r, ok := req.(interface{ GetSpec() *forestallpb.GroupSpec })
+	if !ok || r.GetSpec() == nil || r.GetSpec().GetConfined() {
+		return nil
+	}
+	spec := r.GetSpec()
+	id := forestall.GroupID(spec.GetId())
+	if c.hasRole(need, func(b forestall.RoleBinding) bool { return len(b.Environments) == 0 && b.HasGroup(id) }) ||
+		unchanged(s, &forestallpb.ApplyGroupRequest{Spec: spec}) {
+		return nil
+	}
+	everywhere := spec.GetListen() != nil && len(spec.GetListen().GetNodes()) == 0
+	if live().Status().Rules < confinedSince {
+		if everywhere {
+			return fmt.Errorf("listen.nodes: %w: by default every node listens on %s, but the access of %s is limited to: %s; list the nodes", forestall.ErrPermissionDenied, spec.GetListen().GetAddress(), c.Name, c.Scope)
+		}
+		return nil
+	}
+	if n, serves := outsideRouter(s, id); serves && everywhere {
+		return fmt.Errorf("listen.nodes: %w: node %s in %s serves this group, but the access of %s is limited to: %s; list the nodes, or set confined: true to close the listeners outside the group's environments",
+			forestall.ErrPermissionDenied, n.ID, n.Environment, c.Name, c.Scope)
+	}
+	spec.Confined = true
+	return nil
+}
+
+// outsideRouter returns a node that would stop serving a group if the group were confined.
+func outsideRouter(s State, id forestall.GroupID) (forestall.Node, bool) {
+	g, _ := s.Group(id)
+	confined := g.Spec
+	confined.Confined = true
+	for n := range s.Nodes() {
+		if g.Spec.RoutedBy(n) && !confined.RoutedBy(n) {
+			return n, true
+		}
+	}
+	return forestall.Node{}, false
+}

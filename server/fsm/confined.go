@@ -1,0 +1,4 @@
+package fsm
+
+// ConfinedGroups enables the spec field confined.
+const ConfinedGroups Rules = 6
