@@ -145,6 +145,9 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 	if err := cfg.Check(); err != nil {
 		return err
 	}
+	log, flush := guardian.NonBlocking(parts.Log) // lease renewals and fences log too
+	defer flush()
+	parts.Log = log
 	debug.SetGCPercent(cfg.GCPercent)
 	debug.SetMemoryLimit(int64(cfg.MemoryLimit))
 	a, err := newAgent(ctx, cfg, parts)

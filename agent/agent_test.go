@@ -547,6 +547,49 @@ func TestAWriterLivesByItsLeaseAndNotOneMomentLonger(t *testing.T) {
 	})
 }
 
+// hungLog blocks until it is closed, like a log on a hung disk.
+type hungLog chan struct{}
+
+func (hungLog) Enabled(context.Context, slog.Level) bool { return true }
+func (h hungLog) WithAttrs([]slog.Attr) slog.Handler     { return h }
+func (h hungLog) WithGroup(string) slog.Handler          { return h }
+
+func (h hungLog) Handle(context.Context, slog.Record) error {
+	<-h
+	return nil
+}
+
+func TestLeaseIsRenewedWhileTheLogIsBlocked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, o := secure(t, "prod", "s1")
+		p := newPlant(t, c, "s1")
+		p.cfg.JoinToken, p.policy, c.epoch = o.token.String(), forestall.Single, 3
+		c.greet = p.work(10)
+		hung, parts := make(hungLog), p.parts()
+		defer close(hung)
+		parts.Log = slog.New(hung)
+		guard, keep, err := parts.Guardian(filepath.Join(t.TempDir(), "guardian"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		go keep(t.Context())
+		parts.Guardian = func(string) (Guardian, func(context.Context) error, error) { return guard, nil, nil }
+		for i, run := range []func(context.Context, Config, Parts) error{Run, HoldLeases} {
+			ctx, cancel := context.WithCancel(t.Context())
+			go run(ctx, p.cfg, parts)
+			time.Sleep(5 * time.Second)
+			c.lead("nobody") // failed renewals are logged
+			time.Sleep(time.Second)
+			c.lead("s1")
+			time.Sleep(10 * time.Second)
+			if cancel(); !p.driver.Serving("shop-1") {
+				t.Errorf("the writer is not running under the %s", []string{"agent", "lease holder"}[i])
+			}
+			synctest.Wait()
+		}
+	})
+}
+
 func TestAStoppedResourceIsNoFault(t *testing.T) {
 	t.Run("", func(t *testing.T) { isNoFault(t, true) })
 	t.Run("the order is here before the assignment", func(t *testing.T) { isNoFault(t, false) })

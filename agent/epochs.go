@@ -182,14 +182,19 @@ func answers(ctx context.Context, client *guardian.Client) bool {
 	return err == nil
 }
 
-// startGuardian starts it apart from us: what ends the agent does not end it.
-func startGuardian(dir string, argv []string) (pid int, err error) {
+// openGuardianLog opens the log of the guardian in dir for appending.
+func openGuardianLog(dir string) (*os.File, error) {
 	// O_CREATE blocks on a frozen file system even if the file exists.
 	path := filepath.Join(dir, "guardian.log")
-	out, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
-	if err != nil {
-		out, err = os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if out, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0); err == nil {
+		return out, nil
 	}
+	return os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+}
+
+// startGuardian starts it apart from us: what ends the agent does not end it.
+func startGuardian(dir string, argv []string) (pid int, err error) {
+	out, err := openGuardianLog(dir)
 	if err != nil { // expired writers must be stopped even without a log
 		out, err = os.OpenFile(os.DevNull, os.O_WRONLY, 0)
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/internal/tlsx"
 )
@@ -67,7 +68,7 @@ func mayHoldLeases(ctx context.Context, guard Guardian) bool {
 // startHolder starts a lease holder, waits until it is ready, and returns its
 // standard input.
 func (a *Agent) startHolder() (_ io.WriteCloser, err error) {
-	log, err := os.OpenFile(a.home.path("guardian", "guardian.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	log, err := openGuardianLog(a.home.path("guardian"))
 	cmd := exec.Command(a.parts.LeaseHolder[0], a.parts.LeaseHolder[1:]...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err == nil { // a failing disk must not prevent the handover
@@ -131,7 +132,9 @@ func HoldLeases(ctx context.Context, cfg Config, parts Parts) error {
 }
 
 func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*lease.Keeper, *startWatch) error) error {
-	a := &Agent{cfg: cfg, parts: parts, log: parts.Log, home: home{dir: cfg.DataDir}}
+	log, flush := guardian.NonBlocking(parts.Log)
+	defer flush()
+	a := &Agent{cfg: cfg, parts: parts, log: log, home: home{dir: cfg.DataDir}}
 	starts, err := watchStarts(a.home.path("lock"))
 	if err != nil {
 		return err

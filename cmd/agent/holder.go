@@ -23,7 +23,7 @@ func guardianProcess(self string, cfg agent.Config, log *slog.Logger) func(strin
 }
 
 func holderParts(self string, cfg agent.Config) agent.Parts {
-	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	log, _ := guardian.NonBlocking(slog.New(slog.NewTextHandler(os.Stderr, nil))) // package agent flushes it
 	return agent.Parts{Guardian: guardianProcess(self, cfg, log), Log: log}
 }
 

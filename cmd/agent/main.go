@@ -128,7 +128,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err := level.UnmarshalText([]byte(cfg.LogLevel)); err != nil {
 		return usageError{err}
 	}
-	log := slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: level}))
+	log, flush := guardian.NonBlocking(slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: level}))) // drivers log while they fence
+	defer flush()
 	return serve(ctx, cfg, o, level, log)
 }
 

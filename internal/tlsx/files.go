@@ -28,6 +28,10 @@ const (
 // handshake.
 const recheck = time.Second
 
+// recheckWait is how long a handshake waits for that check. A lease renewal may need a new
+// connection while the disk hangs.
+const recheckWait = 250 * time.Millisecond
+
 // SaveIdentity writes node.key, ca.crt and, last, node.crt into dir.
 func SaveIdentity(dir string, caPEM, chainPEM, keyPEM []byte) error {
 	for _, f := range []struct {
@@ -56,9 +60,11 @@ type Keeper struct {
 	log     *slog.Logger
 	history atomic.Pointer[History]
 
-	mu      sync.Mutex // guards all below; held while reading three small files
-	checked time.Time
+	reading sync.Mutex // guards stamp; held while the files are read
 	stamp   string
+
+	mu      sync.Mutex // guards all below; never held during I/O
+	checked time.Time
 	cert    *tls.Certificate
 	roots   *x509.CertPool
 	id      Identity
@@ -90,18 +96,44 @@ func (k *Keeper) Certificate() *tls.Certificate {
 func (k *Keeper) current() (*tls.Certificate, *x509.CertPool, Identity) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if now := time.Now(); now.Sub(k.checked) >= recheck {
+	if now := time.Now(); now.Sub(k.checked) >= recheck && k.reading.TryLock() {
 		k.checked = now
-		if stamp := k.stat(); stamp != k.stamp {
-			if err := k.read(); err != nil {
-				k.log.Warn("certificate files changed but cannot be used; keeping the previous certificate", "err", err)
-			} else {
-				k.stamp = stamp
-				k.log.Info("certificate reloaded", "reason", "files changed")
-			}
+		k.mu.Unlock()
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			defer k.reading.Unlock()
+			k.readIfChanged()
+		}()
+		select {
+		case <-done:
+		case <-time.After(recheckWait):
 		}
+		k.mu.Lock()
 	}
 	return k.cert, k.roots, k.id
+}
+
+// readIfChanged loads the files if their fingerprint has changed. The caller holds k.reading.
+func (k *Keeper) readIfChanged() {
+	stamp := k.stat()
+	if stamp == k.stamp {
+		return
+	}
+	if err := k.read(); err != nil {
+		k.log.Warn("certificate files changed but cannot be used; keeping the previous certificate", "err", err)
+		return
+	}
+	k.stamp = stamp
+	k.log.Info("certificate reloaded", "reason", "files changed")
+}
+
+// reload loads the files that the keeper has just written.
+func (k *Keeper) reload() error {
+	k.reading.Lock()
+	defer k.reading.Unlock()
+	k.stamp = k.stat()
+	return k.read()
 }
 
 // stat is a fingerprint of the files' sizes and times.
@@ -145,7 +177,7 @@ func authorities(text []byte) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// read loads all three files, or changes nothing. Callers hold mu, or own k.
+// read loads all three files, or changes nothing. Callers hold k.reading, or own k.
 func (k *Keeper) read() error {
 	cert, err := tls.LoadX509KeyPair(filepath.Join(k.dir, certFile), filepath.Join(k.dir, keyFile))
 	if err != nil {
@@ -171,6 +203,8 @@ func (k *Keeper) read() error {
 	if _, err := cert.Leaf.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}, CurrentTime: cert.Leaf.NotBefore.Add(skew)}); err != nil {
 		return fmt.Errorf("load %s of %s: it is not signed by its %s: %w", certFile, k.dir, caFile, err)
 	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	k.cert, k.roots, k.id, k.bundle = &cert, roots, id, ca
 	return nil
 }

@@ -50,8 +50,5 @@ func (k *Keeper) AddHosts(ca *CA, hosts ...string) error {
 	if err := durable.WriteFile(filepath.Join(k.dir, certFile), append(encode("CERTIFICATE", der), ca.CertificatePEM()...), 0o644); err != nil {
 		return err
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.stamp = k.stat()
-	return k.read()
+	return k.reload()
 }

@@ -89,10 +89,7 @@ func (k *Keeper) RenewNow(ctx context.Context, ask func(context.Context, []byte)
 	if err := durable.WriteFile(filepath.Join(k.dir, certFile), chain, 0o644); err != nil {
 		return err
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.stamp = k.stat()
-	return k.read()
+	return k.reload()
 }
 
 // fits refuses a certificate that we could not use, or that is no newer.

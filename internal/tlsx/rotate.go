@@ -115,10 +115,7 @@ func (k *Keeper) saveBundle(bundle []byte) error {
 	if err := durable.WriteFile(filepath.Join(k.dir, caFile), bundle, 0o644); err != nil {
 		return err
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.stamp = k.stat()
-	return k.read()
+	return k.reload()
 }
 
 // History describes the CAs of a server whose cluster has rotated its CA.
