@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/forestall/forestall/drivers/owned"
@@ -48,12 +49,7 @@ func TestWriterIsKilledWhileItsDirectoryIsUnreadable(t *testing.T) {
 
 			if c.adopted { // only the link identifies the server
 				must(os.WriteFile(p.At(c.state), []byte("{}"), 0o600))
-				for located := false; !located; time.Sleep(time.Millisecond) {
-					f.track("db")
-					f.mu.Lock()
-					located = !f.writers["db"].locating
-					f.mu.Unlock()
-				}
+				synctest.Test(t, func(*testing.T) { f.track("db") }) // returns when the lookup has ended
 				must(os.Remove(p.Data()))
 			} else { // opening a FIFO blocks, like a read from a hung disk
 				must(syscall.Mkfifo(p.At(c.state), 0o600))
@@ -70,7 +66,11 @@ func TestWriterIsKilledWhileItsDirectoryIsUnreadable(t *testing.T) {
 			fifo, err := os.OpenFile(p.At(c.state), os.O_RDWR, 0)
 			must(err, os.Remove(p.At(c.state)))
 			must(fifo.Close()) // ends the blocked read
-			<-stopped
+			select {
+			case <-stopped:
+			case <-time.After(time.Minute):
+				t.Error("the stop did not return")
+			}
 		})
 	}
 }
