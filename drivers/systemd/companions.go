@@ -158,6 +158,15 @@ func (c companions) checkFenceable(dir string) error {
 	return nil
 }
 
+// checkStopsWithLease returns an error if the expiry of a lease does not prove the fence. An
+// unmount writes to the storage, and can take any time or fail.
+func (c companions) checkStopsWithLease() error {
+	if len(c.mounts) > 0 {
+		return fmt.Errorf("%s may still be mounted when the lease expires, so only its agent or power fencing can confirm the fence", c.mounts[0].text("Where"))
+	}
+	return nil
+}
+
 // checkAdoptable is checkFenceable, and also rejects storage that is only suspected of
 // being shared. That suspicion must not block the failover of a managed group.
 func (c companions) checkAdoptable(dir string) error {

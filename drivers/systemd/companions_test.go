@@ -61,9 +61,11 @@ func TestFenceCoversTheWritersMountsAndSockets(t *testing.T) {
 		_, err := d.Activate(t.Context(), ref)
 		check(t, err)
 		wantActive(t, "before "+name, true, own...)
-		if o := untilRunning(t, d, ref, "yes"); o.Data.Unfenceable != "" {
-			t.Error(o.Data.Unfenceable)
+		if o := untilRunning(t, d, ref, "yes"); !strings.Contains(o.Data.Unfenceable, "may still be mounted") {
+			t.Errorf("lease expiry counts as proof of an unmount: %q", o.Data.Unfenceable)
 		}
+		_, err = d.Prepare(t.Context(), ref)
+		check(t, err)
 		check(t, fence())
 		wantActive(t, "after "+name, false, own...)
 		systemctl(t, "start", "writer.socket", "writer.service")
@@ -82,12 +84,12 @@ func TestFenceCoversTheWritersMountsAndSockets(t *testing.T) {
 
 	// An earlier release gated only the service.
 	check(t, os.RemoveAll(filepath.Join(unitDir, "data.mount.d")))
-	if untilRunning(t, d, ref, "no").Data.Unfenceable == "" {
-		t.Error("a writer whose mount has no gate is reported as fenceable")
+	if !strings.Contains(untilRunning(t, d, ref, "no").Data.Unfenceable, "start gate") {
+		t.Error("a mount without a gate is not reported")
 	}
 	_, err = d.Reload(t.Context(), ref)
 	check(t, err)
-	if why := untilRunning(t, d, ref, "no").Data.Unfenceable; why != "" {
+	if why := untilRunning(t, d, ref, "no").Data.Unfenceable; strings.Contains(why, "start gate") {
 		t.Errorf("after a reload: %s", why)
 	}
 
@@ -128,6 +130,9 @@ func TestMountThatAnotherUnitNeedsIsNeverStopped(t *testing.T) {
 			if why := untilRunning(t, d, ref, "yes").Data.Unfenceable; !strings.Contains(why, other) {
 				t.Errorf("unfenceable: %q", why)
 			}
+			if _, err := d.Prepare(t.Context(), ref); !errors.Is(err, forestall.ErrRefused) {
+				t.Errorf("the switchover was not rejected: %v", err)
+			}
 			step = d.Fence
 		}
 		ref.Tier = forestall.Hot
@@ -151,6 +156,15 @@ func TestParentOfASharedMountIsNotACompanion(t *testing.T) {
 	c.classify(own, "db.service")
 	if len(c.mounts) != 1 || c.mounts[0].text("Id") != "c.mount" || len(c.blocked) != 2 {
 		t.Errorf("mounts %v, blocked %v", c.mounts, c.blocked)
+	}
+}
+
+func TestLeaseExpiryDoesNotProveAnUnmount(t *testing.T) {
+	if err := (companions{sockets: []unit{{"Id": "db.socket"}}}).checkStopsWithLease(); err != nil {
+		t.Errorf("without a mount: %v", err)
+	}
+	if (companions{mounts: []unit{{"Where": "/data"}}}).checkStopsWithLease() == nil {
+		t.Error("a writer with a mount is fenced by its lease")
 	}
 }
 

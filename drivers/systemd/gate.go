@@ -57,12 +57,12 @@ func (r record) checkGate(u unit) error {
 }
 
 // checkFence returns an error unless the service and its companions are gated and can be stopped.
-func (d *Driver) checkFence(ctx context.Context, dir string, r record, u unit) error {
+func (d *Driver) checkFence(ctx context.Context, dir string, r record, u unit) (companions, error) {
 	if err := r.checkGate(u); err != nil {
-		return err
+		return companions{}, err
 	}
 	c, err := d.systemd.findCompanions(ctx, r, u)
-	return cmp.Or(err, c.checkFenceable(dir), r.checkCompanionGates(c))
+	return c, cmp.Or(err, c.checkFenceable(dir), r.checkCompanionGates(c))
 }
 
 // checkGateable returns an error if the gate could not be installed. It changes nothing.

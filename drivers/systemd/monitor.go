@@ -1,6 +1,7 @@
 package systemd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,7 +66,8 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 		if u.active() {
 			o.Data.Role = forestall.RoleWriter
 		}
-		if err := d.checkFence(ctx, ref.Dir, r, u); err != nil {
+		c, err := d.checkFence(ctx, ref.Dir, r, u)
+		if err = cmp.Or(err, c.checkStopsWithLease()); err != nil {
 			o.Data.Unfenceable = err.Error()
 		}
 	}

@@ -38,6 +38,9 @@ const stateFile = owned.Book[record, *record]("systemd.json")
 // startTimeout is how long a started unit may take to pass its probes.
 const startTimeout = 90 * time.Second
 
+// revertTimeout limits the stop of a unit that was started for an adoption that failed.
+const revertTimeout = 10 * time.Second
+
 // Owns reports whether dir belongs to a systemd unit.
 func Owns(dir string) bool { return stateFile.In(owned.PlaceOf(dir)) }
 
@@ -120,7 +123,13 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		// The writer may be running on another node.
 		err = fmt.Errorf("%v; start it, or list the node on which it runs: %w", u, forestall.ErrRefused)
 	default:
-		result.Message, err = "started", d.start(ctx, ref, &r, u)
+		first := !r.Managed && u.stopped()
+		if result.Message, err = "started", d.start(ctx, ref, &r, u); err != nil && first {
+			// The rollback of an adoption stops nothing.
+			cleanUp, cancel := context.WithTimeout(context.WithoutCancel(ctx), revertTimeout)
+			defer cancel()
+			err = errors.Join(err, d.stop(cleanUp, ref, &r))
+		}
 	}
 	return result, err
 }
@@ -230,6 +239,17 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	return d.Activate(ctx, ref)
 }
 
+// Prepare implements drivers.Preparer. It rejects a switchover whose fence would stop the
+// service and then fail on one of its mounts or sockets.
+func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	r, err := admit(ref)
+	if err != nil {
+		return drivers.Result{}, err
+	}
+	c, err := d.systemd.companionsOf(ctx, r)
+	return drivers.Result{Message: r.Unit + " can be fenced"}, cmp.Or(err, c.checkFenceable(ref.Dir))
+}
+
 // Drain does nothing to the unit. The routers drain its connections.
 func (*Driver) Drain(_ context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(ref)
@@ -256,7 +276,8 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		if r.Warm && u.stopped() && r.checkGate(u) == nil { // its mounts and sockets may have changed
 			err = d.stop(ctx, ref, &r)
 		}
-		return drivers.Result{Message: "the unit and its start gate are installed; it was not started"}, cmp.Or(err, d.checkFence(ctx, ref.Dir, r, u))
+		_, fenceErr := d.checkFence(ctx, ref.Dir, r, u)
+		return drivers.Result{Message: "the unit and its start gate are installed; it was not started"}, cmp.Or(err, fenceErr)
 	case !u.stopped():
 		return drivers.Result{Message: "the running unit passed its probes"}, d.awaitReady(ctx, ref, &r)
 	}

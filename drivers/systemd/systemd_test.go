@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
@@ -188,11 +189,19 @@ func TestFailedAdoptionChangesNothing(t *testing.T) {
 		if _, err := d.Provision(t.Context(), ref); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
-		_, err := d.Deprovision(t.Context(), ref)
+		_, err := d.Release(t.Context(), ref)
 		files, globErr := filepath.Glob(filepath.Join(unitDir, name+".service*"))
 		if check(t, errors.Join(err, globErr)); len(files) != 1 || (instances(t, ref) == 1) != c.running {
 			t.Errorf("%s: files %v, %d instances", name, files, instances(t, ref))
 		}
+	}
+
+	unready := install(t, "unready", forestall.Multi, "Type=exec\nEnvironment=SERVE=127.0.0.1:0")
+	unready.Tier = forestall.Hot
+	soon, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	defer cancel()
+	if _, err := newDriver(t).Provision(soon, unready); err == nil || instances(t, unready) != 0 {
+		t.Errorf("a unit that was started and fails its probes: %v, %d instances", err, instances(t, unready))
 	}
 
 	ref := install(t, "nobus", forestall.Multi, "")

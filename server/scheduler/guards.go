@@ -369,11 +369,25 @@ func writers(k *situation, p proposal) forestall.Guard {
 	if k.source != nil {
 		by = cmp.Or(k.source.Resource.Fenceable, k.powerFence(k.source))
 	}
+	if can := k.in.Spec.Capabilities(); w == forestall.Single && by == "" && k.source != nil && can.FixedMembers && can.Fenceable {
+		return k.fencedByAgent(k.source)
+	}
 	value := string(w)
 	if w == forestall.Single {
 		value += "; fencing: " + cmp.Or(by, "unknown")
 	}
 	return guard("writer-policy", w == forestall.Multi || by != "", value, "writer_policy multi, or a primary that stops when its lease expires", "set writer_policy: multi for a stateless service; otherwise fix the fencing problem that the agent reports, configure a fence device for the node, or fail over manually")
+}
+
+// fencedByAgent is guard writer-policy for a listed member that only its agent can fence, such
+// as one with storage to unmount.
+func (k *situation) fencedByAgent(m *Member) forestall.Guard {
+	const name, limit = "writer-policy", "a primary that can be fenced"
+	if k.site(m).Connected && k.seen(m) && !m.Seen.Silent {
+		return guard(name, true, fmt.Sprintf("the agent on %s stops %s", m.Node, m.ID), limit, "")
+	}
+	return guard(name, false, fmt.Sprintf("without the agent on %s or a fence device, nothing proves that %s has stopped and released its storage", m.Node, m.ID), limit,
+		fmt.Sprintf("configure fencing for %[1]s in server.yaml; if it is lost, power it off and run forestall group failover %s --powered-off %[1]s", m.Node, k.in.Spec.ID))
 }
 
 // kept: a failover that nobody asked for loses no acknowledged write, unless the

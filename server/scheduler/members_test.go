@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -53,5 +54,25 @@ func TestPlansForListedMembers(t *testing.T) {
 		if d := Decide(in); d.Operation != c.want || c.want != "" && d.Destination != c.dest {
 			t.Errorf("%s: %q of %s: %s", name, d.Operation, d.Destination, d.Reason)
 		}
+	}
+}
+
+func TestUnitWithStorageNeedsItsAgentOrAFenceDevice(t *testing.T) {
+	in := base()
+	in.Spec.Driver, in.Spec.Standbys, in.Spec.WriterPolicy = "systemd", nil, forestall.Single
+	in.Members[0] = carrier("shop-1", "east", 20)
+	writer, standby := &in.Members[0], &in.Members[1]
+	writer.Role, writer.Fenceable, writer.Address, writer.Seen.PassingFrom = forestall.RoleWriter, "", "a:80", []forestall.NodeID{"peer 1", "peer 2"}
+	standby.Address = "b:80"
+	in.Spec.Systemd = &forestall.SystemdSpec{Units: []forestall.SystemdUnit{{Name: "1", Node: writer.Node, Port: 80}, {Name: "2", Node: standby.Node, Port: 80, Standby: true}}}
+	if g := writers(look(in), proposal{kind: forestall.Switchover}); !g.OK {
+		t.Errorf("with its agent: %+v", g)
+	}
+	if p := protection(in); p.State != forestall.Unprotected || !strings.Contains(p.Remedy, "configure fencing") {
+		t.Errorf("without a fence device: %+v", p)
+	}
+	in.Places[0].Nodes[0].Fence = "fence_ipmilan"
+	if p := protection(in); p.State != forestall.Protected {
+		t.Errorf("with a fence device: %+v", p)
 	}
 }
