@@ -35,6 +35,12 @@ type adopted struct {
 	Copied bool `json:"copied,omitempty"`
 }
 
+// takenOver reports whether the server has the operator's data, and its adoption has gone
+// too far for undo. A replica's former slot, for example, has been dropped.
+func (r *record) takenOver() bool {
+	return r.Adopted != nil && r.Adopted.Taken && !r.Adopted.Copied && !r.theirs()
+}
+
 // include returns the line that makes the server read Forestall's settings.
 func (ad adopted) include(p place) string {
 	return fmt.Sprintf("include %s %s", setting(filepath.Join(p.Conf(), ourConf)), ourMark)

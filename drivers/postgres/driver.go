@@ -273,6 +273,11 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 // or belongs to another resource. An adopted server that was never activated or fenced
 // keeps running.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if ref.Role == forestall.RoleNone { // the rollback of an adoption
+		if r, err := book.Read(placeOf(ref).Place); !Owns(ref.Dir) || err == nil && r.takenOver() {
+			return d.Release(ctx, ref)
+		}
+	}
 	said, err := d.remove(ctx, ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("deprovision", err)

@@ -177,7 +177,8 @@ func TestSynchronousReplicaIsAdoptedInPlace(t *testing.T) {
 	wantRefusal(t, err, "postgres.adopt_async")
 
 	b.Spec.Postgres.Sync, b.Spec.Postgres.AdoptReplicas = 1, []forestall.AdoptSpec{{Node: "node-2", DataDir: replica.data, Port: port}}
-	one, _ := b.Server(t, "pg-1", "", 1)
+	one := b.Ref("pg-1", 1)
+	b.Do(t, (*Driver).Provision, one)
 	_, err = b.Driver.Synchronize(t.Context(), one, forestall.Synchrony{}) // as the agent does before the first activation
 	noError(t, err)
 	two := b.Ref("pg-2", 1)
@@ -216,6 +217,14 @@ func TestSynchronousReplicaIsAdoptedInPlace(t *testing.T) {
 		t.Errorf("after the rewind: %s", got)
 	}
 	s.shell(t, "test ! -e main%s", originalSuffix)
+
+	one.Role = forestall.RoleNone // the rollback of an adoption
+	for range 2 {
+		b.Do(t, (*Driver).Deprovision, one)
+	}
+	if got := s.sql(t, "SELECT pg_is_in_recovery()"); got != "t" || Owns(one.Dir) {
+		t.Errorf("after a rollback, the replica reports %q; managed: %t", got, Owns(one.Dir))
+	}
 }
 
 func TestLogicalSlotSurvivesAMoveOrIsNamed(t *testing.T) {

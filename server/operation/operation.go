@@ -432,7 +432,7 @@ func (r run) activate(after func(address string) []fsm.Command) Step {
 	switch {
 	case bad != "" && r.op.NoReturn && !r.v.Seen[r.dst.ID].Glass.IsZero():
 		return r.patiently("activate", bad) // it is the only one that works
-	case bad != "" && r.op.NoReturn && r.adopts() && (r.fixed() || r.v.Seen[r.dst.ID].Running != "no" && r.attempts() < triesBeforeAFence):
+	case bad != "" && r.op.NoReturn && r.adopts() && !r.adoptionNeedsRestart():
 		return r.patiently("activate", bad) // it works on as it did for its owner
 	case bad != "" && r.op.NoReturn: // T18: it may have begun to write
 		return do(r.order(r.dst.ID, fsm.T18, "activation failed: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, bad))

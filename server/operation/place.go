@@ -225,6 +225,9 @@ func (r run) retire(why string, end fsm.EndOperation) Step {
 		return do(append(c, away)...)
 	}
 	t := r.task(forestall.VerbDeprovision, r.dst, retireWithin)
+	if r.adopts() || r.adoptsReplica() {
+		t = r.revertAdoption()
+	}
 	res, done, bad := r.outcome(t)
 	if !done {
 		return r.inFlight(t, res)

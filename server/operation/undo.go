@@ -28,7 +28,7 @@ func (r run) undo() Step {
 		return r.goBack(undone)
 	case r.rejoins(), r.op.Kind == forestall.PreProvision && r.steps("provision") == 0: // it existed before
 		return r.left(undone)
-	case r.adopts() && r.dst.Claim == r.op.ID && r.dst.Phase != forestall.Quarantine:
+	case (r.adopts() || r.adoptsReplica()) && r.dst.Claim == r.op.ID && r.dst.Phase != forestall.Quarantine:
 		return r.retire(undone.Error, undone) // its driver gives it back as it runs
 	case r.op.Kind == forestall.PreProvision && r.dst.Claim == r.op.ID && r.dst.Phase != forestall.Quarantine:
 		return r.cutShort(r.retire(undone.Error, undone))
