@@ -16,10 +16,12 @@ type Migrator interface {
 	//
 	// If ref.Source is set, Settle changes nothing and checks node ref.VM.Node at that
 	// address instead. It sets Result.Address if that host responds, and reports
-	// forestall.VMRunning if the resource accepts connections.
+	// forestall.VMRunning if the resource accepts connections. If the host only refuses
+	// connections to its agent at ref.From, Settle reports forestall.VMHalted without an address.
 	//
 	// If ref.VM.Node is empty, Settle changes nothing and reports forestall.VMRunning for
-	// any copy with a process, even a paused one. It sets Result.Address if the copy runs.
+	// any copy with a process, even a paused one. It sets Result.Address if the copy runs,
+	// and Result.Empty if the resource is known to have stopped here instead of moving away.
 	// A task that starts the resource then has a node with a stopped copy in ref.From.
 	Settle(ctx context.Context, ref Ref) (Result, error)
 	// Vacate removes what remains on this node of a resource that is on another one. It

@@ -152,7 +152,7 @@ func TestForeignDomainIsNeverDeleted(t *testing.T) {
 	}
 	run(ref, d.Fence, d.Deprovision)
 	ref.VM.Adopt, ref.Spec.Libvirt.Adopt = true, &forestall.LibvirtAdopt{Domain: "theirs", Address: f.host.IP}
-	run(ref, d.Provision, d.Deprovision)
+	run(ref, d.Provision, d.Deprovision, d.Provision, d.Activate, d.Release)
 	if len(f.qemu(ref)) != 1 {
 		t.Fatal("a failed creation or an abandoned adoption stopped the domain")
 	}
@@ -229,7 +229,10 @@ func TestHostCheckDistinguishesStoppedGuestFromHungHost(t *testing.T) {
 	f.virsh(t, "destroy", "app-1")
 	expect(f.host.IP, "")
 	check(t, syscall.Kill(f.host.PIDs("libvirtd")[0], syscall.SIGSTOP))
+	ref.From = f.host.IP + ":16509" // accepts connections, as a hung agent does
 	expect("", "")
+	ref.From = f.host.IP + ":7600" // a stopped agent
+	expect("", forestall.VMHalted)
 }
 
 func TestCopyIsFoundAndOutdatedDisksAreNotBooted(t *testing.T) {
@@ -242,7 +245,7 @@ func TestCopyIsFoundAndOutdatedDisksAreNotBooted(t *testing.T) {
 	ref.VM.Definition, ref.From, ref.Spec.Libvirt.Storage = o.VM.Definition, "h2", forestall.StorageLocal
 	expect := func(presence forestall.Presence, runs bool) {
 		t.Helper()
-		if res, err := d.Settle(t.Context(), ref); err != nil || res.Presence != presence || (res.Address != "") != runs {
+		if res, err := d.Settle(t.Context(), ref); err != nil || res.Presence != presence || (res.Address != "") != runs || res.Empty != (presence == forestall.VMHalted) {
 			t.Errorf("got %+v, %v; want %s", res, err, presence)
 		}
 	}
@@ -262,5 +265,14 @@ func TestCopyIsFoundAndOutdatedDisksAreNotBooted(t *testing.T) {
 	})
 	if _, err := d.Restart(t.Context(), ref); err == nil || !strings.Contains(err.Error(), "may be newer") || len(f.qemu(ref)) > 0 {
 		t.Errorf("Restart returned %v", err)
+	}
+	if res, err := d.Settle(t.Context(), ref); err != nil || res.Empty {
+		t.Errorf("a shut-off for an unknown reason: %+v, %v", res, err)
+	}
+	for dir, hypervisor := range map[string]bool{t.TempDir(): true, t.TempDir() + "/absent": false} {
+		ref.Spec.Libvirt.URI = "qemu+unix:///system?socket=" + dir + "/sock"
+		if res, err := d.Settle(t.Context(), ref); (err != nil) != hypervisor || (res.Presence == forestall.VMAbsent) == hypervisor {
+			t.Errorf("without a daemon in %s: %+v, %v", dir, res, err)
+		}
 	}
 }

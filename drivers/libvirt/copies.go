@@ -2,18 +2,30 @@ package libvirt
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
 	"slices"
 
 	lv "github.com/digitalocean/go-libvirt"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
 )
 
-// findCopy reports what this node has of a VM that is assigned to another one.
+// stoppedHere lists the shut-off reasons which show that a domain last ran on this node.
+var stoppedHere = []lv.DomainShutoffReason{lv.DomainShutoffShutdown, lv.DomainShutoffDestroyed, lv.DomainShutoffCrashed, lv.DomainShutoffSaved}
+
+// findCopy reports what this node has of a VM.
 func findCopy(ctx context.Context, ref drivers.Ref, id identity) (drivers.Result, error) {
 	v, err := connect(ctx, ref, record{identity: id})
+	if neverRanLibvirt(err) {
+		return drivers.Result{Presence: forestall.VMAbsent, Message: "this node is not a hypervisor"}, nil
+	}
 	if err != nil {
 		return drivers.Result{}, err
 	}
@@ -30,7 +42,30 @@ func findCopy(ctx context.Context, ref drivers.Ref, id identity) (drivers.Result
 	case s == shutOff, s == migrated:
 		res.Presence = forestall.VMHalted
 	}
+	res.Empty = (s == shutOff || s == undefined) && v.hasNotLeft()
 	return res, nil
+}
+
+// neverRanLibvirt reports whether a connection failed because the directory of libvirt's socket
+// does not exist. A daemon that has stopped leaves it behind, with the state of its guests.
+func neverRanLibvirt(err error) bool {
+	dial, ok := errors.AsType[*net.OpError](err)
+	if !ok || dial.Net != "unix" || dial.Addr == nil {
+		return false
+	}
+	_, err = os.Stat(filepath.Dir(dial.Addr.String()))
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// hasNotLeft reports whether an inactive domain stopped on this node, failed to start on it, or
+// has yet to be started after a failover.
+func (v *vm) hasNotLeft() bool {
+	if rec, err := book.Read(owned.PlaceOf(v.ref.Dir)); err == nil && rec.UUID == v.UUID && rec.Incoming != "" {
+		return true
+	}
+	_, code, err := v.DomainGetState(v.domain(), 0)
+	reason := lv.DomainShutoffReason(code)
+	return err == nil && (reason == lv.DomainShutoffFailed || slices.Contains(stoppedHere, reason))
 }
 
 // checkLatestDisks returns an error if the local disks of a stopped VM may be outdated,
@@ -40,7 +75,6 @@ func (v *vm) checkLatestDisks() error {
 		return nil
 	}
 	_, reason, err := v.DomainGetState(v.domain(), 0)
-	stoppedHere := []lv.DomainShutoffReason{lv.DomainShutoffShutdown, lv.DomainShutoffDestroyed, lv.DomainShutoffCrashed, lv.DomainShutoffSaved}
 	if err != nil || slices.Contains(stoppedHere, lv.DomainShutoffReason(reason)) {
 		return err
 	}

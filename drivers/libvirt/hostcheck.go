@@ -2,8 +2,11 @@ package libvirt
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -34,10 +37,23 @@ func checkHost(ctx context.Context, ref drivers.Ref, id identity) (drivers.Resul
 		}
 		return err
 	})
+	if err != nil && refuses(ctx, ref.From) {
+		return drivers.Result{Presence: forestall.VMHalted, Message: "only its agent is known to have stopped"}, nil
+	}
 	if err != nil {
 		return drivers.Result{Message: fmt.Sprintf("%s does not respond: %v", ref.VM.Node, err)}, ctx.Err()
 	}
 	return drivers.Result{Address: ref.Source, Message: "its libvirtd responds"}, nil
+}
+
+// refuses reports whether a host rejects connections to its agent's address, which it does
+// while the agent is stopped. A lost host does not respond, and a hung one accepts them.
+func refuses(ctx context.Context, agent string) bool {
+	c, err := (&net.Dialer{Timeout: dialWithin}).DialContext(ctx, "tcp", agent)
+	if err == nil {
+		c.Close()
+	}
+	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
 // peerURI returns the address of another node's libvirt daemon.

@@ -20,9 +20,13 @@ func hostCheckOf(op forestall.Operation, now time.Time) forestall.TaskID {
 // like a lost host, but a power-off would also kill the host's other guests. The destination
 // checks, because it has a network path and credentials for the other hypervisors.
 func (r run) spareHost() *Step {
+	if r.v.Seen[r.src.ID].Reached {
+		return new(r.abort("%s has recovered: its probes pass on another node", r.src.ID))
+	}
 	host, _ := r.s.Node(r.src.Node)
 	t := r.task(forestall.VerbSettle, r.src, hostCheckEvery)
 	t.ID, t.Node, t.Source, t.VM.Node = hostCheckOf(r.op, r.now), r.op.Node, host.Address, host.ID
+	t.From = host.Peer
 	res := r.v.Tasks[t.ID]
 	switch {
 	case !res.Done && !r.v.Connected[t.Node] && r.waited() > returnWithin:
@@ -31,6 +35,10 @@ func (r run) spareHost() *Step {
 		return &Step{Tasks: []forestall.Task{t}, Waiting: fmt.Sprintf("checking from %s whether %s responds", t.Node, host.ID)}
 	case !res.OK:
 		return new(wait("%s could not check whether %s responds: %s", t.Node, host.ID, res.Message))
+	case res.Address == "" && res.Presence == forestall.VMHalted && r.since() < bootWithin:
+		// A firewall can also refuse connections on behalf of a lost host, so this wait is limited.
+		return new(wait("not powering off %s for up to %s, because %s and the guest may be rebooting; start its agent, or run forestall group failover %s to power it off with all its guests",
+			host.ID, forestall.Duration(bootWithin).Short(), res.Message, r.op.Group))
 	case res.Address == "":
 		return nil
 	case res.Presence == forestall.VMRunning:

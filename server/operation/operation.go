@@ -58,6 +58,8 @@ type Sight struct {
 	Failing bool
 	// Isolated is true if the resource works but no other node can reach it.
 	Isolated bool
+	// Reached is true if probes pass on another node.
+	Reached bool
 	// UnreachedSince is when probes began to fail, if they fail on other nodes and pass on none of them.
 	UnreachedSince time.Time
 	// Flush is a standby's progress in flushing the primary's log.

@@ -155,6 +155,29 @@ func TestHypervisorIsPoweredOffOnlyIfItDoesNotRespond(t *testing.T) {
 	}
 }
 
+func TestHostWithStoppedAgentGetsTimeToRebootItsGuest(t *testing.T) {
+	h := newHypervisors(t, "vm")
+	id := h.failOver()
+	h.must(fsm.AdvanceOperation{ID: id, From: "fence", To: "check"}, fsm.AdvanceOperation{ID: id, From: "check", To: "fence-2"})
+	op, _ := h.s.Operation(id)
+	next := func(after time.Duration, seen Sight) Step {
+		now := h.now.Add(after)
+		return Next(h.s, id, View{
+			Since: h.now, Connected: map[forestall.NodeID]bool{"w1": true}, Seen: map[forestall.ResourceID]Sight{"vm": seen},
+			Tasks: map[forestall.TaskID]forestall.TaskResult{hostCheckOf(op, now): {Done: true, OK: true, Presence: forestall.VMHalted}},
+		}, now)
+	}
+	if step := next(time.Minute, Sight{}); step.PowerOff != "" {
+		t.Error("the host was powered off while its guest could be booting")
+	}
+	if step := next(2*bootWithin, Sight{Reached: true}); !step.undoes() {
+		t.Errorf("the guest passes its probes, but the step is %+v", step)
+	}
+	if step := next(2*bootWithin, Sight{}); step.PowerOff == "" {
+		t.Errorf("the guest did not return, but the step is %+v", step)
+	}
+}
+
 func TestReturningAgentDoesNotStopRebootingGuest(t *testing.T) {
 	h := newHypervisors(t, "vm")
 	h.host = forestall.TaskResult{Done: true, OK: true, Address: "e1"}

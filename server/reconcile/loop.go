@@ -78,6 +78,8 @@ type Loop struct {
 	calls    map[call]uint32                 // the last seconds, a bit each: that model said enough
 	failed   map[forestall.ResourceID]string // since the last look at alarms, and why
 	clock    time.Time                       // of this round, with its monotonic reading: leases go by that
+
+	blindSpots map[forestall.ResourceID]blindSpot // of the VMs that are not seen to run
 }
 
 // New returns the Loop for a new leadership.
@@ -86,7 +88,7 @@ func New(cfg Config) *Loop {
 		schedule: schedule{watched: map[forestall.GroupID]bool{}, replanAt: map[forestall.GroupID]time.Time{}, lateSince: map[forestall.GroupID]time.Time{}},
 		cfg:      cfg, sayings: map[forestall.GroupID][]scheduler.Saying{}, recorded: map[forestall.GroupID]forestall.Decision{},
 		refused: map[forestall.GroupID]refusal{}, trials: map[forestall.OperationID]*trial{},
-		calls: map[call]uint32{}, failed: map[forestall.ResourceID]string{},
+		calls: map[call]uint32{}, failed: map[forestall.ResourceID]string{}, blindSpots: map[forestall.ResourceID]blindSpot{},
 	}
 }
 

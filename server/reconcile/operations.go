@@ -146,7 +146,8 @@ func (l *Loop) sights(s fsm.State, group forestall.GroupID, tasks ...forestall.T
 			seen, probed := sight(o), l.probed[r.ID]
 			seen.Failing = slices.Contains(probed.FailingFrom, r.Node) && len(probed.PassingFrom) == 0
 			seen.Isolated, seen.Flush = probed.Isolated, operation.Flush(l.cfg.Seen.Flush(r.ID))
-			if remote := func(n forestall.NodeID) bool { return n != r.Node }; slices.ContainsFunc(probed.FailingFrom, remote) && !slices.ContainsFunc(probed.PassingFrom, remote) {
+			remote := func(n forestall.NodeID) bool { return n != r.Node }
+			if seen.Reached = slices.ContainsFunc(probed.PassingFrom, remote); !seen.Reached && slices.ContainsFunc(probed.FailingFrom, remote) {
 				seen.UnreachedSince = probed.FailingSince
 			}
 			v.Seen[r.ID] = seen

@@ -43,10 +43,16 @@ func (l *Loop) next(s fsm.State, op forestall.Operation, seen operation.View, no
 	return operation.Next(s, op.ID, seen, now)
 }
 
-// stillServing returns an active resource of another group that works on the node of
-// res. Powering off that node would cause an outage.
+// stillServing returns another guest, or an active resource of another group, that works
+// on the node of res. Powering off that node would cause an outage.
 func (l *Loop) stillServing(s fsm.State, res forestall.Resource, now time.Time) forestall.ResourceID {
 	for _, r := range s.ResourcesOn(res.Node) {
+		// Without its agent, a guest stays failed after a reboot. A failed VM is not worth
+		// any guest that works, not even a standby or one of its own group.
+		guest := r.ID != res.ID && r.VM.Domain != "" && (r.Carries() || res.VM.Domain != "")
+		if guest && !l.cfg.Agents.Connected(res.Node) && l.cfg.Seen.Passing(r.ID, now) {
+			return r.ID
+		}
 		if r.Group == res.Group || !r.Carries() || r.Health == forestall.Broken || r.Phase == forestall.Fencing {
 			continue
 		}

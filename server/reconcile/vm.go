@@ -11,6 +11,7 @@ import (
 // a VM moves, neither node's report is reliable.
 func (l *Loop) recordVMs(ctx context.Context, groups []forestall.GroupID) {
 	s := l.cfg.State()
+	l.pruneBlindSpots(s)
 	var b batch
 	for g := range s.GroupsIn(groups) {
 		if g.Spec.Kind != forestall.VM || g.Recovery != nil {
@@ -20,7 +21,9 @@ func (l *Loop) recordVMs(ctx context.Context, groups []forestall.GroupID) {
 			continue
 		}
 		for _, r := range s.ResourcesOf(g.Spec.ID) {
-			if o, _ := l.cfg.Seen.Observed(r.ID); !l.followVM(ctx, s, g, r, o) && replacesDefinition(r, o) {
+			o, _ := l.cfg.Seen.Observed(r.ID)
+			l.trackBlindSpot(r, o)
+			if !l.followVM(ctx, s, g, r, o) && replacesDefinition(r, o) {
 				b.add(l.warn("VM definition not committed", "resource", r.ID), fsm.SetVM{Resource: r.ID, VM: o.VM})
 			}
 		}

@@ -19,50 +19,61 @@ const (
 	searchWidth = 32
 )
 
-// copies is what the other nodes have of a VM. A node that cannot be asked has nothing.
+// copies is what the other nodes have of a VM.
 type copies struct {
 	pending  forestall.NodeID // has not responded yet
 	active   forestall.NodeID // has a QEMU process for it
 	settled  bool             // that process runs the guest, and no migration is pending
 	inactive forestall.NodeID // has only its definition
+	unknown  forestall.NodeID // is in one of the VM's environments, and cannot be asked
 }
 
 // findCopies asks the nodes that could run vm, except the given ones, whether they have it.
 // Calls with the same name share their results.
 func (l *Loop) findCopies(s fsm.State, g forestall.Group, vm forestall.Resource, name string, now time.Time, except ...forestall.NodeID) (found copies) {
-	for _, node := range hypervisors(s, g, vm) {
+	near, far := hypervisors(s, g, vm)
+	for i, node := range slices.Concat(near, far) {
 		if slices.Contains(except, node) {
 			continue
 		}
-		t := forestall.Task{
-			ID: forestall.TaskID(name + "-on-" + string(node)), Node: node, Verb: forestall.VerbSettle, Group: vm.Group, Resource: vm.ID,
-			Epoch: g.Epoch, Timeout: forestall.Duration(searchWithin), VM: forestall.VMTask{Definition: vm.VM.Definition},
-		}
-		res, _ := l.cfg.Seen.Task(t.ID)
-		switch n, _ := l.cfg.Seen.Node(node, now); {
+		switch res, pending := l.search(s, g, vm, name, node, now); {
+		case pending:
+			found.pending = node
 		case res.Presence == forestall.VMRunning:
 			found.active, found.settled = node, res.Address != ""
 		case res.Presence == forestall.VMHalted:
 			found.inactive = node
-		case res.Done:
-		case n.Connected:
-			l.order(s, []forestall.Task{t}, now)
-			found.pending = node
-		case now.Sub(n.Since) < evidence.TTL, now.Sub(l.cfg.Since) < evidence.TTL: // its agent may be reconnecting
-			found.pending = node
+		case !res.OK && i < len(near):
+			found.unknown = node
 		}
 	}
 	return found
 }
 
+// search asks one node for vm. The result is not OK if the node cannot be asked.
+func (l *Loop) search(s fsm.State, g forestall.Group, vm forestall.Resource, name string, node forestall.NodeID, now time.Time) (res forestall.TaskResult, pending bool) {
+	t := forestall.Task{
+		ID: forestall.TaskID(name + "-on-" + string(node)), Node: node, Verb: forestall.VerbSettle, Group: vm.Group, Resource: vm.ID,
+		Epoch: g.Epoch, Timeout: forestall.Duration(searchWithin), VM: forestall.VMTask{Definition: vm.VM.Definition},
+	}
+	if res, _ = l.cfg.Seen.Task(t.ID); res.Done {
+		return res, false
+	}
+	n, _ := l.cfg.Seen.Node(node, now)
+	if n.Connected {
+		l.order(s, []forestall.Task{t}, now)
+	}
+	reconnecting := now.Sub(n.Since) < evidence.TTL || now.Sub(l.cfg.Since) < evidence.TTL
+	return res, n.Connected || reconnecting
+}
+
 // hypervisors returns the nodes of the environments that vm may use, and as many others as
 // searchWidth allows, because an operator can move a VM anywhere.
-func hypervisors(s fsm.State, g forestall.Group, vm forestall.Resource) []forestall.NodeID {
+func hypervisors(s fsm.State, g forestall.Group, vm forestall.Resource) (near, far []forestall.NodeID) {
 	usable := append([]forestall.EnvironmentID{g.Spec.Home, vm.Environment}, g.Spec.Capabilities().Migration.Environments...)
 	for _, rule := range g.Spec.Standbys {
 		usable = append(usable, rule.Environment)
 	}
-	var near, far []forestall.NodeID
 	for n := range s.Nodes() {
 		if slices.Contains(usable, n.Environment) {
 			near = append(near, n.ID)
@@ -70,7 +81,7 @@ func hypervisors(s fsm.State, g forestall.Group, vm forestall.Resource) []forest
 			far = append(far, n.ID)
 		}
 	}
-	return append(near, far[:min(len(far), max(0, searchWidth-len(near)))]...)
+	return near, far[:min(len(far), max(0, searchWidth-len(near)))]
 }
 
 // startsVM reports whether t may boot an existing VM, or prepares a failover that will.
@@ -87,7 +98,7 @@ func startsVM(op forestall.Operation, t forestall.Task) bool {
 
 // nextWithoutSecondCopy returns the next step of op. It holds back a task that starts a VM
 // until the other nodes have reported that they do not run it (safety rule 1). If one does,
-// the operation continues as if the task had failed.
+// or cannot be asked and may have received the VM, the operation continues as if the task had failed.
 func (l *Loop) nextWithoutSecondCopy(s fsm.State, op forestall.Operation, seen operation.View, now time.Time) operation.Step {
 	step := operation.Next(s, op.ID, seen, now)
 	g, _ := s.Group(op.Group)
@@ -108,11 +119,26 @@ func (l *Loop) nextWithoutSecondCopy(s fsm.State, op forestall.Operation, seen o
 	case vm.VM.Definition == "": // it is new
 		return step
 	}
-	switch found := l.findCopies(s, g, vm, string(t.ID), now, vm.Node, op.SourceNode); {
+	found := l.findCopies(s, g, vm, string(t.ID), now, vm.Node, op.SourceNode)
+	var own forestall.TaskResult
+	if found.unknown != "" {
+		var pending bool
+		if own, pending = l.search(s, g, vm, string(t.ID), vm.Node, now); pending {
+			found.pending = found.unknown
+		}
+	}
+	switch {
 	case found.active != "":
 		return refuse("domain %s is running on %s, so no second copy is started", vm.VM.Domain, found.active)
 	case found.pending != "":
 		return operation.Step{Tasks: slices.Delete(step.Tasks, i, i+1), Waiting: fmt.Sprintf("checking that %s does not run on %s", vm.ID, found.pending)}
+	case found.unknown != "" && l.mayHaveMoved(op, vm, own):
+		override := "run virsh start on " + string(vm.Node)
+		if !own.OK {
+			override = "run forestall group failover " + string(vm.Group)
+		}
+		return refuse("domain %s was not seen to stop on %s and may have been moved to %s, which cannot be asked; restore the agent and libvirtd on %[3]s, or check that the domain does not run there and %s",
+			vm.VM.Domain, vm.Node, found.unknown, override)
 	default:
 		t.From = string(found.inactive)
 	}

@@ -30,7 +30,12 @@ type rack struct {
 	domains map[forestall.NodeID]forestall.Presence // a node without an entry is lost
 	missing bool                                    // libvirt reports the VM as migrated
 	paused  bool                                    // a copy on another node does not run its guest
-	boots   []string
+	// forgot is true if libvirt does not know why the domain on h1 is shut off.
+	forgot bool
+	// passing lists the guests whose probes pass from h2. Those of the others fail, unless it is nil.
+	passing    []forestall.ResourceID
+	boots      []string
+	poweredOff []forestall.NodeID
 }
 
 func newRack(t *testing.T, storage string) *rack {
@@ -76,7 +81,7 @@ func (r *rack) elect() {
 	}
 	r.loop = New(Config{
 		Term: r.s.Index(), Since: r.now, Propose: r.propose, State: func() fsm.State { return r.s }, Seen: r.seen,
-		Leases: lease.New(4*time.Second, r.now), Agents: r, Listener: r, Log: slog.New(slog.DiscardHandler),
+		Leases: lease.New(4*time.Second, r.now), Agents: r, Listener: r, Power: r, Log: slog.New(slog.DiscardHandler),
 	})
 }
 
@@ -87,6 +92,18 @@ func (r *rack) vm() forestall.Resource {
 
 func (r *rack) Connected(n forestall.NodeID) bool { return r.domains[n] != "" }
 
+func (r *rack) Off(n forestall.NodeID, _ time.Time) (bool, string) {
+	r.poweredOff = append(r.poweredOff, n)
+	return true, "confirmed"
+}
+
+// disconnect makes the agent of n stop reporting.
+func (r *rack) disconnect(n forestall.NodeID) {
+	delete(r.domains, n)
+	r.seen.Connected(n, false, r.now)
+	r.seen.SetFenceDevice(n, "fence_ipmilan", nil)
+}
+
 func (r *rack) Order(_ fsm.State, t forestall.Task, _ time.Time) {
 	if !r.Connected(t.Node) {
 		return
@@ -94,8 +111,12 @@ func (r *rack) Order(_ fsm.State, t forestall.Task, _ time.Time) {
 	res := forestall.TaskResult{ID: t.ID, Done: true, OK: true, Address: guestAddress}
 	switch here := r.domains[t.Node]; t.Verb {
 	case forestall.VerbSettle:
-		if res.Presence = here; r.paused {
+		res.Presence, res.Empty = here, here == forestall.VMHalted && !r.forgot
+		if r.paused {
 			res.Address = ""
+		}
+		if t.Source != "" { // the other host does not respond
+			res.Presence, res.Address = "", ""
 		}
 	case forestall.VerbActivate, forestall.VerbRestart:
 		if here != forestall.VMRunning {
@@ -123,9 +144,81 @@ func (r *rack) run(seconds int) {
 		}
 		for n := range r.domains {
 			r.seen.Connected(n, true, r.now)
-			r.seen.Report(n, r.now, nil, slices.DeleteFunc([]forestall.Observed{o}, func(forestall.Observed) bool { return n != vm.Node }), nil)
+			var own []forestall.Observed
+			for _, guest := range r.s.ResourcesOn(n) {
+				o.Resource = guest.ID
+				own = append(own, o)
+			}
+			r.seen.Report(n, r.now, r.probes(n), own, nil)
 		}
 		r.loop.Step(r.t.Context(), r.now)
+	}
+}
+
+func (r *rack) probes(from forestall.NodeID) (all []forestall.Evidence) {
+	if r.passing == nil || from != "h2" {
+		return nil
+	}
+	for vm := range r.s.Resources() {
+		e := forestall.Evidence{Resource: vm.ID, Signal: "probe.guest", Vantage: from, At: r.now, TTL: forestall.Duration(evidence.TTL)}
+		if !slices.Contains(r.passing, vm.ID) {
+			e.Value = 1
+		}
+		all = append(all, e)
+	}
+	return all
+}
+
+func TestVMWithUnknownShutOffReasonWaitsForEveryNode(t *testing.T) {
+	for _, storage := range []string{forestall.StorageLocal, forestall.StorageShared} {
+		for _, onH1 := range []forestall.Presence{forestall.VMHalted, forestall.VMAbsent} {
+			r := newRack(t, storage)
+			r.disconnect("h3")
+			r.domains["h1"], r.forgot = onH1, true
+			if r.run(600); len(r.boots) > 0 {
+				t.Errorf("%s storage, %s: booted on %q although h3 could not be asked", storage, onH1, r.boots)
+			}
+			r.domains["h3"] = forestall.VMAbsent
+			if r.run(900); len(r.boots) != 1 {
+				t.Errorf("%s storage, %s: booted on %q after h3 responded", storage, onH1, r.boots)
+			}
+		}
+	}
+}
+
+func TestLostHostWaitsForEveryNodeOnlyIfItsVMRanUnobserved(t *testing.T) {
+	for unobserved, want := range map[int][]string{0: {"h2"}, 60: nil} {
+		r := newRack(t, forestall.StorageShared)
+		r.passing = []forestall.ResourceID{"wiki-1"}
+		r.disconnect("h3")
+		r.run(10)
+		r.disconnect("h1")
+		r.run(unobserved)
+		r.passing = r.passing[:0]
+		if r.run(200); !slices.Equal(r.boots, want) || len(r.poweredOff) != len(want) {
+			t.Errorf("after %d s without an agent: booted on %q, powered off %q", unobserved, r.boots, r.poweredOff)
+		}
+	}
+}
+
+func TestHostIsNotPoweredOffWhileAFailedGuestServesAgain(t *testing.T) {
+	r := newRack(t, forestall.StorageShared)
+	g, _ := r.s.Group("wiki")
+	blog := g.Spec
+	blog.ID, blog.Libvirt = "blog", &forestall.LibvirtSpec{Storage: forestall.StorageLocal, Adopt: &forestall.LibvirtAdopt{Node: "h1", Domain: "blog"}}
+	r.commit(fsm.PutGroup{Spec: blog})
+	r.run(20)
+	r.disconnect("h1")
+	r.passing = []forestall.ResourceID{"wiki-1"} // blog reboots
+	r.run(30)
+	r.passing = []forestall.ResourceID{"blog-1"} // and then wiki
+	r.run(200)
+	if other, _ := r.s.Resource("blog-1"); other.Health != forestall.Broken || len(r.poweredOff) > 0 {
+		t.Fatalf("blog-1 is %s; powered off %q", other.State(), r.poweredOff)
+	}
+	r.passing = r.passing[:0]
+	if r.run(60); !slices.Equal(r.boots, []string{"h2"}) {
+		t.Errorf("after the loss of h1: booted on %q", r.boots)
 	}
 }
 

@@ -1,0 +1,55 @@
+package reconcile
+
+import (
+	"maps"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// blindSpot is a period in which a VM's node has not reported it as running.
+type blindSpot struct {
+	since time.Time
+	// served is true if the guest passed probes well into the period. An operator may
+	// then have moved it unnoticed.
+	served bool
+}
+
+// trackBlindSpot updates the blind spot of vm from its node's latest report.
+func (l *Loop) trackBlindSpot(vm forestall.Resource, o forestall.Observed) {
+	if o.Running == "yes" && l.cfg.Agents.Connected(vm.Node) {
+		delete(l.blindSpots, vm.ID)
+		return
+	}
+	spot, known := l.blindSpots[vm.ID]
+	if !known {
+		spot.since = l.clock
+	}
+	// Results from before a host's loss stay fresh for one TTL.
+	spot.served = spot.served || l.clock.Sub(spot.since) > 2*evidence.TTL && l.cfg.Seen.Passing(vm.ID, l.clock)
+	l.blindSpots[vm.ID] = spot
+}
+
+// pruneBlindSpots forgets the VMs that have been removed.
+func (l *Loop) pruneBlindSpots(s fsm.State) {
+	maps.DeleteFunc(l.blindSpots, func(id forestall.ResourceID, _ blindSpot) bool {
+		_, exists := s.Resource(id)
+		return !exists
+	})
+}
+
+// mayHaveMoved reports whether an operator could have moved vm without Forestall noticing.
+// own is the result of a search on the VM's node.
+func (l *Loop) mayHaveMoved(op forestall.Operation, vm forestall.Resource, own forestall.TaskResult) bool {
+	switch {
+	case !vm.Carries(), op.Relocates() && op.NoReturn: // a standby, or the operation has its own proof
+		return false
+	case own.OK:
+		return own.Presence != forestall.VMRunning && !own.Empty
+	case op.Kind != forestall.Failover:
+		return true
+	}
+	return op.RequestedBy == fsm.ActorPlanner && l.blindSpots[vm.ID].served
+}
