@@ -46,6 +46,8 @@ type federation struct {
 	relay   relay
 	epochs  epochCache
 
+	inventories inventories
+
 	localChanged, logChanged chan struct{}
 	changing                 chan struct{} // held while the leader joins, leaves or transfers groups
 }

@@ -76,6 +76,8 @@ func (f *federation) prepare(record fsm.Federation) (self wan.Member, open bool,
 		return self, false, f.setAside()
 	case m.Generation == generationOf(record):
 		return f.member(m.ID), true, nil
+	case f.seedsRebuild(record):
+		m.ID, err = record.Seed, f.setAside()
 	case m.ID == record.Seed: // RecoverFederation found every committed entry in this copy
 		err = consensus.Recover(f.raftConfig(m.ID, nil), f.member(m.ID).String(), func(s fsm.State) fsm.State { return s })
 	default:

@@ -42,7 +42,7 @@ func checkDatacenterName(name string, taken ...fsm.Datacenter) error {
 	if err := forestall.CheckName("datacenter", name); err != nil {
 		return err
 	}
-	if name == federationLog || name == "all" || len(name) > 40 {
+	if name == federationLog || name == allLost || len(name) > 40 {
 		return &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "use a cluster name of up to 40 characters, other than all and federation"}
 	}
 	for _, d := range taken {
@@ -127,7 +127,8 @@ func (*federation) await(ctx context.Context, done func() bool) bool {
 func (a federationAPI) JoinFederation(ctx context.Context, r *forestallpb.JoinFederationRequest) (*forestallpb.JoinFederationResponse, error) {
 	out := &forestallpb.JoinFederationResponse{}
 	return out, a.exclusively(ctx, func() error {
-		if a.record().ID != "" {
+		// A restored datacenter may have the membership of a federation that was since founded again.
+		if record := a.record(); record.ID != "" && (len(record.Unconfirmed) == 0 || a.leader().Address != "") {
 			return fmt.Errorf("%w: %s is already in a federation; leave it first: forestall federation leave", forestall.ErrRefused, a.name)
 		}
 		if err := a.checkGrant(r.GetAccess(), r.GetShare()); err != nil {
@@ -174,6 +175,7 @@ func (f *federation) requestAdmission(ctx context.Context, r *forestallpb.JoinFe
 	defer c.Close()
 	res, err := c.Federation().AdmitDatacenter(ctx, &forestallpb.AdmitDatacenterRequest{
 		Token: r.GetToken(), Name: self.Name, Ca: []byte(self.CA), Servers: self.Servers, Witness: self.Witness, Rules: uint32(f.local.node.State().Cluster().Rules),
+		Rejoin: len(f.record().Unconfirmed) > 0,
 	})
 	if err != nil {
 		return joined, admissionError(strings.Join(r.GetServers(), ", "), err)
@@ -206,6 +208,10 @@ func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.Admit
 		if old := record.Datacenter(d.Name); old != nil && old.CA == d.CA {
 			old.Servers = d.Servers
 			return nil
+		}
+		// Another federation's log would free the names of the groups that the cluster still runs.
+		if r.GetRejoin() && !a.state().Federation().Rebuilding {
+			return fmt.Errorf("%w: %s was restored and has cross-site groups, but is not a member of this federation; use a token of its own federation, or give up these groups in %[2]s: forestall federation leave --force", forestall.ErrRefused, d.Name)
 		}
 		err := checkDatacenterName(d.Name, record.Datacenters...)
 		record.Datacenters = append(record.Datacenters, d)

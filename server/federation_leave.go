@@ -6,15 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/sites"
 	"github.com/forestall/forestall/server/internal/wan"
 )
 
@@ -105,52 +102,4 @@ func (f *federation) removed(ctx context.Context, name string) bool {
 		}
 		return len(r.GetMembers()) > 0 && !slices.ContainsFunc(r.GetMembers(), func(id string) bool { return wan.ParseMember(id).Datacenter == name })
 	})
-}
-
-// RecoverFederation starts a new generation of the log from the newest local copy. The lost
-// datacenter cannot continue the old generation, because it has no majority there.
-func (a federationAPI) RecoverFederation(ctx context.Context, r *forestallpb.RecoverFederationRequest) (*forestallpb.RecoverFederationResponse, error) {
-	lost, record := r.GetLost(), a.record()
-	switch {
-	case record.ID == "":
-		return nil, errNotFederated
-	case record.Datacenter(lost) == nil || lost == a.name:
-		return nil, &forestall.FieldError{Field: "lost", Value: lost, Remedy: "name the other datacenter; see forestall datacenter list"}
-	case strings.TrimSpace(r.GetReason()) == "":
-		return nil, &forestall.FieldError{Field: "reason", Remedy: "give a reason for the event log"}
-	case a.leader().Address != "":
-		return nil, fmt.Errorf("%w: the federation log has a leader (%s) and needs no recovery", forestall.ErrRefused, a.leader().Name())
-	case slices.ContainsFunc(a.copies(ctx, lost, record.Datacenter(lost).Servers), func(c sites.Copy) bool { return c.Index > 0 }): // restored servers have an empty log
-		return nil, fmt.Errorf("%w: a server of %s is responding, so that datacenter is not lost", forestall.ErrRefused, lost)
-	}
-	newest, complete := sites.Newest(a.copies(ctx, a.name, a.local.addresses()))
-	if !complete {
-		return nil, fmt.Errorf("%w: the responding servers of %s have less than half of the votes (%s), so the others may have continued without them; bring another voter back, or use forestall-agent break-glass",
-			forestall.ErrRefused, a.name, strings.Join(newest.Voters, ", "))
-	}
-	err := a.changeLocal(ctx, rpc.CallerOf(ctx).Name, fmt.Sprintf("the federation log continues without %s: %.1024s", lost, r.GetReason()), func(next *fsm.Federation) error {
-		if next.Generation == record.Generation {
-			next.Generation, next.Seed = next.Generation+1, newest.ID
-		}
-		return nil
-	})
-	if err == nil && !a.await(ctx, func() bool { return a.leader().Address != "" }) {
-		err = fmt.Errorf("%w: the federation log has no leader yet; see the log of server %s", forestall.ErrOutcomeUnknown, newest.ID)
-	}
-	return &forestallpb.RecoverFederationResponse{}, err
-}
-
-// copies describes the log on each responding server of a datacenter.
-func (f *federation) copies(ctx context.Context, datacenter string, addresses []string) []sites.Copy {
-	all := make([]sites.Copy, len(addresses))
-	var calls sync.WaitGroup
-	for i, address := range addresses {
-		calls.Go(func() {
-			if r, err := f.describe(ctx, wan.Member{Datacenter: datacenter, Address: address}, &forestallpb.DescribeLogRequest{}); err == nil {
-				all[i] = sites.Copy{ID: r.GetId(), Term: r.GetLastTerm(), Index: r.GetLastIndex(), Voters: r.GetVoters()}
-			}
-		})
-	}
-	calls.Wait()
-	return slices.DeleteFunc(all, func(c sites.Copy) bool { return c.ID == "" })
 }

@@ -74,10 +74,11 @@ func (s *Server) commit(ctx context.Context, actor string, commands ...fsm.Comma
 func (s *Server) leadFederation(ctx context.Context, term uint64) error {
 	local := s.federation.local
 	for s.node.State().ClusterID() == "" {
+		// Only the first generation and a rebuilt one begin with an empty log.
 		r, founder := s.federation.record(), local.node.State().Cluster()
 		err := s.commit(ctx, fsm.ActorLeader,
 			fsm.InitCluster{ID: federationLog, LeaseTTL: founder.LeaseTTL, Rules: founder.Rules},
-			fsm.PutFederation{Federation: fsm.Federation{ID: r.ID, Datacenters: r.Datacenters, Log: true}})
+			fsm.PutFederation{Federation: fsm.Federation{ID: r.ID, Datacenters: r.Datacenters, Log: true, Rebuilding: r.Generation > 1}})
 		if err != nil && !pause(ctx, time.Second) {
 			return nil
 		}

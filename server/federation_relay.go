@@ -221,9 +221,13 @@ func (t *tap) Recv() (*forestallpb.ConnectRequest, error) {
 	m, err := t.AgentLink_ConnectServer.Recv()
 	s := t.f.local.node.State()
 	if h := m.GetHello(); h != nil && t.hello == nil {
+		t.f.noteInventory(t.node, h)
 		h.Holdings = slices.DeleteFunc(h.Holdings, func(x *forestallpb.Holding) bool { return s.Shares(forestall.GroupID(x.GetResource().GetGroup())) })
 		t.hello = h
 		return m, err
+	}
+	if err == nil && t.f.state().Federation().Rebuilding && t.f.inventoryOf(t.node) == nil {
+		return nil, errInventoryNeeded
 	}
 	if f := s.Federation(); err != nil || f.Index == 0 || len(f.Unconfirmed) > 0 || !t.hello.GetFederates() {
 		return m, err
@@ -252,6 +256,9 @@ func (t *tap) report(s fsm.State, r *forestallpb.Report) {
 		Evidence: extract(&r.Evidence, func(e *forestallpb.Evidence) bool { return foreign(e.GetResource()) }),
 		Observed: extract(&r.Observed, func(o *forestallpb.Observed) bool { return foreign(o.GetResource()) }),
 		Routers:  extract(&r.Routers, func(st *forestallpb.RouterStatus) bool { return s.Shares(forestall.GroupID(st.GetGroup())) }),
+	}
+	if t.f.state().Federation().Rebuilding { // the log cannot yet tell a node what to keep
+		return
 	}
 	t.connect(s)
 	if idle := idleReport(out); idle == nil || !proto.Equal(idle, t.idle) {

@@ -27,7 +27,7 @@ func renewedElsewhere(s fsm.State, req *forestallpb.RenewRequest) bool {
 	id := forestall.GroupID(req.GetGroup())
 	_, known := s.Group(id)
 	if s.Federation().Log {
-		return !known
+		return !known || s.Federation().Rebuilding
 	}
 	if !known && (req.GetCrossSite() || s.MayBeCrossSite(id)) {
 		return true

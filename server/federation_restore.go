@@ -52,8 +52,9 @@ func (f *federation) confirmGroups(ctx context.Context) error {
 func (f *federation) rejoinAdvice() string {
 	record := f.record()
 	problem := fmt.Sprintf("%s was restored and has not reached the federation log, which manages %s", f.name, strings.Join(retype[string](record.Unconfirmed), ", "))
+	remedy := "check the other datacenters, and without a witness run there: forestall federation recover --lost " + f.name
 	if record.ID == "" {
-		return fmt.Sprintf("%s; to rejoin, run in another datacenter: forestall federation token %s, and then here: forestall federation join", problem, f.name)
+		remedy = "to rejoin, run in another datacenter: forestall federation token " + f.name + ", and then here: forestall federation join"
 	}
-	return fmt.Sprintf("%s; check the other datacenters, and without a witness run there: forestall federation recover --lost %s", problem, f.name)
+	return problem + "; " + remedy + "; if every datacenter has lost its servers, run in one of them: forestall federation recover --lost all"
 }

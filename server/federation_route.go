@@ -25,7 +25,7 @@ var crossSiteMethods = strings.Fields(`
 	GetStatus ListEnvironments ListNodes GetNode ListServers TransferLeadership ListEvents Watch Renew
 	ListGroups GetGroup ApplyGroup DeleteGroup ListGroupSummaries GetGroupDocument GetHistory ListResources GetResource
 	StartOperation ListOperations GetOperation ApproveOperation PauseOperation CancelOperation MarkOutcome
-	Plan Explain ListDecisions ListHolds SetHold LiftHold ClearStorm ListModels GetModel AddModel PromoteModel DemoteModel`)
+	Plan Explain ListDecisions ListHolds SetHold LiftHold ClearStorm AcceptGroup ListModels GetModel AddModel PromoteModel DemoteModel`)
 
 // Datacenter implements rpc.FederationBackend.
 func (b backend) Datacenter() string { return b.federation.name }

@@ -110,6 +110,9 @@ func (f *federation) ownAlerts() (all []forestall.Alert) {
 			all = append(all, forestall.Alert{Name: "DatacenterUnreachable", Subject: d.Name, Severity: "warning", Summary: fmt.Sprintf("%s is unreachable from %s", d.Name, f.name)})
 		}
 	}
+	if advice := f.rebuildAdvice(); advice != "" {
+		all = append(all, forestall.Alert{Name: "StateRecovered", Subject: federationLog, Severity: "critical", Summary: advice})
+	}
 	switch {
 	case f.leader().Address != "":
 	case len(record.Unconfirmed) > 0:

@@ -56,7 +56,7 @@ func (f *federation) lead(ctx context.Context) error {
 	})
 	confined := map[forestall.GroupID]time.Time{}
 	repeat(time.Second, "upkeep", func() error {
-		return errors.Join(f.confirmGroups(ctx), f.publishSelf(ctx), f.exclusively(ctx, func() error {
+		return errors.Join(f.reportInventories(ctx), f.confirmGroups(ctx), f.publishSelf(ctx), f.exclusively(ctx, func() error {
 			return errors.Join(f.completeExport(ctx), f.reclaim(ctx, confined, reclaimAfter))
 		}))
 	})

@@ -25,6 +25,16 @@ func TestFederationNeverReleasesWriterInTransit(t *testing.T) {
 	}
 }
 
+func TestRebuildingLogGrantsNoLease(t *testing.T) {
+	s, err := sites.Try(fsm.New(),
+		fsm.PutEnvironment{Environment: forestall.Environment{ID: "east.main", FailureDomain: []string{"east", "main"}}},
+		fsm.PutGroup{Spec: forestall.GroupSpec{ID: "db", Home: "east.main"}},
+		fsm.PutFederation{Federation: fsm.Federation{ID: "f", Log: true, Rebuilding: true}})
+	if err != nil || !renewedElsewhere(s, &forestallpb.RenewRequest{Group: "db", Holds: true}) {
+		t.Errorf("the log answers a lease request before every datacenter has reported (%v)", err)
+	}
+}
+
 // An agent of release 0f86fe7 does not list its cross-site groups.
 func TestInventoryOmitsCrossSiteResources(t *testing.T) {
 	holding := func(group, environment string) *forestallpb.Holding {

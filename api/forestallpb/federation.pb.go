@@ -676,7 +676,8 @@ type AdmitDatacenterRequest struct {
 	Ca            []byte                 `protobuf:"bytes,3,opt,name=ca,proto3" json:"ca,omitempty"` // PEM trust bundle
 	Servers       []string               `protobuf:"bytes,4,rep,name=servers,proto3" json:"servers,omitempty"`
 	Witness       bool                   `protobuf:"varint,5,opt,name=witness,proto3" json:"witness,omitempty"`
-	Rules         uint32                 `protobuf:"varint,6,opt,name=rules,proto3" json:"rules,omitempty"` // cluster feature version
+	Rules         uint32                 `protobuf:"varint,6,opt,name=rules,proto3" json:"rules,omitempty"`   // cluster feature version
+	Rejoin        bool                   `protobuf:"varint,7,opt,name=rejoin,proto3" json:"rejoin,omitempty"` // the cluster was restored, and its nodes still run or route cross-site groups
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -751,6 +752,13 @@ func (x *AdmitDatacenterRequest) GetRules() uint32 {
 		return x.Rules
 	}
 	return 0
+}
+
+func (x *AdmitDatacenterRequest) GetRejoin() bool {
+	if x != nil {
+		return x.Rejoin
+	}
+	return false
 }
 
 type AdmitDatacenterResponse struct {
@@ -991,7 +999,7 @@ func (*LeaveFederationResponse) Descriptor() ([]byte, []int) {
 
 type RecoverFederationRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lost          string                 `protobuf:"bytes,1,opt,name=lost,proto3" json:"lost,omitempty"` // datacenter that is powered off
+	Lost          string                 `protobuf:"bytes,1,opt,name=lost,proto3" json:"lost,omitempty"` // datacenter that is powered off, or "all" if no site has a copy of the log
 	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1594,14 +1602,15 @@ const file_forestall_v1_federation_proto_rawDesc = "" +
 	"\x06access\x18\x03 \x01(\tR\x06access\x12\x14\n" +
 	"\x05share\x18\x04 \x03(\tR\x05share\":\n" +
 	"\x16JoinFederationResponse\x12 \n" +
-	"\vdatacenters\x18\x01 \x03(\tR\vdatacenters\"\x9c\x01\n" +
+	"\vdatacenters\x18\x01 \x03(\tR\vdatacenters\"\xb4\x01\n" +
 	"\x16AdmitDatacenterRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02ca\x18\x03 \x01(\fR\x02ca\x12\x18\n" +
 	"\aservers\x18\x04 \x03(\tR\aservers\x12\x18\n" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x12\x14\n" +
-	"\x05rules\x18\x06 \x01(\rR\x05rules\"9\n" +
+	"\x05rules\x18\x06 \x01(\rR\x05rules\x12\x16\n" +
+	"\x06rejoin\x18\a \x01(\bR\x06rejoin\"9\n" +
 	"\x17AdmitDatacenterResponse\x12\x1e\n" +
 	"\n" +
 	"federation\x18\x01 \x01(\fR\n" +

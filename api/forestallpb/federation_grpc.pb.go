@@ -51,7 +51,7 @@ type FederationClient interface {
 	// LeaveFederation removes a datacenter that no cross-site group uses.
 	LeaveFederation(ctx context.Context, in *LeaveFederationRequest, opts ...grpc.CallOption) (*LeaveFederationResponse, error)
 	// RecoverFederation continues the federation log in this datacenter after the other
-	// one was lost and there is no witness.
+	// one was lost and there is no witness. It rebuilds the log if no site has a copy.
 	RecoverFederation(ctx context.Context, in *RecoverFederationRequest, opts ...grpc.CallOption) (*RecoverFederationResponse, error)
 	// EvacuateDatacenter starts, plans or cancels moving all groups out of a datacenter.
 	EvacuateDatacenter(ctx context.Context, in *EvacuateDatacenterRequest, opts ...grpc.CallOption) (*EvacuateDatacenterResponse, error)
@@ -167,7 +167,7 @@ type FederationServer interface {
 	// LeaveFederation removes a datacenter that no cross-site group uses.
 	LeaveFederation(context.Context, *LeaveFederationRequest) (*LeaveFederationResponse, error)
 	// RecoverFederation continues the federation log in this datacenter after the other
-	// one was lost and there is no witness.
+	// one was lost and there is no witness. It rebuilds the log if no site has a copy.
 	RecoverFederation(context.Context, *RecoverFederationRequest) (*RecoverFederationResponse, error)
 	// EvacuateDatacenter starts, plans or cancels moving all groups out of a datacenter.
 	EvacuateDatacenter(context.Context, *EvacuateDatacenterRequest) (*EvacuateDatacenterResponse, error)

@@ -170,21 +170,27 @@ func (a *app) federationLeave() *cobra.Command {
 func (a *app) federationRecover() *cobra.Command {
 	var r forestallpb.RecoverFederationRequest
 	c := &cobra.Command{
-		Use: "recover", Short: "Continue in this datacenter after losing the other one, if there is no witness",
-		Example: "  forestall federation recover --lost east --reason \"fire in east\"",
+		Use: "recover", Short: "Continue without a lost datacenter, or rebuild a lost federation log",
+		Example: "  forestall federation recover --lost east --reason \"fire in east\"\n  forestall federation recover --lost all --reason \"all servers were restored\"",
 	}
-	c.Flags().StringVar(&r.Lost, "lost", "", "datacenter that is powered off (required)")
+	c.Flags().StringVar(&r.Lost, "lost", "", "datacenter that is powered off, or all if no site has a copy of the federation log (required)")
 	c.Flags().StringVar(&r.Reason, "reason", "", "reason for the event log (required)")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if r.Lost == "" || r.Reason == "" {
 			return usageError{errors.New("--lost and --reason are required")}
 		}
-		if err := a.confirm("declare that all of " + r.Lost + " is powered off (a false confirmation can cause split brain)"); err != nil {
+		action := "declare that all of " + r.Lost + " is powered off (a false confirmation can cause split brain)"
+		done := "the federation log continues here; for each group that was active in " + r.Lost + ", run: forestall group failover GROUP --powered-off NODE"
+		if r.Lost == "all" {
+			action = "discard any remaining copy of the federation log, and rebuild it from the nodes' reports"
+			done = "the federation log is being rebuilt; for the next step, run: forestall federation status"
+		}
+		if err := a.confirm(action); err != nil {
 			return err
 		}
 		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.RecoverFederation(ctx, &r)
-			return out, "the federation log continues here; for each group that was active in " + r.Lost + ", run: forestall group failover GROUP --powered-off NODE", err
+			return out, done, err
 		})
 	}
 	return c

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -31,6 +32,10 @@ type Federation struct {
 	// voters survives the loss of any one site.
 	Log       bool `json:"log,omitempty"`
 	Automatic bool `json:"automatic,omitempty"`
+	// Rebuilding is true in a federation log that is being rebuilt from the nodes' inventories.
+	// Reported lists the datacenters for which it no longer waits.
+	Rebuilding bool     `json:"rebuilding,omitempty"`
+	Reported   []string `json:"reported,omitempty"`
 
 	// Access is the highest role of each other datacenter's users in this one.
 	Access map[string]string `json:"access,omitempty"`
@@ -82,7 +87,7 @@ func (f Federation) Datacenter(name string) *Datacenter {
 
 // Clone returns a copy of f whose own lists and maps can be modified.
 func (f Federation) Clone() Federation {
-	f.Datacenters, f.Environments = slices.Clone(f.Datacenters), slices.Clone(f.Environments)
+	f.Datacenters, f.Environments, f.Reported = slices.Clone(f.Datacenters), slices.Clone(f.Environments), slices.Clone(f.Reported)
 	f.Shared, f.Unconfirmed, f.Outgoing = slices.Clone(f.Shared), slices.Clone(f.Unconfirmed), slices.Clone(f.Outgoing)
 	f.Access, f.Received, f.Arrived = maps.Collect(maps.All(f.Access)), maps.Collect(maps.All(f.Received)), maps.Collect(maps.All(f.Arrived))
 	return f
@@ -158,6 +163,7 @@ func (t *tx) putFederation(c PutFederation) error {
 	if c.Message != "" {
 		t.emit(EventClusterChanged, info, forestall.Event{}, nil, "%s", c.Message)
 	}
+	t.advanceRebuild(old)
 	return nil
 }
 
@@ -168,6 +174,9 @@ func (t *tx) storeFederation(f Federation) {
 
 // reserved rejects a new group whose name belongs to a group of the other log.
 func (t *tx) reserved(id forestall.GroupID) error {
+	if t.Federation().Rebuilding {
+		return no("group %s: the federation log is being rebuilt and is waiting for %s; see forestall federation status", id, strings.Join(t.Unreported(), ", "))
+	}
 	if t.MayBeCrossSite(id) {
 		return no("group %s was cross-site before this datacenter was restored; rejoin the federation first (see forestall federation status)", id)
 	}

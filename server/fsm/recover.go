@@ -312,6 +312,10 @@ func (t *tx) mayHave(n forestall.Node, r forestall.Resource) bool {
 // place has an environment be there that only nodes know.
 func (t *tx) place(id forestall.EnvironmentID) {
 	if _, ok := t.Environment(id); !ok && forestall.CheckName("id", string(id)) == nil {
+		if f := t.Federation(); f.Log { // its datacenter publishes the details
+			t.environments.put(string(id), forestall.Environment{ID: id, FailureDomain: []string{f.datacenterIn(id), string(id)}, Index: t.index})
+			return
+		}
 		t.environments.put(string(id), forestall.Environment{ID: id, FailureDomain: []string{string(id)}, Index: t.index})
 		t.emit(EventEnvironmentChanged, warning, forestall.Event{}, nil, "environment %s was reported by nodes but is missing from the recovered state; apply it again", id)
 	}
@@ -362,7 +366,7 @@ func (t *tx) acceptGroup(c AcceptGroup) error {
 	if g.Recovery == nil {
 		return nil
 	}
-	if t.MayBeCrossSite(c.Group) {
+	if t.MayBeCrossSite(c.Group) || t.Federation().Rebuilding {
 		return t.reserved(c.Group)
 	}
 	if left := t.Awaited(); len(left) > 0 {

@@ -157,7 +157,7 @@ func (p *publisher) holds() {
 // federation log has, and drops the others. log must be newer than the reports of these names.
 func Confirm(local, log fsm.State, ids []forestall.GroupID) fsm.Federation {
 	f := Follow(local, log)
-	if log.Federation().ID != f.ID {
+	if log.Federation().ID != f.ID || log.Federation().Rebuilding {
 		return f
 	}
 	for _, id := range ids {
@@ -180,6 +180,9 @@ func Follow(local, log fsm.State) fsm.Federation {
 		return f
 	}
 	shared := slices.Concat(f.InTransit(), source.InTransit())
+	if source.Rebuilding { // the log does not know all groups yet
+		shared = append(shared, f.Shared...)
+	}
 	for g := range log.Groups() {
 		shared = append(shared, g.Spec.ID)
 	}

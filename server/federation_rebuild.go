@@ -1,0 +1,170 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/wan"
+)
+
+// allLost is the name in RecoverFederationRequest.lost that stands for every copy of the log.
+const allLost = "all"
+
+// rebuildLog starts a generation of the federation log without a copy of the previous one. A
+// datacenter that was restored without its membership founds a new federation in this way.
+func (f *federation) rebuildLog(ctx context.Context, actor, reason string) error {
+	record := f.record()
+	self, err := f.describeSelf()
+	if err != nil {
+		return err
+	}
+	if err := f.local.node.State().MayWrite(fsm.PutFederation{Federation: fsm.Federation{Rebuilding: true}}); err != nil {
+		return err
+	}
+	for _, d := range record.Datacenters {
+		if _, complete := sites.Newest(f.copies(ctx, d.Name, d.Servers)); complete && !d.Witness {
+			return fmt.Errorf("%w: %s has a complete copy of the federation log; run there: forestall federation recover --lost DATACENTER", forestall.ErrRefused, d.Name)
+		}
+	}
+	return f.changeLocal(ctx, actor, fmt.Sprintf("the federation log is rebuilt from the nodes: %.1024s", reason), func(next *fsm.Federation) error {
+		if next.ID == "" {
+			next.ID, next.Datacenters = token(16), []fsm.Datacenter{self}
+		}
+		next.Generation, next.Seed, next.Synced = max(next.Generation, 1)+1, f.newID(), 0
+		return nil
+	})
+}
+
+// seedsRebuild reports whether rebuildLog chose this server to start the generation of record.
+func (f *federation) seedsRebuild(record fsm.Federation) bool {
+	seed := wan.ParseMember(record.Seed)
+	return record.Generation > 1 && record.Synced == 0 && seed.Datacenter == f.name && seed.Server == string(f.local.cfg.ID)
+}
+
+// markReported records that the rebuild no longer waits for a datacenter.
+func (f *federation) markReported(ctx context.Context, actor, datacenter, message string) error {
+	return f.changeLog(ctx, actor, message, func(r *fsm.Federation) error {
+		if r.Rebuilding && !slices.Contains(r.Reported, datacenter) {
+			r.Reported = append(r.Reported, datacenter)
+		}
+		return nil
+	})
+}
+
+// inventories holds what agents reported about cross-site groups while the log needed it.
+type inventories struct {
+	mu     sync.Mutex
+	byNode map[forestall.NodeID]*inventory
+}
+
+type inventory struct {
+	generation string
+	hello      *forestallpb.Hello
+	committed  bool // used only by reportInventories
+}
+
+// needsInventories reports whether the federation log is being rebuilt, or has groups to accept.
+func needsInventories(log fsm.State) bool {
+	return log.Federation().Rebuilding || len(log.Recovering()) > 0
+}
+
+// noteInventory keeps the cross-site part of an agent's first message.
+func (f *federation) noteInventory(node forestall.NodeID, h *forestallpb.Hello) {
+	if !needsInventories(f.state()) {
+		return
+	}
+	h, groups := proto.CloneOf(h), crossSiteGroups(h)
+	h.Holdings = slices.DeleteFunc(h.Holdings, func(x *forestallpb.Holding) bool {
+		return !slices.Contains(groups, forestall.GroupID(x.GetResource().GetGroup()))
+	})
+	h.Cluster, h.CrossSite = federationLog, nil
+	f.inventories.mu.Lock()
+	defer f.inventories.mu.Unlock()
+	if f.inventories.byNode == nil {
+		f.inventories.byNode = map[forestall.NodeID]*inventory{}
+	}
+	f.inventories.byNode[node] = &inventory{generation: generationOf(f.record()), hello: h}
+}
+
+// inventoryOf returns a node's inventory for the current generation of the log, or nil.
+func (f *federation) inventoryOf(node forestall.NodeID) *inventory {
+	f.inventories.mu.Lock()
+	defer f.inventories.mu.Unlock()
+	if x := f.inventories.byNode[node]; x != nil && x.generation == generationOf(f.record()) {
+		return x
+	}
+	return nil
+}
+
+// errInventoryNeeded ends an agent's session, because it sends its inventory only when it connects.
+var errInventoryNeeded = fmt.Errorf("%w: the federation log is being rebuilt and needs this node's inventory", forestall.ErrUnavailable)
+
+// missingInventory describes what keeps this datacenter's report incomplete, or returns "".
+func (f *federation) missingInventory() string {
+	local, log := f.local.node.State(), f.state()
+	for n := range local.Nodes() {
+		x := f.inventoryOf(n.ID)
+		published, _ := log.Node(n.ID)
+		switch {
+		case x == nil && n.Recovery == forestall.Waived:
+		case x == nil:
+			return fmt.Sprintf("node %s has not reported its inventory; start its agent, or waive or remove the node once its resources can no longer run", n.ID)
+		case !x.hello.GetComplete() && x.hello.GetFederates():
+			return fmt.Sprintf("node %s could not report its writers because its guardian did not respond; restart its agent", n.ID)
+		case len(x.hello.GetHoldings()) > 0 && published.InstanceID != n.InstanceID:
+			return fmt.Sprintf("node %s has cross-site resources but is not shared; run: forestall federation grant --share %s", n.ID, n.Environment)
+		}
+	}
+	return ""
+}
+
+// reportInventories commits new inventories to the federation log, and then completes this
+// datacenter's part of a rebuild.
+func (f *federation) reportInventories(ctx context.Context) error {
+	local, log := f.local.node.State(), f.state()
+	if !needsInventories(log) {
+		return nil
+	}
+	complete := f.missingInventory() == ""
+	for n := range local.Nodes() {
+		x := f.inventoryOf(n.ID)
+		if published, _ := f.state().Node(n.ID); x == nil || x.committed || !x.hello.GetComplete() || published.InstanceID != n.InstanceID || x.hello.GetInstanceId() != n.InstanceID {
+			continue
+		}
+		found, err := holdings(n.ID, n.Key, x.hello)
+		if err == nil {
+			err = f.commit(ctx, fsm.ActorLeader, fsm.NoteHoldings{Node: n.ID, Holdings: found})
+		}
+		if err != nil {
+			return err
+		}
+		x.committed = true
+	}
+	if !complete {
+		return nil
+	}
+	return f.markReported(ctx, fsm.ActorLeader, f.name, f.name+" reported its cross-site resources")
+}
+
+// rebuildAdvice describes the next step of a rebuild, or returns "" if there is none.
+func (f *federation) rebuildAdvice() string {
+	log := f.state()
+	switch waiting, groups := log.Unreported(), log.Recovering(); {
+	case slices.Contains(waiting, f.name):
+		return strings.TrimSuffix("the federation log is being rebuilt and is waiting for "+f.name+": "+f.missingInventory(), ": ")
+	case len(waiting) > 0:
+		return fmt.Sprintf("the federation log is being rebuilt and is waiting for %s; restore that datacenter, or if all its hosts are powered off, run: forestall federation recover --lost %s", strings.Join(waiting, ", "), waiting[0])
+	case len(groups) > 0:
+		return fmt.Sprintf("the federation log was rebuilt, so automation is suspended for %d cross-site groups; run: forestall group accept %s", len(groups), groups[0])
+	}
+	return ""
+}
