@@ -67,6 +67,8 @@ var rounds = []round{
 		name, server, _ := strings.Cut(status.GetLeader(), "/")
 		return errors.Join(err, w.siteOf(name).hosts[server].LosePower())
 	}},
+	{"restore", "the primary's datacenter loses its servers and restores an old snapshot; then the WAN fails", restoreOne},
+	{"restore-all", "both datacenters lose their servers and rebuild the federation log; then the WAN fails", restoreAll},
 }
 
 func (w *world) sleepUpTo(d time.Duration) { time.Sleep(time.Duration(w.dice.Int64N(int64(d)))) }

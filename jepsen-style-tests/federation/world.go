@@ -142,6 +142,9 @@ func (w *world) build(ctx context.Context) (err error) {
 	if _, err := w.east.UntilServing(ctx, patience, "ledger"); err != nil {
 		return err
 	}
+	if err := errors.Join(w.east.cli("snapshot save "+w.east.snapshot()), w.west.cli("snapshot save "+w.west.snapshot())); err != nil {
+		return err
+	}
 	if err := history.Prepare(ctx, dsn("postgres", w.east.router("5432")), w.east.client().Dial); err != nil {
 		return err
 	}
