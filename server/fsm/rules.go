@@ -58,8 +58,8 @@ const (
 	// ListedMembers enables groups whose spec lists existing endpoints or units.
 	ListedMembers Rules = 5
 
-	// FederatedRecovery keeps a restored datacenter from taking over cross-site groups
-	// (docs/adr/0150).
+	// FederatedRecovery keeps a restored datacenter from taking over cross-site groups, and
+	// enables rebuilding the federation log (docs/adr/0150).
 	FederatedRecovery Rules = 6
 
 	// Newest is the highest cluster feature version that this release supports.
@@ -98,7 +98,7 @@ func since(c Command) Rules {
 	case StageSnapshot, RestoreSnapshot, WaiveNode, AcceptGroup:
 		return Recovery
 	case PutFederation:
-		if len(c.Federation.Unconfirmed) > 0 {
+		if len(c.Federation.Unconfirmed) > 0 || c.Federation.Rebuilding {
 			return FederatedRecovery
 		}
 		return Federated
