@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -18,19 +20,91 @@ import (
 // manual operation that times out first.
 const availableWithin = time.Minute
 
-// awaitPrimary checks the availability invariant. The fault stays in place and nothing
-// is restarted until clients can commit again.
-func (s *suite) awaitPrimary(ctx context.Context, r *round, l load) error {
-	err := local.Until(ctx, availableWithin-time.Since(r.Struck), "primary", func(context.Context) (bool, error) {
-		return available(l.routed(), l.rows.Now()-quiet), nil
-	})
-	if err != nil && ctx.Err() == nil {
-		asking, cancel := context.WithTimeout(ctx, 5*time.Second)
-		defer cancel()
-		g, _ := s.world.GetGroup(asking, &forestallpb.GetGroupRequest{Id: database}) // the servers may be down
-		r.broke("availability: no working primary %s after the fault began; last decision: %q", availableWithin, g.GetDecision().GetReason())
+// awaitPrimaries checks the availability invariant. The fault stays in place and nothing
+// is restarted until the clients of every database can commit again.
+func (s *suite) awaitPrimaries(ctx context.Context, n nemesis, r *round, l load, injected time.Time) error {
+	waiting := l.databases
+	if n.environment {
+		waiting = survivors(waiting, s.world.scenario.environmentOf(r.Whom))
 	}
-	return ctx.Err()
+	var down []workload
+	_ = local.Until(ctx, availableWithin-time.Since(injected), "primary", func(ctx context.Context) (bool, error) { // down has the result
+		down = slices.DeleteFunc(slices.Clone(waiting), func(db workload) bool { return available(db.routed(), db.rows.Now()-quiet) })
+		if len(down) > 0 && n.environment {
+			s.failOverInStorm(ctx, r, down)
+		}
+		return len(down) == 0, nil
+	})
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	for _, db := range down {
+		asking, cancel := context.WithTimeout(ctx, 5*time.Second)
+		g, _ := s.world.GetGroup(asking, &forestallpb.GetGroupRequest{Id: db.id}) // the servers may be down
+		cancel()
+		r.broke("availability: %s has no working primary %s after the fault began; last decision: %q", db.id, availableWithin, g.GetDecision().GetReason())
+	}
+	return nil
+}
+
+// survivors returns the databases that have at most one copy on the given hosts. After the
+// loss of two copies, a failover could lose writes and a primary may lack its standby.
+func survivors(all []workload, lost []string) []workload {
+	return slices.DeleteFunc(slices.Clone(all), func(db workload) bool {
+		return len(slices.DeleteFunc(slices.Clone(db.nodes), func(n string) bool { return !slices.Contains(lost, n) })) > 1
+	})
+}
+
+// failOverInStorm acts as the manual tells an operator to: the loss of several hosts starts
+// storm mode, in which a failover must be ordered. It never accepts data loss, and a
+// rejected request is repeated by the next call.
+func (s *suite) failOverInStorm(ctx context.Context, r *round, down []workload) {
+	ctx, cancel := context.WithTimeout(ctx, 2*apiTimeout)
+	defer cancel()
+	if status, _ := s.world.GetStatus(ctx, &forestallpb.GetStatusRequest{}); len(status.GetStorms()) == 0 {
+		return
+	}
+	lost := s.world.scenario.environmentOf(r.Whom)
+	for _, db := range down {
+		g, _ := s.world.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: db.id})
+		if g.GetGroup().GetOperation() != "" || !slices.ContainsFunc(g.GetGroup().GetResources(), func(m *forestallpb.Resource) bool {
+			return m.GetRole() == string(forestall.RoleWriter) && slices.Contains(lost, m.GetNode())
+		}) {
+			continue
+		}
+		if started, _ := s.world.StartOperation(ctx, &forestallpb.StartOperationRequest{Group: db.id, Kind: string(forestall.Failover), Reason: "storm mode"}); started.GetOperation() != nil {
+			r.StormFailovers = append(r.StormFailovers, db.id)
+		}
+	}
+	_ = sleep(ctx, time.Second) // the caller checks ctx
+}
+
+// avoidBackOff switches over each database whose last two moves were failovers. Forestall
+// delays further consecutive failovers by up to five minutes, and the rounds are meant to
+// be independent.
+func (s *suite) avoidBackOff(ctx context.Context) error {
+	for _, db := range s.world.databases {
+		if s.story.consecutiveFailovers(db.id) >= 2 {
+			if err := s.world.move(ctx, db); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// consecutiveFailovers counts a group's failovers since its last planned move.
+func (s *story) consecutiveFailovers(group string) (n int) {
+	for _, o := range slices.SortedFunc(maps.Values(s.operations), func(a, b *forestallpb.Operation) int { return cmp.Compare(a.GetSequence(), b.GetSequence()) }) {
+		switch kind := forestall.OperationKind(o.GetKind()); {
+		case o.GetGroup() != group || o.GetState() != string(forestall.Succeeded):
+		case kind == forestall.Failover:
+			n++
+		case kind == forestall.Switchover || kind == forestall.Failback:
+			n = 0
+		}
+	}
+	return n
 }
 
 // available reports whether some client has committed every write since the given time,
@@ -61,7 +135,7 @@ func (s *suite) interfere(ctx context.Context, n nemesis, r *round, dice *rand.R
 	if n.then != "" {
 		kind, skip, cancels = n.then, false, false
 	}
-	if skip || slices.Contains([]string{control, "none"}, n.name) {
+	if skip || n.planned || slices.Contains([]string{control, "none"}, n.name) {
 		return nil
 	}
 	if err := sleep(ctx, delay); err != nil {
@@ -70,7 +144,7 @@ func (s *suite) interfere(ctx context.Context, n nemesis, r *round, dice *rand.R
 	asking, cancel := context.WithTimeout(ctx, 2*apiTimeout)
 	defer cancel()
 	r.Manual = string(kind)
-	started, err := s.world.StartOperation(asking, &forestallpb.StartOperationRequest{Group: database, Kind: string(kind), Reason: "fault test"})
+	started, err := s.world.StartOperation(asking, &forestallpb.StartOperationRequest{Group: r.Target, Kind: string(kind), Reason: "fault test"})
 	if err == nil && cancels && sleep(asking, cancelAfter) == nil {
 		r.Manual += ", then cancel"
 		_, err = s.world.CancelOperation(asking, &forestallpb.CancelOperationRequest{Id: started.GetOperation().GetId(), Reason: "fault test"})

@@ -32,8 +32,15 @@ func TestConsecutiveSeedsCoverEveryScenarioWithValidSpecs(t *testing.T) {
 	for seed := range uint64(8) {
 		s := scenarioOf(seed + 1234)
 		seen[s] = true
-		if _, err := conf.DecodeGroup("spec", []byte(s.databaseSpec("/secret", "host all all all trust", "0.0.0.0:5432", "/pass"))); err != nil {
-			t.Errorf("%s: %v", s, err)
+		most := 0
+		for _, db := range s.databases() {
+			most = max(most, db.copies)
+			if _, err := conf.DecodeGroup("spec", []byte(s.databaseSpec(db, "/secret", "host all all all trust", "0.0.0.0:5432", "/pass"))); err != nil {
+				t.Errorf("%s: %s: %v", s, db.id, err)
+			}
+		}
+		if len(s.databases()) < 2 || !s.twoHosts && most != 3 {
+			t.Errorf("%s: databases %v", s, s.databases())
 		}
 	}
 	if len(seen) != 8 || scenarioOf(1) != (scenario{true, true, true}) {

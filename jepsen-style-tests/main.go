@@ -1,6 +1,6 @@
-// Command jepsen-style-tests runs the built binaries on simulated hosts, with a real
-// PostgreSQL and an HTTP service. It injects faults, orders manual operations and
-// checks what the clients observed. The control plane must be linearizable. The
+// Command jepsen-style-tests runs the built binaries on simulated hosts, with several
+// PostgreSQL groups and an HTTP service. It injects faults, orders manual operations and
+// checks what the clients observed. The control plane must be linearizable. Each
 // database must have at most one primary, keep every acknowledged write, and accept
 // writes again within a bounded time while the fault persists. The seed selects the
 // topology, the group spec and the faults.
@@ -18,7 +18,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -140,7 +139,7 @@ func (s *suite) run(ctx context.Context, bin string, chosen []nemesis, lasts tim
 		return err
 	}
 	defer s.hangUp()
-	fmt.Printf("%d servers, %d agents, a database and a shop are up after %s\n", len(s.world.Servers), len(s.world.Agents), time.Since(began).Round(time.Second))
+	fmt.Printf("%d servers, %d agents, %d databases and a shop are up after %s\n", len(s.world.Servers), len(s.world.Agents), len(s.world.databases), time.Since(began).Round(time.Second))
 	shop, err := s.world.shoppers(s.seed)
 	if err != nil {
 		return err
@@ -154,6 +153,12 @@ func (s *suite) run(ctx context.Context, bin string, chosen []nemesis, lasts tim
 	if err == nil && len(s.rounds) > 0 {
 		last := &s.rounds[len(s.rounds)-1]
 		before := len(last.Violations)
+		if e := s.world.healthy(ctx, 2*limit); e != nil {
+			last.broke("recovery: %v", e)
+		}
+		if e := recheck(ctx, s.rounds, s.world.readBack); e != nil {
+			last.broke("durability: %v", e)
+		}
 		if e := s.heard(ctx, watchers); e != nil {
 			last.broke("watch: %v", e)
 		}
@@ -182,13 +187,14 @@ func (s *suite) all(ctx context.Context, chosen []nemesis, lasts time.Duration) 
 	})}}
 	for number := 0; number < 2 || time.Since(began)+typical < lasts; number++ {
 		if len(deck) == 0 {
-			deck = slices.Clone(chosen)
-			dice := rand.New(rand.NewPCG(s.seed, uint64(number)))
-			dice.Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
+			deck = shuffled(chosen, rand.New(rand.NewPCG(s.seed, uint64(number))))
 		}
 		r, err := s.fight(ctx, deck[0], number)
 		deck = deck[1:]
 		if err = errors.Join(err, s.story.add(ctx, s.world)); err != nil {
+			for _, v := range r.Violations {
+				fmt.Println("   ", v)
+			}
 			return errors.Join(err, s.keepLogs())
 		}
 		s.rounds = append(s.rounds, r)

@@ -18,7 +18,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/local"
 	"github.com/forestall/forestall/jepsen-style-tests/host"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
@@ -36,9 +35,15 @@ type nemesis struct {
 	disruptsAll bool
 	// then is the manual operation that follows the fault; empty: chosen by the seed.
 	then forestall.OperationKind
+	// planned means that the strike consists of switchovers, and injects no fault.
+	planned bool
+	// environment means that the fault affects the whole environment of the struck host.
+	environment bool
+	// replication marks the faults of replicationFaults.
+	replication bool
 	// strike does it to a cluster in good health and tells to whom. undo ends it,
 	// and is not nil unless nothing was done.
-	strike func(ctx context.Context, w *world, dice *mathrand.Rand) (whom string, undo func() error, err error)
+	strike strike
 }
 
 // failover is longer than a database needs to fail over: a lease, a grace, and what
@@ -47,7 +52,7 @@ const failover = 14 * time.Second
 
 // nemeses are all there are, each server's before each database's.
 func nemeses() []nemesis {
-	return []nemesis{
+	return append([]nemesis{
 		{name: "none", says: "no fault (baseline)", strike: none},
 
 		// The process.
@@ -98,13 +103,9 @@ func nemeses() []nemesis {
 			return w.oneWay([]string{h}, w.others(h), lan.Link{Rate: 32 << 10}), nil
 		})},
 		{name: "garbage", says: "random bytes are sent to every port of every server", strike: garbage},
-		{name: "environment-cut-off", says: "the primary's environment is partitioned from the others, but not from clients", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
-			for _, inside := range w.scenario.environments() {
-				if slices.Contains(inside, h) {
-					return w.between(inside, w.others(inside...), lan.Link{Cut: true}), nil
-				}
-			}
-			return nil, fmt.Errorf("%s is in no environment", h)
+		{name: "environment-cut-off", says: "the primary's environment is partitioned from the others, but not from clients", lasts: failover, environment: true, strike: writer(func(w *world, h string) (func() error, error) {
+			inside := w.scenario.environmentOf(h)
+			return w.between(inside, w.others(inside...), lan.Link{Cut: true}), nil
 		})},
 		{name: "node-cut-off", says: "the primary's host is partitioned from the cluster, but not from clients and their router", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
 			return w.between([]string{h}, w.others(h, "c1"), lan.Link{Cut: true}), nil
@@ -123,7 +124,7 @@ func nemeses() []nemesis {
 		{name: "disk-broken", says: "the leader's disk returns errors until the host reboots", strike: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Reboot, w.hosts[h].Break()
 		})},
-		{name: "power-lost", says: "all servers lose power and unsynced data at once", strike: func(_ context.Context, w *world, _ *mathrand.Rand) (string, func() error, error) {
+		{name: "power-lost", says: "all servers lose power and unsynced data at once", strike: func(_ context.Context, w *world, _ database, _ *mathrand.Rand) (string, func() error, error) {
 			return "all servers", w.each(servers, (*host.Host).Reboot), w.each(servers, (*host.Host).LosePower)()
 		}},
 
@@ -136,7 +137,7 @@ func nemeses() []nemesis {
 		})},
 
 		// The nodes of the database.
-		{name: "postgres-kill", says: "SIGKILL of the database's postmaster", strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "postgres-kill", says: "SIGKILL of every postmaster on the primary's host", strike: writer(func(w *world, h string) (func() error, error) {
 			all, err := w.hosts[h].Processes()
 			for _, p := range all {
 				if strings.Contains(local.Command(p.Pid), "/bin/postgres -D") {
@@ -170,13 +171,13 @@ func nemeses() []nemesis {
 		{name: "node-disk-hung", says: "writes to the primary's disk hang", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Unhang, w.hosts[h].Hang()
 		})},
-	}
+	}, replicationFaults()...)
 }
 
 func nothing() error { return nil }
 
 // none does no harm.
-func none(context.Context, *world, *mathrand.Rand) (string, func() error, error) {
+func none(context.Context, *world, database, *mathrand.Rand) (string, func() error, error) {
 	return "nobody", nothing, nil
 }
 
@@ -205,7 +206,7 @@ func files(pid int) (undo func() error, err error) {
 }
 
 // garbage speaks nonsense to all that servers listen at.
-func garbage(ctx context.Context, w *world, _ *mathrand.Rand) (string, func() error, error) {
+func garbage(ctx context.Context, w *world, _ database, _ *mathrand.Rand) (string, func() error, error) {
 	for range 50 {
 		for _, h := range servers {
 			for _, at := range []struct{ network, port string }{{"tcp", "7501"}, {"tcp", "7502"}, {"udp", "7502"}} {
@@ -223,11 +224,11 @@ func garbage(ctx context.Context, w *world, _ *mathrand.Rand) (string, func() er
 	return "all servers", nothing, nil
 }
 
-type strike = func(context.Context, *world, *mathrand.Rand) (string, func() error, error)
+type strike = func(context.Context, *world, database, *mathrand.Rand) (string, func() error, error)
 
 // leader strikes the host whose server leads.
 func leader(f func(w *world, host string) (undo func() error, err error)) strike {
-	return func(ctx context.Context, w *world, _ *mathrand.Rand) (string, func() error, error) {
+	return func(ctx context.Context, w *world, _ database, _ *mathrand.Rand) (string, func() error, error) {
 		h, err := w.leader(ctx)
 		if err != nil {
 			return "", nil, err
@@ -252,7 +253,7 @@ func (w *world) next(host string) string {
 
 // leaderLog kills the leading server and does harm to the file of its log.
 func leaderLog(harm func(f *os.File, size int64, dice *mathrand.Rand) error) strike {
-	return func(ctx context.Context, w *world, dice *mathrand.Rand) (string, func() error, error) {
+	return func(ctx context.Context, w *world, _ database, dice *mathrand.Rand) (string, func() error, error) {
 		h, err := w.leader(ctx)
 		if err != nil {
 			return "", nil, err
@@ -322,8 +323,8 @@ func (w *world) strangeKey(h string) (undo func() error, err error) {
 
 // writer strikes the host on which the database writes.
 func writer(f func(w *world, host string) (undo func() error, err error)) strike {
-	return func(ctx context.Context, w *world, _ *mathrand.Rand) (string, func() error, error) {
-		r, err := w.writer(ctx, database)
+	return func(ctx context.Context, w *world, db database, _ *mathrand.Rand) (string, func() error, error) {
+		r, _, err := w.copiesOf(ctx, db)
 		if err != nil {
 			return "", nil, err
 		}
@@ -332,23 +333,22 @@ func writer(f func(w *world, host string) (undo func() error, err error)) strike
 	}
 }
 
-// standby injects a fault on the host of the database's synchronous standby.
+// standby injects a fault on the host of one of the database's synchronous standbys.
 func standby(f func(context.Context, *host.Host) (undo func() error, err error)) strike {
-	return func(ctx context.Context, w *world, _ *mathrand.Rand) (string, func() error, error) {
-		g, err := w.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: database})
-		for _, r := range g.GetGroup().GetResources() {
-			if slices.Contains(g.GetGroup().GetSync().GetHeld().GetMembers(), r.GetId()) {
-				undo, err := f(ctx, w.hosts[r.GetNode()])
-				return r.GetNode(), undo, err
-			}
+	return func(ctx context.Context, w *world, db database, dice *mathrand.Rand) (string, func() error, error) {
+		_, standbys, err := w.copiesOf(ctx, db)
+		if err != nil {
+			return "", nil, err
 		}
-		return "", nil, errors.Join(errors.New("the database has no synchronous standby"), err)
+		node := standbys[dice.IntN(len(standbys))].GetNode()
+		undo, err := f(ctx, w.hosts[node])
+		return node, undo, err
 	}
 }
 
 // network does the same to all that the cluster's hosts send each other.
 func network(l lan.Link) strike {
-	return func(_ context.Context, w *world, _ *mathrand.Rand) (string, func() error, error) {
+	return func(_ context.Context, w *world, _ database, _ *mathrand.Rand) (string, func() error, error) {
 		return "all", w.oneWay(w.others(), w.others(), l), nil
 	}
 }
@@ -385,4 +385,30 @@ func choose(names []string) (chosen []nemesis, err error) {
 		chosen = append(chosen, all[i])
 	}
 	return chosen, nil
+}
+
+// shuffled returns one pass over the chosen faults in random order. The replication faults
+// come first, because a cluster's time may end before the pass does.
+func shuffled(chosen []nemesis, dice *mathrand.Rand) []nemesis {
+	var first, rest []nemesis
+	for _, i := range dice.Perm(len(chosen)) {
+		if n := chosen[i]; n.replication {
+			first = append(first, n)
+		} else {
+			rest = append(rest, n)
+		}
+	}
+	return append(first, rest...)
+}
+
+// target returns the database that a fault is aimed at. Databases that share its hosts are
+// affected too.
+func (n nemesis) target(all []database, dice *mathrand.Rand) database {
+	db := all[dice.IntN(len(all))]
+	for _, other := range all {
+		if n.replication && other.copies > db.copies {
+			db = other
+		}
+	}
+	return db
 }

@@ -26,10 +26,15 @@ func (r round) String() string {
 	if r.Nemesis == control && len(r.Violations) == 0 {
 		return fmt.Sprintf("%3d control: stale reads of %d records; %d were detected as not linearizable (at least 1 is expected)", r.Number, records, len(r.Records.Illegal))
 	}
-	line := fmt.Sprintf("%3d %s of %s for %s: the servers paused for %s, the database for %s",
-		r.Number, r.Nemesis, r.Whom, short(r.Undone.Sub(r.Struck)), short(r.Pause), short(r.DatabasePause))
+	line := fmt.Sprintf("%3d %s of %s for %s: the servers paused for %s", r.Number, r.Nemesis, r.Whom, short(r.Undone.Sub(r.Struck)), short(r.Pause))
+	for _, o := range r.Databases {
+		line += fmt.Sprintf(", %s for %s", o.Group, short(o.Pause))
+	}
 	if r.Manual != "" {
-		line += "\n    operator: " + r.Manual
+		line += "\n    operator, on " + r.Target + ": " + r.Manual
+	}
+	if len(r.StormFailovers) > 0 {
+		line += "\n    operator, because of storm mode: failover of " + strings.Join(r.StormFailovers, ", ")
 	}
 	for _, v := range r.Violations {
 		line += "\n    " + v
@@ -237,7 +242,7 @@ func (s *suite) page(w io.Writer) error {
 		put("decisions on "+d.GetGroup(), "decision", strings.TrimSpace(d.GetOperation()+" "+d.GetReason()), d.GetAt().AsTime(), d.GetAt().AsTime())
 	}
 	data.Height = len(data.Lanes) * lane
-	for _, c := range []clients{{"writes to the servers", 0, beats}, {"writes to the database", 0, writes}, {"shop requests per second", 0, columns(s.shop.seconds, at(s.shop.began))}} {
+	for _, c := range []clients{{"writes to the servers", 0, beats}, {"writes to the databases", 0, writes}, {"shop requests per second", 0, columns(s.shop.seconds, at(s.shop.began))}} {
 		data.Height += 3 * lane
 		c.Y = data.Height
 		data.Clients = append(data.Clients, c)

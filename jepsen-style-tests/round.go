@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -18,7 +16,6 @@ import (
 	"github.com/forestall/forestall/internal/local"
 	"github.com/forestall/forestall/jepsen-style-tests/register"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // How a round is laid out.
@@ -31,7 +28,7 @@ const (
 	databaseTimeout = 3 * time.Second
 	beat            = 100 * time.Millisecond // between two writes that show when servers commit
 	records         = 3
-	// Writes to the database per second: by way of the router, on connections that are
+	// Writes to each database per second: by way of the router, on connections that are
 	// kept and on new ones, and past it, to each of its servers. A login costs as much as
 	// some 20 writes, and one machine carries all hosts.
 	keptRate, freshRate, directRate = 10, 1, 1
@@ -39,20 +36,23 @@ const (
 
 // round is one harm and what came of it.
 type round struct {
-	Number  int       `json:"number"`
-	Nemesis string    `json:"nemesis"`
-	Whom    string    `json:"whom"`
-	Manual  string    `json:"manual,omitempty"` // the operation ordered during the fault
-	Began   time.Time `json:"began"`
-	Struck  time.Time `json:"struck"`
-	Undone  time.Time `json:"undone"`
-	Ended   time.Time `json:"ended"`
+	Number  int    `json:"number"`
+	Nemesis string `json:"nemesis"`
+	Target  string `json:"target"` // the database that the fault and the operator aim at
+	Whom    string `json:"whom"`
+	Manual  string `json:"manual,omitempty"` // the operation ordered during the fault
+	// StormFailovers are the databases whose failover was ordered because of storm mode.
+	StormFailovers []string  `json:"storm_failovers,omitempty"`
+	Began          time.Time `json:"began"`
+	Struck         time.Time `json:"struck"`
+	Undone         time.Time `json:"undone"`
+	Ended          time.Time `json:"ended"`
 	// The longest times without a commit that the harm caused, of the control plane
-	// and of the database.
+	// and of the target.
 	Pause         time.Duration    `json:"pause_ns"`
 	DatabasePause time.Duration    `json:"database_pause_ns"`
 	Records       register.Verdict `json:"records"`
-	Database      history.Report   `json:"database"`
+	Databases     []outcome        `json:"databases"`
 	Violations    []string         `json:"violations,omitempty"`
 
 	beats, writes []history.Write // for the picture; times since Began
@@ -64,47 +64,26 @@ func (r *round) broke(format string, args ...any) {
 
 // load is all clients of a round.
 type load struct {
-	name  string
-	ops   *register.Recorder
-	pulse *pulse
-	rows  *history.Recorder
-	stop  func() // returns when each operation has its outcome; may be called again
-}
-
-// direct is the first number of clients that write past the router.
-const direct = 100
-
-// routed are the writes that went by way of the router: the others fail wherever a
-// standby is asked.
-func (l load) routed() []history.Write { return routed(l.rows.SoFar().Writes) }
-
-func routed(all []history.Write) []history.Write {
-	return slices.DeleteFunc(slices.Clone(all), func(w history.Write) bool { return w.Client >= direct })
+	name      string
+	ops       *register.Recorder
+	pulse     *pulse
+	databases []workload
+	stop      func() // returns when each operation has its outcome; may be called again
 }
 
 // begin starts them.
 func (s *suite) begin(ctx context.Context, r *round) (load, error) {
 	l := load{name: fmt.Sprintf("round-%d", r.Number), ops: register.NewRecorder(), pulse: &pulse{began: r.Began}}
-	l.rows = history.NewRecorder(io.Discard, l.name)
-	group, err := s.world.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: database})
-	if err != nil {
-		return l, err
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	var clients sync.WaitGroup
-	rows := func(id int, address string, rate float64, connections int) {
-		c := history.Client{
-			ID: id, Run: l.name, DSN: dsn(history.Role, address), Rate: rate, Timeout: databaseTimeout, Connections: connections,
-			Dial: s.world.hosts[cluster.Operator].Dial, To: l.rows,
+	l.stop = func() { cancel(); clients.Wait() }
+	for _, db := range s.world.databases {
+		started, err := s.world.startWorkload(ctx, db, l.name, &clients)
+		if err != nil {
+			l.stop()
+			return l, err
 		}
-		clients.Go(func() { _ = c.Write(ctx) }) // only of a DSN that is none; without writes there is no recovery
-	}
-	for i, front := range s.world.fronts {
-		rows(2*i, front, keptRate, 4)
-		rows(2*i+1, front, freshRate, 0)
-	}
-	for i, r := range group.GetGroup().GetResources() { // two that write at once are not to hide behind one router
-		rows(direct+i, r.GetAddress(), directRate, 1)
+		l.databases = append(l.databases, started)
 	}
 	for i, api := range s.apis {
 		c := register.Client{
@@ -120,7 +99,6 @@ func (s *suite) begin(ctx context.Context, r *round) (load, error) {
 		clients.Go(func() { c.Run(ctx) })
 	}
 	clients.Go(func() { l.pulse.run(ctx, s.apis[0].Client, l.name) })
-	l.stop = func() { cancel(); clients.Wait() }
 	return l, nil
 }
 
@@ -131,7 +109,11 @@ func (s *suite) fight(ctx context.Context, n nemesis, number int) (r round, err 
 	if err := s.world.healthy(ctx, 2*limit); err != nil {
 		return r, fmt.Errorf("before %s: %w", n.name, err)
 	}
-	r = round{Number: number, Nemesis: n.name, Began: time.Now()}
+	if err := s.avoidBackOff(ctx); err != nil {
+		return r, fmt.Errorf("before %s: %w", n.name, err)
+	}
+	db := n.target(s.world.databases, dice)
+	r = round{Number: number, Nemesis: n.name, Target: db.id, Began: time.Now()}
 	l, err := s.begin(ctx, &r)
 	if err != nil {
 		return r, err
@@ -140,13 +122,18 @@ func (s *suite) fight(ctx context.Context, n nemesis, number int) (r round, err 
 	if err := sleep(ctx, warmUp); err != nil {
 		return r, err
 	}
-	if err := s.harm(ctx, n, &r, l, dice); err != nil {
+	if err := s.harm(ctx, n, db, &r, l, dice); err != nil {
 		return r, fmt.Errorf("%s of %s: %w", n.name, r.Whom, err)
 	}
 	if err := local.Until(ctx, limit, "recovery", func(context.Context) (bool, error) {
 		err := s.world.supervise()
 		since := time.Since(r.Began) - quiet
-		return since > r.Undone.Sub(r.Began) && steady(l.pulse.all(), since) && steady(l.routed(), l.rows.Now()-quiet), err
+		for _, db := range l.databases {
+			if !steady(db.routed(), db.rows.Now()-quiet) {
+				return false, errors.Join(err, fmt.Errorf("writes to %s fail", db.id))
+			}
+		}
+		return since > r.Undone.Sub(r.Began) && steady(l.pulse.all(), since), err
 	}); err != nil {
 		if ctx.Err() != nil {
 			return r, ctx.Err()
@@ -155,28 +142,33 @@ func (s *suite) fight(ctx context.Context, n nemesis, number int) (r round, err 
 	}
 	l.stop()
 	r.Ended = time.Now()
-	return r, s.judge(ctx, &r, l)
+	err = s.judge(ctx, &r, l)
+	if n.planned {
+		r.checkSwitchovers()
+	}
+	return r, err
 }
 
 // harm injects a fault, checks availability while it persists, and always removes it.
-func (s *suite) harm(ctx context.Context, n nemesis, r *round, l load, dice *rand.Rand) (err error) {
+func (s *suite) harm(ctx context.Context, n nemesis, db database, r *round, l load, dice *rand.Rand) (err error) {
 	lasts := n.lasts
 	if lasts == 0 {
 		lasts = 4*time.Second + time.Duration(dice.Int64N(int64(4*time.Second)))
 	}
-	striking, cancel := context.WithTimeout(ctx, 10*time.Second)
+	striking, cancel := context.WithTimeout(ctx, 3*limit)
 	defer cancel()
 	r.Struck = time.Now()
-	whom, undo, err := n.strike(striking, s.world, dice)
+	whom, undo, err := n.strike(striking, s.world, db, dice)
 	r.Whom = whom
+	injected := time.Now() // some faults take a while to prepare
 	if err == nil {
 		err = s.interfere(ctx, n, r, dice)
 	}
 	if err == nil {
-		err = sleep(ctx, lasts-time.Since(r.Struck))
+		err = sleep(ctx, lasts-time.Since(injected))
 	}
 	if err == nil && !n.disruptsAll {
-		err = s.awaitPrimary(ctx, r, l)
+		err = s.awaitPrimaries(ctx, n, r, l, injected)
 	}
 	r.Undone = time.Now()
 	if undo != nil {
@@ -187,26 +179,19 @@ func (s *suite) harm(ctx context.Context, n nemesis, r *round, l load, dice *ran
 
 // judge reads back, compares, and fills in what the histories prove.
 func (s *suite) judge(ctx context.Context, r *round, l load) error {
-	var final history.Final
-	if err := local.Until(ctx, limit, "final read", func(ctx context.Context) (_ bool, err error) {
-		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-		defer cancel()
-		final, err = history.ReadBack(ctx, dsn(history.Role, s.world.fronts[0]), s.world.hosts[cluster.Operator].Dial, l.name)
-		return err == nil, err
-	}); err != nil {
-		return err
+	for _, db := range l.databases {
+		final, err := s.world.readBack(ctx, db)
+		if err != nil {
+			return err
+		}
+		h, err := db.rows.Finish(final)
+		if err != nil {
+			return err
+		}
+		r.checkDatabase(db, h)
 	}
-	h, err := l.rows.Finish(final)
-	if err != nil {
-		return err
-	}
-	r.beats, r.writes = l.pulse.all(), routed(h.Writes)
+	r.beats = l.pulse.all()
 	r.Pause = pauseOf(r.beats, r.Struck.Sub(r.Began), r.Undone.Sub(r.Began))
-	r.DatabasePause = pauseOf(r.writes, r.Struck.Sub(r.Began), r.Undone.Sub(r.Began))
-	r.Database = history.Check(h)
-	for _, v := range r.Database.Violations {
-		r.broke("database: %s, %d times: %s", v.Rule, v.Times, v.Detail)
-	}
 	r.Records = register.Check(l.ops.History(), 20*time.Second)
 	for _, name := range r.Records.Illegal {
 		if r.Nemesis != control {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -39,9 +40,39 @@ func (s scenario) routers() []string {
 	return []string{"c1"}
 }
 
-// databaseSpec returns the database's group spec. Commits are synchronous, so that no
+// environmentOf returns all hosts in the environment of a host.
+func (s scenario) environmentOf(host string) []string {
+	for _, hosts := range s.environments() {
+		if slices.Contains(hosts, host) {
+			return hosts
+		}
+	}
+	return nil
+}
+
+// tuned is the database whose spec varies with the scenario. The other uses the defaults.
+const tuned = "ledger"
+
+// databases returns the PostgreSQL groups. There are more copies than hosts, so the groups
+// share hosts. A third group would overload two cores.
+func (s scenario) databases() []database {
+	second := database{id: "orders", copies: 3, port: "5433"}
+	if s.twoHosts {
+		second.copies = 2
+	}
+	return []database{{id: tuned, copies: 2, port: "5432"}, second}
+}
+
+// databaseSpec returns a database's group spec. Commits are synchronous, so that no
 // failover may lose one.
-func (s scenario) databaseSpec(secret, hba, listen, passFile string) string {
+func (s scenario) databaseSpec(db database, secret, hba, listen, passFile string) string {
+	policy, routing := "", ""
+	switch {
+	case db.id == tuned:
+		policy, routing = "  sync_policy: degrade_after 1s\n", ", hold_for: 5s, hold_max: 1024, pass_file: "+passFile
+	case db.copies == 2: // under the default policy, a pair blocks commits while one host is down
+		policy = "  sync_policy: degrade_after 5s\n"
+	}
 	spec := fmt.Sprintf(`schema: forestall.group/v1
 id: %s
 kind: database
@@ -51,16 +82,15 @@ postgres:
   password_file: %s
   settings: {max_connections: "100", shared_buffers: 32MB, max_wal_size: 96MB, min_wal_size: 48MB}
   sync: 1
-  sync_policy: degrade_after 1s
-  hba: [%q]
-listen: {address: %q, nodes: [%s], protocol: postgres, hold_for: 5s, hold_max: 1024, pass_file: %s}
+%s  hba: [%q]
+listen: {address: %q, nodes: [%s], protocol: postgres%s}
 standbys:
-  - {when: {always: true}, environment: west}
-`, database, secret, hba, listen, strings.Join(s.routers(), ", "), passFile)
-	if !s.noProbes {
+  - {when: {always: true}, environment: west, count: %d}
+`, db.id, secret, policy, hba, listen, strings.Join(s.routers(), ", "), routing, db.copies-1)
+	if db.id == tuned && !s.noProbes {
 		spec += "probes: [{name: work, type: postgres, interval: 2s, timeout: 1s}]\n"
 	}
-	if s.defaultPolicy {
+	if db.id != tuned || s.defaultPolicy {
 		return spec + "policy: {autonomy: auto}\n"
 	}
 	return spec + "policy: {autonomy: auto, on_failure: {action: move, grace: 2s}, drill_age: 0s, cool_down: 1s, hold_down: 2s}\n"

@@ -23,29 +23,27 @@ import (
 
 var servers = []string{"s1", "s2", "s3"}
 
-// Disks hold a PostgreSQL with its log, or a server's; they are sparse.
-const diskSize = 1 << 30
+// diskSize has room for two databases and a drill. Disks are sparse.
+const diskSize = 2 << 30
 
-// The groups.
-const (
-	database = "ledger"
-	shop     = "shop"
-)
+// shop is the ID of the HTTP service's group.
+const shop = "shop"
 
-// world is a cluster on hosts of its own, with a database and a shop.
+// world is a cluster on hosts of its own, with databases and a shop.
 type world struct {
 	*cluster.Cluster
-	lan      *lan.Switch
-	hosts    map[string]*host.Host
-	scenario scenario
-	fronts   []string // the database's address at each router
-	store    string   // the shop's address
+	lan       *lan.Switch
+	hosts     map[string]*host.Host
+	journals  map[string]*journal // of the agents
+	scenario  scenario
+	databases []database
+	store     string // the shop's address
 }
 
 // build makes the hosts and starts all that runs on them, in dir, which must be
 // empty. The caller calls down, also after an error.
 func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world, error) {
-	w := &world{lan: lan.New(seed), hosts: map[string]*host.Host{}, scenario: scenarioOf(seed)}
+	w := &world{lan: lan.New(seed), hosts: map[string]*host.Host{}, journals: map[string]*journal{}, scenario: scenarioOf(seed)}
 	environments := w.scenario.environments()
 	names := append(slices.Concat(slices.Collect(maps.Values(environments))...), cluster.Operator)
 	slices.Sort(names)
@@ -60,14 +58,22 @@ func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world
 		}
 	}
 	routers := w.scenario.routers()
-	for _, name := range routers {
-		w.fronts = append(w.fronts, net.JoinHostPort(w.hosts[name].Address(), "5432"))
+	for _, db := range w.scenario.databases() {
+		for _, name := range routers {
+			db.fronts = append(db.fronts, net.JoinHostPort(w.hosts[name].Address(), db.port))
+		}
+		w.databases = append(w.databases, db)
 	}
 	w.store = net.JoinHostPort(w.hosts[routers[0]].Address(), "8080")
 	var err error
 	w.Cluster, err = cluster.Up(ctx, cluster.Config{
 		Bin: bin, Dir: dir,
-		On: func(name string) cluster.Host { return w.hosts[name] },
+		On: func(name string) cluster.Host {
+			if j := w.journals[name]; j != nil {
+				return journaled{w.hosts[name], j}
+			}
+			return w.hosts[name]
+		},
 	})
 	if err != nil {
 		return w, err
@@ -77,6 +83,11 @@ func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world
 	}
 	for environment, hosts := range environments {
 		for _, name := range hosts[1:] {
+			j, err := newJournal(filepath.Join(dir, name))
+			if err != nil {
+				return w, err
+			}
+			w.journals[name] = j
 			if err := w.StartAgent(ctx, name, environment); err != nil {
 				return w, err
 			}
@@ -88,30 +99,39 @@ func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world
 	return w, w.populate(ctx)
 }
 
-// populate places both groups and waits until each has a standby.
+// populate places all groups and waits until each has its standbys.
 func (w *world) populate(ctx context.Context) error {
 	secret, passes := filepath.Join(w.Dir, "secret"), filepath.Join(w.Dir, "callers.pgpass")
 	if err := errors.Join(os.WriteFile(secret, []byte(rand.Text()+"\n"), 0o600),
 		os.WriteFile(passes, []byte("*:*:*:"+history.Role+":unused\n"), 0o600)); err != nil { // the servers ask callers for none
 		return err
 	}
-	router, listen := w.hosts[w.scenario.routers()[0]], "0.0.0.0:5432"
+	router, wildcard := w.hosts[w.scenario.routers()[0]], "0.0.0.0"
 	if router.IPv6 {
-		listen = "[::]:5432"
+		wildcard = "::"
 	}
 	hba := fmt.Sprintf("host all postgres,%s %s trust", history.Role, router.Network())
-	for _, text := range []string{w.scenario.databaseSpec(secret, hba, listen, passes), fmt.Sprintf(shopGroup, shop, w.Bin, w.store, router.Name)} {
+	var specs []string
+	for _, db := range w.databases {
+		specs = append(specs, w.scenario.databaseSpec(db, secret, hba, net.JoinHostPort(wildcard, db.port), passes))
+	}
+	for _, text := range append(specs, fmt.Sprintf(shopGroup, shop, w.Bin, w.store, router.Name)) {
 		if _, err := w.Apply(ctx, text); err != nil && !errors.Is(err, context.DeadlineExceeded) { // a busy machine may need longer
 			return err
 		}
 	}
-	if err := w.healthy(ctx, 2*time.Minute); err != nil {
+	if err := w.healthy(ctx, 3*time.Minute); err != nil {
 		return err
 	}
-	return local.Until(ctx, time.Minute, "table", func(ctx context.Context) (bool, error) {
-		err := history.Prepare(ctx, dsn("postgres", w.fronts[0]), w.hosts[cluster.Operator].Dial)
-		return err == nil, err
-	})
+	for _, db := range w.databases {
+		if err := local.Until(ctx, time.Minute, "table in "+db.id, func(ctx context.Context) (bool, error) {
+			err := history.Prepare(ctx, dsn("postgres", db.fronts[0]), w.hosts[cluster.Operator].Dial)
+			return err == nil, err
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 const shopGroup = `schema: forestall.group/v1
@@ -136,7 +156,7 @@ func dsn(role, address string) string {
 }
 
 // healthy waits until nothing is left of the last fault: three servers with a
-// leader, all agents, and for each group a standby that could take over at once.
+// leader, all agents, and for each group all standbys, ready to take over at once.
 func (w *world) healthy(ctx context.Context, limit time.Duration) error {
 	return local.Until(ctx, limit, "good health", func(ctx context.Context) (bool, error) {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
@@ -153,37 +173,39 @@ func (w *world) healthy(ctx context.Context, limit time.Duration) error {
 				return false, err
 			}
 		}
-		for _, group := range []string{database, shop} {
-			if _, err := w.writer(ctx, group); err != nil {
+		for _, db := range w.databases {
+			if _, _, err := w.protected(ctx, db.id, db.copies); err != nil {
 				return false, err
 			}
 		}
-		return true, nil
+		_, _, err = w.protected(ctx, shop, 2)
+		return err == nil, err
 	})
 }
 
-// writer is the resource that carries a group's work, while another could take
-// over and nothing is under way.
-func (w *world) writer(ctx context.Context, group string) (active *forestallpb.Resource, err error) {
+// protected returns a group's active resource and its ready standbys, which for a database
+// are also synchronous. It fails if they are fewer than copies, or an operation is running.
+func (w *world) protected(ctx context.Context, group string, copies int) (active *forestallpb.Resource, standbys []*forestallpb.Resource, err error) {
 	r, err := w.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	g, standby := r.GetGroup(), false
+	g := r.GetGroup()
+	held := g.GetSync().GetHeld()
 	for _, r := range g.GetResources() { // by what they do: a machine that is busy with tests makes many look Degraded
 		switch {
 		case r.GetPhase() != string(forestall.Steady):
 		case r.GetRole() == string(forestall.RoleWriter), r.GetRole() == string(forestall.RoleServing):
 			active = r
-		case r.GetRole() == string(forestall.RoleStandby):
-			standby = standby || r.GetReadyAt() != nil
+		case r.GetRole() != string(forestall.RoleStandby) || r.GetReadyAt() == nil:
+		case g.GetSpec().GetPostgres().GetSync() == 0 || held.GetK() > 0 && slices.Contains(held.GetMembers(), r.GetId()):
+			standbys = append(standbys, r)
 		}
 	}
-	kept := g.GetSpec().GetPostgres().GetSync() == 0 || g.GetSync().GetHeld().GetK() > 0
-	if active == nil || !standby || !kept || g.GetOperation() != "" {
-		return nil, fmt.Errorf("%s: %v: %s", group, g.GetResources(), r.GetDecision().GetReason())
+	if active == nil || len(standbys) < copies-1 || g.GetOperation() != "" {
+		return nil, nil, fmt.Errorf("%s: %v; synchronous: %v: %s", group, g.GetResources(), held, r.GetDecision().GetReason())
 	}
-	return active, nil
+	return active, standbys, nil
 }
 
 // others are all hosts that the cluster has but for some.
@@ -221,6 +243,9 @@ func (w *world) down() error {
 	}
 	for _, h := range w.hosts {
 		errs = append(errs, h.Scrap())
+	}
+	for _, j := range w.journals {
+		errs = append(errs, j.close())
 	}
 	w.lan.Close()
 	return errors.Join(errs...)

@@ -73,9 +73,10 @@ func (h *Host) Slow(d time.Duration) error { return faults.SlowSyncs(h.syncs(), 
 // filler takes the room of a full disk.
 const filler = "filler"
 
-// Fill uses up all free space on the host's disk.
+// Fill uses up all free space on the host's disk. Another call takes the space that
+// was freed since.
 func (h *Host) Fill() error {
-	f, err := os.Create(h.Path(filler))
+	f, err := os.OpenFile(h.Path(filler), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}

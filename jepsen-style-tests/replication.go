@@ -1,0 +1,266 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/jepsen-style-tests/lan"
+	"github.com/forestall/forestall/test/history"
+	"github.com/forestall/forestall/test/smoke/cluster"
+)
+
+// replicationFaults returns the faults of a database's storage and replication. Each
+// cluster injects them first, into its database with the most copies.
+func replicationFaults() []nemesis {
+	all := []nemesis{
+		{name: "agent-disk-hung", says: "writes to the primary's disk hang, and so do its agent's log writes", lasts: failover, strike: writer((*world).hangAgent)},
+		{name: "agent-disk-cut-off", says: "agent-disk-hung and node-cut-off at once; the disk recovers first", lasts: failover, strike: writer(hangAndCutOff)},
+		{name: "wal-full", says: "the primary's disk is full when it needs a new WAL segment", lasts: failover, strike: fillPrimaryWAL},
+		{name: "standby-wal-full", says: "a standby's disk is full when it needs a new WAL segment", lasts: failover, strike: fillStandbyWAL},
+		{name: "replay-delayed", says: "a query delays replay on each standby, then the primary's host loses power", lasts: failover, strike: delayReplay},
+		{name: "switchovers", says: "an operator orders three switchovers in a row", lasts: quiet, planned: true, strike: switchOver},
+	}
+	for i := range all {
+		all[i].replication = true
+	}
+	return all
+}
+
+// hangAgent blocks all writes of an agent, its guardians and its databases.
+func (w *world) hangAgent(h string) (undo func() error, err error) {
+	if err := w.journals[h].hang(); err != nil {
+		return nil, err
+	}
+	return func() error { return errors.Join(w.hosts[h].Unhang(), w.journals[h].resume()) }, w.hosts[h].Hang()
+}
+
+// hangAndCutOff hangs a host's disk and partitions it from the cluster. The partition
+// lasts longer, so clients can reach a former primary that has not learned of its successor.
+func hangAndCutOff(w *world, h string) (undo func() error, err error) {
+	unhang, err := w.hangAgent(h)
+	if err != nil {
+		return unhang, err
+	}
+	heal := w.between([]string{h}, w.others(h, "c1"), lan.Link{Cut: true})
+	return func() error {
+		err := unhang()
+		time.Sleep(databaseTimeout)
+		return errors.Join(err, heal())
+	}, nil
+}
+
+// copiesOf returns the primary and the hot standbys of a database.
+func (w *world) copiesOf(ctx context.Context, db database) (primary *forestallpb.Resource, standbys []*forestallpb.Resource, err error) {
+	err = local.Until(ctx, limit, "protection of "+db.id, func(ctx context.Context) (_ bool, err error) {
+		primary, standbys, err = w.protected(ctx, db.id, db.copies)
+		return err == nil, err
+	})
+	return primary, standbys, err
+}
+
+// query runs SQL as the superuser on one copy, in a new session that does not wait
+// for standbys. If results are given, it scans one row into them.
+func (w *world) query(ctx context.Context, on *forestallpb.Resource, sql string, results ...any) error {
+	cfg, err := pgx.ParseConfig(dsn("postgres", on.GetAddress()) + "&synchronous_commit=local")
+	if err != nil {
+		return err
+	}
+	cfg.DialFunc = w.hosts[cluster.Operator].Dial
+	c, err := pgx.ConnectConfig(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer c.Close(ctx) //nolint:errcheck // nothing is outstanding
+	if len(results) > 0 {
+		return c.QueryRow(ctx, sql).Scan(results...)
+	}
+	_, err = c.Exec(ctx, sql)
+	return err
+}
+
+// until waits for an SQL condition to become true on one copy.
+func (w *world) until(ctx context.Context, limit time.Duration, on *forestallpb.Resource, condition string) error {
+	return local.Until(ctx, limit, fmt.Sprintf("%q on %s", condition, on.GetId()), func(ctx context.Context) (holds bool, err error) {
+		if err = w.query(ctx, on, "SELECT "+condition, &holds); !holds {
+			err = errors.Join(err, sleep(ctx, 200*time.Millisecond)) // each attempt is a login
+		}
+		return holds, err
+	})
+}
+
+func fillPrimaryWAL(ctx context.Context, w *world, db database, _ *rand.Rand) (string, func() error, error) {
+	primary, _, err := w.copiesOf(ctx, db)
+	if err != nil {
+		return "", nil, err
+	}
+	return w.fillWAL(ctx, primary.GetNode())
+}
+
+func fillStandbyWAL(ctx context.Context, w *world, db database, dice *rand.Rand) (string, func() error, error) {
+	_, standbys, err := w.copiesOf(ctx, db)
+	if err != nil {
+		return "", nil, err
+	}
+	return w.fillWAL(ctx, standbys[dice.IntN(len(standbys))].GetNode())
+}
+
+// fillWAL makes every database on a host run out of space for WAL.
+func (w *world) fillWAL(ctx context.Context, node string) (string, func() error, error) {
+	var copies [][2]*forestallpb.Resource // the primary, and the copy on node
+	for _, db := range w.databases {
+		primary, standbys, err := w.copiesOf(ctx, db)
+		if err != nil {
+			return node, nil, err
+		}
+		for _, c := range append(standbys, primary) {
+			if c.GetNode() == node {
+				copies = append(copies, [2]*forestallpb.Resource{primary, c})
+			}
+		}
+	}
+	errs := make([]error, len(copies))
+	var all sync.WaitGroup
+	for i, c := range copies {
+		all.Go(func() { errs[i] = w.exhaustWAL(ctx, c[0], c[1]) })
+	}
+	all.Wait()
+	return node, w.hosts[node].Free, errors.Join(errs...)
+}
+
+// exhaustWAL fills the victim's disk and switches WAL segments until the victim cannot
+// write the next one. PostgreSQL first uses up the segments that it has recycled.
+func (w *world) exhaustWAL(ctx context.Context, primary, victim *forestallpb.Resource) error {
+	const segments, flushWithin = 32, 5 * time.Second
+	for n := range segments {
+		if err := w.hosts[victim.GetNode()].Fill(); err != nil { // a checkpoint may have freed space
+			return err
+		}
+		var position string
+		if err := w.query(ctx, primary, "SELECT pg_switch_wal()::text", &position); err != nil {
+			if n == 0 && primary != victim {
+				return err
+			}
+			return ctx.Err()
+		}
+		// The clients' next commit goes to the new segment.
+		flushed := "pg_last_wal_receive_lsn()"
+		if victim == primary {
+			flushed = "pg_current_wal_flush_lsn()"
+		}
+		if w.until(ctx, flushWithin, victim, fmt.Sprintf("%s > '%s'::pg_lsn + (16777216 - ('%[2]s'::pg_lsn - '0/0') %% 16777216) %% 16777216", flushed, position)) != nil {
+			return ctx.Err()
+		}
+	}
+	return fmt.Errorf("%s still writes WAL after %d segments on a full disk", victim.GetId(), segments)
+}
+
+// replayDelay is how long replay has been waiting when the primary is lost. It is longer
+// than the default grace period, and shorter than max_standby_streaming_delay.
+const replayDelay = 7 * time.Second
+
+// delayReplay blocks replay on every standby with a recovery conflict, and then cuts the
+// primary's power. The standbys have flushed all commits, but not replayed them.
+func delayReplay(ctx context.Context, w *world, db database, _ *rand.Rand) (string, func() error, error) {
+	primary, standbys, err := w.copiesOf(ctx, db)
+	if err != nil {
+		return "", nil, err
+	}
+	reporting, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var reports sync.WaitGroup
+	endReports := func() error { cancel(); reports.Wait(); return nil }
+	err = w.query(ctx, primary, "CREATE TABLE IF NOT EXISTS report ()")
+	onStandbys := func(condition string) {
+		for _, s := range standbys {
+			if err == nil {
+				err = w.until(ctx, 20*time.Second, s, condition)
+			}
+		}
+	}
+	onStandbys("to_regclass('report') IS NOT NULL")
+	for _, s := range standbys {
+		reports.Go(func() {
+			_ = w.query(reporting, s, "SET client_connection_check_interval = 500; SELECT count(*), pg_sleep(200) FROM report") // PostgreSQL cancels it
+		})
+	}
+	onStandbys("EXISTS (SELECT FROM pg_locks WHERE relation = 'report'::regclass AND granted)")
+	if err == nil {
+		err = w.query(ctx, primary, "TRUNCATE report")
+	}
+	onStandbys("EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event_type = 'Lock')")
+	if err == nil {
+		err = sleep(ctx, replayDelay)
+	}
+	if err != nil {
+		return primary.GetNode(), endReports, err
+	}
+	h := w.hosts[primary.GetNode()]
+	return h.Name, func() error { return errors.Join(endReports(), h.Reboot()) }, h.LosePower()
+}
+
+const (
+	switchovers = 3
+	// plannedPause is the longest time without a commit that a switchover may cause. It
+	// allows for a busy machine.
+	plannedPause = 15 * time.Second
+)
+
+// switchOver moves the primary several times, each time as soon as all copies are ready.
+func switchOver(ctx context.Context, w *world, db database, _ *rand.Rand) (string, func() error, error) {
+	for range switchovers {
+		if err := w.move(ctx, db); err != nil {
+			return db.id, nil, err
+		}
+		if err := sleep(ctx, quiet); err != nil { // clients commit on each primary
+			return db.id, nil, err
+		}
+	}
+	return db.id, nothing, nil
+}
+
+// move orders a switchover, and waits until all copies replicate from the new primary.
+func (w *world) move(ctx context.Context, db database) error {
+	before, _, err := w.copiesOf(ctx, db)
+	if err != nil {
+		return err
+	}
+	return local.Until(ctx, limit, "switchover of "+db.id, func(ctx context.Context) (bool, error) {
+		primary, _, err := w.protected(ctx, db.id, db.copies)
+		if err != nil || primary.GetId() != before.GetId() {
+			return err == nil, err
+		}
+		r, err := w.StartOperation(ctx, &forestallpb.StartOperationRequest{Group: db.id, Kind: string(forestall.Switchover), Reason: "fault test"})
+		if err == nil && r.GetRefusal() != "" {
+			err = errors.New(r.GetRefusal())
+		}
+		return false, errors.Join(err, sleep(ctx, time.Second))
+	})
+}
+
+// checkSwitchovers requires that the target's clients saw each move, and that no database
+// had an outage.
+func (r *round) checkSwitchovers() {
+	for _, o := range r.Databases {
+		if o.Pause > plannedPause {
+			r.broke("%s: no commit for %s during planned switchovers; the limit is %s", o.Group, short(o.Pause), plannedPause)
+		}
+		var primaries []string
+		for _, w := range o.history.Writes {
+			if w.Outcome == history.OK {
+				primaries = append(primaries, w.Writer.Node)
+			}
+		}
+		if moves := len(slices.Compact(primaries)) - 1; o.Group == r.Target && moves < switchovers {
+			r.broke("%s: clients saw %d of %d switchovers", o.Group, moves, switchovers)
+		}
+	}
+}
