@@ -324,7 +324,7 @@ func (g *Guardian) store(ctx context.Context) {
 		}
 		data, err := encode(f)
 		if err == nil {
-			err = durable.WriteFile(g.path, data, 0o600)
+			err = durable.WriteReserved(g.path, data, 0o600)
 		}
 		g.mu.Lock()
 		if g.failed = err; err == nil {

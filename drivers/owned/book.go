@@ -118,7 +118,7 @@ func (b Book[R, P]) edit(p Place, r P, edit func(P) error) error {
 	if err != nil {
 		return err
 	}
-	if err := durable.WriteFile(p.At(string(b)), durable.Seal(data), 0o600); err != nil {
+	if err := durable.WriteReserved(p.At(string(b)), durable.Seal(data), 0o600); err != nil {
 		return err
 	}
 	*r = next

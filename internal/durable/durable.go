@@ -30,10 +30,10 @@ func WriteFile(path string, data []byte, perm os.FileMode) error {
 	return nil
 }
 
-// Remove deletes path and any temporary file that a crash left next to it. A missing
-// file is not an error.
+// Remove deletes path and its reserve, and any temporary file that a crash left next to
+// it. A missing file is not an error.
 func Remove(path string) error {
-	for _, p := range []string{path + suffix, path} {
+	for _, p := range []string{path + suffix, path + replacedSuffix, path + reserveSuffix, path} {
 		if err := os.Remove(p); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}

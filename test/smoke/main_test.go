@@ -87,6 +87,7 @@ func allListed(t *testing.T, dir string) {
 		if err := filepath.WalkDir(filepath.Dir(lock), func(path string, e fs.DirEntry, err error) error {
 			name, _ := filepath.Rel(dir, path)
 			name = strings.TrimSuffix(name, ".new") // the process was killed while it replaced this file
+			name = strings.TrimSuffix(name, ".reserve")
 			switch {
 			case err != nil:
 				return err
