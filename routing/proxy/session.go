@@ -22,7 +22,7 @@ const helloWithin = time.Minute
 // ended is why a session was ended by us, by the reason in the metric, and what
 // its client is told. docs/adr/0042 says what can be carried over.
 var ended = map[string]string{
-	"credentials": "listen.pass_file has no password for this user, or the new server rejected it",
+	"credentials": "the session cannot be migrated, because listen.pass_file is not set or has no valid password for this user",
 	"prepared":    "the session has prepared statements that cannot be migrated",
 	"temporary":   "the session has temporary tables, which cannot be migrated",
 	"listen":      "the session uses LISTEN, which cannot be migrated",
