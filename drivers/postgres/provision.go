@@ -80,6 +80,14 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) erro
 		return d.adopt(ctx, ref, p, r, *target) // never an empty system in its place
 	}
 	if !p.exists() {
+		if _, err := os.Lstat(p.Data()); err == nil && ref.Source != "" { // the remains of a destroyed data directory
+			if err := d.stop(ctx, p, 0); err != nil {
+				return err
+			}
+			if err := discardData(ref, p, r); err != nil {
+				return err
+			}
+		}
 		if err := d.create(ctx, ref, p, r); err != nil {
 			return err
 		}
