@@ -74,6 +74,10 @@ const (
 	progressEach = time.Second
 )
 
+// loadingPercent is the progress of a task that timed out while its resource was loading
+// data. Every other failed task has none.
+const loadingPercent = 90
+
 // Runner executes tasks. It is safe for concurrent use. Run must be called only once.
 type Runner struct {
 	cfg     Config
@@ -326,7 +330,11 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 	default:
 		return Result(got, err)
 	}
-	return no(fmt.Errorf("%w; status afterwards: %s", err, look(ctx, d, ref)))
+	res := no(fmt.Errorf("%w; status afterwards: %s", err, look(ctx, d, ref)))
+	if errors.Is(err, drivers.ErrLoading) {
+		res.Progress = loadingPercent
+	}
+	return res
 }
 
 // spread keeps questions that are due at the same time from coming at once.

@@ -225,6 +225,7 @@ func (d *Driver) awaitConnection(ctx context.Context, ref drivers.Ref, p place, 
 // called after each failure, returns an error.
 func (d *Driver) awaitServer(ctx context.Context, ref drivers.Ref, p place, port int, giveUp func(refusal error, set []procset.Proc) error) error {
 	began := time.Now()
+	var load owned.Loading
 	for wait := 2 * time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
 		var one int
 		refusal := ask(ctx, ref, p, port, "SELECT 1", &one)
@@ -244,11 +245,26 @@ func (d *Driver) awaitServer(ctx context.Context, ref drivers.Ref, p place, port
 		if starting(refusal) {
 			refusal = errNotYet
 		}
+		if q, ok := startupProcess(set); ok && (errors.Is(refusal, errNotYet) || errors.Is(refusal, context.DeadlineExceeded)) {
+			load.Note(q)
+			if _, segment, ok := strings.Cut(commandLine(q), " recovering "); ok {
+				refusal = fmt.Errorf("replaying WAL segment %.24s", segment)
+			}
+		}
 		ref.Report(90, fmt.Sprintf("waiting for the server to accept connections (%v): %v", time.Since(began).Round(time.Second), refusal))
 		if err := owned.Sleep(ctx, wait); err != nil {
-			return fmt.Errorf("the server does not accept connections (%w); server log: %s", err, p.lastWords())
+			return load.Wrap(fmt.Errorf("the server does not accept connections (%w); server log: %s", err, p.lastWords()))
 		}
 	}
+}
+
+// startupProcess returns the process of set that replays the WAL.
+func startupProcess(set []procset.Proc) (procset.Proc, bool) {
+	i := slices.IndexFunc(set, func(q procset.Proc) bool { return isBackend(q, "startup") })
+	if i < 0 {
+		return procset.Proc{}, false
+	}
+	return set[i], true
 }
 
 // commandLine returns the NUL-separated arguments of q, or "" if it has exited.

@@ -50,6 +50,7 @@ type state struct {
 	writer   bool // a master, as Redis calls it
 	stray    bool // a master by no order of ours: it refuses writes
 	loading  bool
+	loaded   string // percent of the data, while it is loading
 	logged   bool   // the append-only file is enabled
 	linked   bool   // it receives from source now
 	streamed bool   // it has received commands since its last full sync
@@ -165,7 +166,7 @@ func parse(info map[string]string) (state, error) {
 	s := state{
 		writer: info["role"] == "master", loading: info["loading"] == "1", linked: info["master_link_status"] == "up",
 		syncing: info["master_sync_in_progress"] == "1", version: cmp.Or(info["valkey_version"], info["redis_version"]),
-		streamed: info["repl_backlog_histlen"] != "0", logged: info["aof_enabled"] == "1",
+		streamed: info["repl_backlog_histlen"] != "0", logged: info["aof_enabled"] == "1", loaded: info["loading_loaded_perc"],
 	}
 	field := "master_repl_offset"
 	if !s.writer {

@@ -355,20 +355,30 @@ func configGet(ctx context.Context, c *resp.Conn, name string) (value string, ok
 // the server does, with what it last said.
 func (d *Driver) answering(ctx context.Context, ref drivers.Ref, p place) (*resp.Conn, error) {
 	began := time.Now()
+	var load owned.Loading
 	for wait := 2 * time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
 		c, err := d.asked(ctx, ref, p)
 		if err == nil {
 			return c, nil
 		}
-		if set, serr := p.members(); serr == nil && len(set) == 0 {
+		set, serr := p.members()
+		if serr == nil && len(set) == 0 {
 			return nil, fmt.Errorf("the server exited during startup; server log: %s", p.lastWords())
+		}
+		// A loading server responds only between large parts of its data.
+		if q, ok := first(set); ok && (errors.Is(err, errLoading) || errors.Is(err, context.DeadlineExceeded)) {
+			load.Note(q)
+		} else {
+			load = owned.Loading{}
 		}
 		ref.Report(90, fmt.Sprintf("no response for %v: %v", time.Since(began).Round(time.Second), err))
 		if owned.Sleep(ctx, wait) != nil {
-			return nil, fmt.Errorf("no response after %v (%w): %w; server log: %s", time.Since(began).Round(time.Millisecond), ctx.Err(), err, p.lastWords())
+			return nil, load.Wrap(fmt.Errorf("no response after %v (%w): %w; server log: %s", time.Since(began).Round(time.Millisecond), ctx.Err(), err, p.lastWords()))
 		}
 	}
 }
+
+var errLoading = errors.New("the server is loading its data")
 
 // asked gives a connection to a server that has loaded its data.
 func (d *Driver) asked(ctx context.Context, ref drivers.Ref, p place) (*resp.Conn, error) {
@@ -380,7 +390,7 @@ func (d *Driver) asked(ctx context.Context, ref drivers.Ref, p place) (*resp.Con
 	}
 	s, err := look(short, c)
 	if err == nil && s.loading {
-		err = errors.New("the server is loading its data")
+		err = fmt.Errorf("%w (%s %%)", errLoading, cmp.Or(s.loaded, "0"))
 	}
 	if err != nil {
 		c.Close()

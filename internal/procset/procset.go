@@ -27,6 +27,7 @@ type Proc struct {
 	State                byte // such as 'T', stopped by a signal
 	Threads              int
 	Start                uint64 // ticks since boot
+	CPU                  uint64 // ticks of user and system time
 	Kernel               bool   // true for kernel threads
 }
 
@@ -96,6 +97,10 @@ func (p *Proc) field(n int, f []byte) (err error) {
 		var flags uint64
 		flags, err = strconv.ParseUint(string(f), 10, 64)
 		p.Kernel = flags&pfKthread != 0
+	case 11, 12:
+		var ticks uint64
+		ticks, err = strconv.ParseUint(string(f), 10, 64)
+		p.CPU += ticks
 	case 17:
 		p.Threads, err = strconv.Atoi(string(f))
 	case 19:

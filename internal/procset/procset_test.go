@@ -14,7 +14,7 @@ import (
 )
 
 func TestTheCommandNameCannotForgeAProcess(t *testing.T) {
-	want := Proc{PID: 42, Parent: 7, Session: 41, State: 'S', Threads: 9, Start: 123456}
+	want := Proc{PID: 42, Parent: 7, Session: 41, State: 'S', Threads: 9, Start: 123456, CPU: 11}
 	rapid.Check(t, func(t *rapid.T) {
 		comm := rapid.StringMatching(`[ -~]{0,15}`).Draw(t, "comm")
 		line := fmt.Appendf(nil, "42 (%s) S 7 42 41 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 9 0 123456 1 1 1", comm)
