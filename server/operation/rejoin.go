@@ -74,7 +74,17 @@ func (r run) rejoining() Step {
 
 // leave ends what cannot be made a standby now: it stays what it is.
 func (r run) leave(format string, args ...any) Step {
-	return r.left(fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: fmt.Sprintf(format, args...)})
+	why := fmt.Sprintf(format, args...)
+	if r.spec.Capabilities().HoldsData && !r.writes(r.src) {
+		why = fsm.PrimaryNotServing + why
+	}
+	return r.left(fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: why})
+}
+
+// writes reports whether res has not failed, and its agent has just seen it as the primary.
+func (r run) writes(res forestall.Resource) bool {
+	seen := r.v.Seen[res.ID]
+	return res.Health != forestall.Broken && seen.Running == "yes" && seen.Role == forestall.RoleWriter && r.now.Sub(seen.At) <= freshFor
 }
 
 func (r run) left(end fsm.EndOperation) Step {

@@ -34,6 +34,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 	// What is handed back is not seen any more from then on, and has not failed. Where an
 	// older state was taken up, what there is may be something else.
 	released := map[forestall.GroupID]bool{}
+	holdsData := map[forestall.GroupID]bool{}
 	restarting := map[forestall.ResourceID]bool{} // planned downtime is not a failure
 	for r := range s.ResourcesIn(groups) {
 		if at, ok := v.Seen[r.ID]; ok && r.Carries() && r.Phase == forestall.Steady && r.Health != forestall.Broken && recent(at.At, now) && now.Sub(at.At) <= evidenceTTL/2 && at.Running == "yes" && !at.Unreachable {
@@ -47,6 +48,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 			op, _ := s.Operation(g.Operation)
 			p, released[r.Group] = g.Spec.WithDefaults().Policy, fsm.HandsBack(op) != "" || g.Recovery != nil
 			policies[r.Group], restarting[fsm.Restarting(op)] = p, true
+			holdsData[r.Group] = g.Spec.Capabilities().HoldsData
 			if op.Relocates() && op.NoReturn { // its new node has not reported yet
 				restarting[op.Source] = true
 			}
@@ -58,7 +60,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 			continue
 		}
 		one := patientOf(r, p, v, holds, now)
-		one.adrift, one.legacy = !writing[r.Group], !s.Has(fsm.Availability)
+		one.adrift, one.legacy, one.holdsData = !writing[r.Group], !s.Has(fsm.Availability), holdsData[r.Group]
 		if one.adrift && r.Role == forestall.RoleStandby {
 			claim, _ := s.Operation(r.Claim)
 			one.heir = s.Heir(r) && (r.Claim == "" || moves(claim.Kind)) || moves(claim.Kind) && r.Phase == forestall.Steady
@@ -96,6 +98,8 @@ type patient struct {
 	upheld bool      // maintenance: nothing bad is learned about it
 	adrift bool      // its group has a single writer, and that is not seen to work
 	now    time.Time
+
+	holdsData bool // its group is a replicated database
 }
 
 func patientOf(r forestall.Resource, pol forestall.Policy, v View, holds []forestall.Hold, now time.Time) patient {
@@ -196,7 +200,7 @@ func (p *patient) suspect() bool {
 // clear: fresh, running, nothing fails, and below the exit threshold for the
 // hold-down.
 func (p *patient) clear() bool {
-	return p.scored() && p.visible() && !p.gone() && !p.readOnly() && len(p.seen.FailingFrom) == 0 && below(p.score, p.policy)
+	return p.scored() && p.visible() && !p.gone() && !p.readOnly() && !p.starting() && len(p.seen.FailingFrom) == 0 && below(p.score, p.policy)
 }
 
 // holdDown is until when a recovered resource is not eligible: it doubles with
@@ -241,6 +245,8 @@ func (p *patient) assess(storm bool) (fsm.Transition, bool) {
 		return to(fsm.T6, forestall.Unknown, "no reports for %s", evidenceTTL)
 	case p.Health == forestall.Healthy && !p.upheld && p.stuck():
 		return to(fsm.T4, forestall.Unwell, "probes fail from %s%s", names(p.seen.FailingFrom), p.still())
+	case p.Health == forestall.Healthy && !p.upheld && p.Claim == "" && p.starting() && p.listened() && p.now.Sub(later(p.seen.ReadyAt, p.PhaseSince)) > 2*evidenceTTL:
+		return to(fsm.T4, forestall.Unwell, "running, but not confirmed to accept writes%s", because(p.seen.Why))
 	case p.Health == forestall.Healthy && !p.upheld && p.suspect():
 		return to(fsm.T4, forestall.Unwell, "score %s%s", pct(p.score.Permille), because(p.score.Why))
 	case p.Health == forestall.Unwell && p.clear() && long:
@@ -252,9 +258,9 @@ func (p *patient) assess(storm bool) (fsm.Transition, bool) {
 	case p.Health == forestall.Broken && p.Claim == "" && p.works() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
 		// As one that failed it would get no standby, which it needs now more than ever.
 		return to(fsm.T17, forestall.Unwell, "running again but not yet healthy, score %s", pct(p.score.Permille))
-	case p.Health == forestall.Unknown && p.scored() && p.visible() && !p.gone():
+	case p.Health == forestall.Unknown && p.scored() && p.visible() && !p.gone() && (!p.starting() || p.now.Sub(p.HealthSince) > evidenceTTL):
 		t.HoldDown = p.now.Add(p.policy.HoldDown.D())
-		if p.stuck() || p.suspect() {
+		if p.stuck() || p.suspect() || p.starting() {
 			return to(fsm.T17, forestall.Unwell, "reporting again but unhealthy, score %s", pct(p.score.Permille))
 		}
 		return to(fsm.T17, forestall.Healthy, "reporting again, score %s", pct(p.score.Permille))
@@ -266,7 +272,7 @@ func (p *patient) assess(storm bool) (fsm.Transition, bool) {
 // is still cut off from it does not keep it failed.
 func (p *patient) works() bool {
 	return p.scored() && p.running() && (p.Carries() || p.Role == forestall.RoleStandby && p.seen.Ready && p.score.Permille < p.policy.Clear*10) &&
-		!p.readOnly() && len(p.seen.PassingFrom) > 0 &&
+		!p.readOnly() && !p.starting() && len(p.seen.PassingFrom) > 0 &&
 		(len(p.seen.FailingFrom) == 0 || slices.Contains(p.seen.PassingFrom, p.Node) && !p.seen.Unreachable)
 }
 
@@ -334,6 +340,8 @@ func stale(op forestall.Operation, all []patient) string {
 		switch {
 		case op.Kind == forestall.Drill && p.Group == op.Group && (p.Carries() || p.ID == op.Destination) && (p.Health != forestall.Healthy || p.suspect()):
 			return fmt.Sprintf("%s is not healthy enough for a drill: %s", p.ID, p.State())
+		case op.Kind == forestall.Deprovision && p.Group == op.Group && p.holdsData && p.Carries() && (p.Health == forestall.Broken || p.starting()):
+			return fmt.Sprintf("the primary %s is not serving, so the data on %s may be needed", p.ID, op.Destination)
 		case op.Predictive && op.Kind != forestall.Failback && p.endangers(op) && p.clear():
 			return fmt.Sprintf("the score of %s is %s, below the clear threshold %d", p.ID, pct(p.score.Permille), p.policy.Clear)
 		}

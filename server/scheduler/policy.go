@@ -183,6 +183,8 @@ func (k *situation) failure() string {
 	switch {
 	case k.gone(m):
 		return fmt.Sprintf("%s failed: all its processes have exited", m.Resource.ID)
+	case k.leftStarting(m):
+		return fmt.Sprintf("%s failed and does not accept writes after its restart%s", m.Resource.ID, because(m.Seen.Why))
 	case k.readOnly(m):
 		return fmt.Sprintf("%s failed: it was started outside Forestall and is read-only", m.Resource.ID)
 	case m.Seen != nil && len(m.Seen.FailingFrom) > 0:
@@ -210,7 +212,7 @@ func (k *situation) replace() proposal {
 		why := p.why + ", and a new one cannot be copied from a failed primary; "
 		switch erased := k.erasedByRestart(); {
 		case !k.site(p.source).Connected:
-			why += "bring " + string(p.source.Node) + " back"
+			why += "bring " + string(p.source.Node) + " back" + k.absentHeirs()
 		case erased != nil:
 			why += "a restart would erase the data on " + names(ids(erased)) + "; discard that data with forestall group standby remove"
 		default:
@@ -250,7 +252,7 @@ func (k *situation) donor() *Member {
 // quarantine. After some tries in a row that failed it is left to be replaced.
 func (k *situation) stray() *Member {
 	writes := k.source != nil && k.source.Health != forestall.Broken && k.source.Phase == forestall.Steady && k.seen(k.source) && k.source.Seen.Running == "yes"
-	if k.in.Spec.WriterPolicy == forestall.Multi || !writes {
+	if k.in.Spec.WriterPolicy == forestall.Multi || !writes || !k.dispensable() {
 		return nil
 	}
 	all := slices.Concat(k.lost, k.broken)
@@ -340,6 +342,9 @@ func (k *situation) standReady() proposal {
 // remains is a standby that failed, or is no longer ready, and has stayed so for
 // the hold-down; or what a saga that gave up left behind. Its agent must say so.
 func (k *situation) remains() *Member {
+	if !k.dispensable() {
+		return nil
+	}
 	for _, m := range slices.Concat(k.broken, k.lost) {
 		// A database's standby keeps its data while it can be repaired, or until it is replaced.
 		if k.in.Spec.Capabilities().HoldsData && m.Role == forestall.RoleStandby && k.repairable(m) && len(k.standby) < max(1, k.floor()) {
@@ -363,7 +368,7 @@ func (k *situation) retireFailed() proposal {
 // surplus is the standby to give up: beyond the floor, nothing asks for it and
 // MinKeep is over. The one that has been ready for the longest goes last.
 func (k *situation) surplus() *Member {
-	if !k.calm() || len(k.standby) <= k.floor() || k.called() || k.endangered() != nil {
+	if !k.calm() || len(k.standby) <= k.floor() || k.called() || k.endangered() != nil || !k.dispensable() {
 		return nil
 	}
 	var pick *Member
@@ -424,7 +429,7 @@ func (k *situation) scaleDown() proposal {
 // carried well elsewhere.
 func (k *situation) forensicsOver() *Member {
 	for _, m := range k.quar {
-		if m.Claim == "" && k.calm() && k.in.Now.Sub(m.PhaseSince) >= k.pol.MinKeep.D() {
+		if m.Claim == "" && k.calm() && k.dispensable() && k.in.Now.Sub(m.PhaseSince) >= k.pol.MinKeep.D() {
 			return m
 		}
 	}

@@ -72,7 +72,7 @@ func (k *situation) quarantineLimit() int { return k.in.Spec.Instances + 2 }
 // overflow returns the oldest quarantined resource if there are more than the limit. A
 // database's copy is discarded only while a healthy primary and a standby exist.
 func (k *situation) overflow() *Member {
-	if len(k.quar) <= k.quarantineLimit() || k.in.Spec.Capabilities().HoldsData && (!k.calm() || len(k.standby) == 0) {
+	if len(k.quar) <= k.quarantineLimit() || k.in.Spec.Capabilities().HoldsData && (!k.calm() || !k.dispensable() || len(k.standby) == 0) {
 		return nil
 	}
 	var oldest *Member

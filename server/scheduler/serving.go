@@ -1,0 +1,78 @@
+package scheduler
+
+import (
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// A database's process can run without serving: while it loads its data, and until it is
+// activated. Its standbys may then hold the only usable copy.
+
+// writes reports whether a primary's own agent has confirmed that it accepts writes.
+func (s *Seen) writes() bool { return s.Running == "yes" && !s.ReadOnly && (s.Ready || s.Commits) }
+
+// starting reports whether the resource is a database's primary that is running but is not
+// confirmed to accept writes.
+func (p *patient) starting() bool {
+	return p.holdsData && p.Role == forestall.RoleWriter && p.running() && !p.seen.writes()
+}
+
+// dispensable reports whether the planner may remove or overwrite a copy of the group's
+// data. That requires a primary that serves. Its agent's test commit counts as a passing
+// probe, because other commits may be waiting for the standby that needs the repair.
+func (k *situation) dispensable() bool {
+	m := k.source
+	if !k.in.Spec.Capabilities().HoldsData {
+		return true
+	}
+	if m == nil || m.Health == forestall.Broken || m.Phase != forestall.Steady || !k.seen(m) || !m.Seen.writes() {
+		return false
+	}
+	return m.Seen.Commits || len(m.Seen.PassingFrom) > 0 || len(m.Seen.FailingFrom) == 0
+}
+
+// leftStarting reports whether a restart of the failed primary m ended before m served,
+// and m still does not.
+func (k *situation) leftStarting(m *Member) bool {
+	a := k.attempt(forestall.Restart)
+	return k.in.Spec.Capabilities().HoldsData && k.running(m) && !m.Seen.writes() && a.Failures > 0 && !a.EndedAt.Before(m.HealthSince)
+}
+
+// Replaceable reports whether the planner would fail over group g without approval if its
+// running restart failed now.
+func Replaceable(s fsm.State, v View, g forestall.Group, now time.Time) bool {
+	return failsOverAfterRestart(Snap(s, v, g, now))
+}
+
+func failsOverAfterRestart(in Snapshot) bool {
+	op := in.Status.Operation
+	if op == nil || op.Kind != forestall.Restart || op.RequestedBy != fsm.ActorPlanner {
+		return false
+	}
+	in.Status.Operation = nil
+	in.Attempts = attempted(slices.Clone(in.Attempts), forestall.Operation{Kind: op.Kind, State: forestall.FailedOperation, EndedAt: in.Now})
+	k := look(in)
+	if k.source == nil || in.Spec.Capabilities().Sync.Standbys == 0 && !k.abreast() {
+		return false
+	}
+	d := k.choose()
+	return d.Operation == forestall.Failover && d.Autonomy == forestall.Auto
+}
+
+// absentHeirs names the disconnected hosts of synchronous standbys as a further way to
+// recover without data loss. It returns "" if there are none.
+func (k *situation) absentHeirs() string {
+	var hosts []forestall.NodeID
+	for i := range k.in.Members {
+		if m := &k.in.Members[i]; slices.Contains(k.in.Status.Held.Members, m.Resource.ID) && !k.site(m).Connected {
+			hosts = append(hosts, m.Node)
+		}
+	}
+	if hosts == nil {
+		return ""
+	}
+	return ", or bring back the synchronous standbys on " + names(hosts) + ", which also loses no data"
+}
