@@ -452,6 +452,8 @@ func stillFailing(k *situation, p proposal) forestall.Guard {
 	case !k.seen(m):
 	case m.Seen.Isolated:
 		value, ok = "unreachable from "+names(slices.Concat(m.Seen.FailingFrom, m.Seen.Confirmed)), true
+	case k.leftStarting(m):
+		value, ok = "it does not accept writes after its restart", true
 	case len(m.Seen.PassingFrom) > 0 && m.Seen.Running != "no":
 		value = "probes pass from " + names(m.Seen.PassingFrom)
 	case m.Seen.Running == "no":

@@ -114,3 +114,55 @@ func TestLostPrimaryPointsToItsAbsentSynchronousStandby(t *testing.T) {
 		t.Error(d.Reason)
 	}
 }
+
+func TestRejoinThatThePrimaryPreventedDoesNotCount(t *testing.T) {
+	for prefix, want := range map[string]bool{"": false, fsm.PrimaryNotServing: true} {
+		in := redisPair()
+		for range rejoinTries {
+			in.Attempts = attempted(in.Attempts, forestall.Operation{Kind: forestall.PreProvision, State: forestall.FailedOperation, Destination: "shop-2", Error: prefix + "no data"})
+		}
+		if got := look(in).repairable(&in.Members[1]); got != want {
+			t.Errorf("prefix %q: repairable %t", prefix, got)
+		}
+	}
+}
+
+func TestLoadingPrimaryIsReplacedOnlyByAnAutomaticFailover(t *testing.T) {
+	commitsWait := func(in *Snapshot) {
+		in.Spec.Driver, in.Spec.Redis, in.Spec.Postgres, in.Spec.Policy.AutonomyFor = "postgres", nil, &forestall.PostgresSpec{Sync: 1}, nil
+	}
+	for name, c := range map[string]struct {
+		change func(*Snapshot)
+		want   bool
+	}{
+		"no response":          {func(*Snapshot) {}, true},
+		"responds read-only":   {func(in *Snapshot) { in.Members[0].Seen.ReadOnly = true }, true},
+		"accepts connections":  {func(in *Snapshot) { in.Members[0].Seen.PassingFrom = []forestall.NodeID{"west-1"} }, true},
+		"has finished":         {func(in *Snapshot) { in.Members[0].Seen.Ready = true }, false},
+		"loss is not accepted": {func(in *Snapshot) { in.Spec.Policy.AutonomyFor = nil }, false},
+		"approval is needed":   {func(in *Snapshot) { in.Spec.Policy.AutonomyFor, in.Spec.Policy.Autonomy = nil, forestall.Approve }, false},
+		"standby was behind":   {func(in *Snapshot) { in.Members[1].Seen.ReadyAt = noon.Add(-time.Hour) }, false},
+		"no standby":           {func(in *Snapshot) { in.Members = in.Members[:1] }, false},
+		"manual restart":       {func(in *Snapshot) { in.Status.Operation.RequestedBy = "alice" }, false},
+		"paused": {func(in *Snapshot) {
+			in.Holds = []forestall.Hold{{Mode: forestall.Pause, Scope: forestall.ScopeGroup, Name: "shop"}}
+		}, false},
+		"no synchronous standby": {commitsWait, false},
+		"synchronous standby": {func(in *Snapshot) {
+			commitsWait(in)
+			in.Status.Held = forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2"}}
+		}, true},
+	} {
+		in := redisPair()
+		in.Spec.Policy.AutonomyFor = auto
+		in.Status.Operation = &RunningOperation{ID: "op-1", Kind: forestall.Restart, State: forestall.Running, RequestedBy: fsm.ActorPlanner, Source: "shop-1", NoReturn: true}
+		primary, standby, crashed := &in.Members[0], &in.Members[1], noon.Add(-15*time.Second)
+		primary.Health, primary.HealthSince, primary.Restarts, primary.Claim = forestall.Broken, crashed, 1, "op-1"
+		notServing["loading"](primary.Seen)
+		standby.Seen.Ready, standby.Seen.ReadyAt = false, crashed
+		c.change(&in)
+		if got := failsOverAfterRestart(in); got != c.want {
+			t.Errorf("%s: replaceable %t", name, got)
+		}
+	}
+}

@@ -107,7 +107,8 @@ type Budgets struct {
 
 // Attempt summarizes the results of the planner's recent operations of one kind.
 type Attempt struct {
-	// Destinations lists the resources that the failed operations acted on.
+	// Destinations lists the resources that the failed operations acted on. An entry is
+	// empty if the primary caused the failure.
 	Destinations []forestall.ResourceID `json:"destinations,omitempty"`
 
 	Kind     forestall.OperationKind `json:"kind"`
@@ -375,6 +376,9 @@ func attempted(all []Attempt, op forestall.Operation) []Attempt {
 		a.Refused = !strings.HasPrefix(op.Error, Withdrawn)
 	default:
 		a.Failures++
+		if strings.HasPrefix(op.Error, fsm.PrimaryNotServing) {
+			op.Destination = ""
+		}
 		a.Why, a.Destinations = op.Error, append(a.Destinations, op.Destination)
 		if op.Node != "" {
 			a.Nodes = append(a.Nodes, op.Node)
