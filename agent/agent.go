@@ -36,6 +36,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/gossip"
+	"github.com/forestall/forestall/internal/netallow"
 	"github.com/forestall/forestall/internal/recording"
 	"github.com/forestall/forestall/internal/tlsx"
 	"github.com/forestall/forestall/internal/version"
@@ -154,7 +155,7 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 	if err != nil {
 		return err
 	}
-	err = a.run(ctx)
+	err = a.run(netallow.With(ctx, cfg.Addresses()))
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		err = nil
 	}
@@ -507,7 +508,7 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 	if a.router != nil {
 		a.standing.Watch(ctx, next.leases())
 		for _, r := range next.Routes {
-			if err := a.router.Apply(ctx, a.restrictRoute(r)); err != nil {
+			if err := a.router.Apply(ctx, r); err != nil {
 				a.log.Warn("route not applied", "group", r.Group, "err", err)
 			}
 		}

@@ -76,7 +76,8 @@ type Config struct {
 	// unless a spec names another. When it is set, specs cannot name root unless
 	// allow.users lists it. Default: the agent's user.
 	WorkloadUser string `json:"workload_user,omitempty"`
-	// Allow restricts the programs, users, files and units that group specs may name.
+	// Allow restricts the programs, users, files, units and addresses that group specs may
+	// use.
 	Allow Allow `json:"allow,omitzero"`
 	// HAProxy publishes routes to an HAProxy on this host.
 	HAProxy HAProxy `json:"haproxy,omitzero"`

@@ -10,6 +10,8 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"github.com/forestall/forestall/internal/netallow"
 )
 
 // MaxAnswer is the maximum number of bytes that one probe reads from a connection.
@@ -18,10 +20,10 @@ const MaxAnswer = 256 << 10
 // ErrTooMuch is returned by a read beyond MaxAnswer.
 var ErrTooMuch = fmt.Errorf("the response exceeds %d KiB", MaxAnswer>>10)
 
-// Dial connects to address. Reads and writes fail once ctx is done, and at most
-// MaxAnswer bytes can be read.
+// Dial connects to address, if the agent allows it. Reads and writes fail once ctx is
+// done, and at most MaxAnswer bytes can be read.
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	c, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, network, address) // it is short, and each option a system call
+	c, err := netallow.Dial(ctx, net.Dialer{KeepAlive: -1}, network, address) // it is short, and each option a system call
 	if err != nil {
 		return nil, err
 	}

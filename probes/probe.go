@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/netallow"
 )
 
 // Verdict is the outcome of a probe.
@@ -108,7 +109,11 @@ func Run(ctx context.Context, t Target, work Work) Result {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no result within %v", timeout))
 	defer cancel()
 	began := time.Now()
+	ctx, refused := netallow.Watch(ctx)
 	a, err := unharmed(ctx, work, t)
+	if forbidden := refused(); err != nil && forbidden != nil { // it is no evidence about the resource
+		err = Unclear(forbidden)
+	}
 	if err != nil && ctx.Err() != nil && !isUnclear(err) {
 		err = context.Cause(ctx)
 	}

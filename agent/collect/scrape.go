@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/netallow"
 )
 
 // The bounds of one scrape.
@@ -66,7 +67,7 @@ func newScraper(spec forestall.GroupSpec, address string) *scraper {
 		buf: bufio.NewReaderSize(nil, 32<<10),
 		client: &http.Client{
 			Transport: &http.Transport{
-				DialContext:            (&net.Dialer{Timeout: scrapeTimeout}).DialContext,
+				DialContext:            netallow.Dialer(net.Dialer{Timeout: scrapeTimeout}),
 				MaxConnsPerHost:        1,
 				IdleConnTimeout:        time.Minute,
 				DisableCompression:     true, // on the same host bytes are cheaper than inflating

@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/drivers/process"
 	"github.com/forestall/forestall/drivers/redis"
 	"github.com/forestall/forestall/drivers/systemd"
+	"github.com/forestall/forestall/internal/netallow"
 	"github.com/forestall/forestall/probes/http"
 )
 
@@ -59,7 +60,7 @@ var driverTable = []driverEntry{
 		new: func(cfg agent.Config, log *slog.Logger) drivers.Driver {
 			return process.New(process.Config{
 				Helper: []string{"/proc/self/exe", "exec-with-limits"}, // the running binary, even after an upgrade
-				Cgroup: cfg.Cgroup, Check: http.Check, Probes: allProbes(), Log: log,
+				Cgroup: cfg.Cgroup, Check: checkOwnInstance, Probes: allProbes(), Log: log,
 			})
 		},
 		owns:   process.Owns,
@@ -84,7 +85,7 @@ var driverTable = []driverEntry{
 		stop: func(context.Context, string, forestall.ResourceID, string) error { return nil },
 	},
 	{
-		new:  func(agent.Config, *slog.Logger) drivers.Driver { return &libvirt.Driver{} },
+		new:  func(cfg agent.Config, _ *slog.Logger) drivers.Driver { return &libvirt.Driver{Allow: cfg} },
 		owns: libvirt.Owns,
 		stop: func(_ context.Context, dir string, id forestall.ResourceID, _ string) error {
 			if libvirt.Owns(dir) {
@@ -93,6 +94,12 @@ var driverTable = []driverEntry{
 			return nil
 		},
 	},
+}
+
+// checkOwnInstance sends a request to a process that this agent started. allow.connect does
+// not apply, because a refusal would make a healthy instance look unready.
+func checkOwnInstance(ctx context.Context, address string, c forestall.HTTPCheck) (string, error) {
+	return http.Check(netallow.With(ctx, netallow.Policy{}), address, c)
 }
 
 func newDrivers(cfg agent.Config, log *slog.Logger) map[string]drivers.Driver {

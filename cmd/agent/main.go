@@ -227,7 +227,10 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 		Probes:  allProbes(),
 		Ask:     http.Ask,
 		Router: func(file string, stands func(forestall.GroupID, uint64) bool, advise func(forestall.Route) routing.Advice) (agent.Router, error) {
-			own, err := proxy.New(proxy.Config{Node: cfg.Node, File: file, Authority: stands, Advise: advise, CertFile: issued.PairFile(), CAFile: issued.CAFile(), Log: log, Metrics: metrics})
+			own, err := proxy.New(proxy.Config{
+				Node: cfg.Node, File: file, Authority: stands, Advise: advise, CertFile: issued.PairFile(), CAFile: issued.CAFile(),
+				Addresses: cfg.Addresses(), PermitFile: cfg.PermitFile, Log: log, Metrics: metrics,
+			})
 			if err != nil {
 				return nil, err
 			}

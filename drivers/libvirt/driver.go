@@ -25,7 +25,18 @@ const (
 )
 
 // Driver manages libvirt domains. Its zero value is ready to use.
-type Driver struct{ watch owned.Watch }
+type Driver struct {
+	// Allow, if set, restricts what new VMs may use on this node.
+	Allow Allow
+
+	watch owned.Watch
+}
+
+// Allow returns errors for what a node forbids.
+type Allow interface {
+	PermitFile(field, path string) error
+	PermitDomain(field, xml string) error
+}
 
 var (
 	_ drivers.Migrator = (*Driver)(nil)
@@ -81,6 +92,8 @@ type vm struct {
 	record
 	ref  drivers.Ref
 	spec forestall.LibvirtSpec
+
+	allow Allow // may be nil
 }
 
 // connect returns the VM with a connection that ends with ctx.
@@ -102,6 +115,7 @@ func (d *Driver) task(ctx context.Context, ref drivers.Ref, verb string, do func
 		return drivers.Result{}, ref.Wrap(verb, err)
 	}
 	defer v.Close()
+	v.allow = d.Allow
 	defer d.watch.Announce(ref.Resource)
 	message, err := do(v, ctx)
 	return drivers.Result{Address: v.address(), Message: message}, ref.Wrap(verb, err)

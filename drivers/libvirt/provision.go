@@ -98,6 +98,9 @@ func (v *vm) create() error {
 		UserData: expand(l.UserData), NetworkConfig: expand(l.NetworkConfig),
 	}
 	plan, err := v.Plan(m)
+	if err == nil {
+		err = v.permit(m.Template, plan.Volumes)
+	}
 	if err != nil {
 		return err
 	}
@@ -111,6 +114,18 @@ func (v *vm) create() error {
 		return err
 	}
 	_, err = v.Apply(plan)
+	return err
+}
+
+// permit checks a new VM's expanded template and the paths of its volumes.
+func (v *vm) permit(template string, volumes []string) error {
+	if v.allow == nil {
+		return nil
+	}
+	err := v.allow.PermitDomain("libvirt.template", template)
+	for _, path := range volumes {
+		err = cmp.Or(err, v.allow.PermitFile("libvirt.pool", path))
+	}
 	return err
 }
 

@@ -347,8 +347,8 @@ var table = []row{
 	},
 	{
 		from: "internal/specref",
-		may:  []string{"."},
-		why:  "finds the programs, files and secrets in group specs, for the API and the agent",
+		may:  []string{".", "internal/netallow"},
+		why:  "finds the programs, files, addresses and secrets in group specs, for the API and the agent",
 	},
 	{
 		from: "internal/specdiff",

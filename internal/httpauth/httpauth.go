@@ -95,7 +95,11 @@ func (c Config) do(client http.Client, req *http.Request) (*http.Response, error
 		if err != nil {
 			return nil, err
 		}
-		client.Transport = &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}
+		transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}
+		if base, ok := client.Transport.(*http.Transport); ok {
+			transport.DialContext = base.DialContext
+		}
+		client.Transport = transport
 	}
 	return client.Do(req)
 }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/gosnmp/gosnmp"
+
+	"github.com/forestall/forestall/internal/netallow"
 )
 
 // ErrConfig marks an error in the settings, as opposed to a failure of the device.
@@ -43,6 +45,7 @@ func NewClient(ctx context.Context, address string, options map[string]string) (
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	c := &gosnmp.GoSNMP{Target: host, Port: uint16(port), Transport: "udp", Context: ctx, Timeout: time.Second, Retries: attempts - 1}
+	c.Control = netallow.Control(ctx, net.JoinHostPort(host, strconv.FormatUint(port, 10)))
 	if deadline, ok := ctx.Deadline(); ok {
 		c.Timeout = time.Until(deadline) / attempts
 	}

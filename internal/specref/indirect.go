@@ -1,71 +1,134 @@
 package specref
 
 import (
+	"fmt"
+	"io"
 	"maps"
-	"net/url"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/forestall/forestall"
 )
 
-// shell is the program that runs PostgreSQL's command settings.
+// shell stands for a value that can run any program.
 const shell = "/bin/sh"
 
-// indirectRefs lists the programs and files that settings and environment variables
-// make a workload run or read.
-func indirectRefs(spec forestall.GroupSpec) (refs []Ref) {
-	scan := func(section string, values map[string]string) {
-		for _, key := range slices.Sorted(maps.Keys(values)) {
-			name, field, value := strings.ToLower(key), section+"."+key, values[key]
-			setting := section != "process.env"
-			switch {
-			case value == "":
-			case setting && strings.HasSuffix(name, "_command"):
-				refs = append(refs, Ref{Program, field, shell})
-			case strings.HasPrefix(key, "LD_"), key == "BASH_ENV", setting && (strings.Contains(name, "librar") || name == "loadmodule"):
-				for _, path := range strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(`,: "'`, r) }) {
-					if strings.Contains(path, "/") && (!strings.HasPrefix(path, "$libdir/") || strings.Contains(path, "..")) {
-						refs = append(refs, Ref{Program, field, path})
-					}
-				}
-			case setting && (strings.HasPrefix(name, "include") || strings.HasSuffix(name, "file") && strings.Contains(value, "/")):
-				refs = append(refs, Ref{File, field, value})
+// list collects references.
+type list []Ref
+
+func (l *list) add(kind, field, name string) {
+	*l = append(*l, Ref{Kind: kind, Field: field, Name: name})
+}
+
+// code adds a file or directory from which a workload loads code. It is never looked up
+// in PATH.
+func (l *list) code(field, path string) {
+	if !strings.Contains(path, "/") {
+		path = "./" + path
+	}
+	l.add(Program, field, path)
+}
+
+// data adds a path unless it is relative and stays in the resource's own data directory.
+func (l *list) data(field, path string) {
+	if path != "" && (!filepath.IsLocal(path) || climbs(path) || strings.ContainsAny(path, ":$~")) {
+		l.add(File, field, path)
+	}
+}
+
+// paths adds whatever looks like a path outside the data directory in a value whose
+// meaning is unknown.
+func (l *list) paths(field, value string) {
+	for _, word := range split(value, " \t,;=\"'") {
+		if word = strings.TrimPrefix(word, "file:"); len(word) > 1 && word[0] == '/' || climbs(word) {
+			l.add(File, field, word)
+		}
+	}
+}
+
+// workloadAddress adds an address that the workload itself uses.
+func (l *list) workloadAddress(kind, field, address string) {
+	*l = append(*l, Ref{Kind: kind, Field: field, Name: address, Final: true})
+}
+
+// include adds a file, or a directory of .conf files, whose content parse reads.
+func (l *list) include(field, path string, parse func(into *list, dir, text string)) {
+	*l = append(*l, Ref{Kind: File, Field: field, Name: path, Includes: func() []Ref {
+		var inner list
+		var entries []os.DirEntry
+		if info, err := os.Stat(path); err == nil && info.IsDir() {
+			entries, _ = os.ReadDir(path) // the workload reports what cannot be read
+		}
+		for _, e := range entries {
+			if strings.HasSuffix(e.Name(), ".conf") && !e.IsDir() {
+				inner.include(field, filepath.Join(path, e.Name()), parse)
 			}
 		}
-	}
-	if spec.Process != nil {
-		scan("process.env", spec.Process.Env)
-	}
-	if spec.Postgres != nil {
-		scan("postgres.settings", spec.Postgres.Settings)
-	}
-	if spec.Redis != nil {
-		scan("redis.settings", spec.Redis.Settings)
-	}
-	byField := uris(spec)
-	for _, field := range slices.Sorted(maps.Keys(byField)) {
-		refs = append(refs, uriRefs(field, *byField[field])...)
-	}
-	return refs
+		parse(&inner, filepath.Dir(path), readRegular(path))
+		return inner
+	}})
 }
 
-// uris returns the libvirt URIs of a spec, by field.
-func uris(spec forestall.GroupSpec) map[string]*string {
-	if spec.Libvirt == nil {
-		return nil
+// readRegular returns the content of a regular file, or "".
+func readRegular(path string) string {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return ""
 	}
-	return map[string]*string{"libvirt.uri": &spec.Libvirt.URI, "libvirt.migration.uri": &spec.Libvirt.Migration.URI}
+	defer f.Close() //nolint:errcheck // only read
+	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+	data, _ := io.ReadAll(io.LimitReader(f, 16<<20))
+	return string(data)
 }
 
-// uriRefs lists the sockets and keys in the parameters of a libvirt URI.
-func uriRefs(field, uri string) (refs []Ref) {
-	_, query, _ := strings.Cut(uri, "?")
-	values, _ := url.ParseQuery(query) // the client ignores malformed parameters too
-	for _, name := range []string{"socket", "keyfile", "known_hosts", "pkipath"} {
-		for _, path := range values[name] {
-			refs = append(refs, Ref{File, field, path})
+// relativeTo resolves a path in an included file. dir is empty for the spec itself.
+func relativeTo(dir, path string) string {
+	if dir == "" || filepath.IsAbs(path) {
+		return path
+	}
+	return dir + "/" + path
+}
+
+func climbs(path string) bool { return slices.Contains(strings.Split(path, "/"), "..") }
+
+func split(text, separators string) []string {
+	return strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(separators, r) })
+}
+
+// indirectRefs lists what settings, access rules and environment variables make a
+// workload run, load, open or connect to.
+func indirectRefs(spec forestall.GroupSpec) (refs list) {
+	each := func(section string, values map[string]string, scan func(field, key, value string)) {
+		for _, key := range slices.Sorted(maps.Keys(values)) {
+			scan(section+"."+key, key, values[key])
 		}
 	}
+	if p := spec.Process; p != nil {
+		each("process.env", p.Env, func(field, key, value string) { refs.variable(field, key+"="+expand(spec, value)) })
+		if p.EnvFile != "" {
+			refs.include("process.env_file", p.EnvFile, envFile)
+		}
+	}
+	if p := spec.Postgres; p != nil {
+		each("postgres.settings", p.Settings, func(field, key, value string) { refs.postgresSetting(field, "", key, value) })
+		refs.accessRules(func(i int) string { return fmt.Sprintf("postgres.hba[%d]", i) }, "", p.HBA)
+	}
+	if r := spec.Redis; r != nil {
+		each("redis.settings", r.Settings, refs.redisSetting)
+	}
 	return refs
+}
+
+// expand replaces the variables whose values are the same for every start.
+func expand(spec forestall.GroupSpec, text string) string {
+	pairs := []string{"${group}", string(spec.ID)}
+	if spec.Process != nil {
+		pairs = append(pairs, "${artifact}", spec.Process.Artifact)
+	}
+	return strings.NewReplacer(pairs...).Replace(text)
 }

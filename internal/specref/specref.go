@@ -7,6 +7,9 @@
 //	names:"user"          an operating system user
 //	names:"user,default"  likewise; if empty, the agent's workload user applies
 //	redact:"true"         text, or map values, that may be secret
+//
+// Addresses, and what settings and environment variables refer to, depend on several
+// fields and on defaults. They are found by the code in this package instead.
 package specref
 
 import (
@@ -26,13 +29,23 @@ const (
 	File    = "file"
 	Unit    = "unit"
 	User    = "user"
+	Listen  = "listen"  // host:port
+	Connect = "connect" // host:port
 )
 
 // Redacted replaces values that may be secret.
 const Redacted = "[redacted]"
 
 // Ref is something on a host that a spec names.
-type Ref struct{ Kind, Field, Name string }
+type Ref struct {
+	Kind, Field, Name string
+	// Final marks an address that the workload itself uses, so that the agent cannot check
+	// it again after name resolution.
+	Final bool
+	// Includes, if set, reads the file and returns what it refers to. Call it only if the
+	// file is allowed.
+	Includes func() []Ref
+}
 
 // walk calls visit for each tagged field below v.
 func walk(v reflect.Value, path string, visit func(path string, tag reflect.StructTag, v reflect.Value)) {
@@ -60,30 +73,40 @@ func walk(v reflect.Value, path string, visit func(path string, tag reflect.Stru
 	}
 }
 
-// Refs lists the programs, files, units and users that spec names.
-func Refs(spec forestall.GroupSpec) (refs []Ref) {
+// Refs lists the programs, files, units, users and addresses that spec names on the node
+// whose address is self.
+func Refs(spec forestall.GroupSpec, self string) []Ref {
+	var refs list
 	walk(reflect.ValueOf(spec), "", func(path string, tag reflect.StructTag, v reflect.Value) {
 		kind, _, _ := strings.Cut(tag.Get("names"), ",")
 		switch {
 		case kind == "" || v.Len() == 0:
 		case v.Kind() == reflect.String:
-			refs = append(refs, Ref{kind, path, v.String()})
+			refs.add(kind, path, v.String())
 		case kind == Program:
-			refs = append(refs, Ref{kind, path, v.Index(0).String()})
+			refs.add(kind, path, program(spec, path, v.Index(0).String()))
 		default:
 			for _, item := range v.Seq2() {
-				refs = append(refs, Ref{kind, path, item.String()})
+				refs.add(kind, path, item.String())
 			}
 		}
 	})
 	for i, p := range spec.Probes {
 		for _, name := range slices.Sorted(maps.Keys(p.Options)) {
 			if strings.HasSuffix(name, "_file") {
-				refs = append(refs, Ref{File, fmt.Sprintf("probes[%d].options.%s", i, name), p.Options[name]})
+				refs.add(File, fmt.Sprintf("probes[%d].options.%s", i, name), p.Options[name])
 			}
 		}
 	}
-	return append(refs, indirectRefs(spec)...)
+	return slices.Concat(refs, indirectRefs(spec), addressRefs(spec, self))
+}
+
+// program returns the program that a driver runs for the first word of a command.
+func program(spec forestall.GroupSpec, field, word string) string {
+	if word = expand(spec, word); (field == "postgres.backup_hook" || field == "postgres.veto") && !strings.HasPrefix(word, "/") {
+		return spec.Postgres.BinDir + "/" + word
+	}
+	return word
 }
 
 // edit returns a deep copy of value whose tagged fields were passed to change.
@@ -111,13 +134,16 @@ func WithUser(spec forestall.GroupSpec, user string) forestall.GroupSpec {
 	})
 }
 
-// Disable returns spec with a name that cannot exist in one field of [Refs].
+// Disable returns spec with a name that cannot exist in one field of [Refs]. The agent's
+// own connections need no change, because each is checked when it is opened.
 func Disable(spec forestall.GroupSpec, field string) forestall.GroupSpec {
 	const unusable = "/dev/null/not-allowed"
 	spec = edit(spec, func(path string, _ reflect.StructTag, v reflect.Value) {
 		switch key, inside := strings.CutPrefix(field, path+"."); {
 		case inside && v.Kind() == reflect.Map:
 			v.SetMapIndex(reflect.ValueOf(key), reflect.Value{})
+		case strings.HasPrefix(field, path+"["): // the lines of postgres.hba can continue each other
+			v.SetZero()
 		case path == field && v.Kind() == reflect.Slice:
 			v.Set(reflect.ValueOf([]string{unusable}))
 		case path == field:

@@ -16,6 +16,8 @@ import (
 	"github.com/digitalocean/go-libvirt"
 	"github.com/digitalocean/go-libvirt/socket"
 	"github.com/digitalocean/go-libvirt/socket/dialers"
+
+	"github.com/forestall/forestall/internal/netallow"
 )
 
 // DefaultURI is the local system daemon.
@@ -104,6 +106,11 @@ func dialerFor(ctx context.Context, u *url.URL) (socket.Dialer, error) {
 	take := func(name string) string {
 		defer query.Del(name)
 		return query.Get(name)
+	}
+	if port, remote := map[string]string{"tcp": "16509", "tls": "16514", "": "16514", "ssh": "22"}[transport]; remote && transport+u.Host != "" {
+		if err := netallow.Check(ctx, net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port))); err != nil {
+			return nil, err
+		}
 	}
 	var d socket.Dialer
 	switch {

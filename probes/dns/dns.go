@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/forestall/forestall/internal/netallow"
 	"github.com/forestall/forestall/probes"
 )
 
@@ -70,7 +72,9 @@ func timedOut(err error) bool {
 }
 
 func once(ctx context.Context, question *dns.Msg, network, server string, wait time.Duration) (*dns.Msg, error) {
-	reply, _, err := (&dns.Client{Net: network, Timeout: max(wait, time.Millisecond)}).ExchangeContext(ctx, question, server)
+	wait = max(wait, time.Millisecond)
+	dialer := &net.Dialer{Timeout: wait, Control: netallow.Control(ctx, server)}
+	reply, _, err := (&dns.Client{Net: network, Timeout: wait, Dialer: dialer}).ExchangeContext(ctx, question, server)
 	if err == nil && (!reply.Response || len(reply.Question) != 1 || !strings.EqualFold(reply.Question[0].Name, question.Question[0].Name) || reply.Question[0].Qtype != question.Question[0].Qtype) {
 		return nil, errors.New("the response does not match the query")
 	}

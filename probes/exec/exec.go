@@ -23,6 +23,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/command"
+	"github.com/forestall/forestall/internal/netallow"
 	"github.com/forestall/forestall/probes"
 )
 
@@ -40,6 +41,9 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	}
 	if len(args) == 0 {
 		return probes.Answer{}, probes.Unclear(errors.New("the probe has no command"))
+	}
+	if err := netallow.Check(ctx, t.Address); err != nil { // the program is given the address
+		return probes.Answer{}, probes.Unclear(err)
 	}
 	out, errs := command.Output{Most: maxOutput}, command.Output{Most: maxOutput}
 	cmd := command.FromSpec(ctx, args)

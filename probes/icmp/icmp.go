@@ -18,6 +18,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
 
+	"github.com/forestall/forestall/internal/netallow"
 	"github.com/forestall/forestall/probes"
 )
 
@@ -40,6 +41,9 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 		return probes.Answer{}, probes.Unclear(err)
 	}
 	ip := addrs[0].Unmap()
+	if err := netallow.CheckResolved(ctx, net.JoinHostPort(t.Host(), netallow.Any), net.JoinHostPort(ip.String(), netallow.Any)); err != nil {
+		return probes.Answer{}, err
+	}
 	f := family{"udp4", "ip4:icmp", "0.0.0.0", 1, ipv4.ICMPTypeEcho, ipv4.ICMPTypeEchoReply}
 	if ip.Is6() {
 		f = family{"udp6", "ip6:ipv6-icmp", "::", 58, ipv6.ICMPTypeEchoRequest, ipv6.ICMPTypeEchoReply}

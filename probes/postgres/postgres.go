@@ -17,6 +17,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forestall/forestall/internal/netallow"
 	"github.com/forestall/forestall/internal/pglogin"
 	"github.com/forestall/forestall/probes"
 )
@@ -58,6 +59,9 @@ func (p *prober) probe(ctx context.Context, t probes.Target) probes.Result {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	if err := netallow.Check(ctx, t.Address); err != nil {
+		return probes.Result{Verdict: probes.Inconclusive, Reason: err.Error()}
+	}
 	began := time.Now()
 	c, err := p.opener.Open(ctx, pglogin.Login{
 		User: g.User, Database: "postgres", SSLMode: g.SSLMode, PasswordFile: g.PasswordFile, PasswordCommand: g.PasswordCommand,

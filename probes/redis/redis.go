@@ -19,6 +19,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forestall/forestall/internal/netallow"
 	"github.com/forestall/forestall/internal/resp"
 	"github.com/forestall/forestall/probes"
 )
@@ -46,6 +47,9 @@ func probe(ctx context.Context, t probes.Target, key string) probes.Result {
 	}
 	var cause error
 	r := probes.Run(ctx, t, func(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
+		if err := netallow.Check(ctx, t.Address); err != nil {
+			return a, probes.Unclear(err)
+		}
 		a.Reason, cause = work(ctx, t, key)
 		if errors.Is(cause, errUnclear) || slices.Contains([]string{"NOAUTH", "WRONGPASS", "NOPERM"}, resp.Kind(cause)) {
 			return a, probes.Unclear(cause)
@@ -144,6 +148,9 @@ func advances(ctx context.Context, c *resp.Conn, info map[string]string, word st
 
 // ahead is the offset of the writer.
 func ahead(ctx context.Context, writer, word string) (int64, error) {
+	if err := netallow.Check(ctx, writer); err != nil {
+		return 0, err
+	}
 	c, err := resp.Dial(ctx, writer, user, word)
 	if err != nil {
 		return 0, err

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/netallow"
 	"github.com/forestall/forestall/routing/follow"
 )
 
@@ -205,7 +206,10 @@ func targets(ctx context.Context, r forestall.Route) (out []target, err error) {
 		if t.address, err = follow.Resolve(ctx, e.Address); err != nil {
 			return nil, fmt.Errorf("address of %s: %w", e.Resource, err)
 		}
-		out = append(out, t)
+		// An error would leave the previous route in effect. The built-in router reports it.
+		if netallow.CheckResolved(ctx, e.Address, t.address.String()) == nil {
+			out = append(out, t)
+		}
 	}
 	return out, nil
 }

@@ -32,7 +32,7 @@ func (rt *route) listen(ctx context.Context, now time.Time) time.Time {
 	var l net.Listener
 	var err error
 	if want != "" {
-		l, err = rt.p.cfg.Listen(want)
+		l, err = rt.p.listen(ctx, want)
 	}
 	if errors.Is(err, syscall.EADDRINUSE) && samePort(want, bound) {
 		l, err = rt.rebind(ctx, want, bound)
@@ -56,11 +56,11 @@ func samePort(a, b string) bool {
 // from 127.0.0.1:80 to 0.0.0.0:80 requires. If that fails, it reopens the old address.
 func (rt *route) rebind(ctx context.Context, want, bound string) (net.Listener, error) {
 	rt.deafen()
-	l, err := rt.p.cfg.Listen(want)
+	l, err := rt.p.listen(ctx, want)
 	if err == nil {
 		return l, nil
 	}
-	old, reopenErr := rt.p.cfg.Listen(bound)
+	old, reopenErr := rt.p.listen(ctx, bound)
 	if reopenErr == nil {
 		rt.mu.Lock()
 		rt.listener, rt.bound = old, bound

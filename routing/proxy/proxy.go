@@ -32,6 +32,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/netallow"
 	"github.com/forestall/forestall/routing"
 )
 
@@ -62,6 +63,10 @@ type Config struct {
 	// CertFile holds the certificate and key for routes without listen.cert_file. CAFile
 	// holds the CAs for routes without listen.backend_ca_file.
 	CertFile, CAFile string
+	// Addresses restricts listeners and, with the default Dial, endpoints. PermitFile, if
+	// set, returns an error for a file that routes must not use. Status reports refusals.
+	Addresses  netallow.Policy
+	PermitFile func(field, path string) error
 }
 
 // suspectFor is how long an endpoint that refused is tried after the others.
@@ -87,6 +92,8 @@ type Proxy struct {
 	running bool
 	routes  map[forestall.GroupID]*route
 	removed []*route // to be shut by Run
+
+	restrictions map[forestall.GroupID]restriction
 }
 
 // New returns a Proxy with the routes stored in cfg.File, which take effect when Run
@@ -103,10 +110,13 @@ func New(cfg Config) (*Proxy, error) {
 	}
 	if cfg.Dial == nil {
 		d := net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: keepAliveSeconds * time.Second, Interval: keepAliveSeconds * time.Second, Count: -1}}
-		cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) { return d.DialContext(ctx, "tcp", address) }
+		cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+			return netallow.Dial(ctx, d, "tcp", address)
+		}
 	}
 	p := &Proxy{
 		cfg: cfg, wake: make(chan chan struct{}), work: make(chan func()), closed: make(chan struct{}), routes: map[forestall.GroupID]*route{},
+		restrictions: map[forestall.GroupID]restriction{},
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_router_refused_connections_total",
 			Help: "Client connections or requests that the router refused, by group and reason (limit, hold_full, no_endpoint, protocol, tls, late).",
@@ -128,6 +138,7 @@ func New(cfg Config) (*Proxy, error) {
 		cfg.Log.Error("cannot read the stored routes; waiting for routes from a server", "err", err)
 	}
 	for _, r := range saved {
+		r, p.restrictions[r.Group] = p.restrict(r)
 		p.routes[r.Group] = newRoute(p, r)
 	}
 	return p, nil
@@ -220,6 +231,7 @@ func (p *Proxy) Apply(ctx context.Context, r forestall.Route) error {
 	if err := check(r); err != nil {
 		return fmt.Errorf("route of %s: %w", r.Group, err)
 	}
+	r, restricted := p.restrict(r)
 	p.mu.Lock()
 	rt, known := p.routes[r.Group]
 	if !known {
@@ -234,6 +246,11 @@ func (p *Proxy) Apply(ctx context.Context, r forestall.Route) error {
 		if news, err = rt.set(r); err != nil {
 			return err
 		}
+	}
+	if news {
+		p.mu.Lock()
+		p.restrictions[r.Group] = restricted
+		p.mu.Unlock()
 	}
 	if running {
 		if err := p.inForce(ctx); err != nil {
@@ -250,7 +267,7 @@ func (p *Proxy) Apply(ctx context.Context, r forestall.Route) error {
 			return fmt.Errorf("route of %s is in effect but could not be saved: %w", r.Group, err)
 		}
 	}
-	return rt.fault()
+	return errors.Join(rt.fault(), restricted.err)
 }
 
 // inForce waits until Run has made everything fit the routes.
@@ -272,6 +289,7 @@ func (p *Proxy) Remove(ctx context.Context, g forestall.GroupID) error {
 	p.mu.Lock()
 	rt, known := p.routes[g]
 	delete(p.routes, g)
+	delete(p.restrictions, g)
 	if known {
 		p.removed = append(p.removed, rt)
 	}
@@ -314,7 +332,7 @@ func (p *Proxy) Status() []forestall.RouterStatus {
 	p.mu.Unlock()
 	out := make([]forestall.RouterStatus, len(routes))
 	for i, r := range routes {
-		out[i] = r.status()
+		out[i] = p.withRefusal(r.status())
 	}
 	slices.SortFunc(out, func(a, b forestall.RouterStatus) int {
 		if a.Group < b.Group {
@@ -383,7 +401,7 @@ func (p *Proxy) store() error {
 	}
 	p.file.Lock()
 	defer p.file.Unlock()
-	data, err := json.Marshal(p.Routes())
+	data, err := json.Marshal(p.declaredRoutes())
 	if err != nil {
 		return err
 	}

@@ -133,7 +133,7 @@ func (e *encrypted) CloseWrite() error { return e.tls.CloseWrite() }
 
 // dialBackend connects to an endpoint, with TLS if listen.backend_tls requires it.
 func (rt *route) dialBackend(ctx context.Context, address string) (net.Conn, error) {
-	raw, err := rt.p.cfg.Dial(ctx, address)
+	raw, err := rt.dialAllowed(ctx, address)
 	l := rt.spec().Listen
 	if err != nil || l.BackendTLS == "" || l.BackendTLS == forestall.BackendTLSDisable {
 		return raw, err

@@ -34,6 +34,7 @@ var suites = []suite{
 	{pkg: "server/lease"},
 	{pkg: "internal/virt"},
 	{pkg: "internal/snmp"},
+	{pkg: "internal/netallow"},
 	{pkg: "server/internal/sites"},
 	{pkg: "server/internal/wan"},
 	{pkg: "server/reconcile"},
@@ -47,6 +48,7 @@ var suites = []suite{
 	{pkg: "server/scheduler", drawn: true},
 	{pkg: "server/fsm", drawn: true},
 	{pkg: "agent/guardian", drawn: true, skip: "BrokenRule|WhoeverIsKilledOrStopped|GoOnUnderTheLease"},
+	{pkg: "agent"},
 	{pkg: "cmd/agent"},
 	{pkg: "drivers/systemd", skip: "Conformance|Fence|Adoption|Journal|AnotherUnit"}, // those need the systemd lab
 	{pkg: "server/consensus"},
@@ -221,6 +223,7 @@ var within = map[string][]string{
 	".":                     {"server/fsm", "server/operation", "server/scheduler", "sim"},
 	"agent/act":             {"sim/bubble"},
 	"api/rpc":               {"sim/bubble"},
+	"probes":                {"cmd/agent"},
 	"server/internal/sites": {"sim/bubble"},
 	"agent/guardian":        {"agent/lease", "sim", "sim/bubble"},
 	"agent/lease":           {"sim/bubble"},

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"net"
 	"net/http"
 	"reflect"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/internal/httpauth"
+	"github.com/forestall/forestall/internal/netallow"
 )
 
 // Config configures Sources.
@@ -76,6 +78,7 @@ type reading struct {
 // New returns empty Sources.
 func New(cfg Config) *Sources {
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, MaxConnsPerHost: 8, MaxIdleConnsPerHost: 8, IdleConnTimeout: time.Minute}
+	transport.DialContext, transport.ForceAttemptHTTP2 = netallow.Dialer(net.Dialer{}), true
 	return &Sources{cfg: cfg, client: &http.Client{Transport: transport}, instances: map[forestall.ResourceID]*instance{}}
 }
 

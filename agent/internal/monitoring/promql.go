@@ -18,6 +18,8 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
+	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/specref"
 )
 
 const (
@@ -103,6 +105,11 @@ func (s *Sources) query(ctx context.Context, server string, form url.Values) ([]
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, server+"/api/v1/query", strings.NewReader(form.Encode()))
 	if err != nil {
 		return nil, err
+	}
+	if proxy, _ := http.ProxyFromEnvironment(req); proxy != nil { // the dialer sees only the proxy
+		if err := netallow.Check(ctx, specref.URLAddress(server)); err != nil {
+			return nil, fmt.Errorf("monitoring.prometheus: %w", err)
+		}
 	}
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	res, err := s.cfg.Credentials[server].Do(s.client, req)
