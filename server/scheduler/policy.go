@@ -259,7 +259,7 @@ func (k *situation) stray() *Member {
 	if k.have() < max(1, k.floor()) {
 		all = append(all, k.quar...)
 	}
-	for _, m := range all {
+	for _, m := range k.rejoinOrder(all) {
 		// One that fails again and again is tried at the pace of a standby that lost
 		// its readiness.
 		rested := m.Health != forestall.Broken || m.Phase == forestall.Quarantine || k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= evidenceTTL

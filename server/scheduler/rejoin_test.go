@@ -1,0 +1,33 @@
+package scheduler
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+func TestRunningStandbyRejoinsBeforeFailedCopy(t *testing.T) {
+	for name, c := range map[string]struct {
+		failed, standby forestall.Phase
+		stale           bool
+		want            forestall.ResourceID
+	}{
+		"standby of the former primary": {forestall.Quarantine, forestall.Steady, true, "shop-2"},
+		"standby that is not ready":     {forestall.Provisioning, forestall.Provisioning, true, "shop-2"},
+		"standby that replicates":       {forestall.Quarantine, forestall.Steady, false, "shop-0"},
+	} {
+		in := synchronous(forestall.StrictSync)
+		in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
+		failed, standby := spare("shop-0", "east"), spare("shop-2", "west")
+		failed.Role, failed.Phase, failed.Seen.Running, failed.Seen.Ready = forestall.RoleNone, c.failed, "no", false
+		standby.Phase = c.standby
+		if c.stale {
+			standby.StaleSince, standby.Seen.Ready = noon.Add(-time.Second), false
+		}
+		in.Members = append(in.Members[:1], failed, standby)
+		if d := Decide(in); d.Class != "rejoin" || d.Destination != c.want {
+			t.Errorf("%s: decided %s to %s: %s; want a rejoin of %s", name, d.Class, d.Destination, d.Reason, c.want)
+		}
+	}
+}
