@@ -311,10 +311,7 @@ func (w *web) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 		return nil, unserved(reason)
 	}
 	l.Conn = newBackendConn(l.Conn)
-	c := &exchange{link: l, rt: w.rt, call: callOf(ctx)}
-	if w.rt.adapts.Load() {
-		c.meter = l.e.seen.meter(l.dialled, time.Now())
-	}
+	c := &exchange{link: l, rt: w.rt, call: callOf(ctx), meter: l.e.seen.meter(w.rt.adapts.Load(), l.dialled, time.Now())}
 	l.drop = func(string) { l.Close() } //nolint:errcheck // who reads from it sees it
 	if !w.rt.join(ctx, l) {
 		l.Close() //nolint:errcheck // as above
@@ -328,15 +325,13 @@ type exchange struct {
 	*link
 	rt          *route
 	call        *call
-	meter       *meter // nil: the weights are as the route says
+	meter       *meter
 	asked, told sync.Once
 	once        sync.Once
 }
 
 func (c *exchange) Write(b []byte) (int, error) {
-	if c.meter != nil {
-		c.asked.Do(func() { c.meter.ask(b) })
-	}
+	c.asked.Do(func() { c.meter.ask(b) })
 	n, err := c.link.Write(b)
 	c.e.bytes.Add(uint64(n))
 	return n, err
@@ -355,21 +350,17 @@ func (c *exchange) Read(b []byte) (int, error) {
 func (c *exchange) tell(first []byte) {
 	if len(first) == 0 {
 		c.e.failed.Add(1)
-	}
-	switch {
-	case c.meter == nil:
-	case len(first) > 0:
-		c.meter.answer(first)
-	default:
 		c.meter.end(true)
+		return
 	}
+	c.meter.answer(first)
 }
 
 func (c *exchange) CloseWrite() error { finish(c.Conn); return nil }
 
 func (c *exchange) Close() error {
 	c.once.Do(func() {
-		if c.meter != nil && !c.call.beaten.Load() { // else it counts as late once it would be
+		if !c.call.beaten.Load() { // else it counts as late once it would be
 			c.meter.end(false)
 		}
 		c.rt.leave(c.link)

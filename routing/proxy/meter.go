@@ -57,22 +57,23 @@ type meter struct {
 	ahead     time.Duration
 	connected time.Time
 	request   *balance.Request // nil: there is none yet
+	weighs    bool             // adaptive balancing is on; otherwise only HTTP errors are counted
 }
 
-func (t *tally) meter(dialled time.Duration, now time.Time) *meter {
+func (t *tally) meter(weighs bool, dialled time.Duration, now time.Time) *meter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.way == 0 || dialled < t.way {
 		t.way = max(dialled, 1)
 	}
-	return &meter{tally: t, ahead: dialled - 2*t.way, connected: now}
+	return &meter{tally: t, ahead: dialled - 2*t.way, connected: now, weighs: weighs}
 }
 
 // ask notes that the client's first words go to the endpoint.
 func (m *meter) ask([]byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.request == nil { // else the endpoint has spoken first
+	if m.request == nil && m.weighs { // else the endpoint has spoken first
 		m.request = m.requests.Begin(time.Now().Add(-m.ahead))
 	}
 }
@@ -81,13 +82,16 @@ func (m *meter) ask([]byte) {
 func (m *meter) answer(first []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.request == nil {
-		m.request = m.requests.Begin(m.connected.Add(-m.ahead))
-	}
 	how := balance.Answered
 	if len(first) > 9 && bytes.HasPrefix(first, []byte("HTTP/1.")) && first[9] == '5' {
 		how = balance.Failed
 		m.errors++
+	}
+	if !m.weighs {
+		return
+	}
+	if m.request == nil {
+		m.request = m.requests.Begin(m.connected.Add(-m.ahead))
 	}
 	m.requests.End(m.request, how, time.Now())
 }

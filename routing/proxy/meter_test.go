@@ -179,6 +179,18 @@ func TestASingleWritersRouteIsFollowedWhateverIsSeen(t *testing.T) {
 	})
 }
 
+func TestServerErrorsAreCountedWithFixedBalance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMall(t, "a", "b")
+		m.scores.Store(nil)
+		m.shops[1].says.Store(new("HTTP/1.1 500 Internal Server Error\r\n\r\n"))
+		served := m.visit(time.Second)
+		if ends := m.proxy.Status()[0].Endpoints; served["b"] != 50 || ends[0].Errors != 0 || ends[1].Errors != 50 {
+			t.Errorf("served %v, reported %+v", served, ends)
+		}
+	})
+}
+
 func TestTheWayToAnEndpointIsNotItsFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMall(t, "near", "far")

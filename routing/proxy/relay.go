@@ -21,9 +21,7 @@ func (rt *route) carry(ctx context.Context, client net.Conn, first []byte) {
 	if rt.p.cfg.Authority != nil {
 		c.stands = func() bool { return rt.stands(l.epoch) }
 	}
-	if rt.adapts.Load() {
-		c.meter = e.seen.meter(l.dialled, time.Now())
-	}
+	c.meter = e.seen.meter(rt.adapts.Load(), l.dialled, time.Now())
 	l.drop = func(string) { c.close() } // the copying goroutines, which are waited for, see it
 	if !rt.join(ctx, l) {
 		c.close()
@@ -48,9 +46,7 @@ func (rt *route) carry(ctx context.Context, client net.Conn, first []byte) {
 	if cut && sent > 0 {
 		e.failed.Add(1)
 	}
-	if c.meter != nil {
-		c.meter.end(cut && sent > 0)
-	}
+	c.meter.end(cut && sent > 0)
 	rt.leave(l)
 }
 
@@ -96,7 +92,7 @@ const lateAnswer = time.Second
 
 // ask passes on what the client says, then tells the endpoint that no more comes.
 func (c *conn) ask() int64 {
-	n, err := pass(c.link.Conn, c.client, nil, c.looks((*meter).ask))
+	n, err := pass(c.link.Conn, c.client, nil, c.meter.ask)
 	if err == nil { // noted before the endpoint is told, which may then close at once
 		c.asking.Store(1)
 	} else { // one of the two is gone; we cannot know which
@@ -110,7 +106,7 @@ func (c *conn) ask() int64 {
 // answer passes on what the endpoint says. Where it breaks off, the client gets a
 // reset: half an answer must not look like a whole one.
 func (c *conn) answer() (int64, error) {
-	n, err := pass(c.client, c.link.Conn, c.stands, c.looks((*meter).answer))
+	n, err := pass(c.client, c.link.Conn, c.stands, c.meter.answer)
 	if err != nil {
 		reset(c.client)
 		reset(c.link.Conn)
@@ -120,14 +116,6 @@ func (c *conn) answer() (int64, error) {
 		finish(c.client)
 	}
 	return n, nil
-}
-
-// looks is the meter's way to look at first words; nil: there is no meter.
-func (c *conn) looks(at func(*meter, []byte)) func([]byte) {
-	if c.meter == nil {
-		return nil
-	}
-	return func(words []byte) { at(c.meter, words) }
 }
 
 // finish closes c for writing; wholly, where it cannot be half-closed.

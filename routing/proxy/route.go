@@ -98,8 +98,8 @@ func (l *link) Close() error {
 type conn struct {
 	client net.Conn
 	*link
-	stands func() bool  // the endpoint may still answer; nil: always
-	meter  *meter       // nil: the weights are as the route says
+	stands func() bool // the endpoint may still answer; nil: always
+	meter  *meter
 	asking atomic.Int32 // 0 while the client may say more, 1 when it said all, 2 when it broke off
 }
 
