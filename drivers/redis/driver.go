@@ -342,6 +342,10 @@ func reached(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (stat
 		if s.logged && at.Less(r.Final) && s.timeline == r.Final.Timeline {
 			at = r.Final
 		}
+		// After the last write, only pings advanced the offsets of the replicas.
+		if r.Source == "" && r.Saved.Known() && at.Timeline == r.Saved.Timeline && !at.Less(r.Saved) && at.Timeline == ref.MinPosition.Timeline {
+			at.Offset = max(at.Offset, ref.MinPosition.Offset)
+		}
 		switch {
 		case s.syncing || s.loading || r.Source != "" && s.timeline == 0:
 			err = fmt.Errorf("the full synchronization from %s is incomplete: %w", r.Source, forestall.ErrRefused)
@@ -389,6 +393,11 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	if ref.How != forestall.AtOnce {
 		patience = grace(ctx, ref)
 	}
+	var saved forestall.Position
+	if patience > 0 && r.Writer && ref.Spec.Capabilities().Volatile {
+		saved = d.saveForRollback(ctx, ref, p, patience)
+		patience = grace(ctx, ref)
+	}
 	final, err := d.stop(ctx, ref, p, patience)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("fence", err)
@@ -396,7 +405,7 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	// Stopped first, stored after.
 	if err := r.change(p, func(r *record) {
 		if r.Writer {
-			r.Fenced, r.Writer, r.Source, r.Final = true, false, "", final
+			r.Fenced, r.Writer, r.Source, r.Final, r.Saved = true, false, "", final, saved
 		}
 	}); err != nil {
 		return drivers.Result{Address: r.Address(ref.Host), Empty: true}, ref.Wrap("fence", err)

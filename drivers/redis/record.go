@@ -30,6 +30,9 @@ type record struct {
 	// Final is the position at which a primary shut down gracefully. It is stored because
 	// Redis resets its offset at a restart.
 	Final forestall.Position `json:"final,omitzero"`
+	// Saved is the position after a memory-only primary's last write, if it saved a
+	// snapshot with that write before it stopped.
+	Saved forestall.Position `json:"saved,omitzero"`
 	// Server is the program that was last started.
 	Server string `json:"server,omitempty"`
 	// Started holds the directives of the last start, once a reload has rewritten redis.conf.

@@ -22,6 +22,7 @@ func TestPrimaryThatLostDataIsNotPromotedAgain(t *testing.T) {
 				writer.MinPosition = b.Observe(t, standby).Data.Replayed
 			}
 			if how == "stop after a snapshot" {
+				writer.How = forestall.AtOnce
 				b.Do(t, (*Driver).Fence, writer)
 			} else {
 				crash(t, writer)
@@ -44,6 +45,20 @@ func TestMemoryOnlyPrimaryKeepsItsPositionInRollingRestart(t *testing.T) {
 	must(t, at.Address, "SET", "k", "v")
 	writer.Restarting, writer.MinPosition = true, b.Observe(t, writer).Data.Replayed
 	b.Do(t, (*Driver).Fence, writer)
+	if v := must(t, b.Do(t, (*Driver).Activate, writer).Address, "GET", "k"); v != "v" {
+		t.Errorf("the key is %v", v)
+	}
+}
+
+func TestMemoryOnlyPrimaryKeepsItsDataWhenSwitchoverIsRolledBack(t *testing.T) {
+	b := newBench(t)
+	b.Spec.Redis.Settings = map[string]string{"appendonly": "no"}
+	writer, standby, at := b.pair(t)
+	crash(t, standby)
+	must(t, at.Address, "SET", "k", "v")
+	writer.MinPosition = b.Do(t, (*Driver).Fence, writer).Position
+	writer.MinPosition.Offset += 14 // a ping that a replica received after the snapshot
+	writer.Epoch++
 	if v := must(t, b.Do(t, (*Driver).Activate, writer).Address, "GET", "k"); v != "v" {
 		t.Errorf("the key is %v", v)
 	}

@@ -1,0 +1,58 @@
+package redis
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/resp"
+)
+
+// quickSave is the amount of data, in bytes, that Redis saves in about a second.
+const quickSave = 256 << 20
+
+// saveForRollback saves a snapshot of a memory-only primary that is about to stop, so
+// that it can be the primary again if its successor fails. Writes stay paused. It returns
+// the position of the last write, or zero if nothing was saved.
+//
+// Clients wait meanwhile, so a large data set is not saved while a replica is streaming.
+// A failure does not prevent the stop, because a failing disk may be the reason for it.
+func (d *Driver) saveForRollback(ctx context.Context, ref drivers.Ref, p place, within time.Duration) forestall.Position {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	if !ref.Restarting && largeAndReplicated(ctx, ref, p) {
+		return forestall.Position{}
+	}
+	last, err := quiet(ctx, ref, p)
+	if err == nil && !ref.Restarting { // Fence has already saved the data for a restart
+		err = persist(ctx, ref, p)
+	}
+	if err != nil {
+		d.cfg.Log.Warn("cannot save the data before the stop; only the replicas have it", "group", ref.Group, "resource", ref.Resource, "err", err)
+		return forestall.Position{}
+	}
+	return last
+}
+
+func largeAndReplicated(ctx context.Context, ref drivers.Ref, p place) bool {
+	c, err := here(ctx, ref, p)
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	text, err := c.Text(ctx, "INFO", "memory", "replication")
+	info := resp.Info(text)
+	if used, _ := strconv.ParseInt(info["used_memory"], 10, 64); err != nil || used <= quickSave {
+		return false
+	}
+	for name, value := range info {
+		fields := "," + value + ","
+		if strings.HasPrefix(name, "slave") && strings.Contains(fields, ",state=online,") && (strings.Contains(fields, ",lag=0,") || strings.Contains(fields, ",lag=1,")) {
+			return true
+		}
+	}
+	return false
+}
