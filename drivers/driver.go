@@ -28,7 +28,7 @@ type Ref struct {
 	Tier     forestall.Tier
 	Source   string        // address to copy and replicate from, if any
 	From     string        // address of a standby of Source to copy from instead, if any
-	How      forestall.How // how Fence stops the resource; empty means gracefully
+	How      forestall.How // how Fence stops the resource; see README.md for Prepare and Drain
 	// MinPosition, if set, is the position that must be replayed before activation.
 	MinPosition forestall.Position
 	// MayWrite, if not nil, is called immediately before a promotion. It returns an error
@@ -44,8 +44,8 @@ type Ref struct {
 	// Role is the role that the task is for. In Provision, an active role means that a
 	// listed member is being adopted and already has the traffic.
 	Role forestall.Role
-	// Restarting is set during a rolling restart. Fence must then preserve data that
-	// the resource holds only in memory, or fail and leave it running.
+	// Restarting is set during a rolling restart. Reload must then fail if the resource could
+	// not start again. Fence must preserve data that is only in memory, or fail and leave it running.
 	Restarting bool
 	// VM holds the parameters of a task for a virtual machine.
 	VM forestall.VMTask
@@ -145,7 +145,7 @@ type Driver interface {
 
 // Preparer is a Driver that checks a planned move while the resource is still serving.
 // Prepare returns forestall.ErrRefused to block the move; other errors do not block
-// it. It also does work that would otherwise lengthen the writer's shutdown.
+// it. It also does work that would otherwise lengthen the pause. See README.md.
 type Preparer interface {
 	Prepare(ctx context.Context, ref Ref) (Result, error)
 }

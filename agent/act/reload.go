@@ -108,6 +108,7 @@ func (r *Runner) reserve(id forestall.ResourceID, cancel context.CancelCauseFunc
 // reconfigure returns the implementation of forestall.VerbReconfigure.
 func (r *Runner) reconfigure(d drivers.Driver, t forestall.Task) Verb {
 	return func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+		ref.Restarting = true
 		if _, err := reload(ctx, d, ref); err != nil {
 			return drivers.Result{}, fmt.Errorf("not restarted, because the configuration is invalid: %w", err)
 		}

@@ -101,16 +101,31 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
 	p := placeOf(ref)
+	if ref.Role == forestall.RoleStandby {
+		message, err := d.prepareStandby(ctx, ref, p, &r)
+		return drivers.Result{Message: message}, ref.Wrap("prepare", err)
+	}
 	if vetoes := d.vetoes(ctx, ref, p, r); len(vetoes) > 0 {
 		return drivers.Result{}, ref.Wrap("prepare", inTheWay(vetoes))
+	}
+	if err := d.checkStart(ctx, ref, p, r); err != nil {
+		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
 	warning, err := d.checkDestination(ctx, ref, p, &r)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
+	if checksOnly(ref) {
+		var open string
+		err := d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) (err error) {
+			open, err = checkTransactions(ctx, c, ref.Spec.Postgres)
+			return err
+		})
+		return drivers.Result{Message: "the checks passed" + open + warning}, ref.Wrap("prepare", err)
+	}
 	warning += d.checkArchiver(ctx, ref, p)
 	if err := d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
-		_, _, err := awaitTransactions(ctx, c, ref, longTransaction)
+		_, _, err := awaitTransactions(ctx, c, ref, longTransaction, 0)
 		return err
 	}); err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
@@ -127,6 +142,9 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	return drivers.Result{Address: r.Address(ref.Host), Message: fmt.Sprintf("checkpoint took %v", time.Since(began).Round(time.Millisecond)) + warning}, nil
 }
 
+// checksOnly reports whether Prepare is called for a dry run.
+func checksOnly(ref drivers.Ref) bool { return ref.How == forestall.AtOnce }
+
 func inTheWay(vetoes []string) error {
 	return fmt.Errorf("blocked by: %s: %w", strings.Join(vetoes, "; "), forestall.ErrRefused)
 }
@@ -134,9 +152,36 @@ func inTheWay(vetoes []string) error {
 // openQuery counts the transactions that clients began before $1.
 const openQuery = `FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND usename IS DISTINCT FROM current_user AND xact_start < $1`
 
+// describeOpen lists those transactions.
+const describeOpen = "SELECT 'process ' || pid || ' of ' || coalesce(usename, '?') || ', ' || state || ' for ' || date_trunc('second', now() - xact_start) " + openQuery
+
+// checkTransactions predicts the result of awaitTransactions without waiting. It assumes
+// that a transaction older than drain_for will not end in time, and warns about others.
+func checkTransactions(ctx context.Context, c *pgx.Conn, spec *forestall.PostgresSpec) (warning string, err error) {
+	var now time.Time
+	if err := c.QueryRow(ctx, "SELECT now()").Scan(&now); err != nil {
+		return "", err
+	}
+	open, err := texts(ctx, c, describeOpen, now.Add(-longTransaction))
+	if err != nil || len(open) == 0 {
+		return "", err
+	}
+	overdue, err := texts(ctx, c, describeOpen, now.Add(-spec.DrainFor.D()))
+	outcome := "and are rejected if any is still open"
+	switch {
+	case err != nil:
+		return "", err
+	case spec.LongTransactions == forestall.TerminateTransactions:
+		outcome = "and then terminate them"
+	case spec.LongTransactions == forestall.PostponeTheMove || len(overdue) > 0:
+		return "", fmt.Errorf("transactions are open: %s; end them, or change postgres.drain_for or postgres.long_transactions: %w", strings.Join(open, "; "), forestall.ErrRefused)
+	}
+	return fmt.Sprintf("; warning: transactions are open: %s; planned operations wait for them for up to %v %s", strings.Join(open, "; "), spec.DrainFor.D(), outcome), nil
+}
+
 // Drain implements drivers.Driver. It waits for the transactions that are open when it
-// is called; the routers queue new ones. It fails with a list of any work that must
-// not be interrupted.
+// is called; the routers queue new ones. It refuses with a list of any work that must
+// not be interrupted, or that would keep the queued clients waiting for too long.
 func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(&ref)
 	if err != nil {
@@ -146,6 +191,9 @@ func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	res := drivers.Result{Address: r.Address(ref.Host), Message: "the server is not running, so there is nothing to drain"}
 	if _, runs := p.server(); !runs {
 		return res, nil
+	}
+	if err := checkAlterSystem(p, r); err != nil { // it may have changed since Prepare
+		return res, ref.Wrap("drain", err)
 	}
 	err = d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) (err error) {
 		res.Message, err = drain(ctx, c, ref)
@@ -163,7 +211,11 @@ func drain(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (string, error) {
 		return "", inTheWay(vetoes)
 	}
 	began := time.Now()
-	from, left, err := awaitTransactions(ctx, c, ref, 0)
+	var limit time.Duration
+	if l := ref.Spec.Listen; l != nil { // the other half is for the stop and the promotion
+		limit = l.HoldFor.D() / 2
+	}
+	from, left, err := awaitTransactions(ctx, c, ref, 0, limit)
 	switch {
 	case err != nil:
 		return "", err
@@ -180,7 +232,10 @@ const longTransaction = time.Second
 // awaitTransactions waits for the transactions that are at least age old, and returns
 // the time before which they began. What happens to those that outlast drain_for depends
 // on postgres.long_transactions: they are returned for termination, or the error is a refusal.
-func awaitTransactions(ctx context.Context, c *pgx.Conn, ref drivers.Ref, age time.Duration) (from time.Time, left []string, err error) {
+//
+// queueLimit, if not zero, is how long clients may be queued meanwhile. The error is then a
+// refusal too, except that the last attempt of a drain treats the transactions as overdue.
+func awaitTransactions(ctx context.Context, c *pgx.Conn, ref drivers.Ref, age, queueLimit time.Duration) (from time.Time, left []string, err error) {
 	began, spec := time.Now(), ref.Spec.Postgres
 	terminates := spec.LongTransactions == forestall.TerminateTransactions
 	if err := c.QueryRow(ctx, "SELECT now()").Scan(&from); err != nil {
@@ -189,7 +244,7 @@ func awaitTransactions(ctx context.Context, c *pgx.Conn, ref drivers.Ref, age ti
 	overdue := from.Add(-spec.DrainFor.D())
 	from = from.Add(-age)
 	for {
-		left, err := texts(ctx, c, "SELECT 'process ' || pid || ' of ' || coalesce(usename, '?') || ', ' || state || ' for ' || date_trunc('second', now() - xact_start) "+openQuery, from)
+		left, err := texts(ctx, c, describeOpen, from)
 		if err != nil || len(left) == 0 {
 			return from, nil, err
 		}
@@ -199,9 +254,12 @@ func awaitTransactions(ctx context.Context, c *pgx.Conn, ref drivers.Ref, age ti
 				return from, nil, err
 			}
 		}
+		queuedTooLong := queueLimit > 0 && time.Since(began) >= queueLimit
 		switch {
-		case late && terminates:
+		case terminates && (late || queuedTooLong && ref.How == forestall.AtOnce):
 			return from, left, nil
+		case queuedTooLong:
+			return from, nil, fmt.Errorf("transactions are still open after clients were queued for %v: %s; retry when transactions are shorter, or raise listen.hold_for: %w", queueLimit, strings.Join(left, "; "), forestall.ErrRefused)
 		case late || spec.LongTransactions == forestall.PostponeTheMove:
 			return from, nil, fmt.Errorf("transactions are still open after %v: %s; end them, or change postgres.drain_for or postgres.long_transactions: %w", time.Since(began).Round(time.Millisecond), strings.Join(left, "; "), forestall.ErrRefused)
 		}

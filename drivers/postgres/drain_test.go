@@ -40,6 +40,15 @@ func TestPrepareWaitsForLongTransactions(t *testing.T) {
 	_, err = b.Try(t, (*Driver).Prepare, policy(forestall.PostponeTheMove, time.Minute))
 	wantRefusal(t, err, "of app, idle in transaction")
 
+	dry := policy(forestall.WaitForTransactions, time.Hour)
+	dry.How = forestall.AtOnce
+	if res := b.Do(t, (*Driver).Prepare, dry); !strings.Contains(res.Message, "warning: transactions are open: process") {
+		t.Errorf("the dry run reported %q, want the open transaction", res.Message)
+	}
+	dry.Spec.Postgres.DrainFor = forestall.Duration(time.Second)
+	_, err = b.Try(t, (*Driver).Prepare, dry)
+	wantRefusal(t, err, "of app, idle in transaction")
+
 	// The move can still be rejected after Prepare, so Prepare terminates nothing.
 	b.Do(t, (*Driver).Prepare, policy(forestall.TerminateTransactions, 20*time.Millisecond))
 	var commit sync.Once
@@ -60,6 +69,22 @@ func TestPrepareWaitsForLongTransactions(t *testing.T) {
 	ends := policy(forestall.TerminateTransactions, time.Second)
 	ends.Progress = func(_ int, message string) { t.Errorf("Drain reported %q, want no wait", message) }
 	if res := b.Do(t, (*Driver).Drain, ends); !strings.Contains(res.Message, "terminated 1") {
+		t.Errorf("got %q, want one terminated session", res.Message)
+	}
+
+	// Drain gives up before routers reject clients. Only its last attempt terminates early.
+	c = client(t, ref)
+	_, err = c.Exec(t.Context(), "BEGIN")
+	noError(t, err)
+	ref.Spec.Listen = &forestall.ListenSpec{HoldFor: forestall.Duration(100 * time.Millisecond)}
+	for _, what := range []string{forestall.WaitForTransactions, forestall.TerminateTransactions} {
+		_, err = b.Try(t, (*Driver).Drain, policy(what, time.Hour))
+		wantRefusal(t, err, "clients were queued for 50ms")
+	}
+	ref.How = forestall.AtOnce
+	_, err = b.Try(t, (*Driver).Drain, policy(forestall.WaitForTransactions, time.Hour))
+	wantRefusal(t, err, "clients were queued for 50ms")
+	if res := b.Do(t, (*Driver).Drain, policy(forestall.TerminateTransactions, time.Hour)); !strings.Contains(res.Message, "terminated 1") {
 		t.Errorf("got %q, want one terminated session", res.Message)
 	}
 }

@@ -212,6 +212,6 @@ func replayCheckpoint(ctx context.Context, ref drivers.Ref, p place, r record) e
 	if err := primary.QueryRow(ctx, "SELECT (checkpoint_lsn - '0/0')::bigint FROM pg_control_checkpoint()").Scan(&lsn); err != nil {
 		return err
 	}
-	_, err = awaitReplay(ctx, standby, p, seen{}, func(s seen) bool { return s.data.Replayed.Offset > lsn })
+	_, err = awaitReplay(ctx, standby, p, seen{}, func() {}, func(s seen) bool { return s.data.Replayed.Offset > lsn })
 	return err
 }

@@ -46,7 +46,7 @@ func dropPermits(p place) error {
 
 var (
 	errNoSession = errors.New("cannot connect to the server")
-	errRestarted = errors.New("the standby was restarted with higher limits")
+	errRestarted = errors.New("the standby was restarted to resume its replay")
 )
 
 // replayPatience is how long a promotion waits for a replay that makes no progress.
@@ -141,7 +141,9 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 		if ref.Source != "" && !ref.MinPosition.Known() && !r.Writer {
 			done.note = d.fetchWAL(ctx, ref, p, c, s)
 		}
+		unblock := d.unblocker(ctx, ref, p, c)
 		if err := d.open(ctx, ref, p, r, a, m, func(recovering *bool) error {
+			unblock() // a promotion replays all received WAL first
 			return c.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(recovering)
 		}); err != nil {
 			return done, err
@@ -212,11 +214,13 @@ func (d *Driver) open(ctx context.Context, ref drivers.Ref, p place, r *record, 
 }
 
 // replayed waits until the standby has replayed ref.MinPosition and can be promoted.
-// It fails if replay stops making progress.
+// It resumes paused replay and ends sessions that block it, and fails if replay still
+// makes no progress.
 func (d *Driver) replayed(ctx context.Context, ref drivers.Ref, p place, r *record, c *pgx.Conn) (seen, error) {
 	var was forestall.Position
-	since := time.Now()
+	since, unblock := time.Now(), d.unblocker(ctx, ref, p, c)
 	for {
+		unblock()
 		s, err := lookBy(ctx, c, p)
 		if err != nil {
 			return s, err
@@ -227,6 +231,12 @@ func (d *Driver) replayed(ctx context.Context, ref drivers.Ref, p place, r *reco
 			return s, err
 		}
 		enough := !s.data.Replayed.Less(ref.MinPosition)
+		// A promotion ends a pause, but it begins only after ref.MinPosition is replayed.
+		if s.paused && (!enough || ref.Role == forestall.RoleStandby) {
+			if err := d.resumeReplay(ctx, ref, p, r, c); err != nil {
+				return s, err
+			}
+		}
 		switch {
 		case enough && s.holed == "":
 			return s, nil

@@ -174,13 +174,14 @@ func (d *Driver) fetchWAL(ctx context.Context, ref drivers.Ref, p place, c *pgx.
 	ref.Report(40, "fetching the remaining WAL from the former primary at "+ref.Source)
 	// After a start, Received lags behind the local WAL until that has been replayed.
 	// The local WAL must never be overwritten with a failed host's copy.
-	s, err := awaitReplay(ctx, c, p, s, func(s seen) bool { return s.idle || s.data.Replayed.Offset < s.data.Received.Offset })
+	unblock := d.unblocker(ctx, ref, p, c)
+	s, err := awaitReplay(ctx, c, p, s, unblock, func(s seen) bool { return s.idle || s.data.Replayed.Offset < s.data.Received.Offset })
 	var end uint64
 	if err == nil {
 		end, err = requestWAL(ctx, ref, p, s)
 	}
 	if end > s.data.Received.Offset && reload(p) == nil { // the signal wakes the startup process
-		if _, err := awaitReplay(ctx, c, p, s, func(s seen) bool { return s.paused || s.data.Replayed.Offset >= end }); err != nil {
+		if _, err := awaitReplay(ctx, c, p, s, unblock, func(s seen) bool { return s.paused || s.data.Replayed.Offset >= end }); err != nil {
 			d.cfg.Log.Warn("fetched WAL is not replayed yet; promoting, which replays it first", "group", ref.Group, "resource", ref.Resource, "err", err)
 		}
 	}
@@ -195,8 +196,8 @@ func (d *Driver) fetchWAL(ctx context.Context, ref drivers.Ref, p place, c *pgx.
 }
 
 // awaitReplay polls the standby, starting from s, until done is true or replay stalls.
-func awaitReplay(ctx context.Context, c *pgx.Conn, p place, s seen, done func(seen) bool) (seen, error) {
-	for progress := time.Now(); !done(s); {
+func awaitReplay(ctx context.Context, c *pgx.Conn, p place, s seen, unblock func(), done func(seen) bool) (seen, error) {
+	for progress := time.Now(); !done(s); unblock() {
 		if time.Since(progress) > replayPatience {
 			return s, fmt.Errorf("WAL replay has stalled at %s", s.data.Replayed)
 		}

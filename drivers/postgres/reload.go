@@ -85,6 +85,9 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	err = d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
 		failed := d.applySpec(ctx, ref, p, &r, server, c)
 		pending, err = d.pendingRestart(ctx, r.usable(ref), p, r, server, c)
+		if failed == nil && ref.Restarting {
+			failed = d.checkStart(ctx, ref, p, r)
+		}
 		if failed != nil {
 			return failed
 		}

@@ -34,11 +34,11 @@ ALTER ROLE ${role} LOGIN REPLICATION NOSUPERUSER;
 
 // grants are what the role may do, and nothing more: it replicates, watches, ends
 // sessions of others than superusers, reads files for pg_rewind, makes
-// checkpoints and backups, and writes one row.
+// checkpoints and backups, resumes replay, and writes one row.
 const grants = `GRANT pg_monitor, pg_signal_backend, pg_checkpoint TO ${role};
 
 GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), pg_read_binary_file(text),
-	pg_read_binary_file(text, bigint, bigint, boolean), pg_backup_start(text, boolean), pg_backup_stop(boolean) TO ${role};
+	pg_read_binary_file(text, bigint, bigint, boolean), pg_backup_start(text, boolean), pg_backup_stop(boolean), pg_wal_replay_resume() TO ${role};
 
 GRANT SELECT ON pg_hba_file_rules TO ${role};
 

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
 )
@@ -25,6 +26,33 @@ func (p place) inData(path string) string {
 		return path
 	}
 	return filepath.Join(p.Data(), path)
+}
+
+// checkStart refuses a planned stop or a promotion if the server could not start with its
+// files as they are now. A check that cannot run is no reason to refuse, because a
+// failing host may be why the primary moves.
+func (d *Driver) checkStart(ctx context.Context, ref drivers.Ref, p place, r record) error {
+	if r.Adopted != nil && !r.Adopted.Taken {
+		return nil
+	}
+	if err := checkAlterSystem(p, r); errors.Is(err, forestall.ErrRefused) {
+		return err
+	}
+	ref = r.usable(ref)
+	a, err := accountOf(ref.Spec.Postgres)
+	if err == nil {
+		soon, cancel := context.WithTimeout(ctx, aheadFor)
+		defer cancel()
+		err = d.validateConfig(soon, ref, p, r, a)
+	}
+	if errors.Is(err, errInvalidConfig) {
+		cause := strings.TrimPrefix(err.Error(), errInvalidConfig.Error()+": ")
+		return fmt.Errorf("the server could not start with its current configuration files: %s; correct them and retry: %w", cause, forestall.ErrRefused)
+	}
+	if err != nil {
+		d.cfg.Log.Warn("cannot check the configuration files", "group", ref.Group, "resource", ref.Resource, "err", err)
+	}
+	return nil
 }
 
 // validateConfig returns errInvalidConfig if the server could not start with its

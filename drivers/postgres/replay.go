@@ -1,0 +1,129 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/sys/unix"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/procset"
+)
+
+// conflictQuery returns the startup process and the sessions that it may be waiting for.
+// They are known only for a lock, for which pg_blocking_pids omits the startup process.
+// Otherwise each open transaction is a candidate.
+const conflictQuery = `SELECT s.pid, a.pid FROM pg_stat_activity s, pg_stat_activity a
+	WHERE s.backend_type = 'startup' AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid() AND a.usename IS DISTINCT FROM current_user
+	AND CASE WHEN s.wait_event_type = 'Lock' THEN a.pid IN (SELECT held.pid FROM pg_locks wanted JOIN pg_locks held USING (database, relation) WHERE wanted.pid = s.pid AND NOT wanted.granted)
+		ELSE (s.wait_event_type = 'BufferPin' OR s.wait_event LIKE 'RecoveryConflict%') AND a.xact_start IS NOT NULL END`
+
+// conflictsEvery is how often a waiting promotion checks for sessions that block replay.
+const conflictsEvery = 50 * time.Millisecond
+
+// endConflicts terminates the sessions that block a standby's replay, as PostgreSQL does
+// after max_standby_streaming_delay. It uses signals, because Forestall's role may not
+// terminate a superuser's session.
+func (d *Driver) endConflicts(ctx context.Context, ref drivers.Ref, p place, c *pgx.Conn) error {
+	rows, err := c.Query(ctx, conflictQuery)
+	if err != nil {
+		return err
+	}
+	conflicts, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct{ Startup, Session int }])
+	if err != nil || len(conflicts) == 0 {
+		return err
+	}
+	server, runs := p.server()
+	signal := func(pid int, sig unix.Signal) bool {
+		q, ok := procset.Look(pid)
+		return runs && ok && q.Parent == server.PID && q.Signal(sig) == nil
+	}
+	for _, conflict := range conflicts {
+		if signal(conflict.Session, unix.SIGTERM) {
+			d.cfg.Log.Warn("terminated a session that blocks WAL replay before a promotion", "group", ref.Group, "resource", ref.Resource, "pid", conflict.Session)
+		}
+	}
+	signal(conflicts[0].Startup, unix.SIGHUP) // ends its sleep between checks, which lasts up to a second
+	return nil
+}
+
+// unblocker returns a function for a loop that waits for replay. That function calls
+// endConflicts once per conflictsEvery, so a promotion without conflicts runs no query.
+func (d *Driver) unblocker(ctx context.Context, ref drivers.Ref, p place, c *pgx.Conn) func() {
+	last := time.Now()
+	return func() {
+		if time.Since(last) < conflictsEvery {
+			return
+		}
+		if err := d.endConflicts(ctx, ref, p, c); err != nil && ctx.Err() == nil {
+			d.cfg.Log.Warn("cannot check for sessions that block WAL replay", "group", ref.Group, "resource", ref.Resource, "err", err)
+		}
+		last = time.Now()
+	}
+}
+
+// resumeReplay ends an operator's pause. If the role lacks that privilege, it restarts the
+// standby instead and returns errRestarted.
+func (d *Driver) resumeReplay(ctx context.Context, ref drivers.Ref, p place, r *record, c *pgx.Conn) error {
+	const insufficientPrivilege = "42501"
+	d.cfg.Log.Warn("resuming paused WAL replay before a promotion", "group", ref.Group, "resource", ref.Resource)
+	if _, err := c.Exec(ctx, "SELECT pg_wal_replay_resume()"); pglogin.Code(err) != insufficientPrivilege {
+		return err
+	}
+	if err := d.stop(ctx, p, grace(ctx, ref)); err != nil {
+		return err
+	}
+	if err := d.recoverData(ctx, ref, p, r); err != nil {
+		return err
+	}
+	return errRestarted
+}
+
+// prepareStandby is Prepare for the destination of a switchover. It checks the standby
+// and lets it replay what it has received. With ref.MinPosition, the primary has already
+// stopped, so the checks are skipped.
+func (d *Driver) prepareStandby(ctx context.Context, ref drivers.Ref, p place, r *record) (string, error) {
+	if _, runs := p.server(); !runs {
+		return "the standby is not running", nil
+	}
+	if !ref.MinPosition.Known() {
+		if err := d.checkStart(ctx, ref, p, *r); err != nil {
+			return "", err
+		}
+		var delay string
+		if err := ask(ctx, ref, p, r.Port, "SHOW recovery_min_apply_delay", &delay); err != nil {
+			return "", err
+		}
+		if delay != "0" {
+			return "", fmt.Errorf("recovery_min_apply_delay is %s, so the standby cannot take over promptly; remove the delay: %w", delay, forestall.ErrRefused)
+		}
+	}
+	if checksOnly(ref) {
+		return "the checks passed", nil
+	}
+	for {
+		var s seen
+		err := d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) (err error) {
+			if s, err = lookBy(ctx, c, p); err != nil {
+				return err
+			}
+			if ref.MinPosition.Less(s.data.Received) {
+				ref.MinPosition = s.data.Received
+			}
+			s, err = d.replayed(ctx, ref, p, r, c)
+			return err
+		})
+		switch {
+		case errors.Is(err, errRestarted):
+		case errors.Is(err, errTooFew): // received WAL can end inside a record; the operation checks the position
+			return "replay has stopped at " + s.data.Replayed.String(), nil
+		default:
+			return "replayed up to " + s.data.Replayed.String(), err
+		}
+	}
+}

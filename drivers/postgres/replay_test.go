@@ -1,0 +1,134 @@
+package postgres
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/conformance"
+)
+
+func TestPromotionUnblocksReplay(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.Spec.Postgres.Settings["max_standby_streaming_delay"] = "-1"
+	primary, standby := b.pair(t)
+	must(t, primary, "CREATE TABLE report AS SELECT generate_series(1, 1000) n; CREATE TABLE marks (n int)")
+	marks := 0
+	mark := func() forestall.Position {
+		t.Helper()
+		marks++
+		must(t, primary, "INSERT INTO marks VALUES (1)")
+		at := b.Observe(t, primary).Data.Replayed
+		conformance.Until(t, "the standby has received the mark", func() bool { return !b.Observe(t, standby).Data.Received.Less(at) })
+		return at
+	}
+	wantMarks := func() {
+		t.Helper()
+		if got := must(t, standby, "SELECT count(*) FROM marks"); got != itoa(marks) {
+			t.Fatalf("the standby has %s of %d rows", got, marks)
+		}
+	}
+	prepare := func() {
+		t.Helper()
+		ref := standby
+		ref.Role = forestall.RoleStandby
+		b.Do(t, (*Driver).Prepare, ref)
+		wantMarks()
+	}
+	// block starts a superuser's query on the standby, and then makes replay wait for it.
+	block := func(statements ...string) <-chan error {
+		t.Helper()
+		at := mark()
+		conformance.Until(t, "the standby has caught up", func() bool { return !b.Observe(t, standby).Data.Replayed.Less(at) })
+		ended := make(chan error, 1)
+		go func(ref drivers.Ref) {
+			_, err := sql(t, ref, "SELECT count(*), pg_sleep(200) FROM report")
+			ended <- err
+		}(standby)
+		conformance.Until(t, "the query runs", func() bool {
+			return must(t, standby, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == "1"
+		})
+		for _, s := range statements {
+			must(t, primary, s)
+		}
+		if at := mark(); !b.Observe(t, standby).Data.Replayed.Less(at) {
+			t.Fatal("the query does not block replay")
+		}
+		return ended
+	}
+	pause := func() {
+		t.Helper()
+		must(t, standby, "SELECT pg_wal_replay_pause()")
+		conformance.Until(t, "replay is paused", func() bool { return must(t, standby, "SELECT pg_get_wal_replay_pause_state()") == "paused" })
+		mark()
+	}
+
+	ended := block("BEGIN; LOCK report; COMMIT")
+	if prepare(); <-ended == nil {
+		t.Error("the query that held a lock was not terminated")
+	}
+
+	before, _ := placeOf(standby).server()
+	pause()
+	prepare()
+	if now, _ := placeOf(standby).server(); now.PID != before.PID {
+		t.Error("the standby was restarted to resume replay")
+	}
+
+	// A role from an earlier release may not resume replay.
+	must(t, primary, "REVOKE EXECUTE ON FUNCTION pg_wal_replay_resume() FROM forestall")
+	mark()
+	prepare()
+	pause()
+	prepare()
+
+	// A failover has no final position, so the promotion itself meets the conflict.
+	ended = block("DELETE FROM report", "VACUUM report")
+	crash(t, primary)
+	standby.Epoch, standby.Source = 2, ""
+	b.Do(t, (*Driver).Activate, standby)
+	if wantMarks(); <-ended == nil {
+		t.Error("the query with an old snapshot was not terminated")
+	}
+}
+
+func TestPlannedStopIsRefusedIfServerCouldNotStart(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	primary, standby := b.pair(t)
+	standby.Role = forestall.RoleStandby
+	b.exchange(t, primary, standby)
+	for _, c := range []struct {
+		ref              drivers.Ref
+		file, line, want string
+	}{
+		{primary, "data/postgresql.auto.conf", "listen_addresses = '*'", "listen_addresses"},
+		{primary, "data/postgresql.auto.conf", "shared_preload_libraries = 'absent'", "absent"},
+		{primary, "data/postgresql.conf", "no_such_setting = 1", "no_such_setting"},
+		{primary, "conf/pg_hba.conf", "host all all all nonsense", "pg_hba.conf"},
+		{standby, "data/postgresql.conf", "work_mem 1 2", "syntax error"},
+	} {
+		path := filepath.Join(c.ref.Dir, c.file)
+		valid, err := os.ReadFile(path)
+		noError(t, err)
+		noError(t, os.WriteFile(path, []byte(string(valid)+c.line+"\n"), 0o600))
+		_, err = b.Try(t, (*Driver).Prepare, c.ref)
+		wantRefusal(t, err, c.want)
+		if c.ref.Restarting = true; c.ref.Role != forestall.RoleStandby {
+			_, err = b.Driver.Reload(t.Context(), c.ref)
+			wantRefusal(t, err, c.want)
+		}
+		noError(t, os.WriteFile(path, valid, 0o600))
+	}
+	b.Do(t, (*Driver).Prepare, primary)
+	b.Do(t, (*Driver).Prepare, standby)
+
+	must(t, standby, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'")
+	must(t, standby, "SELECT pg_reload_conf()")
+	conformance.Until(t, "the delay is in effect", func() bool { return must(t, standby, "SHOW recovery_min_apply_delay") == "1h" })
+	_, err := b.Try(t, (*Driver).Prepare, standby)
+	wantRefusal(t, err, "recovery_min_apply_delay is 1h")
+}
