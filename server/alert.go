@@ -48,7 +48,19 @@ type picture struct {
 	leader       forestall.ServerID
 	quorumAtRisk bool
 	host         func(forestall.NodeID, time.Time) *forestall.HostReport
+	flush        func(forestall.ResourceID) evidence.Flush // nil if no progress is known
 	now          time.Time
+}
+
+// progress returns the flush progress of a standby. One that is no longer reported keeps
+// its last value in the store, so old progress counts as unknown.
+func (p picture) progress(id forestall.ResourceID) operation.Flush {
+	if p.flush == nil {
+		return operation.Flush{}
+	}
+	f := operation.Flush(p.flush(id))
+	f.Flushing = f.Flushing && p.now.Sub(f.At) <= evidence.TTL
+	return f
 }
 
 // alerts is what a human should know, from the same inputs as the planner.
@@ -94,7 +106,7 @@ func (p picture) alerts() []forestall.Alert {
 				add("GlassBroken", critical, about, "automation of %s is suspended after a break-glass promotion, until an operator chooses which writes to keep: %s", g.Spec.ID, by)
 			}
 		}
-		if n := operation.Lacking(p.state, g); n > 0 {
+		if n := operation.Blocking(p.state, g, p.progress); n > 0 {
 			add(writesWait, critical, about, "commits on %s are blocked: %s is waiting for synchronous standbys (%d missing)", g.Spec.ID, g.Sync.Writer, n)
 		}
 		if m := g.UnitMove; m != nil && p.state.Apart(g.Spec.ID, m.To) {

@@ -21,6 +21,19 @@ import (
 // StartOperation starts a manual operation. It checks the same guards as the planner,
 // except those that only restrict automation.
 func (b backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (forestall.Operation, forestall.Decision, error) {
+	op, d, err := b.startOperation(ctx, w, ask)
+	if err != nil || !w.ValidateOnly {
+		return op, d, err
+	}
+	guards, err := b.checkOnNodes(ctx, b.node.State(), op)
+	if d.Guards = slices.Concat(d.Guards, guards); err != nil {
+		return forestall.Operation{}, d, err
+	}
+	return op, d, nil
+}
+
+// startOperation is StartOperation without a dry run's checks on the nodes, which take time.
+func (b backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (forestall.Operation, forestall.Decision, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return forestall.Operation{}, forestall.Decision{}, err
@@ -67,6 +80,7 @@ func (b backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 	}
 	op = scheduler.StartAsked(d, asked, id, s)
 	op.Step, op.StepSince, op.Weights, op.Rollout = operation.FirstStep(ask.Kind), now, ask.Weights, ask.Rollout
+	op.Restore = operation.RouteBeforeRestart(s, g)
 	after, err := b.change(ctx, w, fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})
 	if err != nil {
 		return forestall.Operation{}, d, err

@@ -170,7 +170,7 @@ func (s *Server) planMove(ctx context.Context, log fsm.State, d fsm.Datacenter, 
 	}
 	detail = "its spec names no usable environment in another datacenter"
 	for _, ask := range options {
-		_, _, err := backend{s}.StartOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: "evacuation"}, Reason: "dry run", ValidateOnly: true}, ask)
+		_, _, err := backend{s}.startOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: "evacuation"}, Reason: "dry run", ValidateOnly: true}, ask)
 		switch {
 		case err != nil:
 			detail = err.Error()

@@ -116,7 +116,7 @@ func (l *leader) tell(now time.Time) {
 	servers := l.around()
 	current := picture{
 		state: s, view: v, decisions: decisions, routes: l.seen.RouteFaults(now), clocks: servers.clocks, leader: servers.self,
-		quorumAtRisk: servers.quorumAtRisk, host: l.seen.Host, now: now,
+		quorumAtRisk: servers.quorumAtRisk, host: l.seen.Host, flush: l.seen.Flush, now: now,
 	}.alerts()
 	current, l.alerting = lasting(append(current, servers.federation...), l.alerting, now)
 	current = append(current, l.surveyed.alerts()...)

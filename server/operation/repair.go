@@ -30,11 +30,13 @@ func (r run) restart() Step {
 		t.Verb = forestall.VerbActivate
 	}
 	res, done, bad := r.outcome(t)
-	switch {
+	switch _, behind := r.applied(); {
 	case bad != "":
-		return r.fail("restart of %s: %s", r.src.ID, bad)
+		return r.failRestart("restart of %s: %s", r.src.ID, bad)
+	case !done && queueing(r.g.Route) && behind != "" && r.waited() < settleWithin:
+		return wait("%s", behind)
 	case !done && r.lost(r.src):
-		return r.fail("restart of %s: the agent on %s stopped reporting", r.src.ID, r.src.Node)
+		return r.failRestart("restart of %s: the agent on %s stopped reporting", r.src.ID, r.src.Node)
 	case !done:
 		return r.inFlight(t, res)
 	}
@@ -79,8 +81,11 @@ func (r run) verifyRestart() Step {
 // serves reports whether res is ready and its probes do not fail.
 func (r run) serves(res forestall.Resource) (bool, string) {
 	ready, why := r.ready(res)
-	if ready && r.v.Seen[res.ID].Failing {
+	switch seen := r.v.Seen[res.ID]; {
+	case ready && seen.Failing:
 		return false, "its probes fail"
+	case ready && !seen.UnreachedSince.IsZero():
+		return false, "its probes fail on all other nodes"
 	}
 	return ready, why
 }
@@ -93,8 +98,12 @@ func (r run) restarted(res forestall.TaskResult) Step {
 		c = r.reassess(res)
 	}
 	elsewhere := moved && slices.ContainsFunc(r.g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == r.src.ID && e.Address != res.Address })
-	if elsewhere || r.single() && r.g.Route.Epoch != r.g.Epoch {
-		c = append(c, r.route(routing.Readdress(r.g.Route, r.src.ID, cmp.Or(res.Address, r.src.Address)), r.g.Epoch))
+	route, queued := r.g.Route, queueing(r.g.Route)
+	if queued {
+		route = serving(route, r.src.ID)
+	}
+	if elsewhere || queued || r.single() && r.g.Route.Epoch != r.g.Epoch {
+		c = append(c, r.route(routing.Readdress(route, r.src.ID, cmp.Or(res.Address, r.src.Address)), r.g.Epoch))
 	}
 	if r.manual() {
 		return do(append(c, r.advance(stepVerify, "%s", res.Message))...)
@@ -131,14 +140,14 @@ func (r run) anew() Step {
 	case res.Done && res.OK:
 		return r.restarted(res)
 	case res.Done && res.Refused && r.s.Has(fsm.EpochAgain):
-		return do(r.nextEpoch("", forestall.Position{}), r.another(string(forestall.VerbActivate), "%s; epoch %d granted to %s for another attempt", res.Message, r.g.NextEpoch(), r.src.ID))
+		return r.queueForRestart(r.nextEpoch("", forestall.Position{}), r.another(string(forestall.VerbActivate), "%s; epoch %d granted to %s for another attempt", res.Message, r.g.NextEpoch(), r.src.ID))
 	case res.Done:
 		return r.fail("%s is read-only: %s", r.src.ID, res.Message)
 	case fresh && !r.manual() && s.Running == "yes" && (s.Role == forestall.RoleStandby || s.Role == forestall.RoleWriter && s.Ready) && r.waited() <= restartWithin+taskSlack:
 		// If it writes already, a new leader asks again and gets the result from the agent's journal.
 		return r.inFlight(t, res)
 	case fresh && s.Running == "no":
-		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.another(string(forestall.VerbRestart), "all its processes have exited; epoch %d granted to %s for the restart", r.g.NextEpoch(), r.src.ID))
+		return r.queueForRestart(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.another(string(forestall.VerbRestart), "all its processes have exited; epoch %d granted to %s for the restart", r.g.NextEpoch(), r.src.ID))
 	case r.waited() > proveWithin, r.lost(r.src):
 		return r.fail("%s was not restarted, because its agent did not confirm that its processes have exited", r.src.ID)
 	case fresh && r.manual(): // it hangs, and an operator chose to kill it

@@ -55,3 +55,13 @@ func TestManualRestartWaitsForProbes(t *testing.T) {
 		}
 	}
 }
+
+func TestRestartWaitsForProbesOnOtherNodes(t *testing.T) {
+	w := restartHung(t, forestall.Multi, func(*world) {})
+	w.reach(stepVerify)
+	now := w.now.Add(stableFor)
+	w.v.Seen["shop-1"] = Sight{Running: "yes", Ready: true, UnreachedSince: w.now, At: now}
+	if step := Next(w.s, w.newest().ID, w.v, now); !strings.Contains(step.Waiting, "probes fail on all other nodes") {
+		t.Errorf("got %+v, want a wait for the probes", step)
+	}
+}

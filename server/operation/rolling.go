@@ -169,7 +169,10 @@ func withoutEndpoint(route forestall.Route, id forestall.ResourceID) forestall.R
 
 // prepareMember lets the writer's driver veto the restart, or shorten it.
 func (r run) prepareMember(m forestall.Resource) Step {
-	t := r.task(forestall.VerbPrepare, m, prepareWithin)
+	if step, pending := r.awaitRelease(m); pending {
+		return step
+	}
+	t := r.prepareTask(m)
 	res, done, bad := r.outcome(t)
 	switch {
 	case !done:
@@ -217,11 +220,13 @@ func (r run) drainMember(m forestall.Resource) Step {
 	if _, behind := r.applied(); behind != "" && r.waited() < appliedWithin {
 		return wait("%s", behind)
 	}
-	t := r.task(forestall.VerbDrain, m, limit)
+	t := r.drainTask(m)
 	if !covered { // clients are queued, so do not wait long for idle connections
 		limit = settleWithin / 2
 	}
 	switch res, done, bad := r.outcome(t); {
+	case res.Refused && r.single(): // serve the queued clients, and wait for the open work meanwhile
+		return do(r.returnAs(m, m.Role), r.route(r.originalRoute(m), r.g.Epoch), r.advance(memberStep("prepare", m), "%s", bad))
 	case bad != "":
 		return r.abort("cannot drain %s: %s", m.ID, bad)
 	case !done:

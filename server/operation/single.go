@@ -35,10 +35,16 @@ func (r run) singleSwitchover() Step {
 	}
 	switch verb {
 	case "check":
+		if step, pending := r.awaitRelease(r.src); pending {
+			return step
+		}
 		if why := r.blocker(); why != "" {
+			if step, pending := r.prepareStandby(); pending { // blocked replay may be the cause
+				return step
+			}
 			return r.awaitReady(why)
 		}
-		t := r.task(forestall.VerbPrepare, r.src, prepareWithin) // while work goes on
+		t := r.prepareTask(r.src)
 		t.Source = r.dst.Address
 		res, done, bad := r.outcome(t)
 		switch {
@@ -47,8 +53,11 @@ func (r run) singleSwitchover() Step {
 		case res.Refused, !r.reachable(r.src) && bad != "":
 			return r.abort("%s cannot be switched over now: %s", r.src.ID, bad)
 		}
+		if step, pending := r.prepareStandby(); pending {
+			return step
+		}
 		said := fmt.Sprintf("%s is ready; %s: %s", r.dst.ID, r.src.ID, cmp.Or(bad, res.Message, "not prepared"))
-		if l := r.spec.Listen; l != nil && l.PassFile != "" && r.open(r.src.ID) > 0 {
+		if l := r.spec.Listen; l != nil && l.PassFile != "" && r.open(r.src.ID) > 0 && r.src.Phase == forestall.Steady {
 			return do(r.route(routing.Ahead(r.g.Route, r.dst.ID, r.dst.Address), r.g.Epoch), r.advance("connect", "%s", said))
 		}
 		return r.holdBack(said)
@@ -68,10 +77,15 @@ func (r run) singleSwitchover() Step {
 		if _, behind := r.applied(); behind != "" && r.waited() < appliedWithin {
 			return wait("%s", behind)
 		}
+		if r.steps("drain") > 0 {
+			return do(r.another("drain", "routers are queueing new requests"))
+		}
 		return do(r.advance("drain", "routers are queueing new requests"))
 	case "drain":
-		t := r.task(forestall.VerbDrain, r.src, r.spec.Policy.DrainTimeout.D())
+		t := r.drainTask(r.src)
 		switch res, done, bad := r.outcome(t); {
+		case res.Refused: // serve the queued clients, and wait for the open work meanwhile
+			return do(r.route(serving(r.g.Route, r.src.ID), r.g.Epoch), r.another("check", "%s", bad))
 		case bad != "":
 			return r.abort("could not drain %s: %s", r.src.ID, bad)
 		case !done:
@@ -93,6 +107,9 @@ func (r run) singleSwitchover() Step {
 
 // holdBack has the routers keep new work back, and the source finish what it has.
 func (r run) holdBack(said string) Step {
+	if r.src.Phase == forestall.Draining { // since an earlier attempt
+		return do(r.nobody(), r.advance("hold", "%s", said))
+	}
 	return do(r.order(r.src.ID, fsm.T8, "%s", r.op.Reason), r.nobody(), r.advance("hold", "%s", said))
 }
 
@@ -367,7 +384,7 @@ func (r run) forward(verb string) Step {
 		}
 		if why = cmp.Or(why, short); why != "" {
 			if r.waited() < catchUpWithin && r.dst.Health != forestall.Broken {
-				return wait("%s: %s", r.dst.ID, why)
+				return r.awaitReplay(why)
 			}
 			return do(r.another("choose", "%s: %s", r.dst.ID, why))
 		}

@@ -129,8 +129,15 @@ func follows(m forestall.Resource) bool {
 }
 
 // Lacking returns the number of synchronous standbys that the primary of g is missing.
-// It acknowledges no commits until they are back.
+// It acknowledges no commits until they are back. Lacking uses only the standbys' health;
+// Blocking is more accurate.
 func Lacking(s fsm.State, g forestall.Group) int {
+	return Blocking(s, g, func(forestall.ResourceID) Flush { return Flush{} })
+}
+
+// Blocking returns the number of synchronous standbys that the primary of g is waiting for
+// in vain. flush returns a standby's current progress. If that is unknown, its health decides.
+func Blocking(s fsm.State, g forestall.Group, flush func(forestall.ResourceID) Flush) int {
 	p := g.Spec.Capabilities().Sync
 	if p.Standbys == 0 || g.Sync.Writer == "" {
 		return 0
@@ -140,7 +147,8 @@ func Lacking(s fsm.State, g forestall.Group) int {
 		k = g.Sync.Ordered.K
 	}
 	for _, m := range s.ResourcesOf(g.Spec.ID) {
-		if follows(m) && (g.Sync.Index == 0 || slices.Contains(g.Sync.Ordered.Members, m.ID)) {
+		f := flush(m.ID)
+		if confirms := f.Flushing && m.Role == forestall.RoleStandby || follows(m) && !f.Stalled; confirms && (g.Sync.Index == 0 || slices.Contains(g.Sync.Ordered.Members, m.ID)) {
 			k--
 		}
 	}

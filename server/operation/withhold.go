@@ -27,7 +27,10 @@ func withholdOf(op forestall.Operation, epoch uint64, m forestall.ResourceID, no
 func TasksOf(s fsm.State, op forestall.Operation, now time.Time) []forestall.TaskID {
 	ids := []forestall.TaskID{TaskOf(op)}
 	if op.Kind == forestall.RollingRestart {
-		return append(ids, restartTaskOf(op))
+		return append(ids, restartTaskOf(op), attemptOf(op))
+	}
+	if op.Kind == forestall.Switchover || op.Kind == forestall.Failback {
+		ids = append(ids, standbyTaskOf(op))
 	}
 	if op.Relocates() {
 		ids = append(ids, hostCheckOf(op, now))

@@ -1,0 +1,66 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
+)
+
+// nodeCheckWithin limits a dry run's checks on the nodes. It is below the CLI's timeout.
+const nodeCheckWithin = 12 * time.Second
+
+// checkOnNodes runs the checks that the drivers would make before op affects clients, and
+// returns each as a guard. The error is the refusal that op would end with.
+func (b backend) checkOnNodes(ctx context.Context, s fsm.State, op forestall.Operation) (guards []forestall.Guard, refusal error) {
+	within := nodeCheckWithin
+	if deadline, ok := ctx.Deadline(); ok {
+		within = min(within, time.Until(deadline)*3/4)
+	}
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	tasks := operation.NodeChecks(s, op, forestall.TaskID(fmt.Sprintf("%s.dry-run-%s", op.Group, token(4))), within)
+	for _, t := range tasks {
+		b.seen.Expect(t.ID, t.Node)
+		b.agents.Order(s, t, time.Now())
+	}
+	for _, t := range tasks {
+		g := forestall.Guard{Name: "node-check", Limit: "no objection from the driver", Lifts: "resolve this on " + string(t.Node)}
+		res := b.awaitTask(ctx, t)
+		_, warning, warns := strings.Cut(res.Message, "warning: ")
+		switch {
+		case res.Refused:
+			g.Value = res.Message
+			if refusal == nil {
+				refusal = fmt.Errorf("%s of %s: %w: guard %s: %s", op.Kind, op.Group, forestall.ErrRefused, g.Name, g.Value)
+			}
+		case !res.OK:
+			g.Value = fmt.Sprintf("%s was not checked: %s", t.Resource, res.Message)
+		case warns:
+			g.Value = fmt.Sprintf("%s: %s", t.Resource, warning)
+		default:
+			g.OK, g.Value, g.Lifts = true, string(t.Resource)+" passed", ""
+		}
+		guards = append(guards, g)
+	}
+	return guards, refusal
+}
+
+// awaitTask returns the result of t, or a failure if there is none when ctx ends.
+func (b backend) awaitTask(ctx context.Context, t forestall.Task) forestall.TaskResult {
+	ticks := time.NewTicker(20 * time.Millisecond)
+	defer ticks.Stop()
+	for {
+		if res, _ := b.seen.Task(t.ID); res.Done {
+			return res
+		}
+		if ctx.Err() != nil || !b.agents.Connected(t.Node) {
+			return forestall.TaskResult{Message: fmt.Sprintf("the agent on %s did not respond", t.Node)}
+		}
+		<-ticks.C
+	}
+}

@@ -1,0 +1,102 @@
+package operation
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/routing"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// Routers queue a single writer's clients while its route has no weight, and reject each
+// after listen.hold_for. This file keeps that period as short as it can be, and no shorter.
+
+const (
+	// drainAttempts is how often clients are queued for one planned stop of a writer.
+	drainAttempts = 5
+	// releaseFor is how long clients are served between two attempts.
+	releaseFor = time.Second
+)
+
+// queueing reports whether routers queue all clients of route.
+func queueing(route forestall.Route) bool {
+	return len(route.Endpoints) > 0 && !slices.ContainsFunc(route.Endpoints, func(e forestall.Endpoint) bool { return e.Weight > 0 })
+}
+
+// serving returns route with all traffic going to writer.
+func serving(route forestall.Route, writer forestall.ResourceID) forestall.Route {
+	return routing.WithWeights(route, map[forestall.ResourceID]int{writer: 100})
+}
+
+// drainTask returns the task that waits for the open work of res. The last attempt tells
+// the driver that no other follows.
+func (r run) drainTask(res forestall.Resource) forestall.Task {
+	t := r.task(forestall.VerbDrain, res, r.spec.Policy.DrainTimeout.D())
+	if t.ID = attemptOf(r.op); r.single() && r.steps("drain") >= drainAttempts {
+		t.How = forestall.AtOnce
+	}
+	return t
+}
+
+// prepareTask returns the task that checks writer and waits for its long transactions
+// while clients are served.
+func (r run) prepareTask(writer forestall.Resource) forestall.Task {
+	within := prepareWithin
+	if r.steps("drain") > 0 {
+		within += r.spec.Policy.DrainTimeout.D()
+	}
+	t := r.task(forestall.VerbPrepare, writer, within)
+	t.ID = attemptOf(r.op)
+	return t
+}
+
+// attemptOf is like TaskOf, but returns a new ID when a rolling restart repeats a step.
+func attemptOf(op forestall.Operation) forestall.TaskID {
+	if i := slices.IndexFunc(op.Steps, func(st forestall.StepRecord) bool { return st.Name == op.Step }); i >= 0 && i < len(op.Steps)-1 {
+		return forestall.TaskID(fmt.Sprintf("%s-%d", TaskOf(op), len(op.Steps)))
+	}
+	return TaskOf(op)
+}
+
+// awaitRelease delays the next attempt to drain writer until the queued clients have been
+// served. It rolls the operation back if no attempt is left.
+func (r run) awaitRelease(writer forestall.Resource) (s Step, pending bool) {
+	switch attempts := r.steps("drain"); {
+	case attempts >= drainAttempts:
+		return r.abort("could not drain %s in %d attempts: %s", writer.ID, attempts, r.op.Steps[len(r.op.Steps)-2].Message), true
+	case attempts > 0 && r.since() < releaseFor:
+		return wait("serving the queued clients before the next attempt to drain %s", writer.ID), true
+	}
+	return Step{}, false
+}
+
+// queueForRestart appends the route that queues clients to c, which grants the next epoch.
+// A database accepts connections before its promotion, and would reject their writes.
+func (r run) queueForRestart(c ...fsm.Command) Step {
+	if r.s.Has(fsm.QueuedRestarts) && r.spec.Capabilities().HoldsData && r.src.Health == forestall.Broken && len(r.g.Route.Endpoints) > 0 {
+		c = append(c, r.route(routing.WithWeights(r.g.Route, nil), r.g.NextEpoch()))
+	}
+	return do(c...)
+}
+
+// failRestart ends a restart as failed. It restores the route, because the source can
+// still recover without another operation.
+func (r run) failRestart(format string, args ...any) Step {
+	s := r.fail(format, args...)
+	if queueing(r.g.Route) {
+		s.Commands = slices.Insert(s.Commands, 0, fsm.Command(r.route(serving(r.g.Route, r.src.ID), r.g.Epoch)))
+	}
+	return s
+}
+
+// RouteBeforeRestart returns the route that g had before its running restart queued the
+// clients, or nil if there is no such restart. An operation that replaces the restart
+// must roll back to this route.
+func RouteBeforeRestart(s fsm.State, g forestall.Group) *forestall.Route {
+	if op, _ := s.Operation(g.Operation); op.Kind == forestall.Restart && queueing(g.Route) {
+		return new(serving(g.Route, op.Source))
+	}
+	return nil
+}
