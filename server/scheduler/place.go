@@ -51,7 +51,7 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 			}
 		}
 	}
-	var first, slow, risky, crowded *placement
+	var first, slow, risky *placement
 	for _, o := range append(options, further...) {
 		p := k.try(o.env, o.rule.Tier)
 		p.checks = append(p.checks, k.otherDomain(o.env), k.spend(p.hourly))
@@ -65,8 +65,6 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 		e := k.place(o.env)
 		if !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady }) && (e == nil || !e.Storm) {
 			switch {
-			case k.hasCopy(p.node):
-				crowded = cmp.Or(crowded, p)
 			case k.bootsTooSlowly(p, forecast):
 				slow = cmp.Or(slow, p)
 			case p.risky:
@@ -79,7 +77,7 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 			first = p
 		}
 	}
-	return cmp.Or(risky, slow, crowded, first)
+	return cmp.Or(risky, slow, first)
 }
 
 // hasCopy reports whether a node already hosts a standby with the group's data. A second
@@ -115,7 +113,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 		case !n.Alive || !n.Connected || n.Used >= n.Slots:
 		case k.source != nil && k.source.Node == n.ID && k.in.Spec.WriterPolicy != forestall.Multi: // it would fail with its writer
 		case !suits(n, sizes):
-		case k.occupied(n.ID):
+		case k.occupied(n.ID), k.hasCopy(n.ID):
 		case k.heldAt(e.Environment.ID, n.ID) != nil:
 			held = append(held, n)
 		default:
@@ -148,7 +146,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 	}
 	p.checks = append(p.checks,
 		slotLimit(e, limit),
-		guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (connected, not paused, with a free slot, and hosting neither the primary nor a copy that awaits repair)", e.eligible(len(fit)), env), "at least 1", "add a node or a slot in "+string(env)),
+		guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (connected, not paused, with a free slot, and hosting no other copy of the data)", e.eligible(len(fit)), env), "at least 1", "add a node or a slot in "+string(env)),
 	)
 	return p
 }

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -29,5 +30,20 @@ func TestRunningStandbyRejoinsBeforeFailedCopy(t *testing.T) {
 		if d := Decide(in); d.Class != "rejoin" || d.Destination != c.want {
 			t.Errorf("%s: decided %s to %s: %s; want a rejoin of %s", name, d.Class, d.Destination, d.Reason, c.want)
 		}
+	}
+}
+
+func TestNewCopyIsNotPlacedBesideAnother(t *testing.T) {
+	in := synchronous(forestall.StrictSync)
+	in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
+	standby := spare("shop-2", "west")
+	in.Members = append(in.Members[:1], standby)
+	for i := range in.Places {
+		if p := &in.Places[i]; p.Environment.ID == "west" {
+			p.Nodes = slices.DeleteFunc(p.Nodes, func(n Site) bool { return n.ID != standby.Node })
+		}
+	}
+	if d := Decide(in); d.Operation != "" || firstVeto(d) != "destination-capacity" {
+		t.Errorf("decided %q: %s", d.Operation, d.Reason)
 	}
 }
