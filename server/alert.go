@@ -215,6 +215,8 @@ func (p picture) down(g forestall.Group) string {
 			return ""
 		case r.Health == forestall.Broken:
 			bad = append(bad, fmt.Sprintf("%s failed: %s", r.ID, r.Reason))
+		case seen.Unreachable && seen.Commits && slices.Contains(seen.FailingFrom, r.Node):
+			bad = append(bad, fmt.Sprintf("%s can commit, but its probes fail on its own host too; check its connection limit and load", r.ID))
 		case seen.Unreachable:
 			bad = append(bad, fmt.Sprintf("%s is unreachable from other hosts; check the network and firewall of %s", r.ID, r.Node))
 		case len(seen.FailingFrom) > 0 && len(seen.PassingFrom) == 0 && p.now.Sub(seen.At) <= evidence.TTL:

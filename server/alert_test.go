@@ -510,3 +510,15 @@ func TestAFullQueueNeverHoldsUpPlanning(t *testing.T) {
 		t.Errorf("%v are counted as failed, 3 found no room", got)
 	}
 }
+
+func TestGroupDownBlamesTheNetworkOnlyIfLocalProbesPass(t *testing.T) {
+	s := built(t, serving()...)
+	g, _ := s.Group("shop")
+	for want, failing := range map[string][]forestall.NodeID{"firewall": {"n2"}, "connection limit": {"n1", "n2"}} {
+		seen := scheduler.Seen{Running: "yes", Commits: true, Unreachable: true, FailingFrom: failing, At: noon}
+		p := picture{state: s, view: scheduler.View{Seen: map[forestall.ResourceID]scheduler.Seen{"shop-1": seen}}, now: noon}
+		if got := p.down(g); !strings.Contains(got, want) {
+			t.Errorf("failing from %v: %s", failing, got)
+		}
+	}
+}

@@ -186,6 +186,9 @@ func (d *Driver) fetchWAL(ctx context.Context, ref drivers.Ref, p place, c *pgx.
 		}
 	}
 	switch {
+	case err != nil && ref.Spec.Postgres.Sync > 0:
+		d.cfg.Log.Warn("cannot fetch the former primary's remaining WAL", "group", ref.Group, "resource", ref.Resource, "err", err)
+		return fmt.Sprintf("; could not fetch the former primary's remaining WAL (%v); commits that this standby confirmed are unaffected", err)
 	case err != nil:
 		d.cfg.Log.Warn("cannot fetch the former primary's remaining WAL; unreplicated writes are lost", "group", ref.Group, "resource", ref.Resource, "err", err)
 		return fmt.Sprintf("; could not fetch the former primary's remaining WAL, so any unreplicated writes are lost (%v)", err)
