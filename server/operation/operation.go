@@ -44,6 +44,9 @@ type View struct {
 	PoweredOff map[forestall.NodeID]string
 	// Progressed is when the current step's task last reported new progress, or zero.
 	Progressed time.Time
+	// Replaceable is true if the planner would fail over without approval once the running
+	// restart has failed.
+	Replaceable bool
 	// Verdict is the current result of comparing the destination with the source or
 	// baseline.
 	Verdict forestall.Verdict

@@ -24,12 +24,15 @@ func (r run) restart() Step {
 	case first && r.manual():
 		return r.stopForRestart()
 	}
-	t := r.task(forestall.VerbRestart, r.src, r.startLimit(restartWithin))
+	t := r.task(forestall.VerbRestart, r.src, r.restartLimit())
 	// A driver restarts a fenced resource as a standby, so it must be activated.
 	if r.verb() == string(forestall.VerbActivate) || r.manual() || r.single() && r.spec.Capabilities().HoldsData {
 		t.Verb = forestall.VerbActivate
 	}
 	res, done, bad := r.outcome(t)
+	if step, handled := r.slowStart(t, res); handled {
+		return step
+	}
 	switch _, behind := r.applied(); {
 	case bad != "":
 		return r.failRestart("restart of %s: %s", r.src.ID, bad)
@@ -136,6 +139,9 @@ func (r run) anew() Step {
 	s, ok := r.v.Seen[r.src.ID]
 	fresh := ok && r.now.Sub(s.At) <= freshFor
 	t := r.task(forestall.VerbActivate, r.src, restartWithin)
+	if step, handled := r.slowStart(t, r.v.Tasks[t.ID]); handled {
+		return step
+	}
 	switch res := r.v.Tasks[t.ID]; {
 	case res.Done && res.OK:
 		return r.restarted(res)

@@ -8,6 +8,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/operation"
+	"github.com/forestall/forestall/server/scheduler"
 )
 
 // advance takes the operations of groups as far as the observations allow. A step that
@@ -38,6 +39,10 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 			seen.Verdict = l.judge(s, op, now)
 		}
 		seen.Progressed = l.cfg.Seen.Progressed(operation.TaskOf(op))
+		if res := seen.Tasks[operation.TaskOf(op)]; op.Kind == forestall.Restart && res.Done && !res.OK {
+			g, _ := s.Group(op.Group)
+			seen.Replaceable = g.Spec.Capabilities().HoldsData && scheduler.Replaceable(s, l.cfg.Seen.View(s, now), g, now)
+		}
 		step := l.next(s, op, seen, now)
 		for i, t := range step.Tasks {
 			if b := l.decided(op, t.Resource); b != nil {
