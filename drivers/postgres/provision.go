@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/pglogin"
 )
 
 // Provision implements drivers.Driver. It makes the resource a standby of ref.Source
@@ -45,6 +46,14 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		return drivers.Result{}, ref.Wrap("provision", err)
 	}
 	s, err := d.caughtUp(ctx, ref, p, r)
+	if errors.Is(err, errWALRemoved) { // a second attempt finds that too, and takes a base backup
+		if err = d.stop(ctx, p, 0); err == nil {
+			err = d.provision(ctx, ref, &r)
+		}
+		if err == nil {
+			s, err = d.caughtUp(ctx, ref, p, r)
+		}
+	}
 	if err == nil {
 		if err := checkpointNewTimeline(ctx, ref, p, s.data.Received.Timeline); err != nil {
 			d.cfg.Log.Debug("the primary has not completed a checkpoint on its timeline", "resource", ref.Resource, "err", err)
@@ -529,6 +538,32 @@ func parseProgress(line string) (int, bool) {
 // write something.
 const nudgeEach = 5
 
+// errWALRemoved means that the source removed WAL after the standby was told to follow it.
+// A new primary has no slot for the other standbys when its first checkpoint runs.
+var errWALRemoved = errors.New("the source no longer has the WAL that the standby needs")
+
+// walRemoved reports whether the oldest WAL segment of ref.Source is newer than the one that
+// the standby needs next. It returns false if that cannot be determined.
+func walRemoved(ctx context.Context, ref drivers.Ref, s seen) bool {
+	if ref.Source == "" {
+		return false
+	}
+	c, err := there(ctx, ref, ref.Source, false)
+	if err != nil {
+		return false
+	}
+	defer pglogin.Close(c)
+	var size uint64
+	var oldest string
+	err = c.QueryRow(ctx, `SELECT pg_size_bytes(current_setting('wal_segment_size')), min(substr(name, 9) COLLATE "C")
+		FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'`).Scan(&size, &oldest)
+	return err == nil && oldest > segment(max(s.data.Received.Offset, s.data.Replayed.Offset)+1, size)
+}
+
+// checkSourceEach is the number of status checks of a standby between two checks that its
+// source still has the WAL.
+const checkSourceEach = 50
+
 // caughtUp waits until a standby streams from its source with no more than the
 // allowed lag; a server without a source is there at once.
 func (d *Driver) caughtUp(ctx context.Context, ref drivers.Ref, p place, r record) (seen, error) {
@@ -544,6 +579,9 @@ func (d *Driver) caughtUp(ctx context.Context, ref drivers.Ref, p place, r recor
 		}
 		if r.Source == "" || s.data.Role == forestall.RoleWriter || s.data.Source == r.Source && s.data.LagBytes <= ref.Spec.Postgres.MaxLag && !s.again && s.holed == "" {
 			if s.data.Role == forestall.RoleStandby {
+				if walRemoved(ctx, ref, s) { // the receiver appears to stream until its request is rejected
+					return s, errWALRemoved
+				}
 				err = dropSlotsOf(ctx, ref, p, r.Port)
 			}
 			return s, err
@@ -552,6 +590,9 @@ func (d *Driver) caughtUp(ctx context.Context, ref drivers.Ref, p place, r recor
 			if err := nudge(ctx, ref); err != nil {
 				d.cfg.Log.Debug("cannot commit an empty transaction on the idle source to confirm the standby's position", "resource", ref.Resource, "err", err)
 			}
+		}
+		if try%checkSourceEach == 0 && s.idle && walRemoved(ctx, ref, s) {
+			return s, errWALRemoved
 		}
 		ref.Report(95, fmt.Sprintf("catching up: %s behind %s (%s)", s.data.LagBytes, r.Source, orNone(s.status)))
 		if err := owned.Sleep(ctx, 10*time.Millisecond); err != nil {
