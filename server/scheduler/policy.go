@@ -34,7 +34,9 @@ func policy() []rule {
 		{"follow", true, (*situation).called, (*situation).follow},
 		{"go-along", true, func(k *situation) bool { return k.leaver() != nil }, (*situation).goAlong},
 		{"rejoin", true, func(k *situation) bool { return k.stray() != nil && !k.urgent() }, (*situation).rejoin},
-		{"floor", true, func(k *situation) bool { return k.floorGap() != nil && !k.urgent() && !k.foreign() }, (*situation).keepFloor},
+		{"floor", true, func(k *situation) bool {
+			return k.floorGap() != nil && !k.urgent() && !k.foreign() && !k.awaitsNewSource()
+		}, (*situation).keepFloor},
 		{"prediction-off", false, func(k *situation) bool { return k.pol.Prediction == "off" && k.risky() }, (*situation).consider},
 		{"stale", false, func(k *situation) bool { return !k.scored(k.source) }, (*situation).consider},
 		{"workload", false, func(k *situation) bool { return k.risky() && k.cause() == forestall.CauseWorkload }, (*situation).consider},

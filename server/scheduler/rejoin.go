@@ -11,7 +11,7 @@ import (
 // at a time, and synchronous commits are blocked until the first one ends. A running standby
 // only needs a new source, whereas a failed copy may need a base backup or have a hung disk.
 func (k *situation) rejoinOrder(waiting []*Member) []*Member {
-	if len(waiting) == 0 || !k.in.Spec.Capabilities().HoldsData {
+	if !k.in.Spec.Capabilities().HoldsData {
 		return waiting
 	}
 	stale := slices.DeleteFunc(slices.Clone(k.standby), func(m *Member) bool { return m.StaleSince.IsZero() || m.Seen == nil || m.Seen.Ready })
@@ -25,4 +25,13 @@ func (k *situation) rejoinOrder(waiting []*Member) []*Member {
 		}
 	}
 	return append(first, rest...)
+}
+
+// awaitsNewSource reports whether a running standby has yet to replicate from the new primary.
+// A base backup started now would delay its rejoin, and the commits that wait for it. The wait is
+// short, because a standby that does not rejoin loses its readiness.
+func (k *situation) awaitsNewSource() bool {
+	return k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(k.standby, func(m *Member) bool {
+		return !m.StaleSince.IsZero() && m.Tier == forestall.Hot && k.running(m)
+	})
 }

@@ -47,3 +47,16 @@ func TestNewCopyIsNotPlacedBesideAnother(t *testing.T) {
 		t.Errorf("decided %q: %s", d.Operation, d.Reason)
 	}
 }
+
+func TestSurvivingStandbyRejoinsBeforeNewCopy(t *testing.T) {
+	for reported, want := range map[bool]string{true: "rejoin", false: "steady"} {
+		in := synchronous(forestall.StrictSync)
+		in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
+		standby := spare("shop-2", "west")
+		standby.StaleSince, standby.Seen.Ready = noon.Add(-time.Second), !reported
+		in.Members = append(in.Members[:1], standby)
+		if d := Decide(in); d.Class != want {
+			t.Errorf("after a report of the lost connection (%t), decided %s: %s; want %s", reported, d.Class, d.Reason, want)
+		}
+	}
+}
