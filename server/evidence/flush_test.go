@@ -53,11 +53,12 @@ func TestFlushProgress(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStore(t)
-			s.Tick(state{resources: []forestall.Resource{
+			fleet := state{resources: []forestall.Resource{
 				{ID: "shop-1", Group: "shop", Node: "east-1", Role: forestall.RoleWriter, Address: primary},
 				{ID: "shop-2", Group: "shop", Node: "west-1", Role: forestall.RoleStandby},
 				{ID: "shop-3", Group: "shop", Node: "east-2", Role: forestall.RoleStandby, Address: other},
-			}}, noon)
+			}}
+			s.Tick(fleet, noon)
 			report := func(node forestall.NodeID, id forestall.ResourceID, now time.Time, o forestall.Observed) {
 				o.Resource, o.At = id, now
 				s.Report(node, now, nil, []forestall.Observed{o}, nil)
@@ -74,6 +75,9 @@ func TestFlushProgress(t *testing.T) {
 			}
 			if got := s.Flush("shop-2"); got != c.want {
 				t.Errorf("got %+v, want %+v", got, c.want)
+			}
+			if seen := s.View(fleet, at(20)).Seen["shop-2"]; seen.Flushing != (name == "replay is blocked") {
+				t.Errorf("the planner sees %+v", seen)
 			}
 		})
 	}

@@ -164,6 +164,10 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 	}
 	// Busy outlasts the command, because the agent may get a response before the probes do.
 	seen.Busy = r.serial && seen.Running == "yes" && now.Sub(r.busyAt) <= TTL && !s.node(r.owner).mute(now)
+	if g := s.groups[s.groupOf[r.observed.Resource]]; g != nil && !seen.Ready {
+		flush := g.progress[r.observed.Resource]
+		seen.Flushing = flush.Flushing && now.Sub(flush.At) <= TTL
+	}
 	refused := r.leaderHasPath() && r.dialedAt.After(r.connectedAt) && now.Sub(r.dialedAt) <= TTL
 	witnesses := 0
 	for _, n := range seen.FailingFrom {

@@ -348,8 +348,10 @@ func (k *situation) remains() *Member {
 		return nil
 	}
 	for _, m := range slices.Concat(k.broken, k.lost) {
-		// A database's standby keeps its data while it can be repaired, or until it is replaced.
-		if k.in.Spec.Capabilities().HoldsData && m.Role == forestall.RoleStandby && k.repairable(m) && len(k.standby) < max(1, k.floor()) {
+		// A database's standby keeps its data while it can be repaired or receives every commit,
+		// until it is replaced.
+		useful := k.repairable(m) || k.seen(m) && m.Seen.Flushing
+		if k.in.Spec.Capabilities().HoldsData && m.Role == forestall.RoleStandby && useful && len(k.standby) < max(1, k.floor()) {
 			continue
 		}
 		if m.Claim == "" && k.seen(m) && (!m.Seen.Ready || len(failingProbes(proposal{dest: m})) > 0) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= k.pol.HoldDown.D() {

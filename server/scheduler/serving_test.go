@@ -61,6 +61,21 @@ func TestCopyIsKeptUnlessThePrimaryServes(t *testing.T) {
 	}
 }
 
+func TestFlushingStandbyIsKeptUntilItIsReplaced(t *testing.T) {
+	in := synchronous(forestall.StrictSync)
+	in.Spec.Standbys[0].When.Always = true
+	paused := &in.Members[1]
+	paused.Phase, paused.Seen.Ready, paused.Seen.Flushing = forestall.Provisioning, false, true
+	in.Attempts = []Attempt{{Kind: forestall.PreProvision, Failures: rejoinTries, EndedAt: noon}}
+	if d := Decide(in); d.Operation == forestall.Deprovision {
+		t.Errorf("the only synchronous standby is removed: %s", d.Reason)
+	}
+	in.Members = append(in.Members, spare("shop-3", "west"))
+	if d := Decide(in); d.Operation != forestall.Deprovision || d.Destination != "shop-2" {
+		t.Errorf("with a replacement, decided %s: %s", d.Class, d.Reason)
+	}
+}
+
 func TestStandbyRejoinsWhileCommitsWaitForIt(t *testing.T) {
 	in := synchronous(forestall.StrictSync)
 	in.Members[1].Phase, in.Members[1].Seen.Ready = forestall.Provisioning, false

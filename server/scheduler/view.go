@@ -103,6 +103,9 @@ type Seen struct {
 	// Busy is true if the resource runs one command at a time, is neither stopped nor
 	// suspended, and has just failed to respond to its agent.
 	Busy bool `json:"busy,omitempty"`
+	// Flushing is true if the resource is a standby that is not ready but keeps flushing the
+	// primary's log, as when its replay is paused or waits for a query.
+	Flushing bool `json:"flushing,omitempty"`
 	// ReadOnly is true if the resource's agent reports that it is running as a standby.
 	ReadOnly bool `json:"read_only,omitempty"`
 	// Probed is the number of probe results that this leader has received since the
