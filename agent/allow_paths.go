@@ -21,6 +21,19 @@ func allowsPath(patterns []string, path string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return covers(p, final) || covers(followLinks(p, maxLinks), final) })
 }
 
+// watchable returns a path below a resource's directory, or "" if the workload has replaced it
+// with a link to something that allow.files forbids.
+func (c Config) watchable(dir, path string) string {
+	if c.Allow.Files == nil {
+		return path
+	}
+	final := followLinks(path, maxLinks)
+	if strings.HasPrefix(final, followLinks(dir, maxLinks)+"/") || allowsPath(c.Allow.Files, final) {
+		return path
+	}
+	return ""
+}
+
 // isFinalPath reports whether path depends on no working directory, variable or parent.
 func isFinalPath(path string) bool {
 	return filepath.IsAbs(path) && !strings.Contains(path, "$") && !slices.Contains(strings.Split(path, "/"), "..")

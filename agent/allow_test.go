@@ -188,6 +188,20 @@ func TestAllowListsApplyToDomainXML(t *testing.T) {
 	}
 }
 
+func TestWorkloadCannotRedirectItsWatchedLog(t *testing.T) {
+	resource, allowed, forbidden := t.TempDir(), t.TempDir(), t.TempDir()
+	cfg := Config{Allow: Allow{Files: []string{allowed}}}
+	for target, want := range map[string]bool{resource: true, allowed: true, forbidden: false} {
+		link := filepath.Join(resource, filepath.Base(target)+".log")
+		if err := os.Symlink(filepath.Join(target, "app.log"), link); err != nil {
+			t.Fatal(err)
+		}
+		if got := cfg.watchable(resource, link) == link; got != want {
+			t.Errorf("a link into %s is watched: %t, want %t", target, got, want)
+		}
+	}
+}
+
 func TestInvalidAddressEntriesAreReported(t *testing.T) {
 	err := Config{Allow: Allow{Listen: []string{"*:80", "80"}, Connect: []string{"10.0.*:80"}}}.Check()
 	if text := fmt.Sprint(err); !strings.Contains(text, "allow.listen[1]") || !strings.Contains(text, "allow.connect[0]") || strings.Contains(text, "allow.listen[0]") {

@@ -213,11 +213,17 @@ func (w *watcher) tellGone(as Assigned, seen forestall.Observed, expected bool) 
 // sampled is what the collectors need to know.
 func (w *watcher) sampled() collect.Target {
 	w.mu.Lock()
-	defer w.mu.Unlock()
 	t := collect.Target{Resource: w.id, Spec: w.as.Spec, PIDs: w.pids, Address: w.target}
+	w.mu.Unlock()
 	if w.a.parts.Layout != nil {
-		t.Dir, t.Log = w.a.parts.Layout(w.a.home.resource(w.id), w.as.Spec)
+		dir := w.a.home.resource(w.id)
+		t.Dir, t.Log = w.a.parts.Layout(dir, t.Spec)
+		if t.Spec.Process != nil { // it reads the disk, so no lock is held
+			t.Dir, t.Log = w.a.cfg.watchable(dir, t.Dir), w.a.cfg.watchable(dir, t.Log)
+		}
 	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	w.report.addTo(&t, time.Now())
 	return t
 }
