@@ -259,7 +259,7 @@ func (k *situation) stray() *Member {
 	}
 	all := slices.Concat(k.lost, k.broken)
 	if k.have() < max(1, k.floor()) {
-		all = append(all, k.quar...)
+		all = append(all, slices.DeleteFunc(slices.Clone(k.quar), k.sharesHost)...)
 	}
 	for _, m := range k.rejoinOrder(all) {
 		// One that fails again and again is tried at the pace of a standby that lost

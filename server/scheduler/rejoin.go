@@ -35,3 +35,9 @@ func (k *situation) awaitsNewSource() bool {
 		return !m.StaleSince.IsZero() && m.Tier == forestall.Hot && k.running(m)
 	})
 }
+
+// sharesHost reports whether a quarantined copy's node has the primary or a standby. As a standby,
+// it would count as protection although it fails together with that copy.
+func (k *situation) sharesHost(m *Member) bool {
+	return k.hasCopy(m.Node) || k.in.Spec.Capabilities().HoldsData && m.Node == k.source.Node
+}

@@ -60,3 +60,14 @@ func TestSurvivingStandbyRejoinsBeforeNewCopy(t *testing.T) {
 		}
 	}
 }
+
+func TestReplacedCopyDoesNotRejoinBesideItsReplacement(t *testing.T) {
+	in := synchronous(forestall.StrictSync)
+	in.Spec.Standbys[0].When.Always = true
+	replaced := spare("shop-2", "east")
+	replaced.Role, replaced.Phase, replaced.Node = forestall.RoleNone, forestall.Quarantine, in.Members[0].Node
+	in.Members = append(in.Members[:1], replaced)
+	if d := Decide(in); d.Class != "floor" {
+		t.Errorf("decided %s: %s; want a standby on another host than the primary's", d.Class, d.Reason)
+	}
+}
