@@ -83,7 +83,7 @@ func (g *gate) enter(ctx context.Context, login net.Conn) *turn {
 
 func (g *gate) begin() *turn {
 	t := &turn{g: g, began: time.Now()}
-	t.late = time.AfterFunc(loginFor, func() { t.end(true) })
+	t.late = time.AfterFunc(loginFor, func() { t.release(true) })
 	return t
 }
 
@@ -93,8 +93,13 @@ func (t *turn) end(said bool) {
 	if t == nil {
 		return
 	}
+	t.late.Stop()
+	t.release(said)
+}
+
+// release frees the turn once. It does not use t.late, which can fire before it is assigned.
+func (t *turn) release(said bool) {
 	t.once.Do(func() {
-		t.late.Stop()
 		t.g.mu.Lock()
 		defer t.g.mu.Unlock()
 		if said {
