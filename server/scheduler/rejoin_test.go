@@ -22,7 +22,10 @@ func TestRunningStandbyRejoinsBeforeFailedCopy(t *testing.T) {
 		in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
 		failed, standby := spare("shop-0", "east"), spare("shop-2", "west")
 		failed.Role, failed.Phase, failed.Seen.Running, failed.Seen.Ready = forestall.RoleNone, c.failed, "no", false
-		standby.Phase = c.standby
+		failed.Node, standby.Phase = "east-2", c.standby
+		other := in.Places[0].Nodes[0]
+		other.ID = failed.Node
+		in.Places[0].Nodes = append(in.Places[0].Nodes, other)
 		if c.stale {
 			standby.StaleSince, standby.Seen.Ready = noon.Add(-time.Second), false
 		}
