@@ -35,7 +35,7 @@ func policy() []rule {
 		{"go-along", true, func(k *situation) bool { return k.leaver() != nil }, (*situation).goAlong},
 		{"rejoin", true, func(k *situation) bool { return k.stray() != nil && !k.urgent() }, (*situation).rejoin},
 		{"floor", true, func(k *situation) bool {
-			return k.floorGap() != nil && !k.urgent() && !k.foreign() && !k.awaitsNewSource()
+			return k.floorGap() != nil && !k.urgent() && !k.foreign() && !k.awaitsRejoin()
 		}, (*situation).keepFloor},
 		{"prediction-off", false, func(k *situation) bool { return k.pol.Prediction == "off" && k.risky() }, (*situation).consider},
 		{"stale", false, func(k *situation) bool { return !k.scored(k.source) }, (*situation).consider},

@@ -27,13 +27,12 @@ func (k *situation) rejoinOrder(waiting []*Member) []*Member {
 	return append(first, rest...)
 }
 
-// awaitsNewSource reports whether a running standby has yet to replicate from the new primary.
-// A base backup started now would delay its rejoin, and the commits that wait for it. The wait is
-// short, because a standby that does not rejoin loses its readiness.
-func (k *situation) awaitsNewSource() bool {
-	return k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(k.standby, func(m *Member) bool {
-		return !m.StaleSince.IsZero() && m.Tier == forestall.Hot && k.running(m)
-	})
+// awaitsRejoin reports whether an existing copy is about to replicate from a new primary. A base
+// backup started now would delay that rejoin, and the commits that wait for it. A standby that does
+// not rejoin soon loses its readiness, and a former primary waits only until the new one serves.
+func (k *situation) awaitsRejoin() bool {
+	stale := func(m *Member) bool { return !m.StaleSince.IsZero() && m.Tier == forestall.Hot && k.running(m) }
+	return k.in.Spec.Capabilities().HoldsData && (slices.ContainsFunc(k.standby, stale) || len(k.quar) > 0 && !k.dispensable())
 }
 
 // sharesHost reports whether a quarantined copy's node has the primary or a standby. As a standby,

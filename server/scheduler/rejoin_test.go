@@ -74,3 +74,17 @@ func TestReplacedCopyDoesNotRejoinBesideItsReplacement(t *testing.T) {
 		t.Errorf("decided %s: %s; want a standby on another host than the primary's", d.Class, d.Reason)
 	}
 }
+
+// Just after a switchover, the last report still shows the new primary as a standby.
+func TestFormerPrimaryRejoinsInsteadOfNewCopy(t *testing.T) {
+	for confirmed, want := range map[bool]string{true: "rejoin", false: "steady"} {
+		in := synchronous(forestall.StrictSync)
+		in.Spec.Standbys[0].When.Always = true
+		in.Members[0].Seen.ReadOnly = !confirmed
+		former := &in.Members[1]
+		former.Role, former.Phase, former.PhaseSince = forestall.RoleNone, forestall.Quarantine, noon
+		if d := Decide(in); d.Class != want {
+			t.Errorf("with a confirmed primary (%t), decided %s: %s; want %s", confirmed, d.Class, d.Reason, want)
+		}
+	}
+}
