@@ -107,11 +107,12 @@ func run(ctx context.Context, args []string) (err error) {
 		if i > 0 {
 			s.out = filepath.Join(*out, fmt.Sprint("seed-", s.seed))
 		}
-		if err := s.run(ctx, *bin, chosen, *lasts/clusters, *ipv6); err != nil {
-			return err
+		// A violation in one cluster must not shorten the run.
+		if err = errors.Join(err, s.run(ctx, *bin, chosen, *lasts/clusters, *ipv6)); ctx.Err() != nil {
+			break
 		}
 	}
-	return nil
+	return err
 }
 
 // perScenario is how long a run tests one scenario before it builds the next seed's.
