@@ -27,8 +27,8 @@ func (c Config) watchable(dir, path string) string {
 	if c.Allow.Files == nil {
 		return path
 	}
-	final := followLinks(path, maxLinks)
-	if strings.HasPrefix(final, followLinks(dir, maxLinks)+"/") || allowsPath(c.Allow.Files, final) {
+	target := followLinks(path, maxLinks)
+	if strings.HasPrefix(target, followLinks(dir, maxLinks)+"/") || allowsPath(c.Allow.Files, target) {
 		return path
 	}
 	return ""
