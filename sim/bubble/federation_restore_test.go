@@ -31,7 +31,9 @@ func neverLocal(c *Cluster) {
 	c.t.Helper()
 	for range 20 {
 		time.Sleep(time.Second)
-		if _, err := Try(c, c.API.AcceptGroup, &forestallpb.AcceptGroupRequest{Id: "db", Reason: "test"}); err == nil {
+		// The call succeeds once it is routed to the federation log, which has nothing to accept.
+		_, err := Try(c, c.API.AcceptGroup, &forestallpb.AcceptGroupRequest{Id: "db", Reason: "test"})
+		if _, local := c.State().Group("db"); err == nil && (local || !c.State().Shares("db")) {
 			c.t.Fatalf("the cross-site group was accepted as a local one%s", c.describe())
 		}
 	}
