@@ -108,7 +108,9 @@ func TestFiveMembersFindEachOtherAndNoticeWhoLeavesAndWhoFails(t *testing.T) {
 		for i := 1; i <= 5; i++ {
 			p.add(fmt.Sprintf("n%d", i), nil)
 		}
-		time.Sleep(20 * time.Second)
+		// A join is broadcast to random members and can miss one. That member learns of it in
+		// a full state exchange, the first of which takes place within a minute.
+		time.Sleep(2 * time.Minute)
 		for name, g := range p.member {
 			if got := statuses(g); got != "n1:alive n2:alive n3:alive n4:alive n5:alive" {
 				t.Errorf("%s sees %s", name, got)
