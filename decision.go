@@ -96,7 +96,7 @@ type Hold struct {
 }
 
 // Storm records that an environment is in storm mode, which blocks predictive
-// operations until an operator clears it.
+// operations and the release of standbys. It ends automatically.
 type Storm struct {
 	Environment EnvironmentID `json:"environment"`
 	Reason      string        `json:"reason"`

@@ -65,6 +65,9 @@ type GroupSpec struct {
 	// DependsOn lists the groups that must run in the same environment. They move first,
 	// and this group follows.
 	DependsOn []GroupID `json:"depends_on,omitempty"`
+	// Priority orders groups that fail over at the same time. A higher value goes first, and
+	// gets a scarce slot or VM start first. From -1000 to 1000. Default: 0.
+	Priority int `json:"priority,omitempty"`
 	// CallerTimeout is the request timeout of the workload's clients. Latency is forecast
 	// against it. Default: 1s.
 	CallerTimeout Duration `json:"caller_timeout,omitempty"`

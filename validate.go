@@ -19,6 +19,9 @@ const (
 	MaxStandbys  = 16 // rules
 )
 
+// maxPriority bounds a group's priority in both directions.
+const maxPriority = 1000
+
 // faults collects what is wrong, in the document's order.
 type faults struct{ list FieldErrors }
 
@@ -90,6 +93,7 @@ func (s GroupSpec) Validate() error {
 		f.add("instances", s.Instances, "use 1, or set writer_policy: multi to run several active instances")
 	}
 	s.validateUnit(f)
+	f.within("priority", s.Priority, -maxPriority, maxPriority)
 	f.span("caller_timeout", s.CallerTimeout, time.Millisecond, time.Hour)
 	for _, d := range driverTable {
 		d.validate(s, f)

@@ -712,6 +712,7 @@ type GroupSpec struct {
 	DependsOn     []string               `protobuf:"bytes,25,rep,name=depends_on,json=dependsOn,proto3" json:"depends_on,omitempty"` // groups that must run in the same environment and move first
 	Libvirt       *LibvirtSpec           `protobuf:"bytes,180,opt,name=libvirt,proto3" json:"libvirt,omitempty"`
 	Confined      bool                   `protobuf:"varint,32,opt,name=confined,proto3" json:"confined,omitempty"` // route and probe only in the environments that the spec names
+	Priority      int32                  `protobuf:"varint,33,opt,name=priority,proto3" json:"priority,omitempty"` // among groups that fail over at the same time, a higher value goes first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -905,6 +906,13 @@ func (x *GroupSpec) GetConfined() bool {
 		return x.Confined
 	}
 	return false
+}
+
+func (x *GroupSpec) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
 }
 
 // MonitoringSpec feeds data from other monitoring systems into the Failure Score.
@@ -9549,7 +9557,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\brecovery\x18\x1e \x01(\tR\brecovery\x12*\n" +
 	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04riskB\f\n" +
 	"\n" +
-	"_connected\"\xc9\a\n" +
+	"_connected\"\xe5\a\n" +
 	"\tGroupSpec\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -9577,7 +9585,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"depends_on\x18\x19 \x03(\tR\tdependsOn\x124\n" +
 	"\alibvirt\x18\xb4\x01 \x01(\v2\x19.forestall.v1.LibvirtSpecR\alibvirt\x12\x1a\n" +
-	"\bconfined\x18  \x01(\bR\bconfined\"\xc4\x01\n" +
+	"\bconfined\x18  \x01(\bR\bconfined\x12\x1a\n" +
+	"\bpriority\x18! \x01(\x05R\bpriority\"\xc4\x01\n" +
 	"\x0eMonitoringSpec\x12\x1e\n" +
 	"\n" +
 	"prometheus\x18\x01 \x01(\tR\n" +

@@ -51,7 +51,7 @@ var fields = map[Effect]string{
 		redis.users.name redis.users.password_file redis.users.rules`,
 
 	Live: `
-		kind workload confined depends_on caller_timeout
+		kind workload confined depends_on priority caller_timeout
 
 		process.log process.log_max_size process.stop_grace process.data_subdir
 		process.ready process.drain process.serve

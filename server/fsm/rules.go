@@ -62,6 +62,10 @@ const (
 	// enables rebuilding the federation log (docs/adr/0150).
 	FederatedRecovery Rules = 6
 
+	// ConcurrentRecovery removes storm mode and the reactive budget from failovers, and enables
+	// group priorities.
+	ConcurrentRecovery Rules = 6
+
 	// Newest is the highest cluster feature version that this release supports.
 	Newest = FederatedRecovery
 )
@@ -79,6 +83,9 @@ func (r Rules) known() error {
 func since(c Command) Rules {
 	if put, ok := c.(PutGroup); ok && put.Spec.Confined {
 		return ConfinedGroups
+	}
+	if put, ok := c.(PutGroup); ok && put.Spec.Priority != 0 {
+		return ConcurrentRecovery
 	}
 	if usesVMs(c) {
 		return VirtualMachines
