@@ -136,4 +136,6 @@ type Observed struct {
 	At     time.Time    `json:"at"`
 	// VM describes a virtual machine. Agents omit it if it equals Resource.VM.
 	VM VMInfo `json:"vm,omitzero"`
+	// Paused is why a virtual machine is paused. It is empty if it is not.
+	Paused PauseCause `json:"paused,omitempty"`
 }

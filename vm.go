@@ -39,6 +39,18 @@ type VMTask struct {
 	Host       string `json:"host,omitempty"`       // address of Node
 }
 
+// PauseCause is the reason for which a VM is paused. A paused VM keeps its memory.
+type PauseCause string
+
+// Values of PauseCause.
+const (
+	PausedByIOError PauseCause = "io-error" // includes a full disk
+	PausedOnRequest PauseCause = "request"  // by an operator, or by a tool such as a backup
+)
+
+// VerbResume continues a VM that is PausedByIOError. It never boots one.
+const VerbResume TaskVerb = "resume"
+
 // Presence is the state of a VM on one node after a migration has ended.
 type Presence string
 

@@ -5191,6 +5191,7 @@ type Observed struct {
 	Cpus          float64                `protobuf:"fixed64,41,opt,name=cpus,proto3" json:"cpus,omitempty"`      // cores available; 0 if unknown
 	Config        *ConfigState           `protobuf:"bytes,90,opt,name=config,proto3" json:"config,omitempty"`    // How the running resource differs from its group spec.
 	Vm            *VMInfo                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`           // set if it differs from that of the resource
+	Paused        string                 `protobuf:"bytes,181,opt,name=paused,proto3" json:"paused,omitempty"`   // why a VM is paused: io-error or request; empty if it is not
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5335,6 +5336,13 @@ func (x *Observed) GetVm() *VMInfo {
 		return x.Vm
 	}
 	return nil
+}
+
+func (x *Observed) GetPaused() string {
+	if x != nil {
+		return x.Paused
+	}
+	return ""
 }
 
 // BrokenGlass records a break-glass promotion, which an operator made without servers.
@@ -10028,7 +10036,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xf5\x03\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x8e\x04\n" +
 	"\bObserved\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\tR\arunning\x12\x12\n" +
@@ -10046,7 +10054,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x03cpu\x18( \x01(\x01R\x03cpu\x12\x12\n" +
 	"\x04cpus\x18) \x01(\x01R\x04cpus\x121\n" +
 	"\x06config\x18Z \x01(\v2\x19.forestall.v1.ConfigStateR\x06config\x12%\n" +
-	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMInfoR\x02vm\"\xa3\x01\n" +
+	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMInfoR\x02vm\x12\x17\n" +
+	"\x06paused\x18\xb5\x01 \x01(\tR\x06paused\"\xa3\x01\n" +
 	"\vBrokenGlass\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bresource\x18\x02 \x01(\tR\bresource\x12\x14\n" +

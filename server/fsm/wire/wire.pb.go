@@ -203,6 +203,7 @@ type Command struct {
 	//	*Command_RecordAlarm
 	//	*Command_SetVm
 	//	*Command_Relocate
+	//	*Command_SetWatcher
 	//	*Command_PutFederation
 	//	*Command_ExportGroups
 	//	*Command_ImportGroups
@@ -681,6 +682,15 @@ func (x *Command) GetRelocate() *Relocate {
 	return nil
 }
 
+func (x *Command) GetSetWatcher() *SetWatcher {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SetWatcher); ok {
+			return x.SetWatcher
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPutFederation() []byte {
 	if x != nil {
 		if x, ok := x.Body.(*Command_PutFederation); ok {
@@ -927,6 +937,10 @@ type Command_Relocate struct {
 	Relocate *Relocate `protobuf:"bytes,181,opt,name=relocate,proto3,oneof"`
 }
 
+type Command_SetWatcher struct {
+	SetWatcher *SetWatcher `protobuf:"bytes,182,opt,name=set_watcher,json=setWatcher,proto3,oneof"`
+}
+
 type Command_PutFederation struct {
 	PutFederation []byte `protobuf:"bytes,230,opt,name=put_federation,json=putFederation,proto3,oneof"` // JSON
 }
@@ -1044,6 +1058,8 @@ func (*Command_RecordAlarm) isCommand_Body() {}
 func (*Command_SetVm) isCommand_Body() {}
 
 func (*Command_Relocate) isCommand_Body() {}
+
+func (*Command_SetWatcher) isCommand_Body() {}
 
 func (*Command_PutFederation) isCommand_Body() {}
 
@@ -4723,6 +4739,59 @@ func (x *SetVM) GetDefinition() string {
 	return ""
 }
 
+// SetWatcher assigns an external endpoint to another node.
+type SetWatcher struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetWatcher) Reset() {
+	*x = SetWatcher{}
+	mi := &file_wire_wire_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetWatcher) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetWatcher) ProtoMessage() {}
+
+func (x *SetWatcher) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wire_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetWatcher.ProtoReflect.Descriptor instead.
+func (*SetWatcher) Descriptor() ([]byte, []int) {
+	return file_wire_wire_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *SetWatcher) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *SetWatcher) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
 // Relocate moves a VM to the node of its operation.
 type Relocate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4734,7 +4803,7 @@ type Relocate struct {
 
 func (x *Relocate) Reset() {
 	*x = Relocate{}
-	mi := &file_wire_wire_proto_msgTypes[61]
+	mi := &file_wire_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4746,7 +4815,7 @@ func (x *Relocate) String() string {
 func (*Relocate) ProtoMessage() {}
 
 func (x *Relocate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[61]
+	mi := &file_wire_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4759,7 +4828,7 @@ func (x *Relocate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relocate.ProtoReflect.Descriptor instead.
 func (*Relocate) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Relocate) GetOperation() string {
@@ -4787,7 +4856,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xeb\x1b\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xae\x1c\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -4847,7 +4916,9 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\tput_model\x18C \x01(\v2\x1b.forestall.wire.v1.PutModelH\x00R\bputModel\x12C\n" +
 	"\frecord_alarm\x18D \x01(\v2\x1e.forestall.wire.v1.RecordAlarmH\x00R\vrecordAlarm\x122\n" +
 	"\x06set_vm\x18\xb4\x01 \x01(\v2\x18.forestall.wire.v1.SetVMH\x00R\x05setVm\x12:\n" +
-	"\brelocate\x18\xb5\x01 \x01(\v2\x1b.forestall.wire.v1.RelocateH\x00R\brelocate\x12(\n" +
+	"\brelocate\x18\xb5\x01 \x01(\v2\x1b.forestall.wire.v1.RelocateH\x00R\brelocate\x12A\n" +
+	"\vset_watcher\x18\xb6\x01 \x01(\v2\x1d.forestall.wire.v1.SetWatcherH\x00R\n" +
+	"setWatcher\x12(\n" +
 	"\x0eput_federation\x18\xe6\x01 \x01(\fH\x00R\rputFederation\x12&\n" +
 	"\rexport_groups\x18\xe7\x01 \x01(\fH\x00R\fexportGroups\x12&\n" +
 	"\rimport_groups\x18\xe8\x01 \x01(\fH\x00R\fimportGroups\x128\n" +
@@ -5110,7 +5181,11 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x06memory\x18\x04 \x01(\x03R\x06memory\x12\x1e\n" +
 	"\n" +
 	"definition\x18\x05 \x01(\tR\n" +
-	"definition\">\n" +
+	"definition\"<\n" +
+	"\n" +
+	"SetWatcher\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\">\n" +
 	"\bRelocate\x12\x1c\n" +
 	"\toperation\x18\x01 \x01(\tR\toperation\x12\x14\n" +
 	"\x05proof\x18\x02 \x01(\tR\x05proofB0Z.github.com/forestall/forestall/server/fsm/wireb\x06proto3"
@@ -5127,7 +5202,7 @@ func file_wire_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wire_proto_rawDescData
 }
 
-var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
+var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
 var file_wire_wire_proto_goTypes = []any{
 	(*Entry)(nil),                 // 0: forestall.wire.v1.Entry
 	(*Request)(nil),               // 1: forestall.wire.v1.Request
@@ -5190,11 +5265,12 @@ var file_wire_wire_proto_goTypes = []any{
 	(*Answer)(nil),                // 58: forestall.wire.v1.Answer
 	(*Field)(nil),                 // 59: forestall.wire.v1.Field
 	(*SetVM)(nil),                 // 60: forestall.wire.v1.SetVM
-	(*Relocate)(nil),              // 61: forestall.wire.v1.Relocate
-	(*timestamppb.Timestamp)(nil), // 62: google.protobuf.Timestamp
+	(*SetWatcher)(nil),            // 61: forestall.wire.v1.SetWatcher
+	(*Relocate)(nil),              // 62: forestall.wire.v1.Relocate
+	(*timestamppb.Timestamp)(nil), // 63: google.protobuf.Timestamp
 }
 var file_wire_wire_proto_depIdxs = []int32{
-	62, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
+	63, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
 	1,  // 1: forestall.wire.v1.Entry.requests:type_name -> forestall.wire.v1.Request
 	2,  // 2: forestall.wire.v1.Request.commands:type_name -> forestall.wire.v1.Command
 	3,  // 3: forestall.wire.v1.Command.init_cluster:type_name -> forestall.wire.v1.InitCluster
@@ -5243,32 +5319,33 @@ var file_wire_wire_proto_depIdxs = []int32{
 	49, // 46: forestall.wire.v1.Command.put_model:type_name -> forestall.wire.v1.PutModel
 	50, // 47: forestall.wire.v1.Command.record_alarm:type_name -> forestall.wire.v1.RecordAlarm
 	60, // 48: forestall.wire.v1.Command.set_vm:type_name -> forestall.wire.v1.SetVM
-	61, // 49: forestall.wire.v1.Command.relocate:type_name -> forestall.wire.v1.Relocate
-	52, // 50: forestall.wire.v1.Command.put_host:type_name -> forestall.wire.v1.PutHost
-	53, // 51: forestall.wire.v1.Command.put_usage:type_name -> forestall.wire.v1.PutUsage
-	54, // 52: forestall.wire.v1.Command.put_ledger:type_name -> forestall.wire.v1.PutLedger
-	62, // 53: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
-	62, // 54: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
-	14, // 55: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
-	15, // 56: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
-	12, // 57: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
-	14, // 58: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
-	14, // 59: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
-	13, // 60: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
-	14, // 61: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
-	12, // 62: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
-	62, // 63: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
-	62, // 64: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
-	55, // 65: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
-	57, // 66: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
-	58, // 67: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
-	44, // 68: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
-	59, // 69: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
-	70, // [70:70] is the sub-list for method output_type
-	70, // [70:70] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	62, // 49: forestall.wire.v1.Command.relocate:type_name -> forestall.wire.v1.Relocate
+	61, // 50: forestall.wire.v1.Command.set_watcher:type_name -> forestall.wire.v1.SetWatcher
+	52, // 51: forestall.wire.v1.Command.put_host:type_name -> forestall.wire.v1.PutHost
+	53, // 52: forestall.wire.v1.Command.put_usage:type_name -> forestall.wire.v1.PutUsage
+	54, // 53: forestall.wire.v1.Command.put_ledger:type_name -> forestall.wire.v1.PutLedger
+	63, // 54: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
+	63, // 55: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
+	14, // 56: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
+	15, // 57: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
+	12, // 58: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
+	14, // 59: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
+	14, // 60: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
+	13, // 61: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
+	14, // 62: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
+	12, // 63: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
+	63, // 64: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
+	63, // 65: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
+	55, // 66: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
+	57, // 67: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
+	58, // 68: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
+	44, // 69: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
+	59, // 70: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
+	71, // [71:71] is the sub-list for method output_type
+	71, // [71:71] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_wire_wire_proto_init() }
@@ -5324,6 +5401,7 @@ func file_wire_wire_proto_init() {
 		(*Command_RecordAlarm)(nil),
 		(*Command_SetVm)(nil),
 		(*Command_Relocate)(nil),
+		(*Command_SetWatcher)(nil),
 		(*Command_PutFederation)(nil),
 		(*Command_ExportGroups)(nil),
 		(*Command_ImportGroups)(nil),
@@ -5356,7 +5434,7 @@ func file_wire_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wire_proto_rawDesc), len(file_wire_wire_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   62,
+			NumMessages:   63,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
