@@ -6351,19 +6351,21 @@ func (x *Holding) GetWrites() uint64 {
 }
 
 type Report struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	At            *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
-	Evidence      []*Evidence            `protobuf:"bytes,3,rep,name=evidence,proto3" json:"evidence,omitempty"`
-	Observed      []*Observed            `protobuf:"bytes,4,rep,name=observed,proto3" json:"observed,omitempty"`
-	Routers       []*RouterStatus        `protobuf:"bytes,5,rep,name=routers,proto3" json:"routers,omitempty"`
-	Assignment    uint64                 `protobuf:"varint,6,opt,name=assignment,proto3" json:"assignment,omitempty"`                              // revision applied
-	Dropped       uint64                 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`                                    // items dropped from the send buffer since the agent started
-	Host          *HostReport            `protobuf:"bytes,120,opt,name=host,proto3" json:"host,omitempty"`                                         // sent at the start of a stream and after each change
-	KeysVersion   uint64                 `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`       // The version of the keys that the agent has installed.
-	RootWorkloads bool                   `protobuf:"varint,221,opt,name=root_workloads,json=rootWorkloads,proto3" json:"root_workloads,omitempty"` // The agent runs workloads as root by default.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Seq               uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	At                *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
+	Evidence          []*Evidence            `protobuf:"bytes,3,rep,name=evidence,proto3" json:"evidence,omitempty"`
+	Observed          []*Observed            `protobuf:"bytes,4,rep,name=observed,proto3" json:"observed,omitempty"`
+	Routers           []*RouterStatus        `protobuf:"bytes,5,rep,name=routers,proto3" json:"routers,omitempty"`
+	Assignment        uint64                 `protobuf:"varint,6,opt,name=assignment,proto3" json:"assignment,omitempty"`                                           // revision applied
+	Dropped           uint64                 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`                                                 // items dropped from the send buffer since the agent started
+	Host              *HostReport            `protobuf:"bytes,120,opt,name=host,proto3" json:"host,omitempty"`                                                      // sent at the start of a stream and after each change
+	KeysVersion       uint64                 `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`                    // The version of the keys that the agent has installed.
+	RootWorkloads     bool                   `protobuf:"varint,221,opt,name=root_workloads,json=rootWorkloads,proto3" json:"root_workloads,omitempty"`              // The agent runs workloads as root by default.
+	ShuttingDown      bool                   `protobuf:"varint,320,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"`                 // the agent's own host is shutting down; repeated in every report
+	StoppedByShutdown []string               `protobuf:"bytes,321,rep,name=stopped_by_shutdown,json=stoppedByShutdown,proto3" json:"stopped_by_shutdown,omitempty"` // resources that have not run since the host's last shutdown
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Report) Reset() {
@@ -6464,6 +6466,20 @@ func (x *Report) GetRootWorkloads() bool {
 		return x.RootWorkloads
 	}
 	return false
+}
+
+func (x *Report) GetShuttingDown() bool {
+	if x != nil {
+		return x.ShuttingDown
+	}
+	return false
+}
+
+func (x *Report) GetStoppedByShutdown() []string {
+	if x != nil {
+		return x.StoppedByShutdown
+	}
+	return nil
 }
 
 type TaskUpdate struct {
@@ -7190,15 +7206,17 @@ func (x *Task) GetVm() *VMTask {
 }
 
 type ReportAck struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
-	Scores        []*EndpointScore       `protobuf:"bytes,40,rep,name=scores,proto3" json:"scores,omitempty"`                                // scores above policy.clear, for the reported adaptive routes
-	Near          []*NearShares          `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                    // locality shares for the reported routes; other routes use plain weights
-	KeysVersion   uint64                 `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"` // If the agent has another version, it calls Security.SyncKeys.
-	Nodes         uint32                 `protobuf:"varint,240,opt,name=nodes,proto3" json:"nodes,omitempty"`                                // size of the cluster; agents of a larger one reconnect more slowly
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Seq             uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	Term            uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	Scores          []*EndpointScore       `protobuf:"bytes,40,rep,name=scores,proto3" json:"scores,omitempty"`                                           // scores above policy.clear, for the reported adaptive routes
+	Near            []*NearShares          `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                               // locality shares for the reported routes; other routes use plain weights
+	KeysVersion     uint64                 `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`            // If the agent has another version, it calls Security.SyncKeys.
+	Nodes           uint32                 `protobuf:"varint,240,opt,name=nodes,proto3" json:"nodes,omitempty"`                                           // size of the cluster; agents of a larger one reconnect more slowly
+	HandOvers       []*HandOver            `protobuf:"bytes,320,rep,name=hand_overs,json=handOvers,proto3" json:"hand_overs,omitempty"`                   // while the host is shutting down, for each group with a resource on it
+	FailedEndpoints []string               `protobuf:"bytes,321,rep,name=failed_endpoints,json=failedEndpoints,proto3" json:"failed_endpoints,omitempty"` // of the reported routes; the router closes their connections
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ReportAck) Reset() {
@@ -7273,6 +7291,81 @@ func (x *ReportAck) GetNodes() uint32 {
 	return 0
 }
 
+func (x *ReportAck) GetHandOvers() []*HandOver {
+	if x != nil {
+		return x.HandOvers
+	}
+	return nil
+}
+
+func (x *ReportAck) GetFailedEndpoints() []string {
+	if x != nil {
+		return x.FailedEndpoints
+	}
+	return nil
+}
+
+// HandOver is a group's progress in leaving a host that is shutting down.
+type HandOver struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Pending       bool                   `protobuf:"varint,2,opt,name=pending,proto3" json:"pending,omitempty"` // the agent should delay the shutdown
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`    // why the group is still active on the host; empty if it is not
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HandOver) Reset() {
+	*x = HandOver{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HandOver) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HandOver) ProtoMessage() {}
+
+func (x *HandOver) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HandOver.ProtoReflect.Descriptor instead.
+func (*HandOver) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
+}
+
+func (x *HandOver) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *HandOver) GetPending() bool {
+	if x != nil {
+		return x.Pending
+	}
+	return false
+}
+
+func (x *HandOver) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 // ValidEpochs confirms the writer epochs of a report's routes. A quorum confirmed the leader
 // after the report arrived. For a group that is not listed, the agent calls Renew.
 type ValidEpochs struct {
@@ -7285,7 +7378,7 @@ type ValidEpochs struct {
 
 func (x *ValidEpochs) Reset() {
 	*x = ValidEpochs{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7297,7 +7390,7 @@ func (x *ValidEpochs) String() string {
 func (*ValidEpochs) ProtoMessage() {}
 
 func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7310,7 +7403,7 @@ func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpochs.ProtoReflect.Descriptor instead.
 func (*ValidEpochs) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ValidEpochs) GetSeq() uint64 {
@@ -7339,7 +7432,7 @@ type ValidEpoch struct {
 
 func (x *ValidEpoch) Reset() {
 	*x = ValidEpoch{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7351,7 +7444,7 @@ func (x *ValidEpoch) String() string {
 func (*ValidEpoch) ProtoMessage() {}
 
 func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7364,7 +7457,7 @@ func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpoch.ProtoReflect.Descriptor instead.
 func (*ValidEpoch) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ValidEpoch) GetGroup() string {
@@ -7401,7 +7494,7 @@ type NearShares struct {
 
 func (x *NearShares) Reset() {
 	*x = NearShares{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7413,7 +7506,7 @@ func (x *NearShares) String() string {
 func (*NearShares) ProtoMessage() {}
 
 func (x *NearShares) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7426,7 +7519,7 @@ func (x *NearShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearShares.ProtoReflect.Descriptor instead.
 func (*NearShares) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *NearShares) GetGroup() string {
@@ -7467,7 +7560,7 @@ type EndpointScore struct {
 
 func (x *EndpointScore) Reset() {
 	*x = EndpointScore{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7479,7 +7572,7 @@ func (x *EndpointScore) String() string {
 func (*EndpointScore) ProtoMessage() {}
 
 func (x *EndpointScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7492,7 +7585,7 @@ func (x *EndpointScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointScore.ProtoReflect.Descriptor instead.
 func (*EndpointScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *EndpointScore) GetResource() string {
@@ -7518,7 +7611,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7530,7 +7623,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7543,7 +7636,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Redirect) GetAddress() string {
@@ -7569,7 +7662,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7581,7 +7674,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7594,7 +7687,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RenewRequest) GetGroup() string {
@@ -7657,7 +7750,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7669,7 +7762,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7682,7 +7775,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RenewResponse) GetGranted() bool {
@@ -7746,7 +7839,7 @@ type PromiseRequest struct {
 
 func (x *PromiseRequest) Reset() {
 	*x = PromiseRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7758,7 +7851,7 @@ func (x *PromiseRequest) String() string {
 func (*PromiseRequest) ProtoMessage() {}
 
 func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7771,7 +7864,7 @@ func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseRequest.ProtoReflect.Descriptor instead.
 func (*PromiseRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *PromiseRequest) GetGroup() string {
@@ -7810,7 +7903,7 @@ type PromiseResponse struct {
 
 func (x *PromiseResponse) Reset() {
 	*x = PromiseResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7822,7 +7915,7 @@ func (x *PromiseResponse) String() string {
 func (*PromiseResponse) ProtoMessage() {}
 
 func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7835,7 +7928,7 @@ func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseResponse.ProtoReflect.Descriptor instead.
 func (*PromiseResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
 }
 
 type AcquitRequest struct {
@@ -7848,7 +7941,7 @@ type AcquitRequest struct {
 
 func (x *AcquitRequest) Reset() {
 	*x = AcquitRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7860,7 +7953,7 @@ func (x *AcquitRequest) String() string {
 func (*AcquitRequest) ProtoMessage() {}
 
 func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7873,7 +7966,7 @@ func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitRequest.ProtoReflect.Descriptor instead.
 func (*AcquitRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *AcquitRequest) GetGroup() string {
@@ -7898,7 +7991,7 @@ type AcquitResponse struct {
 
 func (x *AcquitResponse) Reset() {
 	*x = AcquitResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7910,7 +8003,7 @@ func (x *AcquitResponse) String() string {
 func (*AcquitResponse) ProtoMessage() {}
 
 func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7923,7 +8016,7 @@ func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitResponse.ProtoReflect.Descriptor instead.
 func (*AcquitResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
 }
 
 type BreakGlassRequest struct {
@@ -7939,7 +8032,7 @@ type BreakGlassRequest struct {
 
 func (x *BreakGlassRequest) Reset() {
 	*x = BreakGlassRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7951,7 +8044,7 @@ func (x *BreakGlassRequest) String() string {
 func (*BreakGlassRequest) ProtoMessage() {}
 
 func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7964,7 +8057,7 @@ func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassRequest.ProtoReflect.Descriptor instead.
 func (*BreakGlassRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *BreakGlassRequest) GetGroup() string {
@@ -8015,7 +8108,7 @@ type BreakGlassResponse struct {
 
 func (x *BreakGlassResponse) Reset() {
 	*x = BreakGlassResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8027,7 +8120,7 @@ func (x *BreakGlassResponse) String() string {
 func (*BreakGlassResponse) ProtoMessage() {}
 
 func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8040,7 +8133,7 @@ func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassResponse.ProtoReflect.Descriptor instead.
 func (*BreakGlassResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *BreakGlassResponse) GetResource() string {
@@ -8089,7 +8182,7 @@ type StandsRequest struct {
 
 func (x *StandsRequest) Reset() {
 	*x = StandsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8101,7 +8194,7 @@ func (x *StandsRequest) String() string {
 func (*StandsRequest) ProtoMessage() {}
 
 func (x *StandsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8114,7 +8207,7 @@ func (x *StandsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsRequest.ProtoReflect.Descriptor instead.
 func (*StandsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *StandsRequest) GetGroup() string {
@@ -8148,7 +8241,7 @@ type StandsResponse struct {
 
 func (x *StandsResponse) Reset() {
 	*x = StandsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8160,7 +8253,7 @@ func (x *StandsResponse) String() string {
 func (*StandsResponse) ProtoMessage() {}
 
 func (x *StandsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8173,7 +8266,7 @@ func (x *StandsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsResponse.ProtoReflect.Descriptor instead.
 func (*StandsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *StandsResponse) GetLeft() *durationpb.Duration {
@@ -8675,7 +8768,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aHolding\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x16\n" +
-	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\x98\x03\n" +
+	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\xef\x03\n" +
 	"\x06Report\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x122\n" +
@@ -8688,7 +8781,9 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\adropped\x18\a \x01(\x04R\adropped\x12,\n" +
 	"\x04host\x18x \x01(\v2\x18.forestall.v1.HostReportR\x04host\x12\"\n" +
 	"\fkeys_version\x18\xdc\x01 \x01(\x04R\vkeysVersion\x12&\n" +
-	"\x0eroot_workloads\x18\xdd\x01 \x01(\bR\rrootWorkloads\"\xc0\x02\n" +
+	"\x0eroot_workloads\x18\xdd\x01 \x01(\bR\rrootWorkloads\x12$\n" +
+	"\rshutting_down\x18\xc0\x02 \x01(\bR\fshuttingDown\x12/\n" +
+	"\x13stopped_by_shutdown\x18\xc1\x02 \x03(\tR\x11stoppedByShutdown\"\xc0\x02\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -8759,14 +8854,21 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05glass\x18\x0f \x01(\tR\x05glass\x12\x12\n" +
 	"\x04from\x18\x10 \x01(\tR\x04from\x12\x10\n" +
 	"\x03ask\x18\x11 \x01(\tR\x03ask\x12%\n" +
-	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMTaskR\x02vm\"\xcf\x01\n" +
+	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMTaskR\x02vm\"\xb3\x02\n" +
 	"\tReportAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x123\n" +
 	"\x06scores\x18( \x03(\v2\x1b.forestall.v1.EndpointScoreR\x06scores\x12,\n" +
 	"\x04near\x18) \x03(\v2\x18.forestall.v1.NearSharesR\x04near\x12\"\n" +
 	"\fkeys_version\x18\xdc\x01 \x01(\x04R\vkeysVersion\x12\x15\n" +
-	"\x05nodes\x18\xf0\x01 \x01(\rR\x05nodes\"Q\n" +
+	"\x05nodes\x18\xf0\x01 \x01(\rR\x05nodes\x126\n" +
+	"\n" +
+	"hand_overs\x18\xc0\x02 \x03(\v2\x16.forestall.v1.HandOverR\thandOvers\x12*\n" +
+	"\x10failed_endpoints\x18\xc1\x02 \x03(\tR\x0ffailedEndpoints\"R\n" +
+	"\bHandOver\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12\x18\n" +
+	"\apending\x18\x02 \x01(\bR\apending\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"Q\n" +
 	"\vValidEpochs\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x120\n" +
 	"\x06epochs\x18\x02 \x03(\v2\x18.forestall.v1.ValidEpochR\x06epochs\"e\n" +
@@ -8928,7 +9030,7 @@ func file_forestall_v1_forestall_proto_rawDescGZIP() []byte {
 }
 
 var file_forestall_v1_forestall_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 125)
+var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 126)
 var file_forestall_v1_forestall_proto_goTypes = []any{
 	(Disposition)(0),                   // 0: forestall.v1.Disposition
 	(*GetStatusRequest)(nil),           // 1: forestall.v1.GetStatusRequest
@@ -9038,282 +9140,284 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*AssignedResource)(nil),           // 105: forestall.v1.AssignedResource
 	(*Task)(nil),                       // 106: forestall.v1.Task
 	(*ReportAck)(nil),                  // 107: forestall.v1.ReportAck
-	(*ValidEpochs)(nil),                // 108: forestall.v1.ValidEpochs
-	(*ValidEpoch)(nil),                 // 109: forestall.v1.ValidEpoch
-	(*NearShares)(nil),                 // 110: forestall.v1.NearShares
-	(*EndpointScore)(nil),              // 111: forestall.v1.EndpointScore
-	(*Redirect)(nil),                   // 112: forestall.v1.Redirect
-	(*RenewRequest)(nil),               // 113: forestall.v1.RenewRequest
-	(*RenewResponse)(nil),              // 114: forestall.v1.RenewResponse
-	(*PromiseRequest)(nil),             // 115: forestall.v1.PromiseRequest
-	(*PromiseResponse)(nil),            // 116: forestall.v1.PromiseResponse
-	(*AcquitRequest)(nil),              // 117: forestall.v1.AcquitRequest
-	(*AcquitResponse)(nil),             // 118: forestall.v1.AcquitResponse
-	(*BreakGlassRequest)(nil),          // 119: forestall.v1.BreakGlassRequest
-	(*BreakGlassResponse)(nil),         // 120: forestall.v1.BreakGlassResponse
-	(*StandsRequest)(nil),              // 121: forestall.v1.StandsRequest
-	(*StandsResponse)(nil),             // 122: forestall.v1.StandsResponse
-	nil,                                // 123: forestall.v1.StartOperationRequest.WeightsEntry
-	nil,                                // 124: forestall.v1.Hello.EpochsEntry
-	nil,                                // 125: forestall.v1.NearShares.SharesEntry
-	(*Hold)(nil),                       // 126: forestall.v1.Hold
-	(*Storm)(nil),                      // 127: forestall.v1.Storm
-	(*Server)(nil),                     // 128: forestall.v1.Server
-	(*timestamppb.Timestamp)(nil),      // 129: google.protobuf.Timestamp
-	(*Alert)(nil),                      // 130: forestall.v1.Alert
-	(*Environment)(nil),                // 131: forestall.v1.Environment
-	(*Group)(nil),                      // 132: forestall.v1.Group
-	(*Decision)(nil),                   // 133: forestall.v1.Decision
-	(*Operation)(nil),                  // 134: forestall.v1.Operation
-	(*NeedlessMoves)(nil),              // 135: forestall.v1.NeedlessMoves
-	(*GroupSpec)(nil),                  // 136: forestall.v1.GroupSpec
-	(*SpecChange)(nil),                 // 137: forestall.v1.SpecChange
-	(*Resource)(nil),                   // 138: forestall.v1.Resource
-	(*RolloutSpec)(nil),                // 139: forestall.v1.RolloutSpec
-	(*Outcome)(nil),                    // 140: forestall.v1.Outcome
-	(*Model)(nil),                      // 141: forestall.v1.Model
-	(*Alarm)(nil),                      // 142: forestall.v1.Alarm
-	(*FailureScore)(nil),               // 143: forestall.v1.FailureScore
-	(*Evidence)(nil),                   // 144: forestall.v1.Evidence
-	(*Observed)(nil),                   // 145: forestall.v1.Observed
-	(*WatchedSeries)(nil),              // 146: forestall.v1.WatchedSeries
-	(*Node)(nil),                       // 147: forestall.v1.Node
-	(*LostWeight)(nil),                 // 148: forestall.v1.LostWeight
-	(*NearWork)(nil),                   // 149: forestall.v1.NearWork
-	(*Protection)(nil),                 // 150: forestall.v1.Protection
-	(*durationpb.Duration)(nil),        // 151: google.protobuf.Duration
-	(*JoinToken)(nil),                  // 152: forestall.v1.JoinToken
-	(*Event)(nil),                      // 153: forestall.v1.Event
-	(*RouterStatus)(nil),               // 154: forestall.v1.RouterStatus
-	(*HostReport)(nil),                 // 155: forestall.v1.HostReport
-	(*Position)(nil),                   // 156: forestall.v1.Position
-	(*Route)(nil),                      // 157: forestall.v1.Route
-	(*Synchrony)(nil),                  // 158: forestall.v1.Synchrony
-	(*VMTask)(nil),                     // 159: forestall.v1.VMTask
+	(*HandOver)(nil),                   // 108: forestall.v1.HandOver
+	(*ValidEpochs)(nil),                // 109: forestall.v1.ValidEpochs
+	(*ValidEpoch)(nil),                 // 110: forestall.v1.ValidEpoch
+	(*NearShares)(nil),                 // 111: forestall.v1.NearShares
+	(*EndpointScore)(nil),              // 112: forestall.v1.EndpointScore
+	(*Redirect)(nil),                   // 113: forestall.v1.Redirect
+	(*RenewRequest)(nil),               // 114: forestall.v1.RenewRequest
+	(*RenewResponse)(nil),              // 115: forestall.v1.RenewResponse
+	(*PromiseRequest)(nil),             // 116: forestall.v1.PromiseRequest
+	(*PromiseResponse)(nil),            // 117: forestall.v1.PromiseResponse
+	(*AcquitRequest)(nil),              // 118: forestall.v1.AcquitRequest
+	(*AcquitResponse)(nil),             // 119: forestall.v1.AcquitResponse
+	(*BreakGlassRequest)(nil),          // 120: forestall.v1.BreakGlassRequest
+	(*BreakGlassResponse)(nil),         // 121: forestall.v1.BreakGlassResponse
+	(*StandsRequest)(nil),              // 122: forestall.v1.StandsRequest
+	(*StandsResponse)(nil),             // 123: forestall.v1.StandsResponse
+	nil,                                // 124: forestall.v1.StartOperationRequest.WeightsEntry
+	nil,                                // 125: forestall.v1.Hello.EpochsEntry
+	nil,                                // 126: forestall.v1.NearShares.SharesEntry
+	(*Hold)(nil),                       // 127: forestall.v1.Hold
+	(*Storm)(nil),                      // 128: forestall.v1.Storm
+	(*Server)(nil),                     // 129: forestall.v1.Server
+	(*timestamppb.Timestamp)(nil),      // 130: google.protobuf.Timestamp
+	(*Alert)(nil),                      // 131: forestall.v1.Alert
+	(*Environment)(nil),                // 132: forestall.v1.Environment
+	(*Group)(nil),                      // 133: forestall.v1.Group
+	(*Decision)(nil),                   // 134: forestall.v1.Decision
+	(*Operation)(nil),                  // 135: forestall.v1.Operation
+	(*NeedlessMoves)(nil),              // 136: forestall.v1.NeedlessMoves
+	(*GroupSpec)(nil),                  // 137: forestall.v1.GroupSpec
+	(*SpecChange)(nil),                 // 138: forestall.v1.SpecChange
+	(*Resource)(nil),                   // 139: forestall.v1.Resource
+	(*RolloutSpec)(nil),                // 140: forestall.v1.RolloutSpec
+	(*Outcome)(nil),                    // 141: forestall.v1.Outcome
+	(*Model)(nil),                      // 142: forestall.v1.Model
+	(*Alarm)(nil),                      // 143: forestall.v1.Alarm
+	(*FailureScore)(nil),               // 144: forestall.v1.FailureScore
+	(*Evidence)(nil),                   // 145: forestall.v1.Evidence
+	(*Observed)(nil),                   // 146: forestall.v1.Observed
+	(*WatchedSeries)(nil),              // 147: forestall.v1.WatchedSeries
+	(*Node)(nil),                       // 148: forestall.v1.Node
+	(*LostWeight)(nil),                 // 149: forestall.v1.LostWeight
+	(*NearWork)(nil),                   // 150: forestall.v1.NearWork
+	(*Protection)(nil),                 // 151: forestall.v1.Protection
+	(*durationpb.Duration)(nil),        // 152: google.protobuf.Duration
+	(*JoinToken)(nil),                  // 153: forestall.v1.JoinToken
+	(*Event)(nil),                      // 154: forestall.v1.Event
+	(*RouterStatus)(nil),               // 155: forestall.v1.RouterStatus
+	(*HostReport)(nil),                 // 156: forestall.v1.HostReport
+	(*Position)(nil),                   // 157: forestall.v1.Position
+	(*Route)(nil),                      // 158: forestall.v1.Route
+	(*Synchrony)(nil),                  // 159: forestall.v1.Synchrony
+	(*VMTask)(nil),                     // 160: forestall.v1.VMTask
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
-	126, // 0: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
-	127, // 1: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
-	128, // 2: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
-	129, // 3: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
-	130, // 4: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
+	127, // 0: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
+	128, // 1: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
+	129, // 2: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
+	130, // 3: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
+	131, // 4: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
 	3,   // 5: forestall.v1.GetStatusResponse.group_states:type_name -> forestall.v1.GroupsInState
 	3,   // 6: forestall.v1.GetStatusResponse.protection_states:type_name -> forestall.v1.GroupsInState
 	3,   // 7: forestall.v1.GetStatusResponse.config_states:type_name -> forestall.v1.GroupsInState
-	131, // 8: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
-	131, // 9: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
-	131, // 10: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
-	132, // 11: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
-	132, // 12: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
-	133, // 13: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
-	134, // 14: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
-	135, // 15: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	136, // 16: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
-	132, // 17: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
-	133, // 18: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
-	137, // 19: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
+	132, // 8: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
+	132, // 9: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
+	132, // 10: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
+	133, // 11: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
+	133, // 12: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
+	134, // 13: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
+	135, // 14: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
+	136, // 15: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	137, // 16: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
+	133, // 17: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
+	134, // 18: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
+	138, // 19: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
 	0,   // 20: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
-	138, // 21: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
-	134, // 22: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
-	123, // 23: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
-	139, // 24: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
-	134, // 25: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
-	133, // 26: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
-	134, // 27: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
-	134, // 28: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
-	133, // 29: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
-	134, // 30: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
-	134, // 31: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
-	134, // 32: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
-	140, // 33: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
-	141, // 34: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
-	141, // 35: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
-	142, // 36: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
-	141, // 37: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
-	141, // 38: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
-	141, // 39: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
-	138, // 40: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
-	138, // 41: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
-	143, // 42: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
-	144, // 43: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
-	145, // 44: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
-	146, // 45: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
-	147, // 46: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
-	147, // 47: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
-	138, // 48: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
-	126, // 49: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
-	146, // 50: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
-	128, // 51: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
-	136, // 52: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
-	133, // 53: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
-	133, // 54: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
-	143, // 55: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
-	134, // 56: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
-	148, // 57: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
-	149, // 58: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
-	135, // 59: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	150, // 60: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
-	133, // 61: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
-	126, // 62: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
-	127, // 63: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
-	151, // 64: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
-	126, // 65: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
-	151, // 66: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	152, // 67: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
-	152, // 68: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
+	139, // 21: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
+	135, // 22: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
+	124, // 23: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
+	140, // 24: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
+	135, // 25: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
+	134, // 26: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
+	135, // 27: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
+	135, // 28: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
+	134, // 29: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
+	135, // 30: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
+	135, // 31: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
+	135, // 32: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
+	141, // 33: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
+	142, // 34: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
+	142, // 35: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
+	143, // 36: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
+	142, // 37: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
+	142, // 38: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
+	142, // 39: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
+	139, // 40: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
+	139, // 41: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
+	144, // 42: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
+	145, // 43: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
+	146, // 44: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
+	147, // 45: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
+	148, // 46: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
+	148, // 47: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
+	139, // 48: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
+	127, // 49: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
+	147, // 50: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
+	129, // 51: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
+	137, // 52: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
+	134, // 53: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
+	134, // 54: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
+	144, // 55: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
+	135, // 56: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
+	149, // 57: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
+	150, // 58: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
+	136, // 59: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	151, // 60: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
+	134, // 61: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
+	127, // 62: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
+	128, // 63: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
+	152, // 64: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
+	127, // 65: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
+	152, // 66: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	153, // 67: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
+	153, // 68: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
 	84,  // 69: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
-	129, // 70: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
+	130, // 70: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
 	85,  // 71: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
 	88,  // 72: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
-	153, // 73: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
-	153, // 74: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
-	143, // 75: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
+	154, // 73: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
+	154, // 74: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
+	144, // 75: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
 	98,  // 76: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
 	100, // 77: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
 	101, // 78: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
-	124, // 79: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
+	125, // 79: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
 	99,  // 80: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
-	138, // 81: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
-	129, // 82: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
-	144, // 83: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
-	145, // 84: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
-	154, // 85: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
-	155, // 86: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
-	151, // 87: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	156, // 88: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	139, // 81: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
+	130, // 82: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
+	145, // 83: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
+	146, // 84: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
+	155, // 85: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
+	156, // 86: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
+	152, // 87: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	157, // 88: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
 	103, // 89: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
 	106, // 90: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
 	107, // 91: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	112, // 92: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	113, // 92: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
 	103, // 93: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	108, // 94: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	109, // 94: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
 	105, // 95: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	157, // 96: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	151, // 97: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	158, // 96: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	152, // 97: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
 	104, // 98: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	138, // 99: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	151, // 100: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	156, // 101: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	158, // 102: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	159, // 103: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	111, // 104: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	110, // 105: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	109, // 106: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	151, // 107: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	125, // 108: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	151, // 109: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	104, // 110: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	151, // 111: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	151, // 112: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	1,   // 113: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	4,   // 114: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	6,   // 115: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	8,   // 116: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	10,  // 117: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	12,  // 118: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	14,  // 119: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	16,  // 120: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	18,  // 121: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	20,  // 122: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	22,  // 123: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	24,  // 124: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	26,  // 125: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	28,  // 126: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	30,  // 127: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	32,  // 128: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	34,  // 129: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	36,  // 130: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	38,  // 131: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	40,  // 132: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	42,  // 133: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	44,  // 134: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	46,  // 135: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	48,  // 136: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	50,  // 137: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	52,  // 138: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	54,  // 139: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	56,  // 140: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	58,  // 141: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	60,  // 142: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	62,  // 143: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	64,  // 144: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	66,  // 145: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	68,  // 146: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	70,  // 147: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	72,  // 148: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	74,  // 149: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	76,  // 150: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	91,  // 151: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	78,  // 152: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	80,  // 153: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	82,  // 154: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	86,  // 155: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	89,  // 156: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	93,  // 157: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	95,  // 158: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	97,  // 159: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	113, // 160: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	115, // 161: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	117, // 162: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	121, // 163: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	119, // 164: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	2,   // 165: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	5,   // 166: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	7,   // 167: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	9,   // 168: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	11,  // 169: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	13,  // 170: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	15,  // 171: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	17,  // 172: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	19,  // 173: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	21,  // 174: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	23,  // 175: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	25,  // 176: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	27,  // 177: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	29,  // 178: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	31,  // 179: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	33,  // 180: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	35,  // 181: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	37,  // 182: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	39,  // 183: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	41,  // 184: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	43,  // 185: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	45,  // 186: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	47,  // 187: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	49,  // 188: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	51,  // 189: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	53,  // 190: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	55,  // 191: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	57,  // 192: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	59,  // 193: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	61,  // 194: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	63,  // 195: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	65,  // 196: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	67,  // 197: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	69,  // 198: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	71,  // 199: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	73,  // 200: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	75,  // 201: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	77,  // 202: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	92,  // 203: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	79,  // 204: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	81,  // 205: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	83,  // 206: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	87,  // 207: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	90,  // 208: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	94,  // 209: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	96,  // 210: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	102, // 211: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	114, // 212: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	116, // 213: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	118, // 214: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	122, // 215: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	120, // 216: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	165, // [165:217] is the sub-list for method output_type
-	113, // [113:165] is the sub-list for method input_type
-	113, // [113:113] is the sub-list for extension type_name
-	113, // [113:113] is the sub-list for extension extendee
-	0,   // [0:113] is the sub-list for field type_name
+	139, // 99: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	152, // 100: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	157, // 101: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	159, // 102: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	160, // 103: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	112, // 104: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	111, // 105: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	108, // 106: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	110, // 107: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	152, // 108: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	126, // 109: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	152, // 110: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	104, // 111: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	152, // 112: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	152, // 113: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	1,   // 114: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	4,   // 115: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	6,   // 116: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	8,   // 117: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	10,  // 118: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	12,  // 119: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	14,  // 120: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	16,  // 121: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	18,  // 122: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	20,  // 123: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	22,  // 124: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	24,  // 125: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	26,  // 126: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	28,  // 127: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	30,  // 128: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	32,  // 129: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	34,  // 130: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	36,  // 131: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	38,  // 132: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	40,  // 133: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	42,  // 134: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	44,  // 135: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	46,  // 136: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	48,  // 137: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	50,  // 138: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	52,  // 139: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	54,  // 140: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	56,  // 141: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	58,  // 142: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	60,  // 143: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	62,  // 144: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	64,  // 145: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	66,  // 146: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	68,  // 147: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	70,  // 148: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	72,  // 149: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	74,  // 150: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	76,  // 151: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	91,  // 152: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	78,  // 153: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	80,  // 154: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	82,  // 155: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	86,  // 156: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	89,  // 157: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	93,  // 158: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	95,  // 159: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	97,  // 160: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	114, // 161: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	116, // 162: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	118, // 163: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	122, // 164: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	120, // 165: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	2,   // 166: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	5,   // 167: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	7,   // 168: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	9,   // 169: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	11,  // 170: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	13,  // 171: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	15,  // 172: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	17,  // 173: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	19,  // 174: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	21,  // 175: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	23,  // 176: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	25,  // 177: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	27,  // 178: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	29,  // 179: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	31,  // 180: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	33,  // 181: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	35,  // 182: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	37,  // 183: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	39,  // 184: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	41,  // 185: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	43,  // 186: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	45,  // 187: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	47,  // 188: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	49,  // 189: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	51,  // 190: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	53,  // 191: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	55,  // 192: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	57,  // 193: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	59,  // 194: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	61,  // 195: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	63,  // 196: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	65,  // 197: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	67,  // 198: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	69,  // 199: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	71,  // 200: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	73,  // 201: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	75,  // 202: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	77,  // 203: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	92,  // 204: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	79,  // 205: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	81,  // 206: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	83,  // 207: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	87,  // 208: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	90,  // 209: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	94,  // 210: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	96,  // 211: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	102, // 212: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	115, // 213: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	117, // 214: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	119, // 215: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	123, // 216: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	121, // 217: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	166, // [166:218] is the sub-list for method output_type
+	114, // [114:166] is the sub-list for method input_type
+	114, // [114:114] is the sub-list for extension type_name
+	114, // [114:114] is the sub-list for extension extendee
+	0,   // [0:114] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }
@@ -9347,7 +9451,7 @@ func file_forestall_v1_forestall_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_forestall_proto_rawDesc), len(file_forestall_v1_forestall_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   125,
+			NumMessages:   126,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -519,7 +519,8 @@ type Node struct {
 	// Status during recovery: awaited (inventory not yet reported), waived (excluded by an
 	// operator) or empty.
 	Recovery      string    `protobuf:"bytes,30,opt,name=recovery,proto3" json:"recovery,omitempty"`
-	Risk          *NodeRisk `protobuf:"bytes,120,opt,name=risk,proto3" json:"risk,omitempty"` // the node score; absent if the agent is not reporting
+	Risk          *NodeRisk `protobuf:"bytes,120,opt,name=risk,proto3" json:"risk,omitempty"`                                      // the node score; absent if the agent is not reporting
+	ShuttingDown  bool      `protobuf:"varint,320,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"` // the host is shutting down and handing over its work; only the leader sets this
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -685,6 +686,13 @@ func (x *Node) GetRisk() *NodeRisk {
 		return x.Risk
 	}
 	return nil
+}
+
+func (x *Node) GetShuttingDown() bool {
+	if x != nil {
+		return x.ShuttingDown
+	}
+	return false
 }
 
 type GroupSpec struct {
@@ -9538,7 +9546,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x0fsecurity_groups\x18\x04 \x03(\tR\x0esecurityGroups\x12)\n" +
 	"\x10instance_profile\x18\x05 \x01(\tR\x0finstanceProfile\x12\x19\n" +
 	"\bkey_name\x18\x06 \x01(\tR\akeyName\x12\x1a\n" +
-	"\bendpoint\x18\a \x01(\tR\bendpoint\"\xfb\x04\n" +
+	"\bendpoint\x18\a \x01(\tR\bendpoint\"\xa1\x05\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x18\n" +
@@ -9563,7 +9571,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vfence_error\x18= \x01(\tR\n" +
 	"fenceError\x12\x1a\n" +
 	"\brecovery\x18\x1e \x01(\tR\brecovery\x12*\n" +
-	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04riskB\f\n" +
+	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04risk\x12$\n" +
+	"\rshutting_down\x18\xc0\x02 \x01(\bR\fshuttingDownB\f\n" +
 	"\n" +
 	"_connected\"\xe5\a\n" +
 	"\tGroupSpec\x12\x16\n" +
