@@ -606,6 +606,9 @@ type ControlLoss struct {
 	Policy string `json:"policy"`
 	// Confirmed is a Raft index. The writer's member list is at least that recent.
 	Confirmed uint64 `json:"confirmed"`
+	// SiteOnly is true if the writer of a cross-site group may be asking only its own
+	// datacenter for peer lease grants (docs/adr/0309).
+	SiteOnly bool `json:"site_only,omitempty"`
 }
 
 // Disposition determines what happens to the resources of a deleted group.

@@ -17,4 +17,7 @@ type Protection struct {
 	Guard  string          `json:"guard,omitempty"`  // the guard that would block the failover, if any
 	Reason string          `json:"reason"`           // what would happen, or what prevents a failover
 	Remedy string          `json:"remedy,omitempty"` // what to do about it; empty when protected
+	// Exposure describes what the loss or isolation of a cross-site group's active
+	// datacenter would leave to an operator.
+	Exposure string `json:"exposure,omitempty"`
 }

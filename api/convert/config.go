@@ -35,5 +35,5 @@ func Protection(p forestall.Protection) *forestallpb.Protection {
 	if p.State == "" {
 		return nil
 	}
-	return &forestallpb.Protection{State: string(p.State), Guard: p.Guard, Reason: p.Reason, Remedy: p.Remedy}
+	return &forestallpb.Protection{State: string(p.State), Guard: p.Guard, Reason: p.Reason, Remedy: p.Remedy, Exposure: p.Exposure}
 }

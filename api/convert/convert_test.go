@@ -140,7 +140,7 @@ func TestEveryRecordSurvivesTheWire(t *testing.T) {
 	t.Run("Environment", survive[forestall.Environment](&forestallpb.Environment{}))
 	t.Run("Node", survive[forestall.Node](&forestallpb.Node{}, "alive", "connected", "last_report", "risk", "fence_agent", "fence_error", "route_faults"))
 	t.Run("GroupSpec", survive[forestall.GroupSpec](&forestallpb.GroupSpec{}))
-	t.Run("Group", survive[forestall.Group](&forestallpb.Group{}, "resources", "scores", "route_faults", "offered_by", "state", "unchecked", "lost_weights", "near", "unit", "protection", "config_status",
+	t.Run("Group", survive[forestall.Group](&forestallpb.Group{}, "resources", "scores", "route_faults", "offered_by", "state", "unchecked", "lost_weights", "near", "unit", "protection", "config_status", "stale",
 		"recovery.found.resource.state", "recovery.found.resource.replication", "recovery.found.resource.config_status", "recovery.found.resource.config"))
 	t.Run("Resource", survive[forestall.Resource](&forestallpb.Resource{}, "state", "replication", "config_status", "config"))
 	t.Run("Operation", survive[forestall.Operation](&forestallpb.Operation{}))

@@ -645,6 +645,7 @@ type GroupSummary struct {
 	Nodes         []string               `protobuf:"bytes,7,rep,name=nodes,proto3" json:"nodes,omitempty"`                // Nodes of the active resources.
 	Protection    *Protection            `protobuf:"bytes,8,opt,name=protection,proto3" json:"protection,omitempty"`
 	Autonomy      string                 `protobuf:"bytes,9,opt,name=autonomy,proto3" json:"autonomy,omitempty"`
+	Stale         bool                   `protobuf:"varint,230,opt,name=stale,proto3" json:"stale,omitempty"` // As in Group.stale.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -740,6 +741,13 @@ func (x *GroupSummary) GetAutonomy() string {
 		return x.Autonomy
 	}
 	return ""
+}
+
+func (x *GroupSummary) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
 }
 
 type GetHistoryRequest struct {
@@ -1465,7 +1473,7 @@ const file_forestall_v1_console_proto_rawDesc = "" +
 	"\x06offset\x18\x04 \x01(\x05R\x06offset\"f\n" +
 	"\x1aListGroupSummariesResponse\x122\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1a.forestall.v1.GroupSummaryR\x06groups\x12\x14\n" +
-	"\x05total\x18\x02 \x01(\x05R\x05total\"\xaa\x02\n" +
+	"\x05total\x18\x02 \x01(\x05R\x05total\"\xc1\x02\n" +
 	"\fGroupSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06driver\x18\x02 \x01(\tR\x06driver\x12\x14\n" +
@@ -1477,7 +1485,8 @@ const file_forestall_v1_console_proto_rawDesc = "" +
 	"\n" +
 	"protection\x18\b \x01(\v2\x18.forestall.v1.ProtectionR\n" +
 	"protection\x12\x1a\n" +
-	"\bautonomy\x18\t \x01(\tR\bautonomy\"\\\n" +
+	"\bautonomy\x18\t \x01(\tR\bautonomy\x12\x15\n" +
+	"\x05stale\x18\xe6\x01 \x01(\bR\x05stale\"\\\n" +
 	"\x11GetHistoryRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x121\n" +
 	"\x06window\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06window\"u\n" +

@@ -1201,6 +1201,7 @@ type DescribeLogRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Status        bool                   `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"`    // include status
 	Evacuate      string                 `protobuf:"bytes,2,opt,name=evacuate,proto3" json:"evacuate,omitempty"` // also plan the evacuation of this datacenter
+	Probe         []string               `protobuf:"bytes,3,rep,name=probe,proto3" json:"probe,omitempty"`       // Raft IDs of members that the server should try to reach
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1249,6 +1250,13 @@ func (x *DescribeLogRequest) GetEvacuate() string {
 	return ""
 }
 
+func (x *DescribeLogRequest) GetProbe() []string {
+	if x != nil {
+		return x.Probe
+	}
+	return nil
+}
+
 type DescribeLogResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // Raft ID
@@ -1258,6 +1266,7 @@ type DescribeLogResponse struct {
 	Voters        []string               `protobuf:"bytes,5,rep,name=voters,proto3" json:"voters,omitempty"`
 	Status        *GetFederationResponse `protobuf:"bytes,6,opt,name=status,proto3" json:"status,omitempty"`
 	ClusterRules  uint32                 `protobuf:"varint,7,opt,name=cluster_rules,json=clusterRules,proto3" json:"cluster_rules,omitempty"` // feature version of the server's own cluster
+	Reached       []string               `protobuf:"bytes,8,rep,name=reached,proto3" json:"reached,omitempty"`                                // the members in probe that responded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1339,6 +1348,13 @@ func (x *DescribeLogResponse) GetClusterRules() uint32 {
 		return x.ClusterRules
 	}
 	return 0
+}
+
+func (x *DescribeLogResponse) GetReached() []string {
+	if x != nil {
+		return x.Reached
+	}
+	return nil
 }
 
 type ProposeEntryRequest struct {
@@ -1641,10 +1657,11 @@ const file_forestall_v1_federation_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\x12\x16\n" +
 	"\x06cancel\x18\x04 \x01(\bR\x06cancel\"P\n" +
 	"\x1aEvacuateDatacenterResponse\x122\n" +
-	"\x05steps\x18\x01 \x03(\v2\x1c.forestall.v1.EvacuationStepR\x05steps\"H\n" +
+	"\x05steps\x18\x01 \x03(\v2\x1c.forestall.v1.EvacuationStepR\x05steps\"^\n" +
 	"\x12DescribeLogRequest\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\bR\x06status\x12\x1a\n" +
-	"\bevacuate\x18\x02 \x01(\tR\bevacuate\"\xf5\x01\n" +
+	"\bevacuate\x18\x02 \x01(\tR\bevacuate\x12\x14\n" +
+	"\x05probe\x18\x03 \x03(\tR\x05probe\"\x8f\x02\n" +
 	"\x13DescribeLogResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tlast_term\x18\x02 \x01(\x04R\blastTerm\x12\x1d\n" +
@@ -1653,7 +1670,8 @@ const file_forestall_v1_federation_proto_rawDesc = "" +
 	"\amembers\x18\x04 \x03(\tR\amembers\x12\x16\n" +
 	"\x06voters\x18\x05 \x03(\tR\x06voters\x12;\n" +
 	"\x06status\x18\x06 \x01(\v2#.forestall.v1.GetFederationResponseR\x06status\x12#\n" +
-	"\rcluster_rules\x18\a \x01(\rR\fclusterRules\"+\n" +
+	"\rcluster_rules\x18\a \x01(\rR\fclusterRules\x12\x18\n" +
+	"\areached\x18\b \x03(\tR\areached\"+\n" +
 	"\x13ProposeEntryRequest\x12\x14\n" +
 	"\x05entry\x18\x01 \x01(\fR\x05entry\"F\n" +
 	"\x14ProposeEntryResponse\x12\x14\n" +

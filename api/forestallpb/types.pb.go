@@ -3738,7 +3738,9 @@ type Group struct {
 	// Whether the group would survive the loss of its active host now. Only the leader reports it.
 	Protection *Protection `protobuf:"bytes,90,opt,name=protection,proto3" json:"protection,omitempty"`
 	// Whether the spec is in effect: the worst Resource.config_status of the group's resources.
-	ConfigStatus  string `protobuf:"bytes,91,opt,name=config_status,json=configStatus,proto3" json:"config_status,omitempty"`
+	ConfigStatus string `protobuf:"bytes,91,opt,name=config_status,json=configStatus,proto3" json:"config_status,omitempty"`
+	// The group is cross-site and the leader of the federation log is unreachable, so this is its last known state.
+	Stale         bool `protobuf:"varint,230,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3962,6 +3964,13 @@ func (x *Group) GetConfigStatus() string {
 	return ""
 }
 
+func (x *Group) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
 // Recovery describes a restore and the resources that nodes have reported for the group.
 type Recovery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4174,8 +4183,9 @@ func (x *SyncState) GetIndex() uint64 {
 type ControlLoss struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Policy        string                 `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`        // failsafe, fence or keep_writing
-	Confirmed     uint64                 `protobuf:"varint,3,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // the writer's member list is at least as recent as this index
+	Policy        string                 `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`                      // failsafe, fence or keep_writing
+	Confirmed     uint64                 `protobuf:"varint,3,opt,name=confirmed,proto3" json:"confirmed,omitempty"`               // the writer's member list is at least as recent as this index
+	SiteOnly      bool                   `protobuf:"varint,4,opt,name=site_only,json=siteOnly,proto3" json:"site_only,omitempty"` // the writer may be asking only its own datacenter for peer lease grants
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4229,6 +4239,13 @@ func (x *ControlLoss) GetConfirmed() uint64 {
 		return x.Confirmed
 	}
 	return 0
+}
+
+func (x *ControlLoss) GetSiteOnly() bool {
+	if x != nil {
+		return x.SiteOnly
+	}
+	return false
 }
 
 type Resource struct {
@@ -8488,11 +8505,13 @@ func (x *Grant) GetIssued() *timestamppb.Timestamp {
 
 // Protection reports whether a group would survive the loss of its active host now.
 type Protection struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	State         string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`   // protected, manual (an operator must start or approve the failover) or unprotected.
-	Guard         string                 `protobuf:"bytes,2,opt,name=guard,proto3" json:"guard,omitempty"`   // The guard that would block the failover, if any.
-	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"` // What would happen, or what prevents a failover.
-	Remedy        string                 `protobuf:"bytes,4,opt,name=remedy,proto3" json:"remedy,omitempty"` // What to do about it. Empty when protected.
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	State  string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`   // protected, manual (an operator must start or approve the failover) or unprotected.
+	Guard  string                 `protobuf:"bytes,2,opt,name=guard,proto3" json:"guard,omitempty"`   // The guard that would block the failover, if any.
+	Reason string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"` // What would happen, or what prevents a failover.
+	Remedy string                 `protobuf:"bytes,4,opt,name=remedy,proto3" json:"remedy,omitempty"` // What to do about it. Empty when protected.
+	// Cross-site groups only: what the loss or isolation of the active datacenter would leave to an operator.
+	Exposure      string `protobuf:"bytes,230,opt,name=exposure,proto3" json:"exposure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8551,6 +8570,13 @@ func (x *Protection) GetReason() string {
 func (x *Protection) GetRemedy() string {
 	if x != nil {
 		return x.Remedy
+	}
+	return ""
+}
+
+func (x *Protection) GetExposure() string {
+	if x != nil {
+		return x.Exposure
 	}
 	return ""
 }
@@ -9897,7 +9923,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06Window\x12\x12\n" +
 	"\x04days\x18\x01 \x03(\tR\x04days\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\tR\x05start\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\tR\x03end\"\x9b\t\n" +
+	"\x03end\x18\x03 \x01(\tR\x03end\"\xb2\t\n" +
 	"\x05Group\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1c\n" +
@@ -9931,7 +9957,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"protection\x18Z \x01(\v2\x18.forestall.v1.ProtectionR\n" +
 	"protection\x12#\n" +
-	"\rconfig_status\x18[ \x01(\tR\fconfigStatus\"}\n" +
+	"\rconfig_status\x18[ \x01(\tR\fconfigStatus\x12\x15\n" +
+	"\x05stale\x18\xe6\x01 \x01(\bR\x05stale\"}\n" +
 	"\bRecovery\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\tR\x05cause\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12)\n" +
@@ -9946,11 +9973,12 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\aordered\x18\x03 \x01(\v2\x17.forestall.v1.SynchronyR\aordered\x12\x18\n" +
 	"\asettled\x18\x04 \x01(\bR\asettled\x120\n" +
 	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
-	"\x05index\x18\x06 \x01(\x04R\x05index\"Y\n" +
+	"\x05index\x18\x06 \x01(\x04R\x05index\"v\n" +
 	"\vControlLoss\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
-	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\"\xba\a\n" +
+	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\x12\x1b\n" +
+	"\tsite_only\x18\x04 \x01(\bR\bsiteOnly\"\xba\a\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
@@ -10371,13 +10399,14 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06access\x18\x02 \x01(\tR\x06access\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x122\n" +
-	"\x06issued\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x06issued\"h\n" +
+	"\x06issued\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x06issued\"\x85\x01\n" +
 	"\n" +
 	"Protection\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
 	"\x05guard\x18\x02 \x01(\tR\x05guard\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06remedy\x18\x04 \x01(\tR\x06remedy\"\xb8\x01\n" +
+	"\x06remedy\x18\x04 \x01(\tR\x06remedy\x12\x1b\n" +
+	"\bexposure\x18\xe6\x01 \x01(\tR\bexposure\"\xb8\x01\n" +
 	"\vReplication\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x1a\n" +
 	"\btimeline\x18\x02 \x01(\rR\btimeline\x12\x10\n" +

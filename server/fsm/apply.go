@@ -257,6 +257,8 @@ func (t *tx) command(c Command) error {
 		return t.putFederation(c)
 	case ExportGroups:
 		return t.exportGroups(c)
+	case SetLeaseScope:
+		return t.setLeaseScope(c)
 	case ImportGroups:
 		return t.importGroups(c)
 	case NoteRefusal:

@@ -362,6 +362,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_PutFederation{PutFederation: text(c)}
 	case ExportGroups:
 		w.Body = &wire.Command_ExportGroups{ExportGroups: text(c)}
+	case SetLeaseScope:
+		w.Body = &wire.Command_SetLeaseScope{SetLeaseScope: text(c)}
 	case ImportGroups:
 		w.Body = &wire.Command_ImportGroups{ImportGroups: text(c)}
 	case NoteRefusal:
@@ -607,6 +609,9 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return decoded(c, err)
 	case *wire.Command_ExportGroups:
 		c, err := record[ExportGroups](b.ExportGroups)
+		return decoded(c, err)
+	case *wire.Command_SetLeaseScope:
+		c, err := record[SetLeaseScope](b.SetLeaseScope)
 		return decoded(c, err)
 	case *wire.Command_ImportGroups:
 		c, err := record[ImportGroups](b.ImportGroups)

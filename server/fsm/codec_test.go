@@ -74,6 +74,7 @@ func everyCommand() []Command {
 		PutFederation{},
 		ExportGroups{},
 		ImportGroups{},
+		SetLeaseScope{},
 		NoteRefusal{},
 		TakeLead{},
 		PutSecurity{},

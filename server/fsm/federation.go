@@ -132,13 +132,6 @@ func (s State) DatacenterOf(id forestall.EnvironmentID) string {
 	return ""
 }
 
-// grants reports whether writer needs a peer lease grant from the site of m. Without a
-// witness, a WAN failure stops the federation log. The writer then needs only its own
-// site, so the other site cannot make its lease expire.
-func (s State) grants(writer, m forestall.Resource) bool {
-	return s.Federation().Automatic || s.DatacenterOf(writer.Environment) == s.DatacenterOf(m.Environment)
-}
-
 func (t *tx) putFederation(c PutFederation) error {
 	old, f := t.Federation(), c.Federation
 	if f.Index != old.Index {

@@ -111,6 +111,8 @@ func since(c Command) Rules {
 		return Federated
 	case ExportGroups, ImportGroups:
 		return Federated
+	case SetLeaseScope:
+		return LeaseScopes
 	case NoteFollower:
 		return Followers
 	case PutModel:

@@ -207,6 +207,7 @@ type Command struct {
 	//	*Command_PutFederation
 	//	*Command_ExportGroups
 	//	*Command_ImportGroups
+	//	*Command_SetLeaseScope
 	//	*Command_PutHost
 	//	*Command_PutUsage
 	//	*Command_PutLedger
@@ -718,6 +719,15 @@ func (x *Command) GetImportGroups() []byte {
 	return nil
 }
 
+func (x *Command) GetSetLeaseScope() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SetLeaseScope); ok {
+			return x.SetLeaseScope
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPutHost() *PutHost {
 	if x != nil {
 		if x, ok := x.Body.(*Command_PutHost); ok {
@@ -953,6 +963,10 @@ type Command_ImportGroups struct {
 	ImportGroups []byte `protobuf:"bytes,232,opt,name=import_groups,json=importGroups,proto3,oneof"` // JSON
 }
 
+type Command_SetLeaseScope struct {
+	SetLeaseScope []byte `protobuf:"bytes,233,opt,name=set_lease_scope,json=setLeaseScope,proto3,oneof"` // JSON
+}
+
 type Command_PutHost struct {
 	PutHost *PutHost `protobuf:"bytes,200,opt,name=put_host,json=putHost,proto3,oneof"`
 }
@@ -1066,6 +1080,8 @@ func (*Command_PutFederation) isCommand_Body() {}
 func (*Command_ExportGroups) isCommand_Body() {}
 
 func (*Command_ImportGroups) isCommand_Body() {}
+
+func (*Command_SetLeaseScope) isCommand_Body() {}
 
 func (*Command_PutHost) isCommand_Body() {}
 
@@ -4856,7 +4872,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xae\x1c\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xd9\x1c\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -4921,7 +4937,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"setWatcher\x12(\n" +
 	"\x0eput_federation\x18\xe6\x01 \x01(\fH\x00R\rputFederation\x12&\n" +
 	"\rexport_groups\x18\xe7\x01 \x01(\fH\x00R\fexportGroups\x12&\n" +
-	"\rimport_groups\x18\xe8\x01 \x01(\fH\x00R\fimportGroups\x128\n" +
+	"\rimport_groups\x18\xe8\x01 \x01(\fH\x00R\fimportGroups\x12)\n" +
+	"\x0fset_lease_scope\x18\xe9\x01 \x01(\fH\x00R\rsetLeaseScope\x128\n" +
 	"\bput_host\x18\xc8\x01 \x01(\v2\x1a.forestall.wire.v1.PutHostH\x00R\aputHost\x12;\n" +
 	"\tput_usage\x18\xc9\x01 \x01(\v2\x1b.forestall.wire.v1.PutUsageH\x00R\bputUsage\x12>\n" +
 	"\n" +
@@ -5405,6 +5422,7 @@ func file_wire_wire_proto_init() {
 		(*Command_PutFederation)(nil),
 		(*Command_ExportGroups)(nil),
 		(*Command_ImportGroups)(nil),
+		(*Command_SetLeaseScope)(nil),
 		(*Command_PutHost)(nil),
 		(*Command_PutUsage)(nil),
 		(*Command_PutLedger)(nil),

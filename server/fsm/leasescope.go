@@ -1,0 +1,83 @@
+package fsm
+
+import (
+	"fmt"
+
+	"github.com/forestall/forestall"
+)
+
+// LeaseScopes lets the writer of a cross-site group continue without the other datacenters
+// while none of them could take over (docs/adr/0309).
+const LeaseScopes Rules = 6
+
+// SetLeaseScope selects the members whose peer lease grants the writer of Epoch needs: those
+// of its own datacenter, or all.
+type SetLeaseScope struct {
+	Group    forestall.GroupID `json:"group"`
+	Epoch    uint64            `json:"epoch"`
+	SiteOnly bool              `json:"site_only"`
+}
+
+func (SetLeaseScope) command() {}
+
+// SiteOnly reports whether the current writer of g is told to ask only its own datacenter.
+func SiteOnly(g forestall.Group) bool {
+	return g.ControlLoss.Epoch == g.Epoch && g.ControlLoss.SiteOnly
+}
+
+// grants reports whether writer needs a peer lease grant from the site of m. Without a
+// witness, a WAN failure stops the federation log, so the writer needs only its own site.
+func (s State) grants(writer, m forestall.Resource) bool {
+	if s.sameSite(writer, m) {
+		return true
+	}
+	g, _ := s.Group(writer.Group)
+	return s.Federation().Automatic && !SiteOnly(g)
+}
+
+func (s State) sameSite(a, b forestall.Resource) bool {
+	return s.DatacenterOf(a.Environment) == s.DatacenterOf(b.Environment)
+}
+
+func (t *tx) setLeaseScope(c SetLeaseScope) error {
+	g, ok := t.Group(c.Group)
+	if !ok {
+		return unknown("group", c.Group)
+	}
+	if err := checkEpoch(g, c.Epoch); err != nil {
+		return fmt.Errorf("lease scope of %s: %w", c.Group, err)
+	}
+	writer, ok := t.SteadyWriter(c.Group)
+	switch {
+	case !ok || g.ControlLoss.Epoch != g.Epoch:
+		return no("lease scope of %s: the group has no steady writer that uses peer lease grants", c.Group)
+	case g.ControlLoss.SiteOnly == c.SiteOnly:
+		return nil
+	}
+	g.ControlLoss.SiteOnly = c.SiteOnly
+	t.putGroupRecord(g)
+	about, site := forestall.Event{Group: c.Group}, t.DatacenterOf(writer.Environment)
+	if c.SiteOnly {
+		t.emit(EventGroupChanged, info, about, g, "%s will keep running if %s is isolated, because no other datacenter can take over automatically", writer.ID, site)
+		return nil
+	}
+	// Remote members count as proof only after the writer has confirmed a list that has them.
+	for _, m := range t.ResourcesOf(c.Group) {
+		if !t.sameSite(writer, m) {
+			m.Joined = t.index
+			t.putResource(m)
+		}
+	}
+	t.emit(EventGroupChanged, info, about, g, "%s will stop if %s is isolated, so that another datacenter can take over", writer.ID, site)
+	return nil
+}
+
+// SteadyWriter returns the writer of a single-writer group, unless it is being replaced.
+func (s State) SteadyWriter(id forestall.GroupID) (forestall.Resource, bool) {
+	for _, r := range s.ResourcesOf(id) {
+		if r.Role == forestall.RoleWriter && r.Phase == forestall.Steady {
+			return r, true
+		}
+	}
+	return forestall.Resource{}, false
+}
