@@ -6149,14 +6149,19 @@ type Hello struct {
 	Peer       string                 `protobuf:"bytes,6,opt,name=peer,proto3" json:"peer,omitempty"`                                                                                // host:port for requests from other agents; empty if unavailable
 	// The node's inventory and identity. Servers use them to rebuild their state after a
 	// restore.
-	Holdings      []*Holding `protobuf:"bytes,10,rep,name=holdings,proto3" json:"holdings,omitempty"`
-	Environment   string     `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
-	Address       string     `protobuf:"bytes,12,opt,name=address,proto3" json:"address,omitempty"`
-	Slots         int32      `protobuf:"varint,13,opt,name=slots,proto3" json:"slots,omitempty"`
-	Complete      bool       `protobuf:"varint,14,opt,name=complete,proto3" json:"complete,omitempty"`                    // false if the inventory is incomplete because the guardian did not respond
-	Deltas        bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`                        // true if the agent accepts assignment deltas
-	Federates     bool       `protobuf:"varint,230,opt,name=federates,proto3" json:"federates,omitempty"`                 // the agent accepts ConnectResponse.cross_site
-	CrossSite     []string   `protobuf:"bytes,231,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"` // groups that the federation log managed at the last assignment
+	Holdings    []*Holding `protobuf:"bytes,10,rep,name=holdings,proto3" json:"holdings,omitempty"`
+	Environment string     `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
+	Address     string     `protobuf:"bytes,12,opt,name=address,proto3" json:"address,omitempty"`
+	Slots       int32      `protobuf:"varint,13,opt,name=slots,proto3" json:"slots,omitempty"`
+	Complete    bool       `protobuf:"varint,14,opt,name=complete,proto3" json:"complete,omitempty"` // false if the inventory is incomplete because the guardian did not respond
+	Deltas      bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`     // true if the agent accepts assignment deltas
+	// Identifies the data directory and the current boot of its host. It stays the same when
+	// the agent restarts, and differs between an agent and a copy of it.
+	BootId        string   `protobuf:"bytes,70,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	Copy          bool     `protobuf:"varint,71,opt,name=copy,proto3" json:"copy,omitempty"`                            // the data directory is a copy; the agent only reports that and runs nothing
+	Gossip        string   `protobuf:"bytes,72,opt,name=gossip,proto3" json:"gossip,omitempty"`                         // host:port of the agent's gossip; empty if it has none
+	Federates     bool     `protobuf:"varint,230,opt,name=federates,proto3" json:"federates,omitempty"`                 // the agent accepts ConnectResponse.cross_site
+	CrossSite     []string `protobuf:"bytes,231,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"` // groups that the federation log managed at the last assignment
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6273,6 +6278,27 @@ func (x *Hello) GetDeltas() bool {
 		return x.Deltas
 	}
 	return false
+}
+
+func (x *Hello) GetBootId() string {
+	if x != nil {
+		return x.BootId
+	}
+	return ""
+}
+
+func (x *Hello) GetCopy() bool {
+	if x != nil {
+		return x.Copy
+	}
+	return false
+}
+
+func (x *Hello) GetGossip() string {
+	if x != nil {
+		return x.Gossip
+	}
+	return ""
 }
 
 func (x *Hello) GetFederates() bool {
@@ -7655,6 +7681,7 @@ type RenewRequest struct {
 	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Revision      uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`                      // revision of the latest response that the writer has applied
 	Holds         bool                   `protobuf:"varint,10,opt,name=holds,proto3" json:"holds,omitempty"`                           // the resource already holds a lease for this epoch
+	BootId        string                 `protobuf:"bytes,70,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`            // see Hello.boot_id
 	CrossSite     bool                   `protobuf:"varint,230,opt,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"` // the agent knows the group as a cross-site group
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7723,6 +7750,13 @@ func (x *RenewRequest) GetHolds() bool {
 		return x.Holds
 	}
 	return false
+}
+
+func (x *RenewRequest) GetBootId() string {
+	if x != nil {
+		return x.BootId
+	}
+	return ""
 }
 
 func (x *RenewRequest) GetCrossSite() bool {
@@ -8743,7 +8777,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2\x13.forestall.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06report\x18\x02 \x01(\v2\x14.forestall.v1.ReportH\x00R\x06report\x12.\n" +
 	"\x04task\x18\x03 \x01(\v2\x18.forestall.v1.TaskUpdateH\x00R\x04taskB\x06\n" +
-	"\x04item\"\xf0\x03\n" +
+	"\x04item\"\xb5\x04\n" +
 	"\x05Hello\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x1f\n" +
@@ -8758,7 +8792,10 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aaddress\x18\f \x01(\tR\aaddress\x12\x14\n" +
 	"\x05slots\x18\r \x01(\x05R\x05slots\x12\x1a\n" +
 	"\bcomplete\x18\x0e \x01(\bR\bcomplete\x12\x16\n" +
-	"\x06deltas\x18< \x01(\bR\x06deltas\x12\x1d\n" +
+	"\x06deltas\x18< \x01(\bR\x06deltas\x12\x17\n" +
+	"\aboot_id\x18F \x01(\tR\x06bootId\x12\x12\n" +
+	"\x04copy\x18G \x01(\bR\x04copy\x12\x16\n" +
+	"\x06gossip\x18H \x01(\tR\x06gossip\x12\x1d\n" +
 	"\tfederates\x18\xe6\x01 \x01(\bR\tfederates\x12\x1e\n" +
 	"\n" +
 	"cross_site\x18\xe7\x01 \x03(\tR\tcrossSite\x1a9\n" +
@@ -8890,14 +8927,15 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\"$\n" +
 	"\bRedirect\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xa8\x01\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xc1\x01\n" +
 	"\fRenewRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1a\n" +
 	"\bresource\x18\x02 \x01(\tR\bresource\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x04R\brevision\x12\x14\n" +
 	"\x05holds\x18\n" +
-	" \x01(\bR\x05holds\x12\x1e\n" +
+	" \x01(\bR\x05holds\x12\x17\n" +
+	"\aboot_id\x18F \x01(\tR\x06bootId\x12\x1e\n" +
 	"\n" +
 	"cross_site\x18\xe6\x01 \x01(\bR\tcrossSite\"\x84\x02\n" +
 	"\rRenewResponse\x12\x18\n" +

@@ -8213,6 +8213,7 @@ type Server struct {
 	Version   string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	// Its clock minus the leader's, as the leader measured it; absent: not measured.
 	ClockOffset   *durationpb.Duration `protobuf:"bytes,9,opt,name=clock_offset,json=clockOffset,proto3" json:"clock_offset,omitempty"`
+	WriteError    string               `protobuf:"bytes,10,opt,name=write_error,json=writeError,proto3" json:"write_error,omitempty"` // why the server cannot write its Raft log; empty if it can
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8308,6 +8309,13 @@ func (x *Server) GetClockOffset() *durationpb.Duration {
 		return x.ClockOffset
 	}
 	return nil
+}
+
+func (x *Server) GetWriteError() string {
+	if x != nil {
+		return x.WriteError
+	}
+	return ""
 }
 
 type JoinToken struct {
@@ -10364,7 +10372,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\amessage\x18\n" +
 	" \x01(\tR\amessage\x12\x1a\n" +
 	"\bseverity\x18\v \x01(\tR\bseverity\x12/\n" +
-	"\x06object\x18\f \x01(\v2\x17.google.protobuf.StructR\x06object\"\xa7\x02\n" +
+	"\x06object\x18\f \x01(\v2\x17.google.protobuf.StructR\x06object\"\xc8\x02\n" +
 	"\x06Server\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
@@ -10375,7 +10383,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"last_index\x18\a \x01(\x04R\tlastIndex\x12\x18\n" +
 	"\aversion\x18\b \x01(\tR\aversion\x12<\n" +
-	"\fclock_offset\x18\t \x01(\v2\x19.google.protobuf.DurationR\vclockOffsetB\b\n" +
+	"\fclock_offset\x18\t \x01(\v2\x19.google.protobuf.DurationR\vclockOffset\x12\x1f\n" +
+	"\vwrite_error\x18\n" +
+	" \x01(\tR\n" +
+	"writeErrorB\b\n" +
 	"\x06_aliveB\n" +
 	"\n" +
 	"\b_healthy\"\x8a\x03\n" +

@@ -192,6 +192,7 @@ type Command struct {
 	//	*Command_SetPeer
 	//	*Command_ConfirmMembers
 	//	*Command_NoteEpoch
+	//	*Command_SetAddress
 	//	*Command_NoteSnapshot
 	//	*Command_StageSnapshot
 	//	*Command_RestoreSnapshot
@@ -584,6 +585,15 @@ func (x *Command) GetNoteEpoch() *NoteEpoch {
 	return nil
 }
 
+func (x *Command) GetSetAddress() *SetAddress {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SetAddress); ok {
+			return x.SetAddress
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetNoteSnapshot() *NoteSnapshot {
 	if x != nil {
 		if x, ok := x.Body.(*Command_NoteSnapshot); ok {
@@ -903,6 +913,10 @@ type Command_NoteEpoch struct {
 	NoteEpoch *NoteEpoch `protobuf:"bytes,52,opt,name=note_epoch,json=noteEpoch,proto3,oneof"`
 }
 
+type Command_SetAddress struct {
+	SetAddress *SetAddress `protobuf:"bytes,55,opt,name=set_address,json=setAddress,proto3,oneof"`
+}
+
 type Command_NoteSnapshot struct {
 	NoteSnapshot *NoteSnapshot `protobuf:"bytes,60,opt,name=note_snapshot,json=noteSnapshot,proto3,oneof"`
 }
@@ -1050,6 +1064,8 @@ func (*Command_SetPeer) isCommand_Body() {}
 func (*Command_ConfirmMembers) isCommand_Body() {}
 
 func (*Command_NoteEpoch) isCommand_Body() {}
+
+func (*Command_SetAddress) isCommand_Body() {}
 
 func (*Command_NoteSnapshot) isCommand_Body() {}
 
@@ -3273,6 +3289,58 @@ func (x *NoteEpoch) GetEpoch() uint64 {
 	return 0
 }
 
+type SetAddress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetAddress) Reset() {
+	*x = SetAddress{}
+	mi := &file_wire_wire_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetAddress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetAddress) ProtoMessage() {}
+
+func (x *SetAddress) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wire_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetAddress.ProtoReflect.Descriptor instead.
+func (*SetAddress) Descriptor() ([]byte, []int) {
+	return file_wire_wire_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *SetAddress) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *SetAddress) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
 type SetPeer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -3283,7 +3351,7 @@ type SetPeer struct {
 
 func (x *SetPeer) Reset() {
 	*x = SetPeer{}
-	mi := &file_wire_wire_proto_msgTypes[40]
+	mi := &file_wire_wire_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3295,7 +3363,7 @@ func (x *SetPeer) String() string {
 func (*SetPeer) ProtoMessage() {}
 
 func (x *SetPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[40]
+	mi := &file_wire_wire_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3308,7 +3376,7 @@ func (x *SetPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPeer.ProtoReflect.Descriptor instead.
 func (*SetPeer) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{40}
+	return file_wire_wire_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetPeer) GetNode() string {
@@ -3336,7 +3404,7 @@ type ConfirmMembers struct {
 
 func (x *ConfirmMembers) Reset() {
 	*x = ConfirmMembers{}
-	mi := &file_wire_wire_proto_msgTypes[41]
+	mi := &file_wire_wire_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3348,7 +3416,7 @@ func (x *ConfirmMembers) String() string {
 func (*ConfirmMembers) ProtoMessage() {}
 
 func (x *ConfirmMembers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[41]
+	mi := &file_wire_wire_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3361,7 +3429,7 @@ func (x *ConfirmMembers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmMembers.ProtoReflect.Descriptor instead.
 func (*ConfirmMembers) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{41}
+	return file_wire_wire_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ConfirmMembers) GetGroup() string {
@@ -3395,7 +3463,7 @@ type TakeLead struct {
 
 func (x *TakeLead) Reset() {
 	*x = TakeLead{}
-	mi := &file_wire_wire_proto_msgTypes[42]
+	mi := &file_wire_wire_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3407,7 +3475,7 @@ func (x *TakeLead) String() string {
 func (*TakeLead) ProtoMessage() {}
 
 func (x *TakeLead) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[42]
+	mi := &file_wire_wire_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3420,7 +3488,7 @@ func (x *TakeLead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeLead.ProtoReflect.Descriptor instead.
 func (*TakeLead) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{42}
+	return file_wire_wire_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TakeLead) GetServer() string {
@@ -3445,7 +3513,7 @@ type NoteSnapshot struct {
 
 func (x *NoteSnapshot) Reset() {
 	*x = NoteSnapshot{}
-	mi := &file_wire_wire_proto_msgTypes[43]
+	mi := &file_wire_wire_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3457,7 +3525,7 @@ func (x *NoteSnapshot) String() string {
 func (*NoteSnapshot) ProtoMessage() {}
 
 func (x *NoteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[43]
+	mi := &file_wire_wire_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3470,7 +3538,7 @@ func (x *NoteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteSnapshot.ProtoReflect.Descriptor instead.
 func (*NoteSnapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{43}
+	return file_wire_wire_proto_rawDescGZIP(), []int{44}
 }
 
 type StageSnapshot struct {
@@ -3484,7 +3552,7 @@ type StageSnapshot struct {
 
 func (x *StageSnapshot) Reset() {
 	*x = StageSnapshot{}
-	mi := &file_wire_wire_proto_msgTypes[44]
+	mi := &file_wire_wire_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3564,7 @@ func (x *StageSnapshot) String() string {
 func (*StageSnapshot) ProtoMessage() {}
 
 func (x *StageSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[44]
+	mi := &file_wire_wire_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3577,7 @@ func (x *StageSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageSnapshot.ProtoReflect.Descriptor instead.
 func (*StageSnapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{44}
+	return file_wire_wire_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *StageSnapshot) GetId() string {
@@ -3545,7 +3613,7 @@ type RestoreSnapshot struct {
 
 func (x *RestoreSnapshot) Reset() {
 	*x = RestoreSnapshot{}
-	mi := &file_wire_wire_proto_msgTypes[45]
+	mi := &file_wire_wire_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3557,7 +3625,7 @@ func (x *RestoreSnapshot) String() string {
 func (*RestoreSnapshot) ProtoMessage() {}
 
 func (x *RestoreSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[45]
+	mi := &file_wire_wire_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3570,7 +3638,7 @@ func (x *RestoreSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSnapshot.ProtoReflect.Descriptor instead.
 func (*RestoreSnapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{45}
+	return file_wire_wire_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RestoreSnapshot) GetId() string {
@@ -3611,7 +3679,7 @@ type NoteHoldings struct {
 
 func (x *NoteHoldings) Reset() {
 	*x = NoteHoldings{}
-	mi := &file_wire_wire_proto_msgTypes[46]
+	mi := &file_wire_wire_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3623,7 +3691,7 @@ func (x *NoteHoldings) String() string {
 func (*NoteHoldings) ProtoMessage() {}
 
 func (x *NoteHoldings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[46]
+	mi := &file_wire_wire_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3636,7 +3704,7 @@ func (x *NoteHoldings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteHoldings.ProtoReflect.Descriptor instead.
 func (*NoteHoldings) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_wire_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *NoteHoldings) GetNode() string {
@@ -3663,7 +3731,7 @@ type WaiveNode struct {
 
 func (x *WaiveNode) Reset() {
 	*x = WaiveNode{}
-	mi := &file_wire_wire_proto_msgTypes[47]
+	mi := &file_wire_wire_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3675,7 +3743,7 @@ func (x *WaiveNode) String() string {
 func (*WaiveNode) ProtoMessage() {}
 
 func (x *WaiveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[47]
+	mi := &file_wire_wire_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3688,7 +3756,7 @@ func (x *WaiveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiveNode.ProtoReflect.Descriptor instead.
 func (*WaiveNode) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wire_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *WaiveNode) GetNode() string {
@@ -3715,7 +3783,7 @@ type AcceptGroup struct {
 
 func (x *AcceptGroup) Reset() {
 	*x = AcceptGroup{}
-	mi := &file_wire_wire_proto_msgTypes[48]
+	mi := &file_wire_wire_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3727,7 +3795,7 @@ func (x *AcceptGroup) String() string {
 func (*AcceptGroup) ProtoMessage() {}
 
 func (x *AcceptGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[48]
+	mi := &file_wire_wire_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3740,7 +3808,7 @@ func (x *AcceptGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptGroup.ProtoReflect.Descriptor instead.
 func (*AcceptGroup) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wire_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *AcceptGroup) GetGroup() string {
@@ -3766,7 +3834,7 @@ type PutModel struct {
 
 func (x *PutModel) Reset() {
 	*x = PutModel{}
-	mi := &file_wire_wire_proto_msgTypes[49]
+	mi := &file_wire_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3778,7 +3846,7 @@ func (x *PutModel) String() string {
 func (*PutModel) ProtoMessage() {}
 
 func (x *PutModel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[49]
+	mi := &file_wire_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3791,7 +3859,7 @@ func (x *PutModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutModel.ProtoReflect.Descriptor instead.
 func (*PutModel) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PutModel) GetModel() []byte {
@@ -3810,7 +3878,7 @@ type RecordAlarm struct {
 
 func (x *RecordAlarm) Reset() {
 	*x = RecordAlarm{}
-	mi := &file_wire_wire_proto_msgTypes[50]
+	mi := &file_wire_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +3890,7 @@ func (x *RecordAlarm) String() string {
 func (*RecordAlarm) ProtoMessage() {}
 
 func (x *RecordAlarm) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[50]
+	mi := &file_wire_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3835,7 +3903,7 @@ func (x *RecordAlarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordAlarm.ProtoReflect.Descriptor instead.
 func (*RecordAlarm) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RecordAlarm) GetAlarm() []byte {
@@ -3855,7 +3923,7 @@ type PutSecurity struct {
 
 func (x *PutSecurity) Reset() {
 	*x = PutSecurity{}
-	mi := &file_wire_wire_proto_msgTypes[51]
+	mi := &file_wire_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3867,7 +3935,7 @@ func (x *PutSecurity) String() string {
 func (*PutSecurity) ProtoMessage() {}
 
 func (x *PutSecurity) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[51]
+	mi := &file_wire_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3880,7 +3948,7 @@ func (x *PutSecurity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSecurity.ProtoReflect.Descriptor instead.
 func (*PutSecurity) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PutSecurity) GetChange() []byte {
@@ -3900,7 +3968,7 @@ type PutHost struct {
 
 func (x *PutHost) Reset() {
 	*x = PutHost{}
-	mi := &file_wire_wire_proto_msgTypes[52]
+	mi := &file_wire_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3912,7 +3980,7 @@ func (x *PutHost) String() string {
 func (*PutHost) ProtoMessage() {}
 
 func (x *PutHost) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[52]
+	mi := &file_wire_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3925,7 +3993,7 @@ func (x *PutHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutHost.ProtoReflect.Descriptor instead.
 func (*PutHost) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PutHost) GetHost() []byte {
@@ -3951,7 +4019,7 @@ type PutUsage struct {
 
 func (x *PutUsage) Reset() {
 	*x = PutUsage{}
-	mi := &file_wire_wire_proto_msgTypes[53]
+	mi := &file_wire_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3963,7 +4031,7 @@ func (x *PutUsage) String() string {
 func (*PutUsage) ProtoMessage() {}
 
 func (x *PutUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[53]
+	mi := &file_wire_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3976,7 +4044,7 @@ func (x *PutUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutUsage.ProtoReflect.Descriptor instead.
 func (*PutUsage) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PutUsage) GetUsage() []byte {
@@ -3995,7 +4063,7 @@ type PutLedger struct {
 
 func (x *PutLedger) Reset() {
 	*x = PutLedger{}
-	mi := &file_wire_wire_proto_msgTypes[54]
+	mi := &file_wire_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4007,7 +4075,7 @@ func (x *PutLedger) String() string {
 func (*PutLedger) ProtoMessage() {}
 
 func (x *PutLedger) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[54]
+	mi := &file_wire_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4020,7 +4088,7 @@ func (x *PutLedger) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutLedger.ProtoReflect.Descriptor instead.
 func (*PutLedger) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PutLedger) GetLedger() []byte {
@@ -4049,7 +4117,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_wire_wire_proto_msgTypes[55]
+	mi := &file_wire_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4061,7 +4129,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[55]
+	mi := &file_wire_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4074,7 +4142,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SnapshotHeader) GetIndex() uint64 {
@@ -4177,7 +4245,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_wire_proto_msgTypes[56]
+	mi := &file_wire_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4189,7 +4257,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[56]
+	mi := &file_wire_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4202,7 +4270,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -4482,7 +4550,7 @@ type NumberedDecision struct {
 
 func (x *NumberedDecision) Reset() {
 	*x = NumberedDecision{}
-	mi := &file_wire_wire_proto_msgTypes[57]
+	mi := &file_wire_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4494,7 +4562,7 @@ func (x *NumberedDecision) String() string {
 func (*NumberedDecision) ProtoMessage() {}
 
 func (x *NumberedDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[57]
+	mi := &file_wire_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4507,7 +4575,7 @@ func (x *NumberedDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberedDecision.ProtoReflect.Descriptor instead.
 func (*NumberedDecision) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *NumberedDecision) GetSequence() uint64 {
@@ -4539,7 +4607,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_wire_wire_proto_msgTypes[58]
+	mi := &file_wire_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4551,7 +4619,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[58]
+	mi := &file_wire_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4564,7 +4632,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Answer) GetRequest() string {
@@ -4622,7 +4690,7 @@ type Field struct {
 
 func (x *Field) Reset() {
 	*x = Field{}
-	mi := &file_wire_wire_proto_msgTypes[59]
+	mi := &file_wire_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4634,7 +4702,7 @@ func (x *Field) String() string {
 func (*Field) ProtoMessage() {}
 
 func (x *Field) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[59]
+	mi := &file_wire_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4647,7 +4715,7 @@ func (x *Field) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Field.ProtoReflect.Descriptor instead.
 func (*Field) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Field) GetField() string {
@@ -4692,7 +4760,7 @@ type SetVM struct {
 
 func (x *SetVM) Reset() {
 	*x = SetVM{}
-	mi := &file_wire_wire_proto_msgTypes[60]
+	mi := &file_wire_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4704,7 +4772,7 @@ func (x *SetVM) String() string {
 func (*SetVM) ProtoMessage() {}
 
 func (x *SetVM) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[60]
+	mi := &file_wire_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4717,7 +4785,7 @@ func (x *SetVM) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVM.ProtoReflect.Descriptor instead.
 func (*SetVM) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SetVM) GetResource() string {
@@ -4766,7 +4834,7 @@ type SetWatcher struct {
 
 func (x *SetWatcher) Reset() {
 	*x = SetWatcher{}
-	mi := &file_wire_wire_proto_msgTypes[61]
+	mi := &file_wire_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4778,7 +4846,7 @@ func (x *SetWatcher) String() string {
 func (*SetWatcher) ProtoMessage() {}
 
 func (x *SetWatcher) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[61]
+	mi := &file_wire_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4791,7 +4859,7 @@ func (x *SetWatcher) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWatcher.ProtoReflect.Descriptor instead.
 func (*SetWatcher) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetWatcher) GetResource() string {
@@ -4819,7 +4887,7 @@ type Relocate struct {
 
 func (x *Relocate) Reset() {
 	*x = Relocate{}
-	mi := &file_wire_wire_proto_msgTypes[62]
+	mi := &file_wire_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4831,7 +4899,7 @@ func (x *Relocate) String() string {
 func (*Relocate) ProtoMessage() {}
 
 func (x *Relocate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wire_proto_msgTypes[62]
+	mi := &file_wire_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4844,7 +4912,7 @@ func (x *Relocate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relocate.ProtoReflect.Descriptor instead.
 func (*Relocate) Descriptor() ([]byte, []int) {
-	return file_wire_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Relocate) GetOperation() string {
@@ -4872,7 +4940,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xd9\x1c\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\x9b\x1d\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -4920,7 +4988,9 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\bset_peer\x182 \x01(\v2\x1a.forestall.wire.v1.SetPeerH\x00R\asetPeer\x12L\n" +
 	"\x0fconfirm_members\x183 \x01(\v2!.forestall.wire.v1.ConfirmMembersH\x00R\x0econfirmMembers\x12=\n" +
 	"\n" +
-	"note_epoch\x184 \x01(\v2\x1c.forestall.wire.v1.NoteEpochH\x00R\tnoteEpoch\x12F\n" +
+	"note_epoch\x184 \x01(\v2\x1c.forestall.wire.v1.NoteEpochH\x00R\tnoteEpoch\x12@\n" +
+	"\vset_address\x187 \x01(\v2\x1d.forestall.wire.v1.SetAddressH\x00R\n" +
+	"setAddress\x12F\n" +
 	"\rnote_snapshot\x18< \x01(\v2\x1f.forestall.wire.v1.NoteSnapshotH\x00R\fnoteSnapshot\x12I\n" +
 	"\x0estage_snapshot\x18= \x01(\v2 .forestall.wire.v1.StageSnapshotH\x00R\rstageSnapshot\x12O\n" +
 	"\x10restore_snapshot\x18> \x01(\v2\".forestall.wire.v1.RestoreSnapshotH\x00R\x0frestoreSnapshot\x12F\n" +
@@ -5096,7 +5166,11 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x04have\x18\x04 \x03(\v2\x1a.forestall.wire.v1.ReachedR\x04have\"7\n" +
 	"\tNoteEpoch\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"1\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"B\n" +
+	"\n" +
+	"SetAddress\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"1\n" +
 	"\aSetPeer\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\tR\x04peer\"R\n" +
@@ -5219,7 +5293,7 @@ func file_wire_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wire_proto_rawDescData
 }
 
-var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
+var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_wire_wire_proto_goTypes = []any{
 	(*Entry)(nil),                 // 0: forestall.wire.v1.Entry
 	(*Request)(nil),               // 1: forestall.wire.v1.Request
@@ -5261,33 +5335,34 @@ var file_wire_wire_proto_goTypes = []any{
 	(*OrderSync)(nil),             // 37: forestall.wire.v1.OrderSync
 	(*SettleSync)(nil),            // 38: forestall.wire.v1.SettleSync
 	(*NoteEpoch)(nil),             // 39: forestall.wire.v1.NoteEpoch
-	(*SetPeer)(nil),               // 40: forestall.wire.v1.SetPeer
-	(*ConfirmMembers)(nil),        // 41: forestall.wire.v1.ConfirmMembers
-	(*TakeLead)(nil),              // 42: forestall.wire.v1.TakeLead
-	(*NoteSnapshot)(nil),          // 43: forestall.wire.v1.NoteSnapshot
-	(*StageSnapshot)(nil),         // 44: forestall.wire.v1.StageSnapshot
-	(*RestoreSnapshot)(nil),       // 45: forestall.wire.v1.RestoreSnapshot
-	(*NoteHoldings)(nil),          // 46: forestall.wire.v1.NoteHoldings
-	(*WaiveNode)(nil),             // 47: forestall.wire.v1.WaiveNode
-	(*AcceptGroup)(nil),           // 48: forestall.wire.v1.AcceptGroup
-	(*PutModel)(nil),              // 49: forestall.wire.v1.PutModel
-	(*RecordAlarm)(nil),           // 50: forestall.wire.v1.RecordAlarm
-	(*PutSecurity)(nil),           // 51: forestall.wire.v1.PutSecurity
-	(*PutHost)(nil),               // 52: forestall.wire.v1.PutHost
-	(*PutUsage)(nil),              // 53: forestall.wire.v1.PutUsage
-	(*PutLedger)(nil),             // 54: forestall.wire.v1.PutLedger
-	(*SnapshotHeader)(nil),        // 55: forestall.wire.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 56: forestall.wire.v1.SnapshotRecord
-	(*NumberedDecision)(nil),      // 57: forestall.wire.v1.NumberedDecision
-	(*Answer)(nil),                // 58: forestall.wire.v1.Answer
-	(*Field)(nil),                 // 59: forestall.wire.v1.Field
-	(*SetVM)(nil),                 // 60: forestall.wire.v1.SetVM
-	(*SetWatcher)(nil),            // 61: forestall.wire.v1.SetWatcher
-	(*Relocate)(nil),              // 62: forestall.wire.v1.Relocate
-	(*timestamppb.Timestamp)(nil), // 63: google.protobuf.Timestamp
+	(*SetAddress)(nil),            // 40: forestall.wire.v1.SetAddress
+	(*SetPeer)(nil),               // 41: forestall.wire.v1.SetPeer
+	(*ConfirmMembers)(nil),        // 42: forestall.wire.v1.ConfirmMembers
+	(*TakeLead)(nil),              // 43: forestall.wire.v1.TakeLead
+	(*NoteSnapshot)(nil),          // 44: forestall.wire.v1.NoteSnapshot
+	(*StageSnapshot)(nil),         // 45: forestall.wire.v1.StageSnapshot
+	(*RestoreSnapshot)(nil),       // 46: forestall.wire.v1.RestoreSnapshot
+	(*NoteHoldings)(nil),          // 47: forestall.wire.v1.NoteHoldings
+	(*WaiveNode)(nil),             // 48: forestall.wire.v1.WaiveNode
+	(*AcceptGroup)(nil),           // 49: forestall.wire.v1.AcceptGroup
+	(*PutModel)(nil),              // 50: forestall.wire.v1.PutModel
+	(*RecordAlarm)(nil),           // 51: forestall.wire.v1.RecordAlarm
+	(*PutSecurity)(nil),           // 52: forestall.wire.v1.PutSecurity
+	(*PutHost)(nil),               // 53: forestall.wire.v1.PutHost
+	(*PutUsage)(nil),              // 54: forestall.wire.v1.PutUsage
+	(*PutLedger)(nil),             // 55: forestall.wire.v1.PutLedger
+	(*SnapshotHeader)(nil),        // 56: forestall.wire.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 57: forestall.wire.v1.SnapshotRecord
+	(*NumberedDecision)(nil),      // 58: forestall.wire.v1.NumberedDecision
+	(*Answer)(nil),                // 59: forestall.wire.v1.Answer
+	(*Field)(nil),                 // 60: forestall.wire.v1.Field
+	(*SetVM)(nil),                 // 61: forestall.wire.v1.SetVM
+	(*SetWatcher)(nil),            // 62: forestall.wire.v1.SetWatcher
+	(*Relocate)(nil),              // 63: forestall.wire.v1.Relocate
+	(*timestamppb.Timestamp)(nil), // 64: google.protobuf.Timestamp
 }
 var file_wire_wire_proto_depIdxs = []int32{
-	63, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
+	64, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
 	1,  // 1: forestall.wire.v1.Entry.requests:type_name -> forestall.wire.v1.Request
 	2,  // 2: forestall.wire.v1.Request.commands:type_name -> forestall.wire.v1.Command
 	3,  // 3: forestall.wire.v1.Command.init_cluster:type_name -> forestall.wire.v1.InitCluster
@@ -5317,52 +5392,53 @@ var file_wire_wire_proto_depIdxs = []int32{
 	31, // 27: forestall.wire.v1.Command.delete_token:type_name -> forestall.wire.v1.DeleteToken
 	32, // 28: forestall.wire.v1.Command.raise_alert:type_name -> forestall.wire.v1.RaiseAlert
 	33, // 29: forestall.wire.v1.Command.end_alert:type_name -> forestall.wire.v1.EndAlert
-	42, // 30: forestall.wire.v1.Command.take_lead:type_name -> forestall.wire.v1.TakeLead
-	51, // 31: forestall.wire.v1.Command.put_security:type_name -> forestall.wire.v1.PutSecurity
+	43, // 30: forestall.wire.v1.Command.take_lead:type_name -> forestall.wire.v1.TakeLead
+	52, // 31: forestall.wire.v1.Command.put_security:type_name -> forestall.wire.v1.PutSecurity
 	35, // 32: forestall.wire.v1.Command.set_fenceable:type_name -> forestall.wire.v1.SetFenceable
 	36, // 33: forestall.wire.v1.Command.note_refusal:type_name -> forestall.wire.v1.NoteRefusal
 	37, // 34: forestall.wire.v1.Command.order_sync:type_name -> forestall.wire.v1.OrderSync
 	38, // 35: forestall.wire.v1.Command.settle_sync:type_name -> forestall.wire.v1.SettleSync
-	40, // 36: forestall.wire.v1.Command.set_peer:type_name -> forestall.wire.v1.SetPeer
-	41, // 37: forestall.wire.v1.Command.confirm_members:type_name -> forestall.wire.v1.ConfirmMembers
+	41, // 36: forestall.wire.v1.Command.set_peer:type_name -> forestall.wire.v1.SetPeer
+	42, // 37: forestall.wire.v1.Command.confirm_members:type_name -> forestall.wire.v1.ConfirmMembers
 	39, // 38: forestall.wire.v1.Command.note_epoch:type_name -> forestall.wire.v1.NoteEpoch
-	43, // 39: forestall.wire.v1.Command.note_snapshot:type_name -> forestall.wire.v1.NoteSnapshot
-	44, // 40: forestall.wire.v1.Command.stage_snapshot:type_name -> forestall.wire.v1.StageSnapshot
-	45, // 41: forestall.wire.v1.Command.restore_snapshot:type_name -> forestall.wire.v1.RestoreSnapshot
-	46, // 42: forestall.wire.v1.Command.note_holdings:type_name -> forestall.wire.v1.NoteHoldings
-	47, // 43: forestall.wire.v1.Command.waive_node:type_name -> forestall.wire.v1.WaiveNode
-	48, // 44: forestall.wire.v1.Command.accept_group:type_name -> forestall.wire.v1.AcceptGroup
-	34, // 45: forestall.wire.v1.Command.note_follower:type_name -> forestall.wire.v1.NoteFollower
-	49, // 46: forestall.wire.v1.Command.put_model:type_name -> forestall.wire.v1.PutModel
-	50, // 47: forestall.wire.v1.Command.record_alarm:type_name -> forestall.wire.v1.RecordAlarm
-	60, // 48: forestall.wire.v1.Command.set_vm:type_name -> forestall.wire.v1.SetVM
-	62, // 49: forestall.wire.v1.Command.relocate:type_name -> forestall.wire.v1.Relocate
-	61, // 50: forestall.wire.v1.Command.set_watcher:type_name -> forestall.wire.v1.SetWatcher
-	52, // 51: forestall.wire.v1.Command.put_host:type_name -> forestall.wire.v1.PutHost
-	53, // 52: forestall.wire.v1.Command.put_usage:type_name -> forestall.wire.v1.PutUsage
-	54, // 53: forestall.wire.v1.Command.put_ledger:type_name -> forestall.wire.v1.PutLedger
-	63, // 54: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
-	63, // 55: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
-	14, // 56: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
-	15, // 57: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
-	12, // 58: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
-	14, // 59: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
-	14, // 60: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
-	13, // 61: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
-	14, // 62: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
-	12, // 63: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
-	63, // 64: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
-	63, // 65: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
-	55, // 66: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
-	57, // 67: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
-	58, // 68: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
-	44, // 69: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
-	59, // 70: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
-	71, // [71:71] is the sub-list for method output_type
-	71, // [71:71] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	40, // 39: forestall.wire.v1.Command.set_address:type_name -> forestall.wire.v1.SetAddress
+	44, // 40: forestall.wire.v1.Command.note_snapshot:type_name -> forestall.wire.v1.NoteSnapshot
+	45, // 41: forestall.wire.v1.Command.stage_snapshot:type_name -> forestall.wire.v1.StageSnapshot
+	46, // 42: forestall.wire.v1.Command.restore_snapshot:type_name -> forestall.wire.v1.RestoreSnapshot
+	47, // 43: forestall.wire.v1.Command.note_holdings:type_name -> forestall.wire.v1.NoteHoldings
+	48, // 44: forestall.wire.v1.Command.waive_node:type_name -> forestall.wire.v1.WaiveNode
+	49, // 45: forestall.wire.v1.Command.accept_group:type_name -> forestall.wire.v1.AcceptGroup
+	34, // 46: forestall.wire.v1.Command.note_follower:type_name -> forestall.wire.v1.NoteFollower
+	50, // 47: forestall.wire.v1.Command.put_model:type_name -> forestall.wire.v1.PutModel
+	51, // 48: forestall.wire.v1.Command.record_alarm:type_name -> forestall.wire.v1.RecordAlarm
+	61, // 49: forestall.wire.v1.Command.set_vm:type_name -> forestall.wire.v1.SetVM
+	63, // 50: forestall.wire.v1.Command.relocate:type_name -> forestall.wire.v1.Relocate
+	62, // 51: forestall.wire.v1.Command.set_watcher:type_name -> forestall.wire.v1.SetWatcher
+	53, // 52: forestall.wire.v1.Command.put_host:type_name -> forestall.wire.v1.PutHost
+	54, // 53: forestall.wire.v1.Command.put_usage:type_name -> forestall.wire.v1.PutUsage
+	55, // 54: forestall.wire.v1.Command.put_ledger:type_name -> forestall.wire.v1.PutLedger
+	64, // 55: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
+	64, // 56: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
+	14, // 57: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
+	15, // 58: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
+	12, // 59: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
+	14, // 60: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
+	14, // 61: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
+	13, // 62: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
+	14, // 63: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
+	12, // 64: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
+	64, // 65: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
+	64, // 66: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
+	56, // 67: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
+	58, // 68: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
+	59, // 69: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
+	45, // 70: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
+	60, // 71: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
+	72, // [72:72] is the sub-list for method output_type
+	72, // [72:72] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_wire_wire_proto_init() }
@@ -5407,6 +5483,7 @@ func file_wire_wire_proto_init() {
 		(*Command_SetPeer)(nil),
 		(*Command_ConfirmMembers)(nil),
 		(*Command_NoteEpoch)(nil),
+		(*Command_SetAddress)(nil),
 		(*Command_NoteSnapshot)(nil),
 		(*Command_StageSnapshot)(nil),
 		(*Command_RestoreSnapshot)(nil),
@@ -5427,7 +5504,7 @@ func file_wire_wire_proto_init() {
 		(*Command_PutUsage)(nil),
 		(*Command_PutLedger)(nil),
 	}
-	file_wire_wire_proto_msgTypes[56].OneofWrappers = []any{
+	file_wire_wire_proto_msgTypes[57].OneofWrappers = []any{
 		(*SnapshotRecord_Header)(nil),
 		(*SnapshotRecord_Environment)(nil),
 		(*SnapshotRecord_Node)(nil),
@@ -5452,7 +5529,7 @@ func file_wire_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wire_proto_rawDesc), len(file_wire_wire_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   63,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
