@@ -98,6 +98,8 @@ type Server struct {
 	Version   string             `json:"version"`
 	// ClockOffset is the server's clock minus the leader's, or 0 if not measured.
 	ClockOffset forestall.Duration `json:"clock_offset,omitempty"`
+	// WriteError is why the server cannot write its Raft log, or empty.
+	WriteError string `json:"write_error,omitempty"`
 }
 
 // Status is the cluster's status as seen by the responding server.

@@ -224,6 +224,8 @@ func (t *tx) command(c Command) error {
 		return t.settleSync(c)
 	case NoteEpoch:
 		return t.noteEpoch(c)
+	case SetAddress:
+		return t.setAddress(c)
 	case SetPeer:
 		return t.setPeer(c)
 	case ConfirmMembers:

@@ -327,6 +327,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_PutLedger{PutLedger: &wire.PutLedger{Ledger: text(c.Ledger)}}
 	case RecordAlarm:
 		w.Body = &wire.Command_RecordAlarm{RecordAlarm: &wire.RecordAlarm{Alarm: text(c.Alarm)}}
+	case SetAddress:
+		w.Body = &wire.Command_SetAddress{SetAddress: &wire.SetAddress{Resource: string(c.Resource), Address: c.Address}}
 	case NoteFollower:
 		w.Body = &wire.Command_NoteFollower{NoteFollower: &wire.NoteFollower{Resource: string(c.Resource)}}
 	case SetVM:
@@ -565,6 +567,8 @@ func decodeCommand(w *wire.Command) (Command, error) {
 	case *wire.Command_RecordAlarm:
 		a, err := record[forestall.Alarm](b.RecordAlarm.Alarm)
 		return decoded(RecordAlarm{a}, err, checkOutcome(a.Outcome))
+	case *wire.Command_SetAddress:
+		return SetAddress{forestall.ResourceID(b.SetAddress.Resource), b.SetAddress.Address}, nil
 	case *wire.Command_NoteFollower:
 		return NoteFollower{forestall.ResourceID(b.NoteFollower.Resource)}, nil
 	case *wire.Command_SetVm:

@@ -59,6 +59,7 @@ func everyCommand() []Command {
 		SettleSync{},
 		NoteEpoch{},
 		SetPeer{},
+		SetAddress{},
 		ConfirmMembers{},
 		NoteSnapshot{},
 		StageSnapshot{},

@@ -392,6 +392,7 @@ func (OrderSync) command()         {}
 func (SettleSync) command()        {}
 func (NoteEpoch) command()         {}
 func (SetPeer) command()           {}
+func (SetAddress) command()        {}
 func (ConfirmMembers) command()    {}
 func (NoteSnapshot) command()      {}
 func (StageSnapshot) command()     {}

@@ -113,6 +113,8 @@ func since(c Command) Rules {
 		return Federated
 	case SetLeaseScope:
 		return LeaseScopes
+	case SetAddress:
+		return AddressChanges
 	case NoteFollower:
 		return Followers
 	case PutModel:
