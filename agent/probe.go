@@ -46,7 +46,7 @@ func probings(a *Assignment) map[string]probing {
 	for _, as := range a.Resources {
 		r := as.Resource
 		for _, p := range probes.Select(as.Spec, r, as.Own) {
-			if len(out) >= maxProbes {
+			if len(out) >= maxProbes && !as.Own { // substituting for lost nodes must not displace the node's own probes
 				continue
 			}
 			out[string(r.ID)+" "+p.Name] = probing{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own, encoded: as.encoded, CrossSite: a.crossSiteEnvironment(r)}

@@ -36,6 +36,7 @@ type agents struct {
 	validEpochs func(context.Context, []forestall.GroupID) []*forestallpb.ValidEpoch
 
 	assigner reconcile.Assigner // used only by Assign
+	losses   evidence.Losses    // used only by Assign
 	// ingesting limits how many routine reports are processed at once. This leaves CPU time
 	// for lease renewals and failovers, and slows agents down through flow control.
 	ingesting chan struct{}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -18,10 +19,11 @@ import (
 // leader loop calls it.
 func (a *agents) Assign(s fsm.State) {
 	servers := a.servers()
+	probersChanged := a.assigner.SetLost(a.losses.Nodes(a.seen, s, time.Now()))
 	a.mu.Lock()
 	// During recovery, a node that has not reported may host groups that the state
 	// lacks. Until all have reported, every node keeps its assignment.
-	if s.Index() == a.assigned && slices.Equal(servers, a.named) || len(s.Awaited()) > 0 {
+	if s.Index() == a.assigned && slices.Equal(servers, a.named) && !probersChanged || len(s.Awaited()) > 0 {
 		a.mu.Unlock()
 		return
 	}

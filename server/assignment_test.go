@@ -8,8 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/reconcile"
 )
@@ -28,7 +31,11 @@ func fleetNode(i int) forestall.Node {
 }
 
 func newAssignedFleet(tb testing.TB, n int) *assignedFleet {
-	f := &assignedFleet{tb: tb, state: built(tb, base()[:2]...), agents: newAgents(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))}
+	seen, err := evidence.NewStore(prometheus.NewRegistry())
+	if err != nil {
+		tb.Fatal(err)
+	}
+	f := &assignedFleet{tb: tb, state: built(tb, base()[:2]...), agents: newAgents(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))}
 	for i := range n {
 		f.join(i)
 	}

@@ -91,7 +91,11 @@ func TestIncrementalPlanEqualsFullPlan(t *testing.T) {
 					operations++
 				}
 			}
-			if !reflect.DeepEqual(assigner.Assign(s), new(reconcile.Assigner).Assign(s)) {
+			var fresh reconcile.Assigner
+			lost := w.leader.losses.Nodes(seen, s, now)
+			assigner.SetLost(lost)
+			fresh.SetLost(lost)
+			if !reflect.DeepEqual(assigner.Assign(s), fresh.Assign(s)) {
 				t.Fatalf("seed %d at %s: the updated assignments differ from new ones", seed, w.now)
 			}
 		}

@@ -32,6 +32,7 @@ type leader struct {
 	leases   *lease.Clock
 	sessions map[forestall.NodeID]*session
 	assigner reconcile.Assigner
+	losses   evidence.Losses
 	assigned uint64
 	soon     bool // a round is to come before the next tick
 }
@@ -289,7 +290,7 @@ func (l *leader) Connected(id forestall.NodeID) bool { return l.sessions[id] != 
 
 // Assign implements reconcile.Agents.
 func (l *leader) Assign(s fsm.State) {
-	if s.Index() == l.assigned {
+	if probersChanged := l.assigner.SetLost(l.losses.Nodes(l.seen, s, l.w.time())); s.Index() == l.assigned && !probersChanged {
 		return
 	}
 	l.assigned = s.Index()

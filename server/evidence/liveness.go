@@ -32,7 +32,11 @@ func (s *Store) Connected(id forestall.NodeID, connected bool, at time.Time) {
 func (s *Store) Alive(id forestall.NodeID, alive bool, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if n := s.changeNode(id); n.alive != alive {
+	n := s.changeNode(id)
+	if !alive && !n.connected && n.ended.IsZero() { // its stream ended under an earlier leader
+		n.ended = at
+	}
+	if n.alive != alive {
 		n.alive, n.since = alive, at
 	}
 }

@@ -47,21 +47,22 @@ type reach struct {
 	advancedAt       time.Time // the replication position last changed
 	unreachableSince time.Time
 
-	serial bool      // one slow command blocks all clients
-	busyAt time.Time // it last ran without responding to its agent
+	holdsData bool      // a TCP connect does not show that it works
+	serial    bool      // one slow command blocks all clients
+	busyAt    time.Time // it last ran without responding to its agent
 }
 
 // describe copies what reachability depends on from the cluster state.
 func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members []forestall.Resource) {
 	r.address, r.policy, r.replicas = "", spec.Policy.OnFailure, r.replicas[:0]
 	r.virtual, r.guest = m.VM.Domain != "", spec.GuestNode(m)
-	r.serial = spec.Capabilities().SingleThreaded
+	r.serial, r.holdsData = spec.Capabilities().SingleThreaded, spec.Capabilities().HoldsData
 	l := spec.Listen
 	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass
 	if m.Carries() {
 		r.address = m.Address
 	}
-	if !spec.Capabilities().HoldsData {
+	if !r.holdsData {
 		return
 	}
 	for _, other := range members {
@@ -94,6 +95,11 @@ func (r *resource) blocked(e, previous forestall.Evidence) bool {
 		if own.Vantage == r.owner && probing(own.Signal) && own.Value < 0.5 && previous.Value >= 0.5 && own.At.After(previous.At) {
 			r.setPath(e.Vantage, false)
 		}
+	}
+	// A substitute may begin to probe after the resource's agent has stopped reporting. The
+	// leader's TCP check then stands in for that agent's probe.
+	if previous.Value >= 0.5 && r.connectedAt.After(previous.At) && e.At.Sub(r.observed.At) > muteAfter && !r.holdsData {
+		r.setPath(e.Vantage, false)
 	}
 	_, firewalled := r.path[e.Vantage]
 	return firewalled

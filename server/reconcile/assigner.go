@@ -21,6 +21,10 @@ type Assigner struct {
 	shares     map[forestall.NodeID]map[forestall.GroupID]share
 	everywhere map[forestall.GroupID]*AssignedGroup // routed by every node
 	common     *CommonAssignment
+
+	lost    []forestall.NodeID // sorted; see SetLost
+	flipped []forestall.NodeID // lost or back since the last Update
+	running []forestall.Node   // nodes without lost
 }
 
 type cachedGroup struct {
@@ -28,6 +32,7 @@ type cachedGroup struct {
 	routed, hosted *AssignedGroup // with and without the route
 	resources      []cachedResource
 	nodes          []forestall.NodeID // that have a share
+	substituted    bool               // a probing node is lost
 }
 
 type cachedResource struct {
@@ -39,6 +44,26 @@ type cachedResource struct {
 type share struct {
 	resources []*AssignedResource
 	group     *AssignedGroup
+}
+
+// SetLost replaces the sorted list of nodes that are not running, and reports whether an
+// Update is needed. Running nodes then take over their probes. A lost node keeps its
+// assignment, so that it resumes probing as soon as it returns.
+func (a *Assigner) SetLost(lost []forestall.NodeID) (changed bool) {
+	if !slices.Equal(lost, a.lost) {
+		for _, n := range slices.Concat(a.lost, lost) {
+			if _, is := slices.BinarySearch(lost, n); is != a.isLost(n) {
+				a.flipped = append(a.flipped, n)
+			}
+		}
+		a.lost = lost
+	}
+	return len(a.flipped) > 0
+}
+
+func (a *Assigner) isLost(n forestall.NodeID) bool {
+	_, lost := slices.BinarySearch(a.lost, n)
+	return lost
 }
 
 // Assign returns the assignment of every node in s.
@@ -82,6 +107,9 @@ func (a *Assigner) Update(s fsm.State) (nodes []forestall.NodeID, all bool) {
 	}
 	if !known || len(nodes) > 0 {
 		groups = append(groups, a.updateNodes(s)...)
+	}
+	if !known || len(nodes)+len(a.flipped) > 0 {
+		groups = append(groups, a.updateRunning()...)
 	}
 	for _, n := range changes.Nodes { // members carry their node's address and key
 		groups = slices.AppendSeq(groups, maps.Keys(a.shares[n]))
@@ -155,6 +183,27 @@ func (a *Assigner) updateNodes(s fsm.State) (groups []forestall.GroupID) {
 	return groups
 }
 
+// updateRunning returns the groups whose substitute probing nodes may have changed.
+func (a *Assigner) updateRunning() (groups []forestall.GroupID) {
+	a.running = slices.DeleteFunc(append(a.running[:0], a.nodes...), func(n forestall.Node) bool { return a.isLost(n.ID) })
+	for _, n := range a.flipped {
+		groups = slices.AppendSeq(groups, maps.Keys(a.shares[n]))
+	}
+	a.flipped = nil
+	for id, g := range a.groups {
+		if g.substituted {
+			groups = append(groups, id)
+		}
+	}
+	return groups
+}
+
+// substitutes returns the nodes that would probe r if the lost nodes did not exist.
+func (a *Assigner) substitutes(spec forestall.GroupSpec, r forestall.Resource, group []forestall.Resource) []forestall.NodeID {
+	group = slices.DeleteFunc(slices.Clone(group), func(m forestall.Resource) bool { return m.ID != r.ID && a.isLost(m.Node) })
+	return probers(r, group, Vantage(r, reachedOf(spec, a.running)))
+}
+
 func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 	old := a.groups[id]
 	for _, n := range old.nodes {
@@ -170,7 +219,7 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 	}
 	resources := s.ResourcesOf(id)
 	c, shares := old.update(s, g, resources), map[forestall.NodeID]share{}
-	reached := a.reached(g.Spec)
+	reached := reachedOf(g.Spec, a.nodes)
 	if c.routed != nil && len(g.Spec.Listen.Nodes) == 0 && !g.Spec.Confined {
 		a.everywhere[id] = c.routed
 	} else {
@@ -193,6 +242,11 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 				cached.vantage = Vantage(r, reached)
 			}
 			nodes = append(nodes, probers(r, resources, cached.vantage)...)
+			if slices.ContainsFunc(nodes[1:], a.isLost) {
+				nodes, c.substituted = append(nodes, a.substitutes(g.Spec, r, resources)...), true
+				slices.Sort(nodes)
+				nodes = slices.Compact(nodes)
+			}
 		}
 		if guest := g.Spec.GuestNode(r); guest != "" && !slices.Contains(nodes, guest) {
 			if n, joined := s.Node(guest); joined && g.Spec.Reaches(n.Environment) {
@@ -213,12 +267,12 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 	a.groups[id] = c
 }
 
-// reached returns the nodes that may route or probe for a group without being named in it.
-func (a *Assigner) reached(spec forestall.GroupSpec) (nodes []forestall.Node) {
+// reachedOf returns the candidates that may route or probe for a group without being named in it.
+func reachedOf(spec forestall.GroupSpec, candidates []forestall.Node) (nodes []forestall.Node) {
 	if !spec.Confined {
-		return a.nodes
+		return candidates
 	}
-	for _, n := range a.nodes {
+	for _, n := range candidates {
 		if spec.Reaches(n.Environment) {
 			nodes = append(nodes, n)
 		}
