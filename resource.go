@@ -173,6 +173,10 @@ type Environment struct {
 	// Provider creates hosts when they are needed and destroys them afterwards. Only an
 	// admin may change it.
 	Provider *HostProvider `json:"provider,omitempty"`
+	// Failover is auto or approve. With approve, automatic failovers wait for
+	// `forestall environment failover` when all hosts of the environment are lost. The loss of
+	// only some hosts is not affected. Default: auto.
+	Failover Autonomy `json:"failover,omitempty"`
 	// Index is the revision of the last change. The server sets it; omit it from files.
 	Index uint64 `json:"index"`
 }

@@ -389,6 +389,9 @@ func (e Environment) Validate() error {
 	}
 	f.within("capacity", e.Capacity, 0, 1_000_000)
 	e.validateCapacity(f)
+	if e.Failover != "" && e.Failover != Auto && e.Failover != Approve {
+		f.add("failover", e.Failover, "use auto or approve")
+	}
 	if e.HourlyCost < 0 {
 		f.add("hourly_cost", e.HourlyCost, "use 0 or more")
 	}

@@ -35,6 +35,7 @@ type Environment struct {
 	ColdHourlyCost float64                `protobuf:"fixed64,21,opt,name=cold_hourly_cost,json=coldHourlyCost,proto3" json:"cold_hourly_cost,omitempty"`
 	SpendLimit     float64                `protobuf:"fixed64,22,opt,name=spend_limit,json=spendLimit,proto3" json:"spend_limit,omitempty"`
 	Provider       *HostProvider          `protobuf:"bytes,23,opt,name=provider,proto3" json:"provider,omitempty"`
+	Failover       string                 `protobuf:"bytes,24,opt,name=failover,proto3" json:"failover,omitempty"` // auto or approve: what happens when all of its hosts are lost
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -130,6 +131,13 @@ func (x *Environment) GetProvider() *HostProvider {
 		return x.Provider
 	}
 	return nil
+}
+
+func (x *Environment) GetFailover() string {
+	if x != nil {
+		return x.Failover
+	}
+	return ""
 }
 
 // HostProvider creates and destroys the hosts of an environment.
@@ -9535,7 +9543,7 @@ var File_forestall_v1_types_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
-	"\x18forestall/v1/types.proto\x12\fforestall.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
+	"\x18forestall/v1/types.proto\x12\fforestall.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe0\x02\n" +
 	"\vEnvironment\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12%\n" +
 	"\x0efailure_domain\x18\x02 \x03(\tR\rfailureDomain\x12\x1a\n" +
@@ -9547,7 +9555,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x10cold_hourly_cost\x18\x15 \x01(\x01R\x0ecoldHourlyCost\x12\x1f\n" +
 	"\vspend_limit\x18\x16 \x01(\x01R\n" +
 	"spendLimit\x126\n" +
-	"\bprovider\x18\x17 \x01(\v2\x1a.forestall.v1.HostProviderR\bprovider\"\x99\x03\n" +
+	"\bprovider\x18\x17 \x01(\v2\x1a.forestall.v1.HostProviderR\bprovider\x12\x1a\n" +
+	"\bfailover\x18\x18 \x01(\tR\bfailover\"\x99\x03\n" +
 	"\fHostProvider\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12,\n" +
 	"\x05sizes\x18\x02 \x03(\v2\x16.forestall.v1.HostSizeR\x05sizes\x12\x1b\n" +

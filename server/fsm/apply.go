@@ -265,6 +265,12 @@ func (t *tx) command(c Command) error {
 		return t.importGroups(c)
 	case NoteRefusal:
 		return fmt.Errorf("%w: %s", forestall.ErrRefused, c.Message)
+	case StartMove:
+		return t.startMove(c)
+	case UpdateMove:
+		return t.updateMove(c)
+	case CancelMove:
+		return t.cancelMove(c)
 	case PutSecurity:
 		return t.putSecurity(c)
 	case TakeLead:

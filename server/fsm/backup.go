@@ -28,8 +28,8 @@ type Backup struct {
 }
 
 // Saved returns the part of s that belongs in a backup: environments, nodes, groups,
-// resources, holds, users' access records and the federation membership. It omits history
-// and usable join tokens.
+// resources, holds, evacuations, users' access records and the federation membership. It
+// omits history and usable join tokens.
 func (s State) Saved() State {
 	t := &tx{State: State{index: s.index, now: s.now, cluster: s.cluster, seq: s.seq}}
 	for e := range s.Environments() {
@@ -53,6 +53,7 @@ func (s State) Saved() State {
 		t.tokens.put(tok.ID, tok)
 	}
 	t.copySecurity(s)
+	t.copyEvacuations(s)
 	if f := s.Federation(); f.ID != "" {
 		f.Outgoing = nil // a repeated transfer would import an outdated state of its groups
 		t.federation.put(federationKey, f)

@@ -371,6 +371,12 @@ func encodeCommand(c Command) (*wire.Command, error) {
 	case NoteRefusal:
 		w.MaySkip = true
 		w.Body = &wire.Command_NoteRefusal{NoteRefusal: &wire.NoteRefusal{Message: c.Message}}
+	case StartMove:
+		w.Body = &wire.Command_StartMove{StartMove: text(c)}
+	case UpdateMove:
+		w.Body = &wire.Command_UpdateMove{UpdateMove: text(c)}
+	case CancelMove:
+		w.Body = &wire.Command_CancelMove{CancelMove: text(c)}
 	case PutSecurity:
 		w.Body = &wire.Command_PutSecurity{PutSecurity: &wire.PutSecurity{Change: text(c)}}
 	case TakeLead:
@@ -622,6 +628,14 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return decoded(c, err)
 	case *wire.Command_NoteRefusal:
 		return NoteRefusal{b.NoteRefusal.Message}, nil
+	case *wire.Command_StartMove:
+		c, err := record[StartMove](b.StartMove)
+		return decoded(c, err, checkMoveKind(c.Request.Kind))
+	case *wire.Command_UpdateMove:
+		c, err := record[UpdateMove](b.UpdateMove)
+		return decoded(c, err, checkMoveState(c.State), checkMoveState(c.End))
+	case *wire.Command_CancelMove:
+		return decoded(record[CancelMove](b.CancelMove))
 	case *wire.Command_PutSecurity:
 		return decoded(record[PutSecurity](b.PutSecurity.Change))
 	case *wire.Command_TakeLead:

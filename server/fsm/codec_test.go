@@ -79,6 +79,9 @@ func everyCommand() []Command {
 		NoteRefusal{},
 		TakeLead{},
 		PutSecurity{},
+		StartMove{},
+		UpdateMove{},
+		CancelMove{},
 		SetVM{},
 		Relocate{},
 	}
@@ -153,6 +156,7 @@ var words = map[reflect.Type]string{
 	reflect.TypeFor[Trigger]():                  string(T7),
 	reflect.TypeFor[Proof]():                    string(ProofLease),
 	reflect.TypeFor[HostState]():                string(HostRequested),
+	reflect.TypeFor[MoveState]():                string(MoveRunning),
 	reflect.TypeFor[forestall.Role]():           string(forestall.RoleServing),
 	reflect.TypeFor[forestall.Health]():         string(forestall.Broken),
 	reflect.TypeFor[forestall.Phase]():          string(forestall.Fencing),

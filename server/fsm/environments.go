@@ -55,6 +55,7 @@ func (t *tx) deleteEnvironment(c DeleteEnvironment) error {
 	t.ledgers.del(string(c.ID))
 	t.environments.del(string(c.ID))
 	t.storms.del(string(c.ID))
+	t.dropMoves(c.ID)
 	t.dropHolds(forestall.ScopeEnvironment, string(c.ID))
 	t.emit(EventEnvironmentDeleted, info, forestall.Event{}, e, "environment %s deleted", c.ID)
 	return nil

@@ -165,6 +165,11 @@ func (s State) records() iter.Seq2[*wire.SnapshotRecord, error] {
 				return &wire.SnapshotRecord{Record: &wire.SnapshotRecord_Capacity{Capacity: b}}
 			})
 		}
+		for v := range s.moves.values() {
+			more = more && put(v, func(b []byte) *wire.SnapshotRecord {
+				return &wire.SnapshotRecord{Record: &wire.SnapshotRecord_Move{Move: b}}
+			})
+		}
 	}
 }
 
@@ -396,6 +401,10 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 	case *wire.SnapshotRecord_Capacity:
 		key, err := s.restoreCapacity(b.Capacity)
 		return "\x0f\xff" + key, err
+	case *wire.SnapshotRecord_Move:
+		v, err := record[Move](b.Move)
+		s.moves.put(v.ID, v)
+		return "\x10" + v.ID, errors.Join(err, checkMoveKind(v.Kind), checkMoveState(v.State))
 	default:
 		return "", fmt.Errorf("%w: unknown record type", ErrTooNew)
 	}

@@ -212,6 +212,9 @@ type Command struct {
 	//	*Command_PutHost
 	//	*Command_PutUsage
 	//	*Command_PutLedger
+	//	*Command_StartMove
+	//	*Command_UpdateMove
+	//	*Command_CancelMove
 	Body          isCommand_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -765,6 +768,33 @@ func (x *Command) GetPutLedger() *PutLedger {
 	return nil
 }
 
+func (x *Command) GetStartMove() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_StartMove); ok {
+			return x.StartMove
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetUpdateMove() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_UpdateMove); ok {
+			return x.UpdateMove
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetCancelMove() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_CancelMove); ok {
+			return x.CancelMove
+		}
+	}
+	return nil
+}
+
 type isCommand_Body interface {
 	isCommand_Body()
 }
@@ -993,6 +1023,18 @@ type Command_PutLedger struct {
 	PutLedger *PutLedger `protobuf:"bytes,202,opt,name=put_ledger,json=putLedger,proto3,oneof"`
 }
 
+type Command_StartMove struct {
+	StartMove []byte `protobuf:"bytes,240,opt,name=start_move,json=startMove,proto3,oneof"` // JSON
+}
+
+type Command_UpdateMove struct {
+	UpdateMove []byte `protobuf:"bytes,241,opt,name=update_move,json=updateMove,proto3,oneof"` // JSON
+}
+
+type Command_CancelMove struct {
+	CancelMove []byte `protobuf:"bytes,242,opt,name=cancel_move,json=cancelMove,proto3,oneof"` // JSON
+}
+
 func (*Command_InitCluster) isCommand_Body() {}
 
 func (*Command_PutEnvironment) isCommand_Body() {}
@@ -1104,6 +1146,12 @@ func (*Command_PutHost) isCommand_Body() {}
 func (*Command_PutUsage) isCommand_Body() {}
 
 func (*Command_PutLedger) isCommand_Body() {}
+
+func (*Command_StartMove) isCommand_Body() {}
+
+func (*Command_UpdateMove) isCommand_Body() {}
+
+func (*Command_CancelMove) isCommand_Body() {}
 
 type InitCluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4238,6 +4286,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Alarm
 	//	*SnapshotRecord_Capacity
 	//	*SnapshotRecord_Security
+	//	*SnapshotRecord_Move
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4433,6 +4482,15 @@ func (x *SnapshotRecord) GetSecurity() []byte {
 	return nil
 }
 
+func (x *SnapshotRecord) GetMove() []byte {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Move); ok {
+			return x.Move
+		}
+	}
+	return nil
+}
+
 type isSnapshotRecord_Record interface {
 	isSnapshotRecord_Record()
 }
@@ -4505,6 +4563,10 @@ type SnapshotRecord_Security struct {
 	Security []byte `protobuf:"bytes,220,opt,name=security,proto3,oneof"` // stored directly after the tokens
 }
 
+type SnapshotRecord_Move struct {
+	Move []byte `protobuf:"bytes,240,opt,name=move,proto3,oneof"` // the failover or failback of an environment
+}
+
 func (*SnapshotRecord_Header) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Environment) isSnapshotRecord_Record() {}
@@ -4538,6 +4600,8 @@ func (*SnapshotRecord_Alarm) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_Capacity) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Security) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_Move) isSnapshotRecord_Record() {}
 
 // NumberedDecision is a decision with its sequence number.
 type NumberedDecision struct {
@@ -4940,7 +5004,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\x9b\x1d\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\x85\x1e\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -5012,7 +5076,13 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\bput_host\x18\xc8\x01 \x01(\v2\x1a.forestall.wire.v1.PutHostH\x00R\aputHost\x12;\n" +
 	"\tput_usage\x18\xc9\x01 \x01(\v2\x1b.forestall.wire.v1.PutUsageH\x00R\bputUsage\x12>\n" +
 	"\n" +
-	"put_ledger\x18\xca\x01 \x01(\v2\x1c.forestall.wire.v1.PutLedgerH\x00R\tputLedgerB\x06\n" +
+	"put_ledger\x18\xca\x01 \x01(\v2\x1c.forestall.wire.v1.PutLedgerH\x00R\tputLedger\x12 \n" +
+	"\n" +
+	"start_move\x18\xf0\x01 \x01(\fH\x00R\tstartMove\x12\"\n" +
+	"\vupdate_move\x18\xf1\x01 \x01(\fH\x00R\n" +
+	"updateMove\x12\"\n" +
+	"\vcancel_move\x18\xf2\x01 \x01(\fH\x00R\n" +
+	"cancelMoveB\x06\n" +
 	"\x04bodyJ\x04\b\x02\x10\n" +
 	"\"U\n" +
 	"\vInitCluster\x12\x0e\n" +
@@ -5229,7 +5299,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x05known\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05known\x12\x1f\n" +
 	"\n" +
 	"federation\x18\xe6\x01 \x01(\fR\n" +
-	"federation\"\xe2\x04\n" +
+	"federation\"\xf9\x04\n" +
 	"\x0eSnapshotRecord\x12;\n" +
 	"\x06header\x18\x01 \x01(\v2!.forestall.wire.v1.SnapshotHeaderH\x00R\x06header\x12\"\n" +
 	"\venvironment\x18\x02 \x01(\fH\x00R\venvironment\x12\x14\n" +
@@ -5248,7 +5318,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x05model\x18\x0e \x01(\fH\x00R\x05model\x12\x16\n" +
 	"\x05alarm\x18\x0f \x01(\fH\x00R\x05alarm\x12\x1c\n" +
 	"\bcapacity\x18\x1e \x01(\fH\x00R\bcapacity\x12\x1d\n" +
-	"\bsecurity\x18\xdc\x01 \x01(\fH\x00R\bsecurityB\b\n" +
+	"\bsecurity\x18\xdc\x01 \x01(\fH\x00R\bsecurity\x12\x15\n" +
+	"\x04move\x18\xf0\x01 \x01(\fH\x00R\x04moveB\b\n" +
 	"\x06record\"J\n" +
 	"\x10NumberedDecision\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1a\n" +
@@ -5503,6 +5574,9 @@ func file_wire_wire_proto_init() {
 		(*Command_PutHost)(nil),
 		(*Command_PutUsage)(nil),
 		(*Command_PutLedger)(nil),
+		(*Command_StartMove)(nil),
+		(*Command_UpdateMove)(nil),
+		(*Command_CancelMove)(nil),
 	}
 	file_wire_wire_proto_msgTypes[57].OneofWrappers = []any{
 		(*SnapshotRecord_Header)(nil),
@@ -5522,6 +5596,7 @@ func file_wire_wire_proto_init() {
 		(*SnapshotRecord_Alarm)(nil),
 		(*SnapshotRecord_Capacity)(nil),
 		(*SnapshotRecord_Security)(nil),
+		(*SnapshotRecord_Move)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
