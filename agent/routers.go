@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/routing"
 )
 
 // Routers applies each route to several routers. The first is the built-in router,
@@ -51,6 +52,26 @@ func (rs Routers) Remove(ctx context.Context, group forestall.GroupID) error {
 		}
 	}
 	return errors.Join(faults...)
+}
+
+// SetFailed implements routing.FailureSink for the routers that support it.
+func (rs Routers) SetFailed(failed []forestall.ResourceID) {
+	for _, r := range rs {
+		if r, ok := r.(routing.FailureSink); ok {
+			r.SetFailed(failed)
+		}
+	}
+}
+
+// closeFailed passes the leader's list of failed endpoints to the router.
+func (a *Agent) closeFailed(ids []string) {
+	if r, ok := a.router.(routing.FailureSink); ok {
+		failed := make([]forestall.ResourceID, len(ids))
+		for i, id := range ids {
+			failed[i] = forestall.ResourceID(id)
+		}
+		r.SetFailed(failed)
+	}
 }
 
 // Status returns one status per group, with the lowest applied version and the summed

@@ -43,7 +43,10 @@ type Config struct {
 	Last []forestall.Route
 	// Within is the timeout for one attempt on one target. The default is 1 s.
 	Within time.Duration
-	Log    *slog.Logger
+	// ExcludeFailed removes failed endpoints from the routes that the places get. It suits only
+	// a target that a single agent writes, because the route's version does not change.
+	ExcludeFailed bool
+	Log           *slog.Logger
 }
 
 // lookEvery is how soon another's change is seen.
@@ -62,6 +65,27 @@ type Sink struct {
 	mu        sync.Mutex // guards what follows
 	followers []*follower
 	deaf      error // why a place could not be asked when that was tried last; nil: it could
+
+	failed   []forestall.ResourceID
+	failedAt time.Time
+}
+
+// SetFailed implements routing.FailureSink. It takes effect within a second, and only with
+// Config.ExcludeFailed.
+func (s *Sink) SetFailed(failed []forestall.ResourceID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failed, s.failedAt = failed, time.Now()
+}
+
+// usable returns the part of r that the places should publish.
+func (s *Sink) usable(r forestall.Route) forestall.Route {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.cfg.ExcludeFailed || time.Since(s.failedAt) > routing.FailedFor {
+		return r
+	}
+	return routing.WithoutFailed(r, s.failed)
 }
 
 // wish is a follower that is to be made to fit now; done is closed when that was
@@ -255,7 +279,7 @@ func (s *Sink) tend(ctx context.Context, followers []*follower) {
 func (s *Sink) attempt(ctx context.Context, p Place, r forestall.Route) ([]forestall.EndpointStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Within)
 	defer cancel()
-	ends, err := p.Fit(ctx, r)
+	ends, err := p.Fit(ctx, s.usable(r))
 	if err != nil {
 		err = fmt.Errorf("%s: %w", p, err)
 	}

@@ -81,7 +81,7 @@ func New(cfg Config) *follow.Sink {
 	for _, b := range backends(cfg) {
 		places[b.Group] = b
 	}
-	return follow.New(follow.Config{Places: places, Last: cfg.Last, Log: cfg.Log})
+	return follow.New(follow.Config{Places: places, Last: cfg.Last, ExcludeFailed: true, Log: cfg.Log})
 }
 
 func backends(cfg Config) (all []*backend) {

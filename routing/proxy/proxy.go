@@ -86,6 +86,8 @@ type Proxy struct {
 	work    chan func() // to an idle goroutine; see spawn
 	idle    atomic.Int64
 
+	abandoned chan struct{} // tells Run that SetFailed has marked connections
+
 	file sync.Mutex // guards the file; taken after mu is let go
 
 	mu      sync.Mutex // guards what follows
@@ -116,7 +118,7 @@ func New(cfg Config) (*Proxy, error) {
 	}
 	p := &Proxy{
 		cfg: cfg, wake: make(chan chan struct{}), work: make(chan func()), closed: make(chan struct{}), routes: map[forestall.GroupID]*route{},
-		restrictions: map[forestall.GroupID]restriction{},
+		restrictions: map[forestall.GroupID]restriction{}, abandoned: make(chan struct{}, 1),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_router_refused_connections_total",
 			Help: "Client connections or requests that the router refused, by group and reason (limit, hold_full, no_endpoint, protocol, tls, late).",
@@ -167,6 +169,8 @@ func (p *Proxy) Run(ctx context.Context) error {
 			p.shut(end)
 			return nil
 		case done = <-p.wake:
+		case <-p.abandoned:
+			done = nil
 		case <-due:
 			done = nil
 		}
@@ -186,6 +190,7 @@ func (p *Proxy) tend(ctx context.Context, now time.Time) (next time.Time) {
 	for _, r := range routes {
 		r.fence()
 		r.settle(ctx)
+		r.closeAbandoned()
 		for _, t := range []time.Time{r.listen(ctx, now), r.drain(now)} {
 			if !t.IsZero() && (next.IsZero() || t.Before(next)) {
 				next = t

@@ -22,7 +22,13 @@ func (rt *route) carry(ctx context.Context, client net.Conn, first []byte) {
 		c.stands = func() bool { return rt.stands(l.epoch) }
 	}
 	c.meter = e.seen.meter(rt.adapts.Load(), l.dialled, time.Now())
-	l.drop = func(string) { c.close() } // the copying goroutines, which are waited for, see it
+	l.drop = func(why string) { // the copying goroutines, which are waited for, see it
+		if why == "failed" { // a truncated response must not look complete
+			reset(client)
+			reset(l.Conn)
+		}
+		c.close()
+	}
 	if !rt.join(ctx, l) {
 		c.close()
 		return

@@ -42,6 +42,7 @@ type route struct {
 	tries     int                   // in vain, since err
 	reads     uint64                // of which some are copied
 	again     time.Time             // when to try to listen again
+	abandoned []*link               // to be closed by Run
 
 	tls routeTLS
 }
@@ -63,6 +64,7 @@ type endpoint struct {
 	began, ended       time.Time              // its work, last; zero: with the route, not yet. guarded by route.mu
 	links              map[*link]struct{}     // guarded by route.mu
 	dials              map[*dialling]struct{} // as above
+	listedAsFailed     bool                   // in the last call of SetFailed; guarded by route.mu
 }
 
 // take says whether e takes work from now on; route.mu is held.
@@ -136,6 +138,7 @@ func (rt *route) put(r forestall.Route, now time.Time) {
 			was[e.Resource] = rt.balance.Ends[i]
 		}
 	}
+	rt.abandonReplaced(r)
 	rt.now, rt.again = r, time.Time{}
 	rt.endpoints, rt.balance.Ends = make([]*endpoint, len(r.Endpoints)), make([]balance.Endpoint, len(r.Endpoints))
 	for i, e := range r.Endpoints {

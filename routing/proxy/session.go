@@ -35,6 +35,7 @@ var ended = map[string]string{
 	"restore":     "the new server rejected the session's settings or prepared statements",
 	"drain":       "a transaction was still open at the drain deadline",
 	"fenced":      "the server is no longer the primary",
+	"failed":      "the server has failed or was replaced",
 	"hold_time":   "no server became available within listen.hold_for",
 	"hold_full":   "too many clients are waiting for a server (listen.hold_max)",
 	"shutdown":    "the router is stopping",

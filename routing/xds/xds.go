@@ -65,7 +65,7 @@ func New(cfg Config) *Server {
 	for _, g := range cfg.Groups {
 		places[g] = &name{server: s, group: g}
 	}
-	s.Sink = follow.New(follow.Config{Places: places, Last: cfg.Last, Log: cfg.Log})
+	s.Sink = follow.New(follow.Config{Places: places, Last: cfg.Last, ExcludeFailed: true, Log: cfg.Log})
 	return s
 }
 
