@@ -93,6 +93,8 @@ type Parts struct {
 	// Reload delivers reloaded configurations. Only the log level and metrics address take
 	// effect without a restart.
 	Reload <-chan Config
+	// Shutdowns, if set, passes shutdown requests to handle, one at a time, until ctx ends.
+	Shutdowns func(ctx context.Context, handle func(Shutdown) error) error
 	// Dial and Listen replace TCP in tests. Gossip and Collect let tests adjust those
 	// components' configurations.
 	Dial    func(ctx context.Context, address string) (net.Conn, error)
@@ -138,6 +140,7 @@ type Agent struct {
 	watchers keeperOf[*watcher]
 	epochs   epochs
 	keys     keySync
+	shutdown shutdownState
 }
 
 // Run runs the agent until ctx is cancelled or it fails, and waits for all of its
@@ -185,6 +188,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 	}
 	a.keys.announced = make(chan uint64, 1)
 	a.current.Store(last)
+	a.loadStopped()
 	a.outbox = newOutbox(parts.Metrics)
 	ec := evidence.Config{Node: cfg.Node, TTL: a.ttl()}
 	a.evidence, a.unusual = evidence.New(ec), evidence.NewUnusual(ec)
@@ -264,6 +268,7 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { a.followKeys(ctx); return nil })
 	group.Go(func() error { return a.serveStatus(ctx) })
 	group.Go(func() error { a.serveOTLP(ctx); return nil })
+	group.Go(func() error { a.serveShutdown(ctx); return nil })
 	group.Go(func() error { return a.notify(ctx) })
 	if a.cfg.rootWorkloads() {
 		a.log.Warn("workloads run as root unless their spec names a user; set workload_user in the agent configuration")
@@ -323,7 +328,8 @@ func (a *Agent) newUplink(l *links) *uplink {
 		applied:  func() uint64 { return a.current.Load().Revision },
 		assign:   a.assign,
 		overlay:  a.assignCrossSite,
-		order:    a.runner.Submit,
+		order:    a.order,
+		shutdown: a.shutdown.report,
 		known:    a.runner.Ack,
 		results:  a.runner.Results,
 		heard:    a.hear,
@@ -349,6 +355,8 @@ type near struct {
 
 func (a *Agent) hear(ack *forestallpb.ReportAck) {
 	a.keys.announce(ack.GetKeysVersion())
+	a.shutdown.hear(ack.GetHandOvers())
+	a.closeFailed(ack.GetFailedEndpoints())
 	h := &heard{at: time.Now(), scores: map[forestall.ResourceID]float64{}, near: map[forestall.GroupID]near{}}
 	for _, e := range ack.GetScores() {
 		h.scores[forestall.ResourceID(e.GetResource())] = e.GetPercent()
@@ -540,6 +548,7 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 			a.outbox.forget(forestall.ResourceID(id))
 			a.resetDetectors(forestall.ResourceID(id))
 			a.runner.Forget(forestall.ResourceID(id))
+			a.forgetStopped(forestall.ResourceID(id))
 		}
 	}
 	for _, old := range a.current.Load().Resources {

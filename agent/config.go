@@ -54,7 +54,9 @@ type Config struct {
 	// 7600.
 	Peer string `json:"peer,omitempty"`
 	// Cgroup is a cgroup v2 directory delegated to the agent. Each service instance gets
-	// its own cgroup below it. Without it, limits are rlimits.
+	// its own cgroup below it, which single-writer services need for automatic failover.
+	// Under systemd, the default is the cgroup of the agent's unit. Memory limits are
+	// rlimits unless you set this to a directory that has the memory controller.
 	Cgroup string `json:"cgroup,omitempty"`
 	// Watchdog is a device, such as /dev/watchdog, that resets the host if the guardian
 	// fails to stop a writer in time. It is armed only while the node has a writer.

@@ -53,6 +53,7 @@ type uplink struct {
 	results  func() []forestall.TaskResult   // results that no leader has acknowledged
 	heard    func(*forestallpb.ReportAck)
 	security func() (keysVersion uint64, rootWorkloads bool) // optional
+	shutdown func(*forestallpb.Report)                       // optional; adds the host's shutdown
 	checking func() lease.Confirm                            // called before each report
 	log      *slog.Logger
 	up       prometheus.Gauge
@@ -291,6 +292,9 @@ func (s *session) report(seq uint64, p parcel) error {
 	}
 	if s.security != nil {
 		r.KeysVersion, r.RootWorkloads = s.security()
+	}
+	if s.shutdown != nil {
+		s.shutdown(r)
 	}
 	for _, e := range p.evidence {
 		r.Evidence = append(r.Evidence, convert.Evidence(e))

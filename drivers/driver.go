@@ -44,7 +44,7 @@ type Ref struct {
 	// Role is the role that the task is for. In Provision, an active role means that a
 	// listed member is being adopted and already has the traffic.
 	Role forestall.Role
-	// Restarting is set during a rolling restart. Reload must then fail if the resource could
+	// Restarting is set during a rolling restart and a host shutdown. Reload must then fail if the resource could
 	// not start again. Fence must preserve data that is only in memory, or fail and leave it running.
 	Restarting bool
 	// VM holds the parameters of a task for a virtual machine.

@@ -257,6 +257,7 @@ func (t *tap) report(s fsm.State, r *forestallpb.Report) {
 		Observed: extract(&r.Observed, func(o *forestallpb.Observed) bool { return foreign(o.GetResource()) }),
 		Routers:  extract(&r.Routers, func(st *forestallpb.RouterStatus) bool { return s.Shares(forestall.GroupID(st.GetGroup())) }),
 	}
+	out.ShuttingDown, out.StoppedByShutdown = r.GetShuttingDown(), r.GetStoppedByShutdown()
 	if t.f.state().Federation().Rebuilding { // the log cannot yet tell a node what to keep
 		return
 	}
@@ -295,12 +296,13 @@ func (t *tap) connect(s fsm.State) {
 	}
 }
 
-// Send adds the load balancing advice for cross-site groups to acknowledgements.
+// Send adds the routing advice and the hand-overs of cross-site groups to acknowledgements.
 func (t *tap) Send(m *forestallpb.ConnectResponse) error {
 	if ack := m.GetAck(); ack != nil {
 		t.f.relay.mu.Lock()
 		if time.Since(t.acked) < relayTimeout {
 			ack.Scores, ack.Near = slices.Concat(ack.Scores, t.ack.GetScores()), slices.Concat(ack.Near, t.ack.GetNear())
+			ack.HandOvers, ack.FailedEndpoints = slices.Concat(ack.HandOvers, t.ack.GetHandOvers()), slices.Concat(ack.FailedEndpoints, t.ack.GetFailedEndpoints())
 		}
 		t.f.relay.mu.Unlock()
 	}
@@ -309,7 +311,7 @@ func (t *tap) Send(m *forestallpb.ConnectResponse) error {
 
 // idleReport returns r without its time if it has no observations, and otherwise nil.
 func idleReport(r *forestallpb.Report) *forestallpb.ConnectRequest {
-	if len(r.GetEvidence())+len(r.GetObserved()) > 0 {
+	if len(r.GetEvidence())+len(r.GetObserved()) > 0 || r.GetShuttingDown() {
 		return nil
 	}
 	return &forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Report{Report: &forestallpb.Report{Routers: r.GetRouters()}}}

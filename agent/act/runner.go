@@ -93,6 +93,7 @@ type Runner struct {
 
 	fallbacks sync.Map // digest of the saved spec, by resource
 	digests   sync.Map // *digested, by resource
+	halts     sync.Map // the IDs of the tasks of Halt
 }
 
 // queue is one resource's tasks.
@@ -313,7 +314,8 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 	if err != nil {
 		return no(err)
 	}
-	if ref.Spec.Leased() {
+	_, ref.Restarting = r.halts.LoadAndDelete(t.ID)
+	if ref.Spec.Leased() && (!ref.Restarting || t.Role == forestall.RoleWriter) {
 		verb = SingleWriter{Leases: r.cfg.Leases, Fence: d.Fence, Sleep: sleep}.Wrap(t, verb)
 	}
 	got, err := verb(vctx, ref)

@@ -61,6 +61,7 @@ var driverTable = []driverEntry{
 			return process.New(process.Config{
 				Helper: []string{"/proc/self/exe", "exec-with-limits"}, // the running binary, even after an upgrade
 				Cgroup: cfg.Cgroup, Check: checkOwnInstance, Probes: allProbes(), Log: log,
+				CheckGuardian: func() error { return checkGuardianCgroup(cfg.Cgroup) },
 			})
 		},
 		owns:   process.Owns,

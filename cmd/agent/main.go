@@ -48,6 +48,9 @@ const usage = `usage:
                                                run a group spec's probes once from this host
   forestall-agent bench [-seconds N] [-metrics N] [-json]
                                                measure the agent's CPU and memory use
+  forestall-agent shutdown [-config FILE] [-timeout 80s]
+                                               hand over this host's work and stop the rest,
+                                               before a reboot or power-off
   forestall-agent break-glass -help            promote a local standby while the servers are down
   forestall-agent hold-leases -config FILE     keep writers running while you upgrade an agent
                                                that does not support restart_grace
@@ -72,6 +75,7 @@ var hidden = map[string]func(ctx context.Context, args []string) error{
 	"break-glass": func(ctx context.Context, args []string) error {
 		return breakGlass(ctx, args, os.Stdin, os.Stdout, os.Stderr)
 	},
+	"shutdown":       func(ctx context.Context, args []string) error { return shutDown(ctx, args, os.Stdout) },
 	"probe":          func(ctx context.Context, args []string) error { return probe(ctx, args, os.Stdout) },
 	"bench":          func(ctx context.Context, args []string) error { return bench(ctx, args, os.Stdout) },
 	"bench-workload": func(ctx context.Context, args []string) error { return benchWorkload(ctx, args) },
@@ -198,10 +202,8 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 	if err != nil {
 		return fmt.Errorf("locate the executable: %w", err)
 	}
-	if cfg.Cgroup != "" {
-		if err := process.Delegate(cfg.Cgroup); err != nil {
-			return err
-		}
+	if err := setUpCgroup(&cfg, log); err != nil {
+		return err
 	}
 	metrics := prometheus.NewRegistry()
 	metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -239,6 +241,9 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 		Guardian:    guardianProcess(self, cfg, log),
 		LeaseHolder: []string{"/proc/self/exe", "lease-holder", filepath.Join(cfg.DataDir, "guardian")}, // this release, even after an upgrade
 		Layout:      drivers.Layout, Log: log, Level: level, Metrics: metrics, Reload: reload,
+		Shutdowns: func(ctx context.Context, handle func(agent.Shutdown) error) error {
+			return acceptShutdowns(ctx, cfg.DataDir, handle, log)
+		},
 	})
 }
 

@@ -38,6 +38,8 @@ type Config struct {
 	// Cgroup is a cgroup v2 directory delegated to the agent. If it is empty, the driver
 	// finds an instance's processes through /proc and limits memory with an rlimit.
 	Cgroup string
+	// CheckGuardian, if set, returns an error if the guardian does not know Cgroup.
+	CheckGuardian func() error
 	// Check sends one HTTP request on a new connection and describes the response. It is
 	// used for the ready, drain and serve requests; see probes/http.Check.
 	Check func(ctx context.Context, address string, c forestall.HTTPCheck) (string, error)
@@ -70,7 +72,7 @@ func (d *Driver) Describe() drivers.Description {
 		},
 	}
 	if d.cfg.Cgroup == "" {
-		out.Unfenceable = "the agent has no delegated cgroup v2 directory, so a child process could escape fencing; set cgroup in the agent's configuration"
+		out.Unfenceable = errNoCgroup.Error()
 	}
 	return out
 }
@@ -297,8 +299,8 @@ func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 // Fence implements drivers.Driver. It sends SIGTERM, waits for up to
 // process.stop_grace, and then sends SIGKILL until no process of the instance is left.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	began := time.Now()
-	r, err := change(ctx, ref, func(r *record) error { r.Serving = false; return nil })
+	began, resumes := time.Now(), ref.Restarting && ref.Role != forestall.RoleStandby
+	r, err := change(ctx, ref, func(r *record) error { r.Serving = r.Serving && resumes; return nil })
 	if err == nil {
 		err = d.target(ref).stop(ctx, grace(ctx, ref))
 	}
@@ -428,6 +430,12 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 		return o, ref.Wrap("monitor", err)
 	}
 	o.PIDs, o.Running = len(pids), "yes"
+	if ref.Spec.WriterPolicy == forestall.Single {
+		o.Data = &forestall.DataState{}
+		if err := d.checkFenceable(ref, r); err != nil {
+			o.Data.Unfenceable = err.Error()
+		}
+	}
 	switch {
 	case len(pids) == 0:
 		o.Running, o.ReadyWhy = "no", "not running"+d.postMortem(ref, r)

@@ -286,7 +286,7 @@ func (m *manager) stopSockets(ctx context.Context, r record) error {
 	}
 	c, err := m.companionsOf(ctx, r)
 	for _, u := range c.sockets {
-		_, stopErr := conn.StopUnitContext(ctx, u.text("Id"), "replace", nil)
+		_, stopErr := conn.StopUnitContext(ctx, u.text("Id"), stopMode(ctx, conn), nil)
 		err = errors.Join(err, stopErr)
 	}
 	return err
@@ -309,7 +309,7 @@ func (m *manager) stopCompanion(ctx context.Context, name string) error {
 			return fmt.Errorf("cannot stop %s; end the processes that still use it (fuser -m), and see systemctl status", name)
 		case attempts == 0 || u.active() && u.idle():
 			attempts++
-			_, err = conn.StopUnitContext(ctx, name, "replace", nil)
+			_, err = conn.StopUnitContext(ctx, name, stopMode(ctx, conn), nil)
 		}
 		if err = cmp.Or(err, owned.Sleep(ctx, time.Duration(attempts)*pollInterval)); err != nil {
 			return fmt.Errorf("stop %s: %w", name, err)

@@ -210,7 +210,7 @@ func (m *manager) stop(ctx context.Context, name string, grace time.Duration) er
 		if cgroup = cmp.Or(u.text("ControlGroup"), cgroup); u.stopped() {
 			return kill(ctx, cgroup)
 		}
-		if _, err = conn.StopUnitContext(ctx, name, "replace", nil); err != nil && u.text("FreezerState") == "frozen" {
+		if _, err = conn.StopUnitContext(ctx, name, stopMode(ctx, conn), nil); err != nil && u.text("FreezerState") == "frozen" {
 			err = conn.ThawUnit(ctx, name)
 		}
 		if err == nil && time.Now().After(deadline) {

@@ -175,6 +175,9 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, r *record, u unit) 
 	if err := d.awaitReady(ctx, ref, r); err != nil {
 		return fmt.Errorf("%w; journal: %s", err, journalTail(ctx, r.Unit))
 	}
+	if err := d.systemd.stopAfterHandOver(ctx, r.Unit); err != nil {
+		ref.Report(90, fmt.Sprintf("a shutdown may stop %s before its hand-over: %v", r.Unit, err))
+	}
 	return stateFile.Edit(place, r, func(r *record) { r.Managed, r.Warm = true, false })
 }
 

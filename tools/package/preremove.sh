@@ -7,4 +7,5 @@ remove | 0) ;; # dpkg and rpm pass other values during an upgrade
 esac
 if [ -d /run/systemd/system ]; then
 	systemctl disable --quiet --now forestall-agent.service forestall-server.service
+	systemctl stop forestall-shutdown.service
 fi
