@@ -33,7 +33,9 @@ func Until(s fsm.State, op forestall.Operation) time.Time {
 	p := g.Spec.WithDefaults().Policy
 	if m := g.Spec.Capabilities().Migration; m != nil && op.Kind == forestall.Migrate && op.State == forestall.Running && !op.NoReturn {
 		return op.StepSince.Add(m.Resolved().Timeout.D() + time.Minute + taskSlack)
-	} else if m != nil && (op.Step == "start" || op.Kind == forestall.Restart) {
+	} else if m != nil && op.Step == stepQueue {
+		return run{s: s, op: op}.queuedUntil()
+	} else if m != nil && (op.Step == stepStart || op.Kind == forestall.Restart) {
 		return Since(op).Add(bootWithin + taskSlack)
 	}
 	if op.Step == string(forestall.VerbProvision) {

@@ -100,7 +100,9 @@ func (r run) relocate() Step {
 		if pending != nil {
 			return *pending
 		}
-		return do(r.advance("start", "%s: %s", r.op.SourceNode, cmp.Or(bad, res.Message)))
+		return do(r.advance(r.bootStep(), "%s: %s", r.op.SourceNode, cmp.Or(bad, res.Message)))
+	case stepQueue:
+		return r.queueVM()
 	}
 	return r.startVM()
 }
@@ -277,7 +279,7 @@ func (r run) cleanUp() Step {
 func (r run) moved(proof fsm.Proof, why string) Step {
 	next := "vacate"
 	if proof == fsm.ProofPower {
-		next = "start"
+		next = r.bootStep()
 	}
 	return do(fsm.Relocate{Operation: r.op.ID, Proof: proof}, r.advance(next, "%s", why))
 }

@@ -25,6 +25,11 @@ type hypervisors struct {
 // newHypervisors creates one VM on e1 for each name. Its group and resource have that name.
 func newHypervisors(t *testing.T, names ...string) *hypervisors {
 	h := &hypervisors{world: newWorld(t, forestall.Single), presence: map[forestall.NodeID]forestall.Presence{"e1": forestall.VMRunning}}
+	h.create(names...)
+	return h
+}
+
+func (h *hypervisors) create(names ...string) {
 	for _, name := range names {
 		h.must(fsm.PutGroup{Spec: forestall.GroupSpec{
 			Schema: forestall.SchemaGroup, ID: forestall.GroupID(name), Kind: forestall.VM, Driver: "libvirt", Home: "east",
@@ -34,7 +39,6 @@ func newHypervisors(t *testing.T, names ...string) *hypervisors {
 		h.must(fsm.SetVM{Resource: forestall.ResourceID(name), VM: forestall.VMInfo{Domain: name, Definition: "stored"}})
 	}
 	h.tasks = nil
-	return h
 }
 
 func (h *hypervisors) begin(group string, op forestall.Operation) forestall.OperationID {

@@ -32,7 +32,7 @@ func (l *Loop) next(s fsm.State, op forestall.Operation, seen operation.View, no
 	}
 	since := res.PhaseSince
 	if op.Relocates() { // a VM keeps its phase
-		since = operation.Since(op)
+		since = op.CreatedAt
 	}
 	off, status := l.cfg.Power.Off(res.Node, since)
 	if !off {

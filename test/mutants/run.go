@@ -35,6 +35,7 @@ var suites = []suite{
 	{pkg: "internal/virt"},
 	{pkg: "internal/snmp"},
 	{pkg: "internal/netallow"},
+	{pkg: "server/internal/power"},
 	{pkg: "server/internal/sites"},
 	{pkg: "server/internal/wan"},
 	{pkg: "server/reconcile"},

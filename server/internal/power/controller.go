@@ -47,25 +47,32 @@ type Controller struct {
 
 	mu        sync.Mutex
 	attempts  map[forestall.NodeID]attempt
+	confirmed map[forestall.NodeID]confirmation
 	wrongHost map[forestall.NodeID]bool // the devices were seen to control another host
 }
 
 type attempt struct {
-	began, ended time.Time
-	err          error
+	ended time.Time // zero while it is under way
+	err   error
+}
+
+// confirmation is the latest proof that a host is off.
+type confirmation struct {
+	at     time.Time // when the devices reported it
+	silent time.Time // a report after this time means that the host is back
 }
 
 // New returns a Controller, which does nothing until Run is called.
 func New(cfg Config) *Controller {
 	return &Controller{
 		cfg: cfg, requests: make(chan forestall.NodeID, len(cfg.Devices)),
-		attempts: map[forestall.NodeID]attempt{}, wrongHost: map[forestall.NodeID]bool{},
+		attempts: map[forestall.NodeID]attempt{}, confirmed: map[forestall.NodeID]confirmation{}, wrongHost: map[forestall.NodeID]bool{},
 	}
 }
 
-// Off reports whether an attempt that began after the given time has powered the node
-// off. Otherwise it makes sure that an attempt is under way. It does not block, and
-// status describes the progress.
+// Off reports whether the node was confirmed to be off after the given time, and has not
+// come back since. Otherwise it makes sure that an attempt is under way. It does not block,
+// and status describes the progress.
 func (c *Controller) Off(node forestall.NodeID, after time.Time) (off bool, status string) {
 	devices := c.cfg.Devices[node]
 	if len(devices) == 0 {
@@ -74,19 +81,27 @@ func (c *Controller) Off(node forestall.NodeID, after time.Time) (off bool, stat
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	a, tried := c.attempts[node]
-	switch age := time.Since(a.ended); {
+	proof, stillOff := c.lastConfirmation(node)
+	switch {
 	case c.wrongHost[node]:
 		return false, fmt.Sprintf("cannot power off %s: %v", node, errWrongHost)
-	case tried && a.ended.IsZero():
-	case a.err != nil && age < retryAfter:
-		return false, fmt.Sprintf("cannot power off %s: %v", node, a.err)
-	case tried && a.err == nil && a.began.After(after) && age < validFor && !c.cfg.LastReport(node).After(a.ended):
+	case stillOff && proof.at.After(after) && time.Since(proof.at) < validFor:
 		return true, fmt.Sprintf("%s confirmed that %s is powered off", devices[0].Agent, node)
+	case tried && a.ended.IsZero():
+	case a.err != nil && time.Since(a.ended) < retryAfter:
+		return false, fmt.Sprintf("cannot power off %s: %v", node, a.err)
 	default:
-		c.attempts[node] = attempt{began: time.Now()}
+		c.attempts[node] = attempt{}
 		c.requests <- node
 	}
 	return false, fmt.Sprintf("powering off %s with %s", node, devices[0].Agent)
+}
+
+// lastConfirmation returns false if there is none, or if the node's agent has reported
+// since. c.mu must be held.
+func (c *Controller) lastConfirmation(node forestall.NodeID) (confirmation, bool) {
+	proof, ok := c.confirmed[node]
+	return proof, ok && !c.cfg.LastReport(node).After(proof.silent)
 }
 
 // Run serves Off and checks every device periodically, until ctx ends.
@@ -100,14 +115,39 @@ func (c *Controller) Run(ctx context.Context) {
 			return
 		case node := <-c.requests:
 			running.Go(func() {
-				err := c.powerOff(ctx, node)
+				proof, err := c.ensureOff(ctx, node)
 				c.record(ctx, node, err)
 				c.mu.Lock()
 				defer c.mu.Unlock()
-				c.attempts[node] = attempt{began: c.attempts[node].began, ended: time.Now(), err: err}
+				if c.attempts[node] = (attempt{ended: time.Now(), err: err}); err == nil {
+					c.confirmed[node] = proof
+				}
 			})
 		}
 	}
+}
+
+// ensureOff powers the node off. If it has already done so, and the devices still report the
+// host as off, it only renews the confirmation.
+func (c *Controller) ensureOff(ctx context.Context, node forestall.NodeID) (confirmation, error) {
+	c.mu.Lock()
+	proof, stillOff := c.lastConfirmation(node)
+	c.mu.Unlock()
+	if stillOff {
+		if off, _ := c.allOff(ctx, node); off { // powerOff reports an error
+			proof.at = time.Now()
+			return proof, nil
+		}
+	}
+	c.mu.Lock()
+	delete(c.confirmed, node)
+	c.mu.Unlock()
+	if err := c.powerOff(ctx, node); err != nil {
+		return confirmation{}, err
+	}
+	at := time.Now()
+	err := c.verifySilent(ctx, node)
+	return confirmation{at: at, silent: time.Now()}, err
 }
 
 func (c *Controller) powerOff(ctx context.Context, node forestall.NodeID) error {
@@ -123,7 +163,7 @@ func (c *Controller) powerOff(ctx context.Context, node forestall.NodeID) error 
 			return err
 		}
 	}
-	return c.verifySilent(ctx, node)
+	return nil
 }
 
 // verifySilent returns an error if the agent of a supposedly powered-off node reports.
@@ -164,18 +204,23 @@ func (c *Controller) monitor(ctx context.Context) {
 
 // check queries the node's devices without changing anything.
 func (c *Controller) check(ctx context.Context, node forestall.NodeID) error {
-	allOff := true
+	if off, err := c.allOff(ctx, node); !off {
+		return err
+	}
+	return c.verifySilent(ctx, node)
+}
+
+// allOff reports whether every device of the node reports the host as off.
+func (c *Controller) allOff(ctx context.Context, node forestall.NodeID) (bool, error) {
+	all := true
 	for _, d := range c.cfg.Devices[node] {
 		off, err := d.isOff(ctx)
 		if err != nil {
-			return err
+			return false, err
 		}
-		allOff = allOff && off
+		all = all && off
 	}
-	if allOff {
-		return c.verifySilent(ctx, node)
-	}
-	return nil
+	return all, nil
 }
 
 // record publishes a result. A device that controls the wrong host stays unusable,

@@ -3,6 +3,7 @@ package power
 import (
 	"context"
 	"log/slog"
+	"os"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,5 +33,67 @@ func TestConfirmationEndsWhenTheAgentReportsAgain(t *testing.T) {
 			}
 			time.Sleep(5 * time.Second)
 		}
+	})
+}
+
+// loggingAgent is a fence agent that appends each power-off to the file named by its plug.
+const loggingAgent = `#!/bin/sh
+while IFS== read -r name value; do
+	case $name in action) action=$value ;; plug) plug=$value ;; esac
+done
+if [ "$action" = off ]; then
+	echo off >>"$plug"
+elif [ "$(tail -n 1 "$plug")" = off ]; then
+	echo "Status: OFF"
+	exit 2
+fi
+`
+
+func TestHostIsPoweredOffOnceForAllOperations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent, lost := write(t, loggingAgent), time.Now()
+		logs := map[forestall.NodeID]string{"n1": write(t, ""), "n2": write(t, "")}
+		devices := map[forestall.NodeID][]Device{}
+		for node, log := range logs {
+			devices[node] = []Device{{Agent: agent, Options: map[string]string{"plug": log}, Timeout: time.Minute}}
+		}
+		c := New(Config{
+			Devices: devices, Checked: func(forestall.NodeID, error) {}, Log: slog.New(slog.DiscardHandler),
+			Confirm:    func(context.Context) error { time.Sleep(time.Second); return nil },
+			LastReport: func(forestall.NodeID) time.Time { return lost },
+		})
+		go c.Run(t.Context())
+		expect := func(what string, node forestall.NodeID, began time.Time, want bool, wantLog string) {
+			t.Helper()
+			off, status := c.Off(node, began)
+			if log, _ := os.ReadFile(logs[node]); off != want || string(log) != wantLog {
+				t.Errorf("%s: off is %v after the actions %q: %s", what, off, log, status)
+			}
+		}
+		time.Sleep(time.Second)
+		expect("first request", "n1", lost, false, "")
+		expect("another host", "n2", lost, false, "")
+		time.Sleep(500 * time.Millisecond)
+		during := time.Now()
+		time.Sleep(3 * time.Second)
+		expect("concurrent power-off", "n2", lost, true, "off\n")
+		expect("operation that began during the power-off", "n1", during, true, "off\n")
+
+		later := time.Now()
+		time.Sleep(time.Second)
+		expect("later operation", "n1", later, false, "off\n")
+		expect("earlier operation during the status check", "n1", lost, true, "off\n")
+		time.Sleep(100 * time.Millisecond)
+		expect("later operation after the status check", "n1", later, true, "off\n")
+
+		if err := os.WriteFile(logs["n1"], []byte("on\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		later = time.Now()
+		expect("host that was powered on", "n1", later, false, "on\n")
+		time.Sleep(100 * time.Millisecond)
+		expect("confirmation from before it was powered on", "n1", lost, false, "on\n")
+		time.Sleep(4 * time.Second)
+		expect("second power-off", "n1", later, true, "on\noff\n")
 	})
 }

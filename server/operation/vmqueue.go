@@ -1,0 +1,79 @@
+package operation
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// Steps of a VM's failover after the point of no return.
+const (
+	stepQueue = "queue"
+	stepStart = "start"
+)
+
+const (
+	// maxBooting is the number of failed-over VMs that boot on one node at a time. More would
+	// compete for its storage and CPUs, and delay the most important ones.
+	maxBooting = 4
+	// bootCountsFor is how long a guest that is still booting counts against maxBooting.
+	bootCountsFor = time.Minute
+	// reserveFor is how long a VM leaves room for one with a higher priority that has not
+	// been fenced yet. The failovers of one host's VMs are a few seconds apart.
+	reserveFor = 15 * time.Second
+)
+
+// queueVM waits until the VM may boot on its new node.
+func (r run) queueVM() Step {
+	if n := r.vmsAhead(); n >= maxBooting && r.v.Connected[r.op.Node] {
+		return wait("queued: %d VMs start before it on %s, %d at a time", n, r.op.Node, maxBooting)
+	}
+	return do(r.advance(stepStart, "%s can start another VM", r.op.Node))
+}
+
+// vmsAhead counts the VMs that are booting on the destination or will do so first.
+func (r run) vmsAhead() (n int) {
+	units := r.s.Units()
+	priority := func(id forestall.GroupID) int { // as in the planner, dependent groups share the highest
+		g, _ := r.s.Group(id)
+		p := g.Spec.Priority
+		for _, other := range units[id] {
+			linked, _ := r.s.Group(other)
+			p = max(p, linked.Spec.Priority)
+		}
+		return p
+	}
+	own := priority(r.op.Group)
+	for _, o := range r.s.RunningOperations() {
+		if o.Kind != forestall.Failover || !o.Relocates() || o.Node != r.op.Node || o.State != forestall.Running {
+			continue
+		}
+		var ahead bool
+		switch o.Step {
+		case stepStart:
+			ahead = r.now.Sub(o.StepSince).Abs() < bootCountsFor
+		case stepQueue:
+			ahead = cmp.Or(cmp.Compare(own, priority(o.Group)), cmp.Compare(o.Sequence, r.op.Sequence)) < 0
+		default:
+			ahead = priority(o.Group) > own && r.since() < reserveFor
+		}
+		if ahead {
+			n++
+		}
+	}
+	return n
+}
+
+// queuedUntil returns when a queued VM is expected to start at the latest.
+func (r run) queuedUntil() time.Time {
+	return r.op.StepSince.Add(reserveFor + time.Duration(1+r.s.UsedSlots(r.op.Node)/maxBooting)*bootCountsFor)
+}
+
+// bootStep returns the step in which the VM continues on its new node.
+func (r run) bootStep() string {
+	if r.op.Kind == forestall.Failover {
+		return stepQueue
+	}
+	return stepStart
+}
