@@ -519,6 +519,7 @@ type ListGroupSummariesRequest struct {
 	Unprotected   bool                   `protobuf:"varint,2,opt,name=unprotected,proto3" json:"unprotected,omitempty"`           // Only groups that would not fail over automatically.
 	PageSize      int32                  `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"` // 1 to 1000. Default: 100.
 	Offset        int32                  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`                     // Number of groups to skip.
+	Consistency   string                 `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -579,6 +580,13 @@ func (x *ListGroupSummariesRequest) GetOffset() int32 {
 		return x.Offset
 	}
 	return 0
+}
+
+func (x *ListGroupSummariesRequest) GetConsistency() string {
+	if x != nil {
+		return x.Consistency
+	}
+	return ""
 }
 
 type ListGroupSummariesResponse struct {
@@ -1465,12 +1473,13 @@ const file_forestall_v1_console_proto_rawDesc = "" +
 	"\fenvironments\x18\xdd\x01 \x03(\tR\fenvironments\"_\n" +
 	"\x16CreateAPITokenResponse\x12-\n" +
 	"\x05token\x18\x01 \x01(\v2\x17.forestall.v1.JoinTokenR\x05token\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret\"\x8a\x01\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\"\xac\x01\n" +
 	"\x19ListGroupSummariesRequest\x12\x16\n" +
 	"\x06search\x18\x01 \x01(\tR\x06search\x12 \n" +
 	"\vunprotected\x18\x02 \x01(\bR\vunprotected\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x16\n" +
-	"\x06offset\x18\x04 \x01(\x05R\x06offset\"f\n" +
+	"\x06offset\x18\x04 \x01(\x05R\x06offset\x12 \n" +
+	"\vconsistency\x18\x05 \x01(\tR\vconsistency\"f\n" +
 	"\x1aListGroupSummariesResponse\x122\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1a.forestall.v1.GroupSummaryR\x06groups\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\"\xc1\x02\n" +

@@ -51,7 +51,7 @@ func (c console) ListGroupSummaries(ctx context.Context, r *forestallpb.ListGrou
 	case offset < 0:
 		return nil, &forestall.FieldError{Field: "offset", Value: fmt.Sprint(offset), Remedy: "use 0 or more"}
 	}
-	s, err := c.plane.backend.Read(ctx, Default)
+	s, err := c.plane.read(ctx, r.GetConsistency())
 	if err != nil {
 		return nil, err
 	}
