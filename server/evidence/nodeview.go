@@ -26,13 +26,24 @@ func (s *Store) ViewNodes(now time.Time) map[forestall.NodeID]scheduler.NodeSeen
 	for id, n := range s.nodes {
 		connected, since := n.reporting(now)
 		// A node that reports is alive, because its agent may run without gossip.
-		v.nodes[id] = scheduler.NodeSeen{Alive: n.alive || connected, Connected: connected, Since: since, Fence: n.usableFence(), Risk: n.risk()}
-		n.silentInView = n.connected && !connected
-		switch expiry := n.lastContact().Add(TTL); {
-		case connected && expiry.Before(v.until):
-			v.until = expiry
-		case n.silentInView && expiry.After(v.from):
-			v.from = expiry
+		lateAt, expiry := n.lastContact().Add(muteAfter), n.lastContact().Add(TTL)
+		late := connected && now.After(lateAt)
+		v.nodes[id] = scheduler.NodeSeen{Alive: n.alive || connected, Connected: connected, Late: late, Since: since, Fence: n.usableFence(), Risk: n.risk()}
+		n.silentInView = late || n.connected && !connected
+		from, until := time.Time{}, v.until // the period in which this node's entry is valid
+		switch {
+		case late:
+			from, until = lateAt, expiry
+		case connected:
+			until = lateAt
+		case n.connected:
+			from = expiry
+		}
+		if from.After(v.from) {
+			v.from = from
+		}
+		if until.Before(v.until) {
+			v.until = until
 		}
 	}
 	return v.nodes

@@ -8,7 +8,7 @@ import (
 // Otherwise a warm standby would count as failed, and so would a resource whose
 // activation completes before its next status check.
 func (r *resource) discardStopped(m forestall.Resource) {
-	if m.Role == forestall.RoleStandby && m.Tier == forestall.Warm {
+	if m.Role == forestall.RoleStandby && m.Tier != forestall.Hot && m.Tier != "" {
 		r.evidence.remove(func(e forestall.Evidence) bool { return probing(e.Signal) })
 	}
 	justActivated := r.standby // unlike a timestamp, this needs no common clock

@@ -112,7 +112,10 @@ type resource struct {
 	inputs       scheduler.Inputs       // of report
 	recent       []int                  // permille, newest first
 	scoredAt     time.Time              // the second of the newest of recent
+	elevatedAt   time.Time              // see scheduler.Score
+	wasDegraded  bool                   // likewise
 	bornAt       time.Time              // of its present life; what was seen before speaks of another
+	reserved     bool                   // a cold standby for which its driver has no readiness check
 	standby      bool                   // as of the last tick
 	toldAt       time.Time              // of the newest that its own agent said; at first, when it was first known
 }

@@ -31,6 +31,7 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 		inputs    scheduler.Inputs
 		coolDown  time.Duration
 		suspicion forestall.Suspicion
+		clear     int       // percent
 		failed    time.Time // since when it does; zero: it works
 	}
 	jobs := make([]job, 0, 2*len(known))
@@ -53,17 +54,24 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 				r = &resource{owner: m.Node, toldAt: now}
 				s.resources[m.ID] = r
 			}
+			if r.scoredAt.IsZero() && m.Health == forestall.Unwell {
+				r.elevatedAt = now
+			}
+			if m.Health != forestall.Unknown {
+				r.wasDegraded = m.Health == forestall.Unwell
+			}
 			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > gone })
 			r.discardStopped(m)
 			if !r.failingSince.IsZero() || r.evidence.indicatesFailure() {
 				s.failing(r, now)
 			}
 			r.describe(m, spec, members)
+			r.reserved = m.Role == forestall.RoleStandby && m.Tier == forestall.Cold && spec.Process != nil
 			j := job{group: g.Spec.ID, carries: m.Carries(), in: consolidate.Input{
 				Resource: m.ID, Kind: spec.Kind, Workload: spec.Workload, Horizon: spec.Policy.Horizon.D(), Now: now,
 				Learned: models.Learned, Promoted: models.Promoted, Scorer: models.Scorer, Candidates: models.Candidates, Anomaly: models.Anomaly,
 			}}
-			j.coolDown, j.suspicion = spec.Policy.CoolDown.D(), spec.Policy.Suspicion
+			j.coolDown, j.suspicion, j.clear = spec.Policy.CoolDown.D(), spec.Policy.Suspicion, spec.Policy.Clear
 			if m.Health == forestall.Broken {
 				j.failed = m.HealthSince
 			}
@@ -132,6 +140,9 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 			continue
 		}
 		r.report, r.shown, r.inputs = j.report, j.report.Score, j.inputs
+		if permille(j.report.Score.Percent) >= 10*j.clear {
+			r.elevatedAt = now
+		}
 		second := now.Truncate(time.Second)
 		if len(r.recent) > 0 && second.Equal(r.scoredAt) {
 			r.recent[0] = permille(j.report.Score.Percent)
@@ -290,6 +301,9 @@ func (s *Store) viewGroup(v *scheduler.View, group forestall.GroupID, now time.T
 		if seen.Running == "" || now.Sub(r.observed.At) > TTL || r.observed.At.After(now.Add(consolidate.Skew)) { // old news is no news
 			seen.Running, seen.Ready = "unknown", false
 		}
+		if r.reserved && seen.Running == "no" {
+			seen.Ready, seen.ReadyAt, seen.Why = true, r.observed.At, "cold standby; it starts when it is activated"
+		}
 		// One whose host has no CPU left may not commit for its agent each second.
 		seen.Commits = seen.Running == "yes" && now.Sub(r.committedAt) <= muteAfter && !s.node(r.owner).mute(now)
 		seen.ReadOnly = seen.Running == "yes" && r.observed.Data != nil && r.observed.Data.Role == forestall.RoleStandby
@@ -333,7 +347,7 @@ func (r *resource) integers() scheduler.Score {
 	out := scheduler.Score{
 		Permille: permille(sc.Percent), Recent: slices.Clone(r.recent), Cause: sc.Cause, Model: sc.Model, At: sc.At,
 		Signals: r.report.Signals, Hard: r.report.Hard, Confident: int(math.Round(sc.Confidence * 1000)), Why: why(sc.Why), Inputs: r.inputs,
-		AnomalyOnly: r.report.AnomalyOnly,
+		AnomalyOnly: r.report.AnomalyOnly, ElevatedAt: r.elevatedAt, WasDegraded: r.wasDegraded,
 	}
 	out.Hypervisor = r.virtual && fromHypervisor(sc)
 	if f := sc.ToFailure; f != nil {

@@ -363,7 +363,7 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 
 func TestPlacingKeepsToSlotsCapacityAndSpendLimit(t *testing.T) {
 	r := newReplica(t)
-	r.world()
+	r.worldAt(Availability)
 	s := spec("shop", forestall.Multi)
 	s.Policy.SpendLimit = 250 // two standbys in west cost 240
 	r.setSpec(s)

@@ -25,14 +25,22 @@ func Preempts(policy forestall.WriterPolicy, old, next forestall.Operation) bool
 	case next.Manual != nil:
 		return single || old.Relocates() || !slices.Contains(hops, old.Kind) && old.Kind != forestall.RollingRestart || old.State == forestall.AwaitingApproval
 	}
-	return single && upkeep && (next.Kind == forestall.Failover || next.Kind == forestall.Restart)
+	return single && InterruptsUpkeep(old, next)
+}
+
+// InterruptsUpkeep reports whether next repairs the group while old only adds or removes a
+// standby. From ConcurrentRecovery on, next then ends old under every writer policy.
+func InterruptsUpkeep(old, next forestall.Operation) bool {
+	upkeep := old.Kind == forestall.PreProvision || old.Kind == forestall.Deprovision
+	return upkeep && !old.NoReturn && (next.Kind == forestall.Failover || next.Kind == forestall.Restart)
 }
 
 // preempt ends the group's running operation if o replaces it, and returns that
 // operation. It leaves every resource in a phase that o or the planner continues from.
 func (t *tx) preempt(g *forestall.Group, o forestall.Operation) forestall.Operation {
 	old, ok := t.Operation(g.Operation)
-	if !ok || !t.Has(Availability) || g.Deleting || o.State != forestall.Running || !Preempts(writers(*g), old, o) {
+	preempts := Preempts(writers(*g), old, o) || t.Has(ConcurrentRecovery) && InterruptsUpkeep(old, o)
+	if !ok || !t.Has(Availability) || g.Deleting || o.State != forestall.Running || !preempts {
 		return forestall.Operation{}
 	}
 	why := fmt.Sprintf("replaced by %s %s", o.Kind, o.ID)

@@ -154,7 +154,7 @@ type Budget string
 const (
 	NoBudget         Budget = ""
 	PredictiveBudget Budget = "predictive" // 1 per failure domain, and 2 % of the fleet's resources, at least 1
-	ReactiveBudget   Budget = "reactive"   // 10 % of the fleet's resources, at least 1
+	ReactiveBudget   Budget = "reactive"   // 10 % of the fleet's resources, at least 1; not enforced from ConcurrentRecovery on
 )
 
 // Draws returns the budget that o counts against. Automatic predictive operations use
@@ -213,7 +213,7 @@ func (s State) Domain(o forestall.Operation) forestall.EnvironmentID {
 // withinBudget checks the state as it is, the operation o in it.
 func (s State) withinBudget(o forestall.Operation) error {
 	b := Draws(o)
-	if b == NoBudget {
+	if b == NoBudget || b == ReactiveBudget && s.Has(ConcurrentRecovery) {
 		return nil
 	}
 	env := s.Domain(o)
@@ -227,9 +227,9 @@ func (s State) withinBudget(o forestall.Operation) error {
 	return nil
 }
 
-// calm refuses predictive operations out of or into a domain in storm mode.
+// calm refuses predictive moves out of or into a domain in storm mode.
 func (s State) calm(o forestall.Operation) error {
-	if Draws(o) != PredictiveBudget {
+	if Draws(o) != PredictiveBudget || o.Kind == forestall.PreProvision && s.Has(ConcurrentRecovery) {
 		return nil
 	}
 	envs := []forestall.EnvironmentID{s.Domain(o)}

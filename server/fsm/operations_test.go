@@ -253,7 +253,7 @@ func TestAttemptsAtAStepAreOneRecord(t *testing.T) {
 
 func TestAMoveThatBecomesAFailoverDrawsOnTheBudgetOfFailures(t *testing.T) {
 	r := newReplica(t)
-	r.world()
+	r.worldAt(Availability)
 	for _, g := range []string{"a", "b"} {
 		r.setSpec(spec(g, forestall.Multi))
 		r.carrier(forestall.GroupID(g), g+"-1", "e1")

@@ -177,7 +177,11 @@ func (t *tx) latchStorm(c LatchStorm) error {
 	}
 	s.Index = t.index
 	t.storms.put(string(s.Environment), s)
-	t.emit(EventStormLatched, critical, forestall.Event{}, s, "storm mode in %s: predictive operations there are blocked until it is cleared: %s", s.Environment, s.Reason)
+	effect := "predictive operations there are blocked until it is cleared"
+	if t.Has(ConcurrentRecovery) {
+		effect = "predictive moves and the release of standbys are paused, and failovers continue"
+	}
+	t.emit(EventStormLatched, critical, forestall.Event{}, s, "storm mode in %s: %s: %s", s.Environment, effect, s.Reason)
 	return nil
 }
 

@@ -86,7 +86,7 @@ func (t *tx) mayPlace(g forestall.Group, o forestall.Operation, r forestall.Reso
 			return heldBy(h)
 		}
 	}
-	if storm, ok := t.storms.get(string(r.Environment)); ok && o.Predictive {
+	if storm, ok := t.storms.get(string(r.Environment)); ok && o.Predictive && !t.Has(ConcurrentRecovery) {
 		return no("guard storm: %s is in storm mode (%s)", r.Environment, storm.Reason)
 	}
 	if err := t.withinEnvironmentLimit(g, r, env); err != nil {

@@ -42,7 +42,7 @@ func golden(t *testing.T, name string, got []byte) {
 // TestStories plays testdata/*.txt. A line that is not indented is input:
 //
 //	# a comment
-//	world                          two environments, four nodes
+//	world [FEATURE VERSION]        two environments, four nodes
 //	multi G, single G, filler N    groups; a group of N standbys, to have a fleet
 //	carrier G RESOURCE NODE        placed, serving, all weight on it
 //	standby G RESOURCE NODE        provisioned and ready
@@ -88,7 +88,11 @@ func (p *player) play(line string) {
 	}
 	switch f[0] {
 	case "world":
-		p.world()
+		version := int(Newest)
+		if len(f) > 1 {
+			version, _ = strconv.Atoi(f[1])
+		}
+		p.worldAt(Rules(version))
 	case "multi", "single":
 		p.setSpec(spec(f[1], forestall.WriterPolicy(f[0])))
 	case "filler":

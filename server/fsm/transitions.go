@@ -311,7 +311,7 @@ func (s State) MayRenew(r forestall.ResourceID, epoch uint64) error {
 
 // checkObserved is the guard of T7: the resource's own agent saw the whole
 // process set gone, or enough vantage points agree; these are not enough for a
-// resource that seems healthy, nor in storm mode, where silence says little.
+// resource that seems healthy. Below ConcurrentRecovery, they are not enough in storm mode.
 func checkObserved(t *tx, m *move) error {
 	if m.Hard && (len(m.Observers) == 0 || slices.Contains(m.Observers, m.before.Node)) {
 		return nil
@@ -325,7 +325,7 @@ func checkObserved(t *tx, m *move) error {
 	if t.Has(Availability) && m.before.Phase == forestall.Fencing && m.before.Health == forestall.Unknown {
 		return nil // it is already out of service, and no node probes it
 	}
-	if storm, ok := t.storms.get(string(m.before.Environment)); ok && m.Proof != ProofPower && m.Proof != ProofGone {
+	if storm, ok := t.storms.get(string(m.before.Environment)); ok && !t.Has(ConcurrentRecovery) && m.Proof != ProofPower && m.Proof != ProofGone {
 		return no("guard storm: %s is in storm mode (%s); out-of-band confirmation of the failure is required", m.before.Environment, storm.Reason)
 	}
 	seen := slices.Compact(slices.Sorted(slices.Values(m.Observers)))

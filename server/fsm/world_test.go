@@ -74,9 +74,12 @@ func (r *replica) group(id forestall.GroupID) forestall.Group {
 }
 
 // world has two environments with two nodes each.
-func (r *replica) world() {
+func (r *replica) world() { r.worldAt(Newest) }
+
+// worldAt is like world, at a cluster feature version.
+func (r *replica) worldAt(rules Rules) {
 	r.t.Helper()
-	r.must(InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: Newest},
+	r.must(InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: rules},
 		PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"r1", "east"}, Capacity: 200, HourlyCost: 100}},
 		PutEnvironment{Environment: forestall.Environment{ID: "west", FailureDomain: []string{"r1", "west"}, Capacity: 200, HourlyCost: 120}})
 	for _, n := range []string{"e1", "e2", "w1", "w2"} {

@@ -37,7 +37,7 @@ func (r run) slowStart(t forestall.Task, res forestall.TaskResult) (s Step, hand
 		return r.failRestart("%s has not started after %s, so a standby will replace it: %s", r.src.ID, r.now.Sub(r.op.CreatedAt).Round(time.Second), res.Message), true
 	case res.Progress == 0 && !r.firstStart():
 		return Step{}, false
-	case r.op.Step == FirstStep(forestall.Restart):
+	case r.op.Step == FirstStep(forestall.Restart), r.op.Step == StepKill:
 		return do(r.another(string(forestall.VerbActivate), "%s is still starting: %s", r.src.ID, res.Message)), true
 	}
 	return do(r.again("%s is still starting: %s", r.src.ID, res.Message)), true

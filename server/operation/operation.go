@@ -418,7 +418,10 @@ func (r run) awaitReady(why string) Step {
 // says, by the address where it serves, what is to be committed with that.
 func (r run) activate(after func(address string) []fsm.Command) Step {
 	if r.dst.Phase != forestall.Activating {
-		if ready, why := r.ready(r.dst); !ready {
+		switch ready, why := r.ready(r.dst); {
+		case !ready && r.vanished():
+			return r.abort("the agent on %s stopped reporting", r.dst.Node)
+		case !ready:
 			return r.awaitReady(why)
 		}
 		begin := r.order(r.dst.ID, fsm.T11, "activating")
@@ -443,6 +446,8 @@ func (r run) activate(after func(address string) []fsm.Command) Step {
 		return do(r.order(r.dst.ID, fsm.T18, "activation failed: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, bad))
 	case bad != "":
 		return r.abort("activation of %s failed: %s", r.dst.ID, bad)
+	case !done && r.vanished():
+		return r.abort("activation of %s failed: the agent on %s stopped reporting", r.dst.ID, r.dst.Node)
 	case !done:
 		return r.inFlight(t, res)
 	}

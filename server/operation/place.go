@@ -128,9 +128,18 @@ func provisionLimit(spec forestall.GroupSpec, op forestall.Operation) time.Durat
 }
 
 // vanished reports whether the agent that provisions the destination has been gone for
-// longer than a restart of the agent takes.
+// longer than a restart of the agent takes. A group that is down does not wait that long.
 func (r run) vanished() bool {
-	return !r.op.NoReturn && !r.v.Connected[r.dst.Node] && min(r.waited(), r.now.Sub(r.v.Seen[r.dst.ID].At)) > proveWithin
+	patience := proveWithin
+	if r.down() {
+		patience = freshFor
+	}
+	return !r.op.NoReturn && !r.v.Connected[r.dst.Node] && min(r.waited(), r.now.Sub(r.v.Seen[r.dst.ID].At)) > patience
+}
+
+// down reports whether an active instance of the group has failed.
+func (r run) down() bool {
+	return slices.ContainsFunc(r.carriers(), func(m forestall.Resource) bool { return m.Health == forestall.Broken })
 }
 
 // orphaned reports that what is copied from is no more: its process set is gone,
@@ -146,6 +155,9 @@ func (r run) orphaned() bool {
 // prove makes a standby of what was provisioned, when it is seen ready.
 func (r run) prove() Step {
 	if ready, why := r.ready(r.dst); !ready {
+		if !r.rejoins() && r.vanished() {
+			return r.abort("the agent on %s stopped reporting", r.dst.Node)
+		}
 		if r.rejoins() && (r.waited() > proveWithin || r.src.Health == forestall.Broken) {
 			return r.leave("%s was set up to replicate from %s but is not ready: %s", r.dst.ID, r.upstream(), why)
 		}
@@ -229,7 +241,10 @@ func (r run) retire(why string, end fsm.EndOperation) Step {
 		t = r.revertAdoption()
 	}
 	res, done, bad := r.outcome(t)
-	if !done {
+	switch {
+	case !done && r.down() && !r.v.Connected[r.dst.Node] && !r.g.Deleting && t.Verb == forestall.VerbDeprovision:
+		return do(end) // see Clear, which removes it when its node returns
+	case !done:
 		return r.inFlight(t, res)
 	}
 	if bad != "" {

@@ -9,24 +9,26 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// stepVerify is the last step of a manual restart.
+// stepVerify is the last step of a forced restart.
 const stepVerify = "verify"
 
-// restart starts a failed source again, in place and on its own data. The planner restarts
-// only a source that has exited or is read-only. An operator can also restart one that
-// hangs, so a manual restart stops the source first and verifies the result.
+// StepKill replaces the first step of an automatic restart whose source hangs.
+const StepKill = "kill"
+
+// restart starts a failed source again, in place and on its own data. If the source may
+// be hung, the operation stops it first and verifies the result.
 func (r run) restart() Step {
-	switch first := r.op.Step == FirstStep(forestall.Restart); {
+	switch first := r.op.Step == FirstStep(forestall.Restart) || r.op.Step == StepKill; {
 	case r.op.Step == stepVerify:
 		return r.verifyRestart()
 	case first && r.single():
 		return r.anew()
-	case first && r.manual():
+	case first && r.forced():
 		return r.stopForRestart()
 	}
 	t := r.task(forestall.VerbRestart, r.src, r.restartLimit())
 	// A driver restarts a fenced resource as a standby, so it must be activated.
-	if r.verb() == string(forestall.VerbActivate) || r.manual() || r.single() && r.spec.Capabilities().HoldsData {
+	if r.verb() == string(forestall.VerbActivate) || r.forced() || r.single() && r.spec.Capabilities().HoldsData {
 		t.Verb = forestall.VerbActivate
 	}
 	res, done, bad := r.outcome(t)
@@ -46,7 +48,8 @@ func (r run) restart() Step {
 	return r.restarted(res)
 }
 
-func (r run) manual() bool { return r.op.RequestedBy != fsm.ActorPlanner }
+// forced reports whether the restart stops a source that is still running.
+func (r run) forced() bool { return r.op.RequestedBy != fsm.ActorPlanner || r.steps(StepKill) > 0 }
 
 // stopForRestart stops whatever is left of a multi-writer source.
 func (r run) stopForRestart() Step {
@@ -97,7 +100,7 @@ func (r run) serves(res forestall.Resource) (bool, string) {
 func (r run) restarted(res forestall.TaskResult) Step {
 	var c []fsm.Command
 	moved := res.Address != "" && res.Address != r.src.Address
-	if moved || !r.manual() {
+	if moved || !r.forced() {
 		c = r.reassess(res)
 	}
 	elsewhere := moved && slices.ContainsFunc(r.g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == r.src.ID && e.Address != res.Address })
@@ -108,7 +111,7 @@ func (r run) restarted(res forestall.TaskResult) Step {
 	if elsewhere || queued || r.single() && r.g.Route.Epoch != r.g.Epoch {
 		c = append(c, r.route(routing.Readdress(route, r.src.ID, cmp.Or(res.Address, r.src.Address)), r.g.Epoch))
 	}
-	if r.manual() {
+	if r.forced() {
 		return do(append(c, r.advance(stepVerify, "%s", res.Message))...)
 	}
 	return do(append(c, r.end())...)
@@ -134,7 +137,7 @@ func (r run) reassess(res forestall.TaskResult) (c []fsm.Command) {
 // may be burned. Its links are of an epoch that is over, so the route gets the new one.
 // One that runs and takes no writes, as after a start by other means than ours, is made
 // the writer as it runs: under its epoch, and where that is burned under the next.
-// A manual restart kills a running writer instead.
+// A forced restart kills a running writer instead.
 func (r run) anew() Step {
 	s, ok := r.v.Seen[r.src.ID]
 	fresh := ok && r.now.Sub(s.At) <= freshFor
@@ -149,14 +152,14 @@ func (r run) anew() Step {
 		return r.queueForRestart(r.nextEpoch("", forestall.Position{}), r.another(string(forestall.VerbActivate), "%s; epoch %d granted to %s for another attempt", res.Message, r.g.NextEpoch(), r.src.ID))
 	case res.Done:
 		return r.fail("%s is read-only: %s", r.src.ID, res.Message)
-	case fresh && !r.manual() && s.Running == "yes" && (s.Role == forestall.RoleStandby || s.Role == forestall.RoleWriter && s.Ready) && r.waited() <= restartWithin+taskSlack:
+	case fresh && !r.forced() && s.Running == "yes" && (s.Role == forestall.RoleStandby || s.Role == forestall.RoleWriter && s.Ready) && r.waited() <= restartWithin+taskSlack:
 		// If it writes already, a new leader asks again and gets the result from the agent's journal.
 		return r.inFlight(t, res)
 	case fresh && s.Running == "no":
 		return r.queueForRestart(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.another(string(forestall.VerbRestart), "all its processes have exited; epoch %d granted to %s for the restart", r.g.NextEpoch(), r.src.ID))
 	case r.waited() > proveWithin, r.lost(r.src):
 		return r.fail("%s was not restarted, because its agent did not confirm that its processes have exited", r.src.ID)
-	case fresh && r.manual(): // it hangs, and an operator chose to kill it
+	case fresh && r.forced(): // it hangs
 		kill := r.task(forestall.VerbFence, r.src, restartWithin)
 		kill.ID, kill.How = kill.ID+"-kill", forestall.AtOnce
 		return r.inFlight(kill, forestall.TaskResult{})

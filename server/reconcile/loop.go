@@ -122,7 +122,7 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 	l.cfg.Agents.Assign(l.cfg.State())
 	view, quiet := l.score(groups, now)
 	l.probed = view.Seen
-	if active := slices.DeleteFunc(slices.Clone(groups), func(id forestall.GroupID) bool { return quiet[id] && l.schedule.rests(id, now) }); len(active) > 0 {
+	if active := slices.DeleteFunc(slices.Clone(groups), func(id forestall.GroupID) bool { return quiet[id] && l.schedule.rests(id, now) }); len(active) > 0 || len(l.cfg.State().Storms()) > 0 {
 		view.Nodes = l.cfg.Seen.ViewNodes(now)
 		l.assess(ctx, view, active, now)
 		if planning {
@@ -222,6 +222,9 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, groups []forestall
 		if d.Operation != "" {
 			op := scheduler.Start(d, l.operationID(d), s)
 			op.Step, op.StepSince = operation.FirstStep(op.Kind), now
+			if d.Class == scheduler.ClassHung {
+				op.Step = operation.StepKill
+			}
 			commands = append(commands, fsm.StartOperation{Operation: op})
 		}
 		b.add(func(err error) { l.decidedWith(d, err, now) }, commands...)

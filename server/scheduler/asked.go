@@ -105,22 +105,22 @@ func (k *situation) askedGuards(p proposal) []check {
 	case forestall.Switchover, forestall.Failback:
 		return []check{operation, writers, carrierThere, standbyThere, waited, coolDown, hold, storm, ready, room, rested, minimum}
 	case forestall.Failover:
-		return []check{operation, carrierThere, promotable, room, fenceable, lossless, hold, storm, ready}
+		return []check{operation, carrierThere, promotable, room, fenceable, lossless, hold, ready}
 	case forestall.Restart:
 		return []check{operation, carrierThere, keepsStandbyData, stillFailing, hold}
 	case forestall.RollingRestart:
 		return []check{operation, allRunning, hold}
 	case forestall.Drill:
-		return []check{operation, standbyThere, hold, storm, allWell, ready, room, rested}
+		return []check{operation, standbyThere, hold, allWell, ready, room, rested}
 	case forestall.Deprovision:
 		return []check{operation, spareThere, hold}
 	case forestall.PreProvision, forestall.Rollout:
-		all := []check{operation, placeThere, hold, storm}
+		all := []check{operation, placeThere, hold}
 		if k.in.Asked.Destination != "" {
 			all[1] = keptThere
 		}
 		if p.kind == forestall.Rollout {
-			all = append([]check{replaceable, carrierThere, another, coolDown}, all...)
+			all = append([]check{replaceable, carrierThere, another, coolDown, storm}, all...)
 		}
 		for _, at := range []*placement{p.place, p.beside} {
 			if at == nil {

@@ -10,7 +10,7 @@ import (
 )
 
 // Assess returns the commands that follow from the leader's observations: changes of
-// health (T4 to T7, T17) and of standby readiness (T2, T3), the start of storm mode,
+// health (T4 to T7, T17) and of standby readiness (T2, T3), the start and end of storm mode,
 // and the withdrawal of outdated proposals. It returns none if nothing changed. The
 // caller must propose each command separately, so that a rejected one does not affect
 // the others.
@@ -21,10 +21,6 @@ func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
 // AssessGroups is like Assess for the given groups only. v need not cover the others.
 func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time) []fsm.Command {
 	now = now.UTC().Round(0)
-	storms := map[forestall.EnvironmentID]bool{}
-	for _, st := range s.Storms() {
-		storms[st.Environment] = true
-	}
 	holds := s.HoldsAt(now)
 	policies := map[forestall.GroupID]forestall.Policy{}
 	all := make([]patient, 0, 2*len(groups))
@@ -67,12 +63,19 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 		}
 		all = append(all, one)
 	}
-	out := latch(s, all, unassessed(s, groups, holds, now), storms, now)
-	out = exemptLostSites(out, storms, s, v, now)
+	var changes []fsm.Transition
 	for i := range all {
-		if t, ok := all[i].assess(storms[all[i].Environment]); ok {
-			out = append(out, t)
+		if t, ok := all[i].assess(); ok {
+			changes = append(changes, t)
 		}
+	}
+	out := stormsInTheWay(s, changes)
+	unblocked := len(out) > 0
+	for _, t := range changes {
+		out = append(out, t)
+	}
+	if !unblocked {
+		out = append(out, stormCommands(s, changes, holds, now)...)
 	}
 	for g := range s.GroupsIn(groups) {
 		op, _ := s.Operation(g.Operation)
@@ -212,7 +215,7 @@ func (p *patient) holdDown() time.Time {
 // assess is the transition that follows, if any. What is being provisioned,
 // activated or retired belongs to its operation, and so does the recovery of
 // what an operation is at.
-func (p *patient) assess(storm bool) (fsm.Transition, bool) {
+func (p *patient) assess() (fsm.Transition, bool) {
 	t := fsm.Transition{Resource: p.ID}
 	to := func(trigger fsm.Trigger, h forestall.Health, format string, args ...any) (fsm.Transition, bool) {
 		t.Trigger, t.Health, t.Reason = trigger, h, fmt.Sprintf(format, args...)
@@ -233,7 +236,7 @@ func (p *patient) assess(storm bool) (fsm.Transition, bool) {
 		p.seen.At.Sub(later(p.PhaseSince, p.HealthSince)) >= p.policy.OnFailure.Grace.D(): // what was seen before it became the writer is no news
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
 		return to(fsm.T7, forestall.Broken, "it was started outside Forestall and is read-only")
-	case p.down() && !storm && !p.upheld && (p.Health == forestall.Unwell || p.Health == forestall.Unknown):
+	case p.down() && !p.upheld && (p.Health == forestall.Unwell || p.Health == forestall.Unknown):
 		t.Observers = append(slices.Compact(slices.Sorted(slices.Values(p.seen.FailingFrom))), p.seen.Confirmed...)
 		return to(fsm.T7, forestall.Broken, "failing for %s, observed by %s", p.now.Sub(p.seen.FailingSince).Round(100*time.Millisecond), names(t.Observers))
 	case p.Carries() && p.Phase == forestall.Fencing && p.Health == forestall.Unknown && p.silent() && !p.upheld && !p.legacy:
@@ -258,9 +261,11 @@ func (p *patient) assess(storm bool) (fsm.Transition, bool) {
 	case p.Health == forestall.Broken && p.Claim == "" && p.works() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
 		// As one that failed it would get no standby, which it needs now more than ever.
 		return to(fsm.T17, forestall.Unwell, "running again but not yet healthy, score %s", pct(p.score.Permille))
+	case p.Health == forestall.Unknown && stoppedStandby(&p.Resource) && !p.scored() && p.visible() && p.seen.Ready:
+		return to(fsm.T17, forestall.Healthy, "reporting again")
 	case p.Health == forestall.Unknown && p.scored() && p.visible() && !p.gone() && (!p.starting() || p.now.Sub(p.HealthSince) > evidenceTTL):
 		t.HoldDown = p.now.Add(p.policy.HoldDown.D())
-		if p.stuck() || p.suspect() || p.starting() {
+		if p.stuck() || p.suspect() || p.starting() || p.score.WasDegraded && !below(p.score, p.policy) {
 			return to(fsm.T17, forestall.Unwell, "reporting again but unhealthy, score %s", pct(p.score.Permille))
 		}
 		return to(fsm.T17, forestall.Healthy, "reporting again, score %s", pct(p.score.Permille))
@@ -282,6 +287,11 @@ func (p *patient) canSucceed() bool {
 }
 
 func (p *patient) running() bool { return p.visible() && p.seen.Running == "yes" }
+
+// stoppedStandby reports whether r is a standby that does not run, and so may have no score.
+func stoppedStandby(r *forestall.Resource) bool {
+	return r.Role == forestall.RoleStandby && (r.Tier == forestall.Warm || r.Tier == forestall.Cold)
+}
 
 func because(why string) string {
 	if why == "" {

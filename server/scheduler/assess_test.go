@@ -1,8 +1,6 @@
 package scheduler
 
 import (
-	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -120,22 +118,10 @@ func TestHealthFollowsWhatIsSeen(t *testing.T) {
 		for _, change := range c.changes {
 			change(&p)
 		}
-		got, ok := p.assess(false)
+		got, ok := p.assess()
 		if ok != (c.want != "") || ok && (got.Trigger != c.want || got.Health != c.health || got.Reason == "") {
 			t.Errorf("%s: got %q %q (%s), want %q %q", c.name, got.Trigger, got.Health, got.Reason, c.want, c.health)
 		}
-	}
-}
-
-func TestInAStormOnlyItsOwnAgentFailsAResource(t *testing.T) {
-	p := well()
-	p.Health, p.seen.FailingFrom, p.seen.PassingFrom, p.seen.FailingSince = forestall.Unwell, []forestall.NodeID{"east-2", "west-1"}, nil, noon.Add(-time.Minute)
-	if got, ok := p.assess(true); ok {
-		t.Errorf("%s %s: %s", got.Trigger, got.Health, got.Reason)
-	}
-	p.seen.Running = "no"
-	if got, ok := p.assess(true); !ok || !got.Hard || !slices.Equal(got.Observers, []forestall.NodeID{"east-1"}) {
-		t.Errorf("%+v %t", got, ok)
 	}
 }
 
@@ -143,75 +129,8 @@ func TestHoldDownGrowsWithFlapsUpToAPoint(t *testing.T) {
 	for flaps, want := range map[int]time.Duration{0: 10 * time.Second, 1: 20 * time.Second, 5: 320 * time.Second, 60: 320 * time.Second} {
 		p := well()
 		p.Health, p.Flaps = forestall.Unwell, flaps
-		if got, _ := p.assess(false); !got.HoldDown.Equal(noon.Add(want)) {
+		if got, _ := p.assess(); !got.HoldDown.Equal(noon.Add(want)) {
 			t.Errorf("%d flaps: %s", flaps, got.HoldDown.Sub(noon))
-		}
-	}
-}
-
-// One unreachable host degrades its own resources, and the standbys that replicate from it.
-// Storm mode would then block the failover.
-func TestDegradedStandbyOfAnUnhealthyPrimaryDoesNotCountTowardsAStorm(t *testing.T) {
-	resource := func(group forestall.GroupID, node forestall.NodeID, role forestall.Role, health forestall.Health) patient {
-		p := well()
-		p.Group, p.Node, p.Role, p.Health, p.HealthSince = group, node, role, health, noon
-		if health == forestall.Unknown {
-			p.score = nil
-		}
-		return p
-	}
-	for name, c := range map[string]struct {
-		third patient
-		want  bool
-	}{
-		"its degraded standby":       {resource("db", "e2", forestall.RoleStandby, forestall.Unwell), false},
-		"its standby, not reporting": {resource("db", "e2", forestall.RoleStandby, forestall.Unknown), true},
-		"another primary's standby":  {resource("cache", "e2", forestall.RoleStandby, forestall.Unwell), true},
-	} {
-		all := []patient{
-			c.third, resource("db", "e1", forestall.RoleWriter, forestall.Unwell), resource("shop", "e1", forestall.RoleServing, forestall.Unwell),
-			resource("cache", "e3", forestall.RoleWriter, forestall.Healthy),
-		}
-		if got := latch(fsm.State{}, all, nil, map[forestall.EnvironmentID]bool{}, noon); (len(got) == 1) != c.want {
-			t.Errorf("%s: %v", name, got)
-		}
-	}
-}
-
-func TestAStormNeedsAFifthOfADomainAndThreeOnTwoHosts(t *testing.T) {
-	for _, c := range []struct {
-		bad, total int
-		change     func(*patient)
-		want       bool
-	}{
-		{2, 4, nil, false},
-		{3, 15, nil, true},
-		{3, 16, nil, false},
-		{4, 20, nil, true},
-		{3, 3, func(p *patient) { p.upheld = true }, false},
-		{3, 3, func(p *patient) { p.Phase = forestall.Quarantine }, false},
-		{4, 4, func(p *patient) { p.Node = "e1" }, false}, // what runs there is to leave
-	} {
-		var all []patient
-		for i := range c.total {
-			p := well()
-			p.Node = forestall.NodeID(fmt.Sprint("e", i%2))
-			if i < c.bad {
-				p.Health = forestall.Unknown
-				p.score = nil
-				if c.change != nil {
-					c.change(&p)
-				}
-			}
-			all = append(all, p)
-		}
-		storms := map[forestall.EnvironmentID]bool{}
-		got := latch(fsm.State{}, all, nil, storms, noon)
-		if (len(got) == 1) != c.want || storms["east"] != c.want {
-			t.Errorf("%d of %d: %v", c.bad, c.total, got)
-		}
-		if again := latch(fsm.State{}, all, nil, storms, noon); len(again) != 0 {
-			t.Errorf("%d of %d: latched twice", c.bad, c.total)
 		}
 	}
 }

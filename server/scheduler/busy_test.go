@@ -18,7 +18,7 @@ func TestBusyPrimaryFailsOnlyAfterAMinute(t *testing.T) {
 			Running: "yes", Busy: c.busy, At: noon, FailingFrom: []forestall.NodeID{"east-1", "west-1"}, FailingSince: noon.Add(-c.failing),
 		}}
 		p.Health = forestall.Unwell
-		if got, _ := p.assess(false); (got.Health == forestall.Broken) != c.want {
+		if got, _ := p.assess(); (got.Health == forestall.Broken) != c.want {
 			t.Errorf("%+v: %+v", c, got)
 		}
 	}

@@ -250,7 +250,7 @@ func firstVeto(d forestall.Decision) string {
 }
 
 // Start returns the operation that executes d, with the given ID. The caller sets its
-// Step with operation.FirstStep and proposes it with fsm.StartOperation. d.Operation
+// Step with operation.FirstStep, or to operation.StepKill for ClassHung, and proposes it with fsm.StartOperation. d.Operation
 // must not be empty.
 func Start(d forestall.Decision, id forestall.OperationID, s fsm.State) forestall.Operation {
 	op := forestall.Operation{
@@ -276,8 +276,8 @@ func Start(d forestall.Decision, id forestall.OperationID, s fsm.State) forestal
 	return op
 }
 
-// Plan returns a decision for every group, in order of group ID. Each decision counts
-// against the budgets and free slots of the following ones, so that all operations
+// Plan returns a decision for every group, in order of priority and then ID. Each decision
+// counts against the budgets and free slots of the following ones, so that all operations
 // together stay within the limits.
 func Plan(s fsm.State, v View, now time.Time) []forestall.Decision {
 	var all []forestall.Decision
@@ -298,7 +298,7 @@ func Drafts(s fsm.State, v View, now time.Time) iter.Seq[Draft] {
 func DraftsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Time) iter.Seq[Draft] {
 	return func(yield func(Draft) bool) {
 		c := count(s, v, now)
-		for g := range s.GroupsIn(groups) {
+		for _, g := range c.byPriority(groups) {
 			d := draft(c.snap(g))
 			c.take(d.Decision)
 			if !yield(d) {

@@ -145,7 +145,7 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 		return func(in *Snapshot) { in.Budgets.PredictiveIn[env] = 1 }
 	}
 	fleet := func(in *Snapshot) { in.Budgets.Predictive = 1 }
-	reactive := func(in *Snapshot) { in.Budgets.Reactive = 5 }
+	reactive := func(in *Snapshot) { in.Budgets.Reactive, in.Status.Budgeted = 5, true }
 	const move, buy, flee, again, drop, home, drill = forestall.Switchover, forestall.PreProvision, forestall.Failover, forestall.Restart, forestall.Deprovision, forestall.Failback, forestall.Drill
 	for _, c := range []struct {
 		kind   forestall.OperationKind
@@ -222,8 +222,8 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 		{buy, "cause", func(in *Snapshot) { source(in).Score.Cause = forestall.CauseWorkload }},
 		{buy, "retry", failed(buy)},
 		{buy, "hold", held(forestall.ScopeGroup, "shop")},
-		{buy, "storm", storm(0)},
-		{buy, "storm", storm(1)},
+		{drop, "storm", storm(0)},
+		{drop, "storm", storm(1)},
 		{buy, "budget-domain", predictive("east")},
 		{buy, "budget-fleet", fleet},
 		{buy, "benefit", func(in *Snapshot) { in.Spec.Policy.Benefit.OutageCost = 10 }},
@@ -274,7 +274,6 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 			in.Attempts = []Attempt{{Kind: drill, Refused: true, EndedAt: noon.Add(-14 * 24 * time.Hour)}}
 		}},
 		{drill, "hold", held(forestall.ScopeNode, "west-1")},
-		{drill, "storm", storm(1)},
 		{drill, "budget-drill", func(in *Snapshot) { in.Budgets.DrillsIn = map[forestall.EnvironmentID]int{"west": 1} }},
 		{drill, "all-well", func(in *Snapshot) { source(in).Score.Recent[9] = 200 }},
 		{drill, "all-well", func(in *Snapshot) { source(in).Health = forestall.Unwell }},
@@ -308,6 +307,10 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 	} {
 		in := situations[c.kind]()
 		c.change(&in)
+		if c.kind == flee { // otherwise a blocked failover leads to a restart
+			in.Members[0].Restarts, in.Status.RestartedAt = 9, noon
+			in.Attempts = append(in.Attempts, Attempt{Kind: again, EndedAt: noon})
+		}
 		d := Decide(in)
 		var vetoes []string
 		for _, g := range d.Guards {
@@ -329,7 +332,7 @@ func TestOrder(t *testing.T) {
 	always := func(in *Snapshot) { in.Spec.Standbys[0].When.Always = true }
 	lonely := func(in *Snapshot) { in.Members = in.Members[:1] }
 	running := func(in *Snapshot) {
-		in.Status.Operation = &RunningOperation{ID: "op-1", Kind: forestall.Deprovision, State: forestall.Running}
+		in.Status.Operation = &RunningOperation{ID: "op-1", Kind: forestall.Redirect, State: forestall.Running}
 	}
 	proposed := func(in *Snapshot) {
 		in.Status.Operation = &RunningOperation{ID: "op-1", Kind: forestall.Switchover, State: forestall.AwaitingApproval, RequestedBy: "planner"}
@@ -381,7 +384,8 @@ func TestOrder(t *testing.T) {
 		{"failed-irreplaceable", "failed-no-standby", []func(*Snapshot){killed, lonely, single, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
 		{"failed-move", "stale", []func(*Snapshot){killed, old, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
 		{"failed-no-standby", "floor", []func(*Snapshot){killed, lonely, always, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
-		{"failed-move", "standby-failed", []func(*Snapshot){killed, single, broken, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
+		{"failed-again", "failed-move", []func(*Snapshot){killed, single, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
+		{"failed-move", "standby-failed", []func(*Snapshot){killed, broken, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
 		{"failed-restart", "follow", []func(*Snapshot){killed, called}},
 		{"follow", "floor", []func(*Snapshot){called, always, quiet, lonely}},
 		{"follow", "prediction-off", []func(*Snapshot){called, off}},
@@ -795,7 +799,9 @@ func TestALostInstanceIsReplacedAtHomeFromOneThatIsLeft(t *testing.T) {
 	if d.Class != "failed-no-standby" || d.Operation != forestall.PreProvision || d.Source != "shop-2" || d.Node != "east-2" {
 		t.Errorf("%s %s from %s on %q: %s", d.Class, d.Operation, d.Source, d.Node, d.Reason)
 	}
+	in.Members[1].Node = "east-2"
 	in.Members = append(in.Members, spare("shop-3", "east"))
+	in.Members[2].Node = "east-2"
 	if d := Decide(in); d.Class != "failed-move" || d.Destination != "shop-3" {
 		t.Errorf("what was bought takes its place: %s: %s", d.Class, d.Reason)
 	}
@@ -817,7 +823,7 @@ func TestRetriesWaitLongerEachTime(t *testing.T) {
 	}{{0, 0, true}, {1, 4 * time.Second, false}, {1, 5 * time.Second, true}, {3, 19 * time.Second, false}, {3, 20 * time.Second, true}, {60, 59 * time.Second, false}, {60, time.Minute, true}} {
 		in := situations[forestall.Failover]()
 		in.Attempts = []Attempt{{Kind: forestall.Failover, Failures: c.failures, EndedAt: noon.Add(-c.ago)}}
-		if d := Decide(in); (d.Operation != "") != c.ok {
+		if d := Decide(in); (d.Operation == forestall.Failover) != c.ok {
 			t.Errorf("after %d failures, the last %s ago: %s", c.failures, c.ago, d.Reason)
 		}
 	}

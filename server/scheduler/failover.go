@@ -21,8 +21,9 @@ func (k *situation) preempts(op *RunningOperation, p proposal) bool {
 	if k.manual(p) {
 		next.Manual = &forestall.ManualFailover{}
 	}
+	old := forestall.Operation{Kind: op.Kind, State: op.State, NoReturn: op.NoReturn}
 	return !k.in.Status.Legacy && !op.Deleting &&
-		fsm.Preempts(k.in.Spec.WriterPolicy, forestall.Operation{Kind: op.Kind, State: op.State, NoReturn: op.NoReturn}, next)
+		(fsm.Preempts(k.in.Spec.WriterPolicy, old, next) || !k.in.Status.Budgeted && fsm.InterruptsUpkeep(old, next))
 }
 
 // interrupted returns the running move if it has fenced the primary and not yet promoted
@@ -173,13 +174,21 @@ func (k *situation) blockedCommits(p proposal) string {
 }
 
 // Back-off of repeated failovers. Failovers are consecutive if each replaces the instance
-// that the previous one activated, within failoverMemory.
+// that the previous one activated, and that instance did not last for helpedAfter.
 const (
-	freeFailovers  = 2 // consecutive failovers without a delay
-	backOffFirst   = 15 * time.Second
-	backOffMax     = 5 * time.Minute
-	failoverMemory = 2 * backOffMax
+	freeFailovers = 2 // consecutive failovers without a delay
+	backOffFirst  = 15 * time.Second
+	backOffMax    = 5 * time.Minute
+	helpedAfter   = 30 * time.Second
 )
+
+// delay returns how long after the streak's last failover the next one may start.
+func (s Streak) delay() time.Duration {
+	if s.Count < freeFailovers {
+		return 0
+	}
+	return min(backOffFirst<<min(s.Count-freeFailovers, 10), backOffMax)
+}
 
 // Streak describes a group's latest run of consecutive automatic failovers.
 type Streak struct {
@@ -195,7 +204,7 @@ func extend(streaks []Streak, op forestall.Operation) []Streak {
 	}
 	next := Streak{Count: 1, Destination: op.Destination, EndedAt: op.EndedAt}
 	streaks = slices.DeleteFunc(streaks, func(s Streak) bool {
-		expired := op.CreatedAt.Sub(s.EndedAt) >= failoverMemory
+		expired := op.CreatedAt.Sub(s.EndedAt) >= s.delay()+helpedAfter
 		if s.Destination == op.Source && !expired {
 			next.Count += s.Count
 		}
@@ -210,15 +219,14 @@ func backOff(k *situation, p proposal) forestall.Guard {
 	const name = "failover-backoff"
 	m := p.source
 	i := slices.IndexFunc(k.in.Streaks, func(s Streak) bool { return m != nil && s.Destination == m.Resource.ID })
-	if i < 0 || k.in.Streaks[i].Count < freeFailovers {
+	if i < 0 || k.in.Streaks[i].Count < freeFailovers || m.HealthSince.Sub(k.in.Streaks[i].EndedAt) >= helpedAfter {
 		return guard(name, true, "no repeated failovers", "", "")
 	}
-	if m.Seen == nil || m.Seen.Silent || !k.site(m).Connected || k.in.Spec.Capabilities().HoldsData && k.gone(m) {
-		return guard(name, true, "not applied to a lost host or a crashed database", "", "")
+	if m.Seen == nil || m.Seen.Silent || m.Seen.Isolated || !k.site(m).Connected || k.in.Spec.Capabilities().HoldsData && k.gone(m) {
+		return guard(name, true, "not applied to a lost or isolated host, or a crashed database", "", "")
 	}
 	s := k.in.Streaks[i]
-	delay := min(backOffFirst<<min(s.Count-freeFailovers, 10), backOffMax)
-	return guard(name, k.in.Now.Sub(s.EndedAt) >= delay, fmt.Sprintf("%d consecutive failovers, the last %s ago", s.Count, k.age(s.EndedAt)), delay.String()+" since the last failover",
+	return guard(name, k.in.Now.Sub(s.EndedAt) >= s.delay(), fmt.Sprintf("%d consecutive failovers, the last %s ago", s.Count, k.age(s.EndedAt)), s.delay().String()+" since the last failover",
 		"check the dependencies that all instances share, or run forestall group failover "+string(k.in.Spec.ID))
 }
 

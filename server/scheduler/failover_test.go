@@ -71,7 +71,7 @@ func TestIsolatedPrimaryIsReplaced(t *testing.T) {
 	}
 	primary.Health = forestall.Unwell
 	p := patient{Resource: primary.Resource, policy: in.Spec.Policy, seen: primary.Seen, now: noon}
-	change, _ := p.assess(false)
+	change, _ := p.assess()
 	if primary.Health = change.Health; len(change.Observers) != 2 {
 		t.Fatalf("%+v", change)
 	}
@@ -85,7 +85,7 @@ func TestIsolatedPrimaryIsReplaced(t *testing.T) {
 	p.Health, p.score, p.seen.Isolated = forestall.Broken, primary.Score, false
 	for unreachable, want := range map[bool]forestall.Health{true: "", false: forestall.Unwell} {
 		p.seen.Unreachable = unreachable
-		if change, _ := p.assess(false); change.Health != want {
+		if change, _ := p.assess(); change.Health != want {
 			t.Errorf("unreachable %t: %+v", unreachable, change)
 		}
 	}
@@ -142,7 +142,8 @@ func TestRepeatedFailoversBackOff(t *testing.T) {
 			Kind: forestall.Failover, State: forestall.Succeeded, RequestedBy: fsm.ActorPlanner, CreatedAt: noon, EndedAt: noon.Add(-delay),
 			Source: forestall.ResourceID(fmt.Sprint("r", i)), Destination: in.Members[0].ID,
 		})
-		in.Streaks = streaks
+		in.Streaks, in.Status.RestartedAt = streaks, noon
+		in.Members[0].Restarts, in.Members[0].HealthSince = 9, noon.Add(-delay)
 		if d := Decide(in); d.Operation != forestall.Failover {
 			t.Errorf("after %s: %s", delay, d.Reason)
 		}
@@ -150,7 +151,11 @@ func TestRepeatedFailoversBackOff(t *testing.T) {
 		if d := Decide(in); delay > 0 && firstVeto(d) != "failover-backoff" {
 			t.Errorf("before %s: %s", delay, d.Reason)
 		}
-		in.Members[0].Seen.Silent = true
+		in.Members[0].HealthSince = noon.Add(helpedAfter - delay)
+		if d := Decide(in); d.Operation != forestall.Failover {
+			t.Errorf("the last failover helped: %s", d.Reason)
+		}
+		in.Members[0].Seen.Silent, in.Members[0].HealthSince = true, noon.Add(-delay)
 		if d := Decide(in); d.Operation != forestall.Failover {
 			t.Errorf("lost host: %s", d.Reason)
 		}
@@ -161,6 +166,7 @@ func TestSharedFaultCausesNoFailoverAndNoNewInstances(t *testing.T) {
 	in := situations[forestall.Failover]()
 	in.Members[0].Seen = &Seen{Running: "yes", At: noon, FailingFrom: []forestall.NodeID{"east-1", "west-1"}}
 	in.Members[1].PhaseSince, in.Members[1].Seen.PassingFrom = noon, nil
+	in.Status.FreshStart, in.Members[0].HealthSince = true, noon.Add(-hungFor)
 	if d := Decide(in); firstVeto(d) != "destination-ready" {
 		t.Errorf("standby without probe results: %s", d.Reason)
 	}

@@ -3,7 +3,6 @@ package scheduler
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
@@ -112,38 +111,4 @@ func crossSite(k *situation, p proposal) forestall.Guard {
 			fmt.Sprintf("power off %s, then repeat the command with --powered-off %s", p.source.Node, p.source.Node))
 	}
 	return guard(name, true, "the group may move to "+to, "", "")
-}
-
-// siteGrace is how long the resources of a returning datacenter have to recover before they
-// count towards storm mode.
-const siteGrace = 2 * time.Minute
-
-// exemptLostSites adjusts the storm mode commands of the federation log. Storm mode blocks
-// failovers because their cause is unclear. If no node of a datacenter is reporting, the cause
-// is known, and lease expiry fences its writers.
-func exemptLostSites(commands []fsm.Command, storms map[forestall.EnvironmentID]bool, s fsm.State, v View, now time.Time) []fsm.Command {
-	if !s.Federation().Log {
-		return commands
-	}
-	reporting, settled := map[string]bool{}, map[string]bool{}
-	for n := range s.Nodes() {
-		if seen := v.Nodes[n.ID]; seen.Connected {
-			site := s.DatacenterOf(n.Environment)
-			reporting[site], settled[site] = true, settled[site] || now.Sub(seen.Since) > siteGrace
-		}
-	}
-	var clears []fsm.Command
-	for _, storm := range s.Storms() {
-		if site := s.DatacenterOf(storm.Environment); !reporting[site] && now.Sub(v.Since) > evidenceTTL {
-			clears = append(clears, fsm.ClearStorm{Environment: storm.Environment, Actor: fsm.ActorLeader, Reason: "datacenter " + site + " is lost"})
-		}
-	}
-	return append(clears, slices.DeleteFunc(commands, func(c fsm.Command) bool {
-		latch, ok := c.(fsm.LatchStorm)
-		if !ok || settled[s.DatacenterOf(latch.Storm.Environment)] {
-			return false
-		}
-		delete(storms, latch.Storm.Environment)
-		return true
-	})...)
 }

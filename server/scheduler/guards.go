@@ -85,7 +85,7 @@ func (k *situation) guardsOf(p proposal) []check {
 	case forestall.Failback:
 		all = slices.Concat([]check{operation}, joint, []check{coolDown, retry, hold, window, storm, budgetDomain, budgetFleet, writers, ready, room, rested, quiet, minimum, waited, drilled})
 	case forestall.Failover:
-		all = []check{operation, stillFailing, retry, backOff, hold, budgetReactive, writers, kept, ready, room}
+		all = slices.Concat([]check{operation, stillFailing, retry, backOff, hold}, k.inTurn(), []check{writers, kept, ready, room})
 		if k.in.Status.Legacy {
 			all = append(all, rested)
 		}
@@ -94,11 +94,14 @@ func (k *situation) guardsOf(p proposal) []check {
 	case forestall.PreProvision:
 		all = []check{operation, retry, hold}
 		if p.predictive {
-			all = []check{prediction, suspicion, freshness, cause, operation, retry, hold, storm, budgetDomain, budgetFleet, benefit}
-		} else if k.failed() {
+			all = []check{prediction, suspicion, freshness, cause, operation, retry, hold, budgetDomain, budgetFleet, benefit}
+			if k.in.Status.Budgeted {
+				all = append(all, storm)
+			}
+		} else if k.failed() || k.source == nil {
 			all = append(all, stillFailing)
 		} else if !p.consented {
-			all = append(all, freshness, storm)
+			all = append(all, freshness)
 		}
 		if p.place != nil {
 			for _, g := range p.place.checks {
@@ -107,8 +110,11 @@ func (k *situation) guardsOf(p proposal) []check {
 		}
 	case forestall.Deprovision:
 		all = []check{operation, freshness, retry, hold, rested}
+		if slices.Contains(k.standby, p.dest) && !k.failed() {
+			all = append(all, storm)
+		}
 	case forestall.Drill:
-		all = []check{operation, retry, hold, storm, budgetDrill, allWell, ready, room, rested}
+		all = []check{operation, retry, hold, budgetDrill, allWell, ready, room, rested}
 	}
 	return append(all, autonomous)
 }
@@ -245,6 +251,10 @@ func patience(kind forestall.OperationKind, p forestall.Policy) time.Duration {
 func retry(k *situation, p proposal) forestall.Guard {
 	a, full := k.attempt(p.kind), patience(p.kind, k.pol)
 	ago := k.in.Now.Sub(a.EndedAt)
+	upkeep := p.kind == forestall.PreProvision || p.kind == forestall.Deprovision
+	if upkeep && k.failed() && a.EndedAt.Before(k.source.HealthSince) {
+		return guard("retry", true, "no attempt since the failure", "", "")
+	}
 	if a.Refused {
 		return guard("retry", ago >= full, "cancelled by an operator "+ago.Round(time.Second).String()+" ago", full.String(), "wait, or start the operation manually")
 	}
@@ -261,7 +271,7 @@ func retry(k *situation, p proposal) forestall.Guard {
 	case forestall.Failover, forestall.Restart: // the group is down meanwhile
 		full = retryWithin
 	default:
-		if k.fixed() { // adoption is cheap, and should follow soon after a repair
+		if k.fixed() || k.failed() { // adoption is cheap, and should follow soon after a repair
 			full = retryWithin
 		}
 	}
@@ -296,9 +306,9 @@ func window(k *situation, _ proposal) forestall.Guard {
 }
 
 func storm(k *situation, p proposal) forestall.Guard {
-	for _, env := range []forestall.EnvironmentID{envOf(p.source), target(p)} {
+	for _, env := range []forestall.EnvironmentID{envOf(cmp.Or(p.source, k.source)), target(p)} {
 		if e := k.place(env); e != nil && e.Storm {
-			return guard("storm", false, "storm mode in "+string(env), "none", "forestall storm clear "+string(env)+", after you have found the cause")
+			return guard("storm", false, "storm mode in "+string(env), "none", "wait until its resources have been stable for "+forestall.Duration(stormWindow).Short()+", or run forestall storm clear "+string(env))
 		}
 	}
 	return guard("storm", true, "none", "none", "")
@@ -476,7 +486,7 @@ func ready(k *situation, p proposal) forestall.Guard {
 		value = fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim)
 	case !k.seen(m):
 		value = fmt.Sprintf("no recent report about %s", m.Resource.ID)
-	case m.Seen.Running == "no" && (m.Tier == forestall.Hot || !m.Seen.Ready || !k.fixed() && k.in.Spec.Kind != forestall.VM): // units and VMs are ready while stopped
+	case m.Seen.Running == "no" && (m.Tier == forestall.Hot || !m.Seen.Ready || m.Tier == forestall.Warm && !k.fixed() && k.in.Spec.Kind != forestall.VM): // a warm process is frozen, not stopped
 		value = fmt.Sprintf("%s is not running", m.Resource.ID)
 	case k.unprobed(p):
 		value = fmt.Sprintf("%s has not passed a probe yet", m.Resource.ID)
@@ -527,23 +537,24 @@ func room(k *situation, p proposal) forestall.Guard {
 	}
 	n := k.site(p.dest)
 	value := fmt.Sprintf("%s uses %d of %d slots and is %s and %s", p.dest.Node, n.Used, n.Slots, not(n.Alive, "alive"), not(n.Connected, "connected"))
-	return guard("destination-capacity", n.Alive && n.Connected && (n.Used <= n.Slots || k.manual(p)), value, "alive, connected, not overcommitted", "bring the node back, or free a slot on it")
+	return guard("destination-capacity", n.Alive && n.Connected && (n.Used <= n.Slots || p.kind == forestall.Failover), value, "alive, connected, not overcommitted", "bring the node back, or free a slot on it")
 }
 
 // healthier by the margin, by a fresh score of its own: unknown is not healthy.
 func healthier(k *situation, p proposal) forestall.Guard {
 	lifts := "add a healthier standby"
-	if p.dest == nil || p.source == nil || !k.scored(p.dest) || p.source.Score == nil || p.dest.Health != forestall.Healthy {
+	score, known := k.destinationScore(p.dest)
+	if p.dest == nil || p.source == nil || !known || p.source.Score == nil || p.dest.Health != forestall.Healthy {
 		value := "no standby"
 		if p.dest != nil {
 			value = fmt.Sprintf("%s is %s, score not known", p.dest.Resource.ID, p.dest.Health)
-			if k.scored(p.dest) {
-				value = fmt.Sprintf("%s is %s, score %s", p.dest.Resource.ID, p.dest.Health, pct(p.dest.Score.Permille))
+			if known {
+				value = fmt.Sprintf("%s is %s, score %s", p.dest.Resource.ID, p.dest.Health, pct(score))
 			}
 		}
 		return guard("destination-healthier", false, value, "a healthy standby with a recent score", lifts)
 	}
-	by := p.source.Score.Permille - p.dest.Score.Permille
+	by := p.source.Score.Permille - score
 	return guard("destination-healthier", by >= k.pol.Margin*10, fmt.Sprintf("its score is %s points below that of %s", pct(max(0, by)), p.source.Resource.ID), fmt.Sprintf("at least %d points", k.pol.Margin), lifts)
 }
 
@@ -581,10 +592,11 @@ func minimum(k *situation, p proposal) forestall.Guard {
 
 // quiet: where the work returns to is well by itself, not only by comparison.
 func quiet(k *situation, p proposal) forestall.Guard {
-	ok := p.dest != nil && p.dest.Health == forestall.Healthy && k.scored(p.dest) && below(p.dest.Score, k.pol)
+	score, known := k.destinationScore(p.dest)
+	ok := known && p.dest.Health == forestall.Healthy && score < 10*k.pol.Clear && (!k.scored(p.dest) || below(p.dest.Score, k.pol))
 	value := "no recent score"
-	if k.scored(p.dest) {
-		value = "score " + pct(p.dest.Score.Permille)
+	if known {
+		value = "score " + pct(score)
 	}
 	return guard("destination-quiet", ok, value, fmt.Sprintf("healthy, and below the clear threshold %d for %s", k.pol.Clear, k.pol.HoldDown), "wait until the score stays low")
 }

@@ -63,11 +63,11 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 			p.why = fmt.Sprintf("the standby rule for %s uses %s instead while the group is active in %s", o.rule.Environment, o.env, k.source.Environment)
 		}
 		e := k.place(o.env)
-		if !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady }) && (e == nil || !e.Storm) {
+		if !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady }) {
 			switch {
 			case k.bootsTooSlowly(p, forecast):
 				slow = cmp.Or(slow, p)
-			case p.risky:
+			case p.risky, e != nil && e.Storm:
 				risky = cmp.Or(risky, p)
 			default:
 				return p
@@ -110,8 +110,8 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 		there = there || n.ID == only
 		switch {
 		case only != "" && n.ID != only:
-		case !n.Alive || !n.Connected || n.Used >= n.Slots:
-		case k.source != nil && k.source.Node == n.ID && k.in.Spec.WriterPolicy != forestall.Multi: // it would fail with its writer
+		case !n.Alive || !n.Connected || n.Late || n.Used >= n.Slots:
+		case k.source != nil && k.source.Node == n.ID && (k.in.Spec.WriterPolicy != forestall.Multi || k.failed() && k.in.Asked == nil): // it would fail with the source
 		case !suits(n, sizes):
 		case k.occupied(n.ID), k.hasCopy(n.ID):
 		case k.heldAt(e.Environment.ID, n.ID) != nil:
@@ -274,8 +274,8 @@ func (k *situation) best(kind forestall.OperationKind, source *Member, env ...fo
 				n++
 			}
 		}
-		if p := (proposal{kind: kind, source: source, dest: m}); kind == forestall.Failover && !(ready(k, p).OK && room(k, p).OK) {
-			n += len(checks) // the other checks are only preferences
+		if kind == forestall.Failover && !k.usable(m) {
+			n += 2 * len(checks) // the other checks are only preferences
 		}
 		if kind == forestall.Failover && k.in.Status.Held.K > 0 && !slices.Contains(k.in.Status.Held.Members, m.Resource.ID) {
 			n += len(checks)
@@ -297,10 +297,22 @@ func (k *situation) best(kind forestall.OperationKind, source *Member, env ...fo
 }
 
 func (k *situation) scoreOf(m *Member) int {
-	if !k.scored(m) {
-		return 1001
+	if score, known := k.destinationScore(m); known {
+		return score
 	}
-	return m.Score.Permille
+	return 1001
+}
+
+// destinationScore returns the score of a standby in permille. One that does not run has
+// the score of its node.
+func (k *situation) destinationScore(m *Member) (permille int, known bool) {
+	switch {
+	case k.scored(m):
+		return m.Score.Permille, true
+	case m != nil && stoppedStandby(&m.Resource) && k.seen(m) && m.Seen.Ready:
+		return 10 * k.site(m).Risk, true
+	}
+	return 0, false
 }
 
 // held is the first hold that reaches the group, its home or any of the members.

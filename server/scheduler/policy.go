@@ -28,7 +28,9 @@ func policy() []rule {
 		{"no-carrier", false, func(k *situation) bool { return k.source == nil }, (*situation).reviveGroup},
 		{"failed-restart", false, (*situation).restartable, (*situation).restart},
 		{"failed-irreplaceable", true, (*situation).irreplaceable, (*situation).revive},
-		{"failed-move", false, func(k *situation) bool { return k.failed() && len(k.standby) > 0 }, (*situation).failover},
+		{"failed-again", true, (*situation).keepsCrashing, (*situation).restartAgain},
+		{ClassHung, true, (*situation).mustBeKilled, (*situation).killAndRestart},
+		{"failed-move", false, (*situation).hasSuccessor, (*situation).failover},
 		{"quarantine-full", true, func(k *situation) bool { return k.overflow() != nil && !k.urgent() }, (*situation).trimQuarantine},
 		{"failed-no-standby", false, (*situation).failed, (*situation).replace},
 		{"follow", true, (*situation).called, (*situation).follow},
@@ -70,7 +72,7 @@ func (k *situation) busy() bool {
 		return k.source != nil && !k.failed() && !k.risky() && k.stray() == nil
 	}
 	repair := proposal{}
-	if len(k.standby) > 0 || k.restartable() || k.irreplaceable() {
+	if len(k.standby) > 0 || k.restartable() || k.irreplaceable() || k.keepsCrashing() || k.mustBeKilled() {
 		repair.kind = forestall.Failover
 	}
 	return !(k.failed() && k.givesWay(op, repair))
@@ -133,11 +135,14 @@ func (k *situation) placeFirst() proposal {
 }
 
 // reviveGroup gives the work to a ready standby when nobody carries it. Without
-// one a person must say which data counts: an empty instance is never started
-// in the place of a lost one.
+// one, an operator must choose the data: an empty instance replaces only a stateless
+// one.
 func (k *situation) reviveGroup() proposal {
 	if len(k.standby) > 0 {
 		return proposal{act: true, kind: forestall.Failover, dest: k.best(forestall.Failover, nil), why: "the group has no active instance"}
+	}
+	if k.stateless() && k.in.Status.Routed && len(k.coming) == 0 {
+		return proposal{act: true, kind: forestall.PreProvision, place: k.placeReplacement(k.standbyRules()), why: "the group has no active instance and no standby"}
 	}
 	return proposal{why: "the group has no active instance and no standby; check the resources in quarantine, then restore from a backup or create the group again"}
 }
@@ -153,7 +158,7 @@ func (k *situation) restartable() bool {
 		return false
 	}
 	freer := rank(k.autonomy(proposal{kind: forestall.Failover})) > rank(k.autonomy(proposal{kind: forestall.Restart}))
-	return len(k.standby) == 0 || k.pol.OnFailure.Action == "restart" && k.attempt(forestall.Restart).Failures == 0 && !freer
+	return !k.hasSuccessor() || k.pol.OnFailure.Action == "restart" && k.attempt(forestall.Restart).Failures == 0 && !freer
 }
 
 // irreplaceable: what failed has data that nobody else has, so that nobody may take
@@ -164,8 +169,8 @@ func (k *situation) irreplaceable() bool {
 		return false
 	}
 	apart := k.in.Spec.Capabilities().Sync.Standbys == 0 && !k.abreast()
-	return (len(k.standby) == 0 || apart || !kept(k, proposal{kind: forestall.Failover}).OK) &&
-		k.in.Now.Sub(k.attempt(forestall.Restart).EndedAt) >= retryAfter<<min(max(k.source.Restarts-k.pol.OnFailure.Restarts, 0), 5)
+	return (len(k.standby) == 0 || apart || !kept(k, proposal{kind: forestall.Failover}).OK || k.in.Spec.Capabilities().HoldsData && k.cornered()) &&
+		k.in.Now.Sub(k.attempt(forestall.Restart).EndedAt) >= k.restartDelay()
 }
 
 // abreast: a standby followed the source until that failed. One that did not lacks all
@@ -202,39 +207,6 @@ func (k *situation) restart() proposal {
 
 func (k *situation) failover() proposal {
 	return proposal{act: true, kind: forestall.Failover, source: k.source, dest: k.best(forestall.Failover, k.source), why: k.failure()}
-}
-
-// replace buys a standby after the fact, from whoever still has the data: where
-// a rule says, or for one of several instances at home.
-func (k *situation) replace() proposal {
-	rules := k.unmet(func(forestall.StandbyRule) bool { return true })
-	p := proposal{kind: forestall.PreProvision, source: k.donor(), why: k.failure() + "; no standby is ready"}
-	switch {
-	case k.in.Spec.Capabilities().HoldsData && p.source.Health == forestall.Broken:
-		why := p.why + ", and a new one cannot be copied from a failed primary; "
-		switch erased := k.erasedByRestart(); {
-		case !k.site(p.source).Connected:
-			why += "bring " + string(p.source.Node) + " back" + k.absentHeirs()
-		case erased != nil:
-			why += "a restart would erase the data on " + names(ids(erased)) + "; discard that data with forestall group standby remove"
-		default:
-			why += "check its probes and network, or run forestall group restart " + string(k.in.Spec.ID)
-		}
-		if len(k.lost)+len(k.broken)+len(k.quar) > 0 {
-			why += ", or promote another copy with forestall group failover " + string(k.in.Spec.ID) + " --accept-data-loss"
-		}
-		return proposal{why: why}
-	case rules != nil:
-		p.act, p.place = true, k.placeBy(rules, false)
-	case k.have() > 0:
-		return proposal{why: p.why + " yet: " + names(ids(slices.Concat(k.coming, k.lost, k.broken)))}
-	case p.source.Health != forestall.Broken:
-		p.act, p.place = true, k.placeHome()
-		p.why += ", and another instance has the data"
-	default:
-		return proposal{why: p.why + ", and the group spec has no standby rule; add one, or run forestall group standby add"}
-	}
-	return p
 }
 
 // donor is the carrier whose data a new standby copies: the best of the others

@@ -222,9 +222,8 @@ func TestPlansStayWithinTheBudgets(t *testing.T) {
 			w.step("tick", []string{"2"})
 			for _, env := range []forestall.EnvironmentID{"east", "west"} {
 				fleet, domain := w.s.BudgetOf(fsm.PredictiveBudget, env)
-				reactive, _ := w.s.BudgetOf(fsm.ReactiveBudget, env)
-				if fleet.Used > fleet.Limit || domain.Used > domain.Limit || reactive.Used > reactive.Limit {
-					rt.Fatalf("predictive %+v, in %s %+v, reactive %+v\n%s", fleet, env, domain, reactive, w.out.String())
+				if fleet.Used > fleet.Limit || domain.Used > domain.Limit {
+					rt.Fatalf("predictive %+v, in %s %+v\n%s", fleet, env, domain, w.out.String())
 				}
 			}
 			if rapid.Bool().Draw(rt, "end them") {

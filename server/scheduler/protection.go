@@ -164,7 +164,7 @@ func (k *situation) prevention(veto *forestall.Guard) string {
 // withoutHost returns a copy of in as it would be shortly after the loss of node: the
 // probes of other nodes fail, and the running operation has ended.
 func withoutHost(in Snapshot, node forestall.NodeID) Snapshot {
-	in.Status.Operation, in.Budgets.Reactive = nil, 0
+	in.Status.Operation, in.Budgets.Reactive, in.Unit = nil, 0, nil
 	in.Places = slices.Clone(in.Places)
 	for i := range in.Places {
 		p := &in.Places[i]
@@ -195,14 +195,11 @@ func withoutHost(in Snapshot, node forestall.NodeID) Snapshot {
 func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
 	p := patientOf(m.Resource, k.pol, View{}, k.in.Holds, k.in.Now)
 	p.seen, p.legacy = m.Seen, k.in.Status.Legacy
-	calm := storm(k, proposal{source: m})
-	switch t, _ := p.assess(!calm.OK); {
+	switch t, _ := p.assess(); {
 	case t.Health == forestall.Broken || m.Seen == nil:
 		return forestall.Protection{}, false
 	case p.upheld:
 		return unprotected("hold", fmt.Sprintf("%s is in maintenance, so failures are ignored", m.ID), "end the maintenance; see forestall maintenance list"), true
-	case !calm.OK:
-		return unprotected(calm.Name, calm.Value+" suspends the detection of lost hosts", calm.Lifts), true
 	case len(m.Seen.FailingFrom) == 0:
 		return unprotected("observers", fmt.Sprintf("no other node reports probe results for %s, so the loss of %s would not be detected", m.ID, m.Node),
 			fmt.Sprintf("check that another agent is connected, can reach %s and has the files that the probes need", m.Address)), true

@@ -16,7 +16,7 @@ func TestProtectionNamesTheReasonAndTheRemedy(t *testing.T) {
 		"every standby is on the active host": func(in *Snapshot) { in.Members[1].Node = "east-1" },
 		"no other node reports probe results": func(in *Snapshot) { in.Members[0].Seen.PassingFrom = []forestall.NodeID{"east-1"} },
 		"keeps no permanent standby":          func(in *Snapshot) { in.Members = in.Members[:1] },
-		"forestall storm clear east":          func(in *Snapshot) { in.Places[0].Storm = true },
+		"takes over automatically":            func(in *Snapshot) { in.Places[0].Storm = true },
 		"/ accept the loss of recent writes": func(in *Snapshot) {
 			*in = database()
 			in.Spec.Driver = "redis"

@@ -49,6 +49,8 @@ func (k *situation) recovering(m *Member) bool {
 		return false
 	case m.Role == forestall.RoleStandby && k.repairable(m) && !k.partitioned(m) && !k.failed():
 		return true
+	case k.failed() && k.rebuildable():
+		return k.failsAlike(m) || k.in.Now.Sub(m.PhaseSince) < evidenceTTL
 	case m.Phase == forestall.Provisioning:
 		return lately
 	}

@@ -99,7 +99,7 @@ func TestPrimaryIsNotHealthyUntilItAcceptsWrites(t *testing.T) {
 				}
 			}
 			got := health
-			if c, ok := p.assess(false); ok {
+			if c, ok := p.assess(); ok {
 				got = c.Health
 			}
 			if got != want {

@@ -82,6 +82,7 @@ func TestAStandbyThatLostItsWriterIsReadyForItsFailoverAndForNothingElse(t *test
 	}
 	in.Members[0].Seen.Running, in.Members[0].Seen.Silent = "no", false
 	in.Members[1].Seen.Running = "unknown"
+	in.Status.RestartedAt, in.Attempts = noon, []Attempt{{Kind: forestall.Restart, EndedAt: noon}}
 	if d := Decide(in); d.Operation != "" || !strings.Contains(d.Reason, "destination-ready") {
 		t.Errorf("decided %s: %s", d.Operation, d.Reason)
 	}
@@ -215,20 +216,20 @@ func TestAWriterThatSomebodyElseStartedFailedAndIsStartedAnew(t *testing.T) {
 	m.PhaseSince, m.HealthSince = noon.Add(-time.Minute), noon.Add(-time.Minute)
 	m.Seen.ReadOnly, m.Seen.Ready, m.Seen.PassingFrom = true, false, nil // of one that receives nothing a probe says nothing
 	p := patient{Resource: m.Resource, policy: in.Spec.Policy, score: m.Score, seen: m.Seen, now: noon}
-	if c, ok := p.assess(false); !ok || c.Health != forestall.Broken {
+	if c, ok := p.assess(); !ok || c.Health != forestall.Broken {
 		t.Errorf("it is %q by %s: %s", c.Health, c.Trigger, c.Reason)
 	}
 	p.PhaseSince = noon.Add(-time.Second)
-	if c, ok := p.assess(false); ok && c.Health == forestall.Broken {
+	if c, ok := p.assess(); ok && c.Health == forestall.Broken {
 		t.Errorf("a second after it became the writer: %s", c.Reason)
 	}
 	m.Health = forestall.Broken
 	p.Resource = m.Resource
-	if c, ok := p.assess(false); ok {
+	if c, ok := p.assess(); ok {
 		t.Errorf("it fails still, and is %q: %s", c.Health, c.Reason)
 	}
 	p.HealthSince, p.seen.At = noon.Add(-p.policy.OnFailure.Grace.D()), noon.Add(-500*time.Millisecond)
-	if c, ok := p.assess(false); ok {
+	if c, ok := p.assess(); ok {
 		t.Errorf("the grace is over, nothing was mended, and it is %q: %s", c.Health, c.Reason)
 	}
 	if d := Decide(in); d.Operation != forestall.Restart {

@@ -44,7 +44,7 @@ func look(in Snapshot) *situation {
 			k.lost = append(k.lost, m)
 		case m.Phase == forestall.Provisioning:
 			k.coming = append(k.coming, m)
-		case m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Health == forestall.Broken:
+		case m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && (m.Health == forestall.Broken || k.absent(m)):
 			k.broken = append(k.broken, m)
 		case m.Role == forestall.RoleStandby && m.Phase == forestall.Steady:
 			k.standby = append(k.standby, m)
@@ -148,11 +148,11 @@ func (k *situation) quiet() bool {
 	})
 }
 
-// below reports that every score of the hold-down, as far as it is kept (32 s),
-// and at least of m seconds, is below clear.
+// below reports whether the score has been below clear for the hold-down. That needs scores
+// for at least m seconds, and for as much of the hold-down as Recent can hold.
 func below(s *Score, pol forestall.Policy) bool {
 	n := min(max(pol.Suspicion.M, int(pol.HoldDown.D()/time.Second)), 32)
-	return len(s.Recent) >= n && hits(s, pol.Clear, n) == 0
+	return len(s.Recent) >= n && hits(s, pol.Clear, n) == 0 && s.At.Sub(s.ElevatedAt) >= pol.HoldDown.D()
 }
 
 func (k *situation) failed() bool { return k.source != nil && k.source.Health == forestall.Broken }

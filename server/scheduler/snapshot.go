@@ -12,7 +12,7 @@ import (
 
 // Version identifies this planner. A stored decision can be re-run only by the version
 // that made it, so raise it with every change that can alter a decision or its text.
-const Version = "plan/15"
+const Version = "plan/16"
 
 // Snapshot is the planner's complete input for one group. It contains only integers,
 // strings, UTC times and the decimals of the spec as written, so its JSON encoding is
@@ -40,12 +40,16 @@ type Snapshot struct {
 type Status struct {
 	// Legacy is true while the cluster feature version is below fsm.Availability.
 	Legacy bool `json:"legacy,omitempty"`
+	// Budgeted is true while it is below fsm.ConcurrentRecovery.
+	Budgeted bool `json:"budgeted,omitempty"`
 
 	Epoch         uint64               `json:"epoch"`
 	Operation     *RunningOperation    `json:"operation,omitempty"`
-	Routed        bool                 `json:"routed"` // the group has had an active instance
+	FreshStart    bool                 `json:"fresh_start,omitempty"` // see freshStart
+	Routed        bool                 `json:"routed"`                // the group has had an active instance
 	MovedAt       time.Time            `json:"moved_at,omitzero"`
 	CoolDownUntil time.Time            `json:"cool_down_until,omitzero"`
+	RestartedAt   time.Time            `json:"restarted_at,omitzero"` // end of the last restart in place
 	DrilledAt     time.Time            `json:"drilled_at,omitzero"`
 	Held          forestall.Synchrony  `json:"held,omitzero"`      // standbys that hold every acknowledged write
 	Artifact      string               `json:"artifact,omitempty"` // release for new instances
@@ -61,6 +65,7 @@ type RunningOperation struct {
 	RequestedBy string                   `json:"requested_by"`
 	Source      forestall.ResourceID     `json:"source,omitempty"`
 	Destination forestall.ResourceID     `json:"destination,omitempty"`
+	CreatedAt   time.Time                `json:"created_at,omitzero"`
 	NoReturn    bool                     `json:"no_return,omitempty"`  // past the point of no return
 	CleanStop   bool                     `json:"clean_stop,omitempty"` // the primary stopped at a known final position
 	Deleting    bool                     `json:"deleting,omitempty"`   // the operation deletes or releases the group
@@ -91,6 +96,7 @@ type Site struct {
 	Used      int              `json:"used"`
 	Alive     bool             `json:"alive"`
 	Connected bool             `json:"connected"`
+	Late      bool             `json:"late,omitempty"`  // see NodeSeen
 	Risk      int              `json:"risk,omitempty"`  // node score in percent; 0 below forestall.RiskyNodePercent
 	Size      string           `json:"size,omitempty"`  // set if a provider created the host
 	Fence     string           `json:"fence,omitempty"` // see NodeSeen
@@ -238,7 +244,7 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 	in := Snapshot{
 		Planner: Version, Now: c.now, Spec: spec, Federation: federationOf(c.state),
 		Status: Status{
-			Epoch: g.Epoch, Routed: len(g.Route.Endpoints) > 0, Legacy: !c.state.Has(fsm.Availability),
+			Epoch: g.Epoch, Routed: len(g.Route.Endpoints) > 0, Legacy: !c.state.Has(fsm.Availability), Budgeted: !c.state.Has(fsm.ConcurrentRecovery),
 			MovedAt: g.MovedAt, CoolDownUntil: g.CoolDownUntil, DrilledAt: g.DrilledAt, Held: g.Sync.Held,
 		},
 		Budgets: c.budgets,
@@ -246,6 +252,7 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 	if g.Spec.Process != nil {
 		in.Status.Artifact = g.Spec.Process.Artifact
 	}
+	in.Status.FreshStart = freshStart(g.Spec)
 	if g.Recovery != nil {
 		in.Status.Recovery = g.Recovery.Cause
 	}
@@ -301,7 +308,7 @@ func (c *census) member(r forestall.Resource) Member {
 		m.VM.Definition = "omitted" // decisions depend only on its presence
 	}
 	if s, ok := c.view.Scores[r.ID]; ok {
-		s.At = encodable(s.At)
+		s.At, s.ElevatedAt = encodable(s.At), encodable(s.ElevatedAt)
 		s.Recent = slices.Clone(s.Recent[:min(len(s.Recent), 32)])
 		m.Score = &s
 	}
@@ -322,7 +329,7 @@ func (c *census) place(e forestall.Environment) Place {
 	p.Nodes = slices.Grow(p.Nodes, len(nodes))
 	for _, n := range nodes {
 		seen := c.view.Nodes[n.Node]
-		p.Nodes = append(p.Nodes, Site{ID: n.Node, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Fence: seen.Fence, Risk: placementRisk(seen.Risk)})
+		p.Nodes = append(p.Nodes, Site{ID: n.Node, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Fence: seen.Fence, Risk: placementRisk(seen.Risk)})
 	}
 	c.supply(&p)
 	c.places[e.ID] = p
@@ -341,12 +348,15 @@ func (c *census) history(g forestall.Group, in *Snapshot) {
 		}
 		if !op.State.Final() {
 			in.Status.Operation = &RunningOperation{
-				ID: op.ID, Kind: op.Kind, State: op.State, RequestedBy: op.RequestedBy,
+				ID: op.ID, Kind: op.Kind, State: op.State, RequestedBy: op.RequestedBy, CreatedAt: op.CreatedAt,
 				Source: op.Source, Destination: op.Destination, NoReturn: op.NoReturn, CleanStop: op.Final.Known(), Deleting: g.Deleting,
 			}
 			continue
 		}
 		in.Streaks = extend(in.Streaks, op)
+		if op.Kind == forestall.Restart {
+			in.Status.RestartedAt = op.EndedAt
+		}
 		if op.Index < g.Index && (op.State == forestall.FailedOperation || op.State == forestall.Undone) {
 			continue // the spec was applied since, which resets the retry delay
 		}

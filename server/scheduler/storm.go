@@ -2,7 +2,6 @@ package scheduler
 
 import (
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
 	"time"
@@ -12,126 +11,126 @@ import (
 )
 
 // Storm mode starts when at least this percentage and this number of an environment's
-// resources are unhealthy at once. They must be on several hosts, so that a single
-// failing host can still be evacuated.
+// resources have become unhealthy within stormWindow. They must be on several hosts, so
+// that a single failing host can still be evacuated.
 const (
 	stormPercent = 20
 	stormAtLeast = 3
+	stormWindow  = 2 * time.Minute
 )
 
-// stormTally counts the resources of one environment by health.
+// stormTally counts the resources of one environment that indicate a shared cause.
 type stormTally struct {
-	total, unknown, degraded, failed int
-	atMost                           int                       // upper bound of the unhealthy ones
-	hosts                            map[forestall.NodeID]bool // with an unhealthy resource
+	total, degraded, failed, recovered int
+	hosts                              map[forestall.NodeID]bool // with a counted resource
 }
 
-// add counts a resource. A degraded standby of an unhealthy primary counts as healthy.
-// Otherwise one unreachable host could start storm mode, which blocks its failover.
-func (d *stormTally) add(r *forestall.Resource, health forestall.Health, primaryUnhealthy func(forestall.GroupID) bool) {
-	if r.Phase == forestall.Quarantine || r.Phase == forestall.Provisioning || r.Phase == forestall.Retiring {
+// add counts a resource. storm is the current storm, or the zero value.
+//
+// Only recent changes of health start storm mode. It then lasts while the resources that
+// it concerns are degraded, and until they have been healthy for stormWindow. A failed
+// resource may never return, so it counts only while its failure is recent.
+func (t *stormTally) add(r *forestall.Resource, storm forestall.Storm, now time.Time) {
+	t.total++
+	recent, active := now.Sub(r.HealthSince) < stormWindow, !storm.Since.IsZero()
+	switch {
+	case r.Health == forestall.Broken && recent:
+		t.failed++
+	case r.Health == forestall.Unwell && (recent || active && storm.Since.Sub(r.HealthSince) < stormWindow):
+		t.degraded++
+	case r.Health == forestall.Healthy && recent && active && r.HealthSince.After(storm.Since) && r.HealthSince.After(r.PhaseSince):
+		t.recovered++
+	default:
 		return
 	}
-	d.total++
-	switch health {
-	case forestall.Unknown:
-		d.unknown++
-	case forestall.Unwell:
-		if r.Role == forestall.RoleStandby && primaryUnhealthy(r.Group) {
-			return
-		}
-		d.degraded++
-	case forestall.Broken:
-		d.failed++
-	case forestall.Healthy:
-		return
-	}
-	d.hosts[r.Node] = true
+	t.hosts[r.Node] = true
 }
 
-// nextHealth is the health after this pass, if storm mode starts in it.
-func (p *patient) nextHealth() forestall.Health {
-	if t, ok := p.assess(true); ok && t.Health != "" {
-		return t.Health
-	}
-	return p.Health
+func (t *stormTally) stormy() bool {
+	n := t.degraded + t.failed + t.recovered
+	return n >= stormAtLeast && n*100 >= t.total*stormPercent && len(t.hosts) >= 2
 }
 
-// latch returns the commands that start storm mode, and adds those environments to
-// storms. The assessed resources count with their next health and the others, which may
-// be nil, with their committed health.
-func latch(s fsm.State, assessed []patient, others iter.Seq[*forestall.Resource], storms map[forestall.EnvironmentID]bool, now time.Time) []fsm.Command {
-	primaryUnhealthy := func(g forestall.GroupID) bool {
-		for i := range assessed {
-			if p := &assessed[i]; p.Group == g && p.Role == forestall.RoleWriter {
-				return p.nextHealth() != forestall.Healthy
-			}
+// stormCommands returns the commands that start and end storm mode, given the transitions
+// of this pass. Only a new fault starts it, so an operator's storm clear lasts.
+func stormCommands(s fsm.State, changes []fsm.Transition, holds []forestall.Hold, now time.Time) (out []fsm.Command) {
+	storms := map[forestall.EnvironmentID]forestall.Storm{}
+	tallies := map[forestall.EnvironmentID]*stormTally{}
+	for _, storm := range s.Storms() {
+		if storms[storm.Environment] = storm; now.Sub(storm.Since) >= stormWindow {
+			tallies[storm.Environment] = &stormTally{hosts: map[forestall.NodeID]bool{}}
 		}
-		return slices.ContainsFunc(s.ResourcesOf(g), func(r forestall.Resource) bool {
-			return r.Role == forestall.RoleWriter && r.Health != forestall.Healthy
-		})
 	}
-	domains := map[forestall.EnvironmentID]*stormTally{}
-	for i := range assessed {
-		p := &assessed[i]
-		if p.upheld {
+	next := map[forestall.ResourceID]forestall.Health{}
+	for _, t := range changes {
+		r, _ := s.Resource(t.Resource)
+		if t.Health != "" {
+			next[r.ID] = t.Health
+		}
+		if _, active := storms[r.Environment]; !active && (t.Health == forestall.Unwell || t.Health == forestall.Broken) {
+			tallies[r.Environment] = &stormTally{hosts: map[forestall.NodeID]bool{}}
+		}
+	}
+	maps.DeleteFunc(tallies, func(env forestall.EnvironmentID, _ *stormTally) bool {
+		_, active := storms[env]
+		return !active && (s.UnhealthyCount(env)+len(next)) < stormAtLeast
+	})
+	if len(tallies) == 0 {
+		return nil
+	}
+	for r := range s.Resources() {
+		t := tallies[r.Environment]
+		if t == nil || r.Phase == forestall.Quarantine || r.Phase == forestall.Provisioning || r.Phase == forestall.Retiring || inMaintenance(&r, holds, now) {
 			continue
 		}
-		if domains[p.Environment] == nil {
-			domains[p.Environment] = &stormTally{hosts: map[forestall.NodeID]bool{}}
+		if h, changed := next[r.ID]; changed {
+			r.Health, r.HealthSince = h, now
 		}
-		domains[p.Environment].add(&p.Resource, p.nextHealth(), primaryUnhealthy)
-	}
-	maps.DeleteFunc(domains, func(env forestall.EnvironmentID, d *stormTally) bool { return storms[env] || len(d.hosts) == 0 })
-	if len(domains) > 0 && others != nil {
-		for _, env := range slices.Sorted(maps.Keys(domains)) {
-			d := domains[env]
-			d.atMost = d.unknown + d.degraded + d.failed + s.UnhealthyCount(env)
-		}
-		for r := range others {
-			if d := domains[r.Environment]; d != nil {
-				if d.add(r, r.Health, primaryUnhealthy); d.atMost*100 < d.total*stormPercent { // the rest cannot make it a storm
-					delete(domains, r.Environment)
-				}
-			}
-			if len(domains) == 0 {
-				break
-			}
-		}
-	}
-	var out []fsm.Command
-	for _, env := range slices.Sorted(maps.Keys(domains)) {
-		d := domains[env]
-		bad := d.unknown + d.degraded + d.failed
-		if bad < stormAtLeast || bad*100 < d.total*stormPercent || len(d.hosts) < 2 {
+		if r.Role == forestall.RoleStandby && r.Health == forestall.Unwell && primaryUnhealthy(s, r.Group, next) {
+			t.total++ // one unreachable host also degrades the standbys that replicate from it
 			continue
 		}
-		storms[env] = true
-		out = append(out, fsm.LatchStorm{Storm: forestall.Storm{
-			Environment: env, Since: now,
-			Reason: fmt.Sprintf("%d of %d resources are unhealthy at the same time, on %d hosts: %d unknown, %d degraded, %d failed", bad, d.total, len(d.hosts), d.unknown, d.degraded, d.failed),
-		}})
+		t.add(&r, storms[r.Environment], now)
+	}
+	for _, env := range slices.Sorted(maps.Keys(tallies)) {
+		t := tallies[env]
+		switch _, active := storms[env]; {
+		case active && !t.stormy():
+			out = append(out, fsm.ClearStorm{Environment: env, Actor: fsm.ActorLeader, Reason: "no widespread change of health for " + forestall.Duration(stormWindow).Short()})
+		case !active && t.stormy():
+			out = append(out, fsm.LatchStorm{Storm: forestall.Storm{
+				Environment: env, Since: now,
+				Reason: fmt.Sprintf("%d of %d resources on %d hosts became unhealthy within %s: %d degraded, %d failed",
+					t.degraded+t.failed, t.total, len(t.hosts), forestall.Duration(stormWindow).Short(), t.degraded, t.failed),
+			}})
+		}
 	}
 	return out
 }
 
-// unassessed yields the resources outside the given groups that count towards storm mode.
-// The pointer is valid only until the next one is yielded.
-func unassessed(s fsm.State, groups []forestall.GroupID, holds []forestall.Hold, now time.Time) iter.Seq[*forestall.Resource] {
-	return func(yield func(*forestall.Resource) bool) {
-		skip, restarting := map[forestall.GroupID]bool{}, map[forestall.ResourceID]bool{}
-		for _, id := range slices.Concat(groups, s.Recovering()) {
-			skip[id] = true
+// primaryUnhealthy reports whether the primary of g is unhealthy after the changes in next.
+func primaryUnhealthy(s fsm.State, g forestall.GroupID, next map[forestall.ResourceID]forestall.Health) bool {
+	return slices.ContainsFunc(s.ResourcesOf(g), func(r forestall.Resource) bool {
+		if h, changed := next[r.ID]; changed {
+			r.Health = h
 		}
-		for _, op := range s.RunningOperations() {
-			skip[op.Group] = skip[op.Group] || fsm.HandsBack(op) != ""
-			restarting[fsm.Restarting(op)] = true
-		}
-		var r forestall.Resource
-		for r = range s.Resources() {
-			if !skip[r.Group] && !restarting[r.ID] && !inMaintenance(&r, holds, now) && !yield(&r) {
-				return
-			}
+		return r.Role == forestall.RoleWriter && r.Health != forestall.Healthy
+	})
+}
+
+// stormsInTheWay returns the commands that let the state machine accept the failures among
+// changes. Below cluster feature version fsm.ConcurrentRecovery, it rejects them in storm mode.
+func stormsInTheWay(s fsm.State, changes []fsm.Transition) (out []fsm.Command) {
+	if s.Has(fsm.ConcurrentRecovery) {
+		return nil
+	}
+	for _, storm := range s.Storms() {
+		if slices.ContainsFunc(changes, func(t fsm.Transition) bool {
+			r, _ := s.Resource(t.Resource)
+			return t.Trigger == fsm.T7 && !t.Hard && r.Environment == storm.Environment
+		}) {
+			out = append(out, fsm.ClearStorm{Environment: storm.Environment, Actor: fsm.ActorLeader, Reason: "failed resources must be replaced"})
 		}
 	}
+	return out
 }

@@ -195,7 +195,7 @@ func (w *world) number(s string) int {
 func (w *world) spec(id string, args []string) forestall.GroupSpec {
 	none := forestall.Duration(0)
 	s := forestall.GroupSpec{
-		Schema: forestall.SchemaGroup, ID: forestall.GroupID(id), Kind: forestall.Service, Driver: "process", WriterPolicy: forestall.Multi, Home: "east",
+		Schema: forestall.SchemaGroup, ID: forestall.GroupID(id), Kind: forestall.Service, Driver: "process", Process: &forestall.ProcessSpec{Command: []string{"serve"}}, WriterPolicy: forestall.Multi, Home: "east",
 		Policy: forestall.Policy{
 			Autonomy: forestall.Auto, HoldDown: forestall.Duration(10 * time.Second), CoolDown: forestall.Duration(5 * time.Minute),
 			MinKeep: forestall.Duration(time.Minute), DrillAge: &none,
@@ -327,6 +327,8 @@ func (w *world) tick() {
 			w.say("%s %s %s%s: %s", c.Resource, c.Trigger, c.Health, c.Phase, c.Reason)
 		case fsm.LatchStorm:
 			w.say("storm mode in %s: %s", c.Storm.Environment, c.Storm.Reason)
+		case fsm.ClearStorm:
+			w.say("storm mode in %s ends: %s", c.Environment, c.Reason)
 		case fsm.EndOperation:
 			w.say("%s: %s", c.ID, c.Error)
 		}

@@ -28,6 +28,8 @@ type Kin struct {
 	Risk   string                  `json:"risk,omitempty"`   // why it may have to move
 	Failed bool                    `json:"failed,omitempty"` // it has failed and is repaired independently
 	Leaves forestall.EnvironmentID `json:"leaves,omitempty"` // environment that it would move to now
+	// FailingOver is true if an automatic failover of the group is running or imminent.
+	FailingOver bool `json:"failing_over,omitempty"`
 	// Ways maps each environment in which the group has a standby to the reason why it
 	// cannot move there now. The reason is empty if it can.
 	Ways     map[forestall.EnvironmentID]string `json:"ways,omitempty"`
@@ -63,7 +65,7 @@ func (c *census) kin(id forestall.GroupID) *Kin {
 	}
 	g, _ := c.state.Group(id)
 	k := look(c.alone(g))
-	out := &Kin{Group: id, At: c.state.WhereIs(id), Autonomy: k.autonomy(proposal{kind: forestall.Switchover})}
+	out := &Kin{Group: id, At: c.state.WhereIs(id), FailingOver: k.failingOver(), Autonomy: k.autonomy(proposal{kind: forestall.Switchover})}
 	if op := k.in.Status.Operation; op != nil && op.State != forestall.AwaitingApproval && moves(op.Kind) {
 		out.Moves = string(op.ID)
 	}

@@ -28,8 +28,8 @@ type View struct {
 	// if unknown.
 	Activation map[forestall.Tier]time.Duration
 	// Since is when this leader began to collect evidence. A resource without reports
-	// counts as silent only from then on, so that a leader change does not trigger storm
-	// mode. If Since is zero, such a resource is never considered silent.
+	// counts as silent only from then on, so that a leader change does not change its
+	// health. If Since is zero, such a resource is never considered silent.
 	Since time.Time
 }
 
@@ -47,6 +47,11 @@ type Score struct {
 	Why       string               `json:"why"`       // description of the largest contributions
 	Confident int                  `json:"confident"` // confidence in permille
 	Inputs    Inputs               `json:"inputs,omitzero"`
+	// ElevatedAt is when the score was last at policy.clear or above, or zero. A new leader
+	// assumes that a degraded resource's score was.
+	ElevatedAt time.Time `json:"elevated_at,omitzero"`
+	// WasDegraded is true if the resource's last known health was degraded.
+	WasDegraded bool `json:"was_degraded,omitempty"`
 	// AnomalyOnly is true if the score rests mainly on anomalies. They justify a standby,
 	// but not a move.
 	AnomalyOnly bool `json:"anomaly_only,omitempty"`
@@ -127,6 +132,7 @@ type NodeSeen struct {
 	Risk      int       `json:"risk,omitempty"` // node score in percent
 	Alive     bool      `json:"alive"`          // alive according to gossip, or connected
 	Connected bool      `json:"connected"`      // its agent is reporting to the leader
+	Late      bool      `json:"late,omitempty"` // it still counts as connected, but has missed two reports
 	Since     time.Time `json:"since,omitzero"`
 	Fence     string    `json:"fence,omitempty"` // working fence agent that can power off the node
 }

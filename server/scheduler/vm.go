@@ -173,7 +173,7 @@ func (k *situation) vmGuards(p proposal) []check {
 	case k.in.Asked != nil:
 		return append([]check{carrierThere}, append(all, coolDown, hold, storm)...)
 	case failover:
-		return append(all, stoppable, stillFailing, retry, hold, budgetReactive, autonomous)
+		return slices.Concat(all, []check{stoppable, stillFailing, retry, hold}, k.inTurn(), []check{autonomous})
 	case !p.failback:
 		all = append([]check{prediction, suspicion, freshness, cause, benefit}, all...)
 	}

@@ -1,0 +1,68 @@
+package scheduler
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// dependencyWait is how long after its own failure a group waits for the failover of a
+// group that it depends on.
+const dependencyWait = time.Minute
+
+// byPriority returns the existing groups among ids, highest priority first. A group has at
+// least the priority of the groups that are linked to it by depends_on.
+func (c *census) byPriority(ids []forestall.GroupID) []forestall.Group {
+	groups := slices.Collect(c.state.GroupsIn(ids))
+	priority := func(g forestall.Group) int {
+		p := g.Spec.Priority
+		for _, id := range c.units[g.Spec.ID] {
+			linked, _ := c.state.Group(id)
+			p = max(p, linked.Spec.Priority)
+		}
+		return p
+	}
+	if slices.ContainsFunc(groups, func(g forestall.Group) bool { return priority(g) != 0 }) {
+		slices.SortStableFunc(groups, func(a, b forestall.Group) int { return cmp.Compare(priority(b), priority(a)) })
+	}
+	return groups
+}
+
+// failingOver reports whether the group is in an automatic failover, or is about to be.
+func (k *situation) failingOver() bool {
+	if op := k.in.Status.Operation; op != nil && op.Kind == forestall.Failover {
+		return op.State == forestall.Running
+	}
+	switch m := k.source; {
+	case m == nil || k.autonomy(proposal{kind: forestall.Failover}) != forestall.Auto:
+		return false
+	case k.failed():
+		return k.choose().Operation == forestall.Failover
+	default: // hosts that were lost together are detected a moment apart
+		return k.seen(m) && len(m.Seen.FailingFrom) > 0 && len(m.Seen.PassingFrom) == 0 && k.in.Now.Sub(m.Seen.FailingSince) < k.pol.OnFailure.Grace.D()+evidenceTTL
+	}
+}
+
+// afterDependencies delays a failover until the groups in depends_on have failed over. It
+// does not wait for a dependency that cannot fail over, or for longer than dependencyWait.
+func afterDependencies(k *situation, p proposal) forestall.Guard {
+	const limit = "dependencies fail over first"
+	first := k.kin(func(o Kin) bool { return o.FailingOver && slices.Contains(k.in.Spec.DependsOn, o.Group) })
+	if first == nil || p.source == nil || k.in.Now.Sub(p.source.HealthSince) >= dependencyWait {
+		return guard("unit", true, "no dependency to wait for", limit, "")
+	}
+	return guard("unit", false, string(first.Group)+" is failing over", limit, "wait; this delay ends "+forestall.Duration(dependencyWait).Short()+" after the failure")
+}
+
+// inTurn returns the guards that decide when a failover may start.
+func (k *situation) inTurn() (all []check) {
+	if k.in.Status.Budgeted {
+		all = append(all, budgetReactive)
+	}
+	if k.in.Unit != nil && len(k.in.Spec.DependsOn) > 0 {
+		all = append(all, afterDependencies)
+	}
+	return all
+}

@@ -1,0 +1,150 @@
+package scheduler
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+func TestFailedGroupHasNoDeadEnd(t *testing.T) {
+	type change = func(*Snapshot)
+	crashed := func(restarts int) change {
+		return func(in *Snapshot) { killed(in); in.Members[0].Restarts = restarts }
+	}
+	hung := func(age time.Duration) change {
+		return func(in *Snapshot) {
+			m := &in.Members[0]
+			m.Health, m.HealthSince, m.Seen = forestall.Broken, noon.Add(-age), &Seen{Running: "yes", At: noon, FailingFrom: []forestall.NodeID{"east-1", "west-1"}}
+		}
+	}
+	lost := func(in *Snapshot) {
+		hung(0)(in)
+		in.Members[0].Seen.Running, in.Members[0].Seen.Silent, in.Places[0].Nodes[0].Late = "unknown", true, true
+	}
+	alone := func(in *Snapshot) { in.Members = in.Members[:1] }
+	noRule := func(in *Snapshot) { alone(in); in.Spec.Standbys = nil }
+	host := func(place int, id forestall.NodeID) change {
+		return func(in *Snapshot) {
+			in.Places[place].Nodes = append(in.Places[place].Nodes, Site{ID: id, Slots: 4, Alive: true, Connected: true})
+		}
+	}
+	restarted := func(ago time.Duration) change { return func(in *Snapshot) { in.Status.RestartedAt = noon.Add(-ago) } }
+	westLost := func(in *Snapshot) { in.Places[1].Nodes[0].Connected = false }
+	stateful := func(in *Snapshot) { in.Status.FreshStart = false }
+	db := func(in *Snapshot) { *in = syncPair() }
+	for name, c := range map[string]struct {
+		changes []change
+		want    string // operation and node
+	}{
+		"cold standby":          {[]change{lost, func(in *Snapshot) { in.Members[1].Tier, in.Members[1].Seen.Running = forestall.Cold, "no" }}, "failover west-1"},
+		"overcommitted standby": {[]change{lost, func(in *Snapshot) { in.Places[1].Nodes[0].Used = 9 }}, "failover west-1"},
+		"standby in maintenance, another is free": {[]change{lost, host(1, "west-2"), func(in *Snapshot) {
+			in.Members = append(in.Members, spare("shop-3", "west"))
+			in.Members[2].Node, in.Holds = "west-2", []forestall.Hold{{Mode: forestall.Maintenance, Scope: forestall.ScopeNode, Name: "west-1"}}
+		}}, "failover west-2"},
+		"failure during a provisioning": {[]change{lost, func(in *Snapshot) {
+			in.Status.Operation = &RunningOperation{Kind: forestall.PreProvision, State: forestall.Running}
+		}}, "failover west-1"},
+		"third crash, another host":           {[]change{crashed(2), noRule, host(0, "east-2")}, "pre-provision east-2"},
+		"third crash, one host":               {[]change{crashed(2), noRule}, "restart "},
+		"tenth crash, just restarted":         {[]change{crashed(9), noRule, restarted(29 * time.Second)}, " "},
+		"tenth crash, after the back-off":     {[]change{crashed(9), noRule, restarted(30 * time.Second)}, "restart "},
+		"third crash of a stateful service":   {[]change{crashed(2), noRule, host(0, "east-2"), stateful}, "restart "},
+		"lost host of a stateful service":     {[]change{lost, noRule, host(0, "east-2"), stateful}, " "},
+		"lost host without a rule":            {[]change{lost, noRule, host(0, "east-2")}, "pre-provision east-2"},
+		"no placement on a host that is late": {[]change{lost, noRule, host(0, "east-2"), func(in *Snapshot) { in.Places[0].Nodes[1].Late = true }}, " "},
+		"free slot at home":                   {[]change{lost, alone, westLost, host(0, "east-2")}, "pre-provision east-2"},
+		"standby lost with the active host":   {[]change{lost, westLost, host(1, "west-2")}, "pre-provision west-2"},
+		"lost standby may hold the only data": {[]change{lost, westLost, host(1, "west-2"), stateful}, " "},
+		"hung for a moment":                   {[]change{hung(9 * time.Second), noRule}, " "},
+		"hung":                                {[]change{hung(10 * time.Second), noRule, host(0, "east-2")}, "restart "},
+		"slow start after a restart":          {[]change{hung(time.Minute), noRule, restarted(20 * time.Second)}, " "},
+		"hung before the version is raised":   {[]change{hung(time.Minute), noRule, func(in *Snapshot) { in.Status.Budgeted = true }}, " "},
+		"works on its own host": {[]change{hung(time.Minute), noRule, func(in *Snapshot) {
+			in.Members[0].Seen.PassingFrom, in.Members[0].Seen.Isolated = []forestall.NodeID{"east-1"}, true
+		}}, " "},
+		"hung database":                     {[]change{db, hung(30 * time.Second), alone}, "restart "},
+		"hung database, not for long":       {[]change{db, hung(29 * time.Second), alone}, " "},
+		"database that commits":             {[]change{db, hung(time.Hour), alone, func(in *Snapshot) { in.Members[0].Seen.Commits = true }}, " "},
+		"database in a long crash recovery": {[]change{db, hung(3 * time.Hour), alone, restarted(2 * time.Hour)}, " "},
+		"hung database without a log of writes": {[]change{db, hung(time.Hour), alone, func(in *Snapshot) {
+			in.Spec.Driver, in.Spec.Postgres, in.Spec.Redis = "redis", nil, &forestall.RedisSpec{Settings: map[string]string{"appendonly": "no"}}
+		}}, " "},
+	} {
+		in := base()
+		in.Status.FreshStart = true
+		for _, change := range c.changes {
+			change(&in)
+		}
+		d := Decide(in)
+		if d.Operation == "" {
+			d.Node = ""
+		}
+		if got := fmt.Sprintf("%s %s", d.Operation, d.Node); got != c.want {
+			t.Errorf("%s: got %q, want %q: %s", name, got, c.want, d.Reason)
+		}
+	}
+}
+
+func TestUselessReplacementsDoNotAccumulate(t *testing.T) {
+	in := base()
+	killed(&in)
+	in.Status.FreshStart, in.Places[0].Nodes[0].Connected = true, false
+	in.Members[1].Health, in.Members[1].Seen.Running = forestall.Broken, "no"
+	if d := Decide(in); d.Operation != forestall.PreProvision {
+		t.Errorf("with one failed standby: %s", d.Reason)
+	}
+	in.Members = append(in.Members, in.Members[1])
+	in.Members[2].ID, in.Members[2].PhaseSince = "shop-3", noon.Add(-10*time.Second)
+	if d := Decide(in); d.Operation != forestall.Deprovision || d.Destination != "shop-2" {
+		t.Errorf("with two: %s", d.Reason)
+	}
+}
+
+func TestStoppedStandbyOnALostHostIsReplaced(t *testing.T) {
+	for age, want := range map[time.Duration]forestall.OperationKind{9 * time.Second: "", 10 * time.Second: forestall.PreProvision} {
+		in := base()
+		quieten(&in)
+		in.Spec.Standbys[0].When.Always = true
+		in.Members[1].Tier, in.Members[1].Health, in.Members[1].HealthSince, in.Members[1].Seen = forestall.Cold, forestall.Unknown, noon.Add(-age), nil
+		in.Places[1].Nodes = []Site{{ID: "west-1", Slots: 4}, {ID: "west-2", Slots: 4, Alive: true, Connected: true}}
+		if d := Decide(in); d.Operation != want {
+			t.Errorf("after %s: %s", age, d.Reason)
+		}
+	}
+}
+
+func TestColdStandbyTakesAPredictiveMove(t *testing.T) {
+	in := base()
+	in.Members[1].Tier, in.Members[1].Score, in.Members[1].Seen.Running = forestall.Cold, nil, "no"
+	if d := Decide(in); d.Operation != forestall.Switchover {
+		t.Error(d.Reason)
+	}
+	in.Places[1].Nodes[0].Risk = 80
+	if d := Decide(in); firstVeto(d) != "destination-healthier" {
+		t.Error(d.Reason)
+	}
+}
+
+func TestHoldDownIsMeasuredFromTheLastElevatedScore(t *testing.T) {
+	for ago, want := range map[time.Duration]forestall.Health{9 * time.Minute: "", 10 * time.Minute: forestall.Healthy} {
+		p := well()
+		p.policy.HoldDown, p.Health, p.score.ElevatedAt = forestall.Duration(10*time.Minute), forestall.Unwell, noon.Add(-ago)
+		if got, _ := p.assess(); got.Health != want {
+			t.Errorf("%s later: %+v", ago, got)
+		}
+	}
+}
+
+func TestReportingGapKeepsTheHysteresis(t *testing.T) {
+	for degraded, want := range map[bool]forestall.Health{false: forestall.Healthy, true: forestall.Unwell} {
+		p := well()
+		p.Health, p.score = forestall.Unknown, carrier("shop-1", "east", 300).Score
+		p.score.WasDegraded = degraded
+		if got, _ := p.assess(); got.Health != want {
+			t.Errorf("degraded before the gap: %t: %+v", degraded, got)
+		}
+	}
+}
