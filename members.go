@@ -20,6 +20,9 @@ type ListedMember struct {
 	Tier Tier
 }
 
+// VerbWatch prepares a node to take over an endpoint from the node that has watched it.
+const VerbWatch TaskVerb = "watch"
+
 // Members returns the members that the spec lists, in order. It returns nil for a
 // driver that creates its own resources.
 func (s GroupSpec) Members() []ListedMember {

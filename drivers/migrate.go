@@ -28,3 +28,10 @@ type Migrator interface {
 	// never stops a running resource or removes shared storage.
 	Vacate(ctx context.Context, ref Ref) (Result, error)
 }
+
+// Resumer is a Driver whose resources are paused when their storage fails.
+type Resumer interface {
+	// Resume continues a resource that Monitor reports as forestall.PausedByIOError, and fails
+	// if it is paused again. It never starts a resource or ends any other pause.
+	Resume(ctx context.Context, ref Ref) (Result, error)
+}

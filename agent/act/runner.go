@@ -391,6 +391,14 @@ func (r *Runner) verbOf(d drivers.Driver, t forestall.Task) (Verb, error) {
 		}, nil
 	case forestall.VerbReceive, forestall.VerbMigrate, forestall.VerbSettle, forestall.VerbVacate:
 		return migrationVerb(d, t.Verb)
+	case forestall.VerbResume:
+		if r, can := d.(drivers.Resumer); can {
+			return r.Resume, nil
+		}
+	case forestall.VerbWatch:
+		if w, can := d.(drivers.Watcher); can {
+			return w.Watch, nil
+		}
 	case forestall.VerbDrain:
 		return d.Drain, nil
 	case forestall.VerbFence:

@@ -63,6 +63,7 @@ func (v *vm) observe(ctx context.Context, o *forestall.Observed) error {
 	if o.Running = "yes"; s == shutOff || s == crashed {
 		o.Running = "no"
 	}
+	o.Paused = v.pauseCause(s)
 	if o.VM, err = v.info(); err != nil {
 		return err
 	}

@@ -331,6 +331,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_SetAddress{SetAddress: &wire.SetAddress{Resource: string(c.Resource), Address: c.Address}}
 	case NoteFollower:
 		w.Body = &wire.Command_NoteFollower{NoteFollower: &wire.NoteFollower{Resource: string(c.Resource)}}
+	case SetWatcher:
+		w.Body = &wire.Command_SetWatcher{SetWatcher: &wire.SetWatcher{Resource: string(c.Resource), Node: string(c.Node)}}
 	case SetVM:
 		w.Body = &wire.Command_SetVm{SetVm: &wire.SetVM{Resource: string(c.Resource), Domain: c.VM.Domain, Cpus: int64(c.VM.CPUs), Memory: int64(c.VM.Memory), Definition: c.VM.Definition}}
 	case Relocate:
@@ -580,6 +582,8 @@ func decodeCommand(w *wire.Command) (Command, error) {
 	case *wire.Command_SetVm:
 		v := b.SetVm
 		return SetVM{forestall.ResourceID(v.Resource), forestall.VMInfo{Domain: v.Domain, CPUs: int(v.Cpus), Memory: forestall.Bytes(v.Memory), Definition: v.Definition}}, nil
+	case *wire.Command_SetWatcher:
+		return SetWatcher{forestall.ResourceID(b.SetWatcher.Resource), forestall.NodeID(b.SetWatcher.Node)}, nil
 	case *wire.Command_Relocate:
 		return Relocate{forestall.OperationID(b.Relocate.Operation), Proof(b.Relocate.Proof)}, nil
 	case *wire.Command_SetFenceable:

@@ -84,6 +84,7 @@ func everyCommand() []Command {
 		CancelMove{},
 		SetVM{},
 		Relocate{},
+		SetWatcher{},
 	}
 }
 

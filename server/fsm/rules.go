@@ -118,6 +118,8 @@ func since(c Command) Rules {
 		return LeaseScopes
 	case SetAddress:
 		return AddressChanges
+	case SetWatcher:
+		return WatcherTakeover
 	case NoteFollower:
 		return Followers
 	case PutModel:
