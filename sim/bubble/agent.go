@@ -69,7 +69,9 @@ func (a *Agent) Start() {
 		},
 		Guardian: func(dir string) (agent.Guardian, func(context.Context) error, error) {
 			g, err := a.guardian.start(guardian.Config{Dir: dir, Log: log, Clock: a.clock.now, Stop: func(_ context.Context, r forestall.ResourceID) error {
-				a.Driver.Kill(r)
+				if a.Driver.Kill(r); a.c.cfg.World != nil {
+					a.c.cfg.World.Kill(string(a.Node), r)
+				}
 				return nil
 			}})
 			return g, nil, err
@@ -93,6 +95,9 @@ func (a *Agent) Start() {
 			cc.Proc, cc.Sys, cc.Kmsg = a.c.path("void"), a.c.path("void"), a.c.path("void")
 			cc.Dir = "/dev" // other programs fill the temporary directory's file system, which would be an anomaly
 		},
+	}
+	if w := a.c.cfg.World; w != nil {
+		useWorld(&parts, w, a.Node)
 	}
 	go func() { done <- agent.Run(ctx, a.Config, parts) }()
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/drivers/fake"
 	"github.com/forestall/forestall/internal/gossip"
 	"github.com/forestall/forestall/internal/memdisk"
 	"github.com/forestall/forestall/internal/memnet"
@@ -52,6 +53,13 @@ type Config struct {
 	Extra  []string // further servers that get certificates besides s1 to s3; they also expect three voters
 	Server func(*server.Config)
 	Parts  func(*server.Parts)
+	// World, if set, replaces each agent's Driver and probes. Its locations are the names
+	// of the agents and servers.
+	World *fake.World
+	// Dir holds the cluster's files. Default: a temporary directory.
+	Dir string
+	// OneServer omits s2 and s3.
+	OneServer bool
 }
 
 // Cluster is a set of servers and agents, an API client, and their network. It must be
@@ -100,10 +108,16 @@ func New(t testing.TB, cfg Config) *Cluster {
 	if cfg.Name == "" {
 		cfg.Name = "bubble"
 	}
-	c := &Cluster{Net: memnet.New(1), t: t, cfg: cfg, dir: t.TempDir(), log: &journal{}, led: map[uint64]forestall.ServerID{}}
+	if cfg.Dir == "" {
+		cfg.Dir = t.TempDir()
+	}
+	c := &Cluster{Net: memnet.New(1), t: t, cfg: cfg, dir: cfg.Dir, log: &journal{}, led: map[uint64]forestall.ServerID{}}
 	c.Net.SetAll(memnet.Link{Delay: time.Millisecond})
-	const expect = 3
-	ids := append([]string{"s1", "s2", "s3"}, cfg.Extra...)
+	expect := 3
+	if cfg.OneServer {
+		expect = 1
+	}
+	ids := append([]string{"s1", "s2", "s3"}[:expect], cfg.Extra...)
 	c.must(server.InitTrust(c.path("trust"), cfg.Name, ids))
 	for _, id := range ids {
 		s := c.Server(forestall.ServerID(id))
@@ -254,6 +268,9 @@ func (s *Server) Start() {
 			next := p.OnApply
 			p.OnApply = func(state fsm.State, events []forestall.Event) { next(state, events); s.applied(state, events) }
 		},
+	}
+	if w := s.c.cfg.World; w != nil {
+		parts.Dial = dialWorld(w, string(s.ID), parts.Dial)
 	}
 	if s.c.cfg.Parts != nil {
 		s.c.cfg.Parts(&parts)

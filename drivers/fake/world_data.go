@@ -1,0 +1,106 @@
+package fake
+
+import (
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// Write performs one write on every database primary that responds, even one that is cut
+// off, because clients may be on its side of a partition.
+func (w *World) Write() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, l := range w.workloads {
+		if p := l.writer; p != nil && p.Active && p.Responds() && l.replicated() {
+			w.write(p)
+		}
+	}
+}
+
+func (w *World) write(primary *instance) {
+	l := primary.workload
+	primary.Position.Offset++
+	if len(w.synchronous(primary)) >= primary.Waits.K {
+		l.acknowledged++
+		primary.Has, l.acknowledgedAt = l.acknowledged, time.Now()
+	}
+	w.replicate(primary)
+}
+
+// replicated reports whether the driver manages the replication of the workload's data.
+func (l *workload) replicated() bool { return l.spec.Postgres != nil || l.spec.Redis != nil }
+
+// upstream returns the primary from which a standby receives writes now, or nil.
+func (w *World) upstream(standby *instance) *instance {
+	p := w.addresses[standby.Source]
+	if p == nil || !p.Active || standby.Active || !standby.Responds() || w.request(standby.Location, standby.Source) != Response {
+		return nil
+	}
+	return p
+}
+
+// synchronous returns the connected standbys that the commits of primary wait for.
+func (w *World) synchronous(primary *instance) (ids []forestall.ResourceID) {
+	for _, i := range primary.workload.instances {
+		if slices.Contains(primary.Waits.Members, i.ID) && w.upstream(i) == primary {
+			ids = append(ids, i.ID)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+func (w *World) replicate(primary *instance) {
+	for _, i := range primary.workload.instances {
+		if w.upstream(i) == primary {
+			i.Position, i.Has = primary.Position, primary.Has
+		}
+	}
+}
+
+// promote makes i, which is running, the writer of a single-writer group.
+func (w *World) promote(i *instance) {
+	l := i.workload
+	for _, other := range l.instances {
+		if other == i {
+			continue
+		}
+		if other.Active && other.PID != 0 {
+			l.violate("two writers: %s on %s was activated while %s on %s was running", i.ID, i.Location, other.ID, other.Location)
+		}
+		if l.spec.Capabilities().Unmanaged { // only the route makes an endpoint the writer
+			other.Active = false
+		}
+	}
+	if l.writer != i {
+		l.writer, l.waitsSince = i, time.Now()
+	}
+	if !l.replicated() {
+		return
+	}
+	accepted := l.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto && l.spec.Capabilities().Sync.Standbys == 0
+	if i.Has < l.acknowledged && !accepted {
+		l.violate("lost writes: %s was promoted with %d of %d acknowledged writes", i.ID, i.Has, l.acknowledged)
+	}
+	l.timeline++
+	i.Position.Timeline, i.Source, i.Has = l.timeline+1, "", l.acknowledged
+}
+
+// observeData adds the replication status of a database that responds.
+func (w *World) observeData(i *instance, o *forestall.Observed) {
+	o.Data = &forestall.DataState{Role: forestall.RoleStandby, Received: i.Position, Replayed: i.Position}
+	switch {
+	case i.Active && i.workload.spec.Capabilities().Synchronous:
+		o.Data.Role, o.Data.Waits, o.Data.Synchronous, o.Commits = forestall.RoleWriter, new(i.Waits), w.synchronous(i), true
+	case i.Active:
+		o.Data.Role = forestall.RoleWriter
+	case w.upstream(i) != nil:
+		o.Data.Source = i.Source
+	case i.Source != "":
+		o.ReadyWhy = "not replicating from " + i.Source
+	case i.workload.writer != nil:
+		o.ReadyWhy = "fenced former primary that has not rejoined as a standby"
+	}
+}
