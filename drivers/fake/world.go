@@ -158,8 +158,15 @@ func (w *World) change(location string, id forestall.ResourceID, f func(*instanc
 	}
 }
 
-// Kill ends the processes of an instance.
-func (w *World) Kill(location string, id forestall.ResourceID) { w.change(location, id, w.stop) }
+// Kill ends the processes of an instance, as a crash or the guardian does. It does not affect
+// an external endpoint, which the guardian never stops; use Break for one.
+func (w *World) Kill(location string, id forestall.ResourceID) {
+	w.change(location, id, func(i *instance) {
+		if !i.workload.spec.Capabilities().Unmanaged {
+			w.stop(i)
+		}
+	})
+}
 
 // Hang makes a running instance stop responding until it is restarted or repaired.
 func (w *World) Hang(location string, id forestall.ResourceID) {

@@ -528,7 +528,7 @@ func describeState(state fsm.State) string {
 // down ends everything and says what was wrong.
 func (c *Cluster) down() {
 	c.stop()
-	if c.t.Failed() {
+	if c.t.Failed() && !c.log.quiet.Load() {
 		c.t.Log("the log:\n" + c.log.String())
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // kept is how many lines of log are kept for a test that fails.
@@ -15,6 +16,7 @@ const kept = 400
 type journal struct {
 	mu    sync.Mutex // guards lines
 	lines []string
+	quiet atomic.Bool // a failed test does not print the lines
 }
 
 func (j *journal) add(line string) {

@@ -1,0 +1,251 @@
+package bubble
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers/fake"
+)
+
+// This file decides what a group is owed. It uses only the group's spec, the hardware, the
+// workloads and the routes in the routers. It must never read the servers' state.
+
+const (
+	// recoveryBound is the longest avoidable outage after the latest fault that hit a group.
+	recoveryBound = 45 * time.Second
+	// slowCommandTime is the documented time for which a single-threaded server may be unresponsive.
+	slowCommandTime = time.Minute
+	// rebootTime is the documented time that a guest may take to boot.
+	rebootTime = 5 * time.Minute
+	// restoreBound is the time from the last repair to full protection.
+	restoreBound = 5 * time.Minute
+	// settleTime is how long a change may take to reach the routers, the displayed protection
+	// and the servers' record of the synchronous standbys.
+	settleTime = 10 * time.Second
+)
+
+// truth is the state of the hardware at one moment.
+type truth struct {
+	*simulatedFleet
+	now     time.Time
+	usable  map[string]bool
+	managed map[string]bool
+	used    map[string]int // instances per location
+	routers []*location    // those that must lead clients to a working instance
+}
+
+// groupTruth is the state of one group at that moment.
+type groupTruth struct {
+	*truth
+	fake.Workload
+	spec forestall.GroupSpec // with defaults
+}
+
+func (g groupTruth) single() bool     { return g.spec.WriterPolicy != forestall.Multi }
+func (g groupTruth) replicated() bool { return g.spec.Postgres != nil || g.spec.Redis != nil }
+
+// works reports whether a client's request to i succeeds.
+func (g groupTruth) works(i fake.Instance) bool {
+	needsActivation := g.single() || g.spec.Listen == nil
+	return i.Responds() && g.usable[i.Location] && (i.Active || !needsActivation) && (!g.replicated() || g.AcknowledgedAt.Equal(g.now))
+}
+
+// serving returns the instances that serve clients. It returns none if a router leads to none.
+func (g groupTruth) serving() (all []fake.Instance) {
+	for _, i := range g.Instances {
+		if g.works(i) {
+			all = append(all, i)
+		}
+	}
+	if g.spec.Listen == nil {
+		return all
+	}
+	var routed []fake.Instance
+	for _, p := range g.routers {
+		route, found := p.agent.Sink.Route(g.spec.ID), false
+		for _, i := range all {
+			if slices.ContainsFunc(route.Endpoints, func(e forestall.Endpoint) bool { return e.Address == i.Address && e.Weight > 0 }) {
+				if found = true; !slices.ContainsFunc(routed, func(r fake.Instance) bool { return r.ID == i.ID }) {
+					routed = append(routed, i)
+				}
+			}
+		}
+		if !found || g.single() && !p.agent.Sink.Passes(g.spec.ID) {
+			return nil
+		}
+	}
+	return routed
+}
+
+// bound returns how long the group may be down although it could be served.
+func (g groupTruth) bound(hung bool) time.Duration {
+	can := g.spec.Capabilities()
+	bound := recoveryBound + can.Sync.DegradeAfter
+	if g.spec.Kind == forestall.VM {
+		bound += fake.BootTime
+	}
+	switch {
+	case hung && can.SingleThreaded:
+		bound += slowCommandTime
+	case hung && g.spec.Kind == forestall.VM && g.single():
+		bound += rebootTime
+	}
+	return bound
+}
+
+// remedy describes a safe way to serve the group, or returns "" if there is none.
+func (g groupTruth) remedy() string {
+	if len(g.truth.managed) == 0 {
+		return ""
+	}
+	if !g.single() {
+		return g.replacement(fake.Instance{})
+	}
+	if w := g.Writer; g.canRun(w) && g.canAcknowledge(w) && slices.ContainsFunc(g.Instances, func(i fake.Instance) bool { return i.ID == w.ID }) {
+		return fmt.Sprintf("%s can run on %s", w.ID, w.Location)
+	}
+	fence, next := g.fence(), g.replacement(g.Writer)
+	if fence == "" || next == "" {
+		return ""
+	}
+	return fence + ", and " + next
+}
+
+// canRun reports whether i responds or the servers can make it respond.
+func (g groupTruth) canRun(i fake.Instance) bool {
+	if !g.spec.Capabilities().Unmanaged {
+		return g.truth.managed[i.Location] && !i.Broken
+	}
+	return i.Responds() && g.usable[i.Location] && (g.named[i.Location].agent == nil || g.truth.managed[i.Location])
+}
+
+// fence describes how the former writer can be proved to have stopped (safety rule 1).
+func (g groupTruth) fence() string {
+	w, can := g.Writer, g.spec.Capabilities()
+	switch {
+	case w.ID == "":
+		return ""
+	case g.truth.managed[w.Location] && !can.Unmanaged:
+		return fmt.Sprintf("the agent on %s can stop %s", w.Location, w.ID)
+	case can.Fenceable:
+		return fmt.Sprintf("%s stops when its lease expires", w.ID)
+	case !g.usable[w.Location] && g.canPowerOff(g.named[w.Location]): // a usable host may serve other groups
+		return w.Location + " can be powered off"
+	}
+	return ""
+}
+
+// replacement describes what can serve instead of former.
+func (g groupTruth) replacement(former fake.Instance) string {
+	if g.replicated() {
+		return g.promotable()
+	}
+	for _, i := range g.Instances {
+		if i.ID != former.ID && g.canRun(i) {
+			return fmt.Sprintf("%s can run on %s", i.ID, i.Location)
+		}
+	}
+	can := g.spec.Capabilities()
+	if can.FixedMembers || g.spec.Kind == forestall.VM && g.single() && !can.SharedStorage {
+		return ""
+	}
+	if hosts := g.freeHosts(); len(hosts) > 0 {
+		return hosts[0] + " has a free slot"
+	}
+	return ""
+}
+
+// freeHosts returns the managed hosts, in the environments that the spec allows, that have a
+// free slot and no instance of the group.
+func (g groupTruth) freeHosts() (hosts []string) {
+	allowed := []forestall.EnvironmentID{g.spec.Home}
+	for _, rule := range g.spec.Standbys {
+		allowed = append(allowed, rule.Environment)
+	}
+	if m := g.spec.Capabilities().Migration; m != nil {
+		allowed = append(allowed, m.Environments...)
+	}
+	for _, p := range g.locations {
+		if g.truth.managed[p.name] && g.used[p.name] < g.slots && slices.Contains(allowed, forestall.EnvironmentID(p.environment)) &&
+			!slices.ContainsFunc(g.Instances, func(i fake.Instance) bool { return i.Location == p.name }) {
+			hosts = append(hosts, p.name)
+		}
+	}
+	return hosts
+}
+
+// promotable describes a standby whose promotion keeps the data-loss policy (safety rule 3).
+// Having every write by luck is not enough: the synchronous standbys that are left must prove it.
+func (g groupTruth) promotable() string {
+	w := g.Writer
+	var best fake.Instance
+	confirmed := 0
+	for _, i := range g.Instances {
+		if i.ID == w.ID || !g.canRun(i) || i.Source != w.Address {
+			continue
+		}
+		if slices.Contains(w.Waits.Members, i.ID) {
+			confirmed++
+		}
+		if best.ID == "" || i.Has > best.Has {
+			best = i
+		}
+	}
+	lossless := w.Waits.K > 0 && confirmed > len(w.Waits.Members)-w.Waits.K && best.Has == g.Acknowledged && g.AcknowledgedAt.Sub(g.WaitsSince) >= settleTime
+	accepted := g.spec.Capabilities().Sync.Standbys == 0 && g.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
+	if best.ID == "" || !lossless && !accepted || !g.canAcknowledge(best) {
+		return ""
+	}
+	return fmt.Sprintf("%s on %s can be promoted", best.ID, best.Location)
+}
+
+// canAcknowledge reports whether primary can have the synchronous standbys that the spec
+// requires, each on a host of its own.
+func (g groupTruth) canAcknowledge(primary fake.Instance) bool {
+	sync := g.spec.Capabilities().Sync
+	if sync.Standbys == 0 || sync.Degrades {
+		return true
+	}
+	hosts := g.freeHosts()
+	for _, i := range g.Instances {
+		if i.Location != primary.Location && g.canRun(i) && !slices.Contains(hosts, i.Location) {
+			hosts = append(hosts, i.Location)
+		}
+	}
+	return len(hosts) >= sync.Standbys
+}
+
+// lacking describes what the group lacks of its declared instances and standbys, or returns "".
+func (g groupTruth) lacking() string {
+	serving := g.serving()
+	if len(serving) < g.spec.Instances {
+		return fmt.Sprintf("%d of %d instances serve", len(serving), g.spec.Instances)
+	}
+	wanted := max(len(g.spec.Members())-g.spec.Instances, g.spec.Capabilities().Sync.Standbys)
+	for _, rule := range g.spec.Standbys { // the rules are alternatives
+		wanted = max(wanted, rule.Count)
+	}
+	environments := map[string]bool{}
+	for _, i := range serving {
+		environments[g.named[i.Location].environment] = true
+	}
+	ready := 0
+	for _, i := range g.Instances {
+		current := !g.replicated() || i.Resting && i.Position.Known() || i.Has == g.Acknowledged
+		if current && g.usable[i.Location] && (i.Responds() || i.Resting) && !slices.ContainsFunc(serving, func(s fake.Instance) bool { return s.ID == i.ID }) {
+			ready++
+			environments[g.named[i.Location].environment] = true
+		}
+	}
+	switch sync := g.spec.Capabilities().Sync.Standbys; {
+	case ready+len(serving) < wanted+g.spec.Instances:
+		return fmt.Sprintf("%d of %d standbys are ready", ready, wanted)
+	case len(g.spec.Standbys) > 0 && len(environments) < 2:
+		return "all its instances are in one environment"
+	case g.Writer.Waits.K < sync:
+		return fmt.Sprintf("commits wait for %d of %d standbys", g.Writer.Waits.K, sync)
+	}
+	return ""
+}

@@ -1,0 +1,15 @@
+# Generated fleets on real servers and agents, in simulated time.
+
+# Each scenario is a process on one core, which is the cheapest way to run simulated time.
+JOBS ?= $(shell nproc)
+.PHONY: sim-fleets
+sim-fleets: ## Check availability in SCENARIOS (1000) generated fleets, starting at SEED, with JOBS processes
+	@go test -c -o bin/bubble.test ./sim/bubble
+	@echo "$(SCENARIOS) scenarios from seed $(SEED)"
+	@cd sim/bubble && seq $(SEED) $$(($(SEED) + $(SCENARIOS) - 1)) | \
+		GOMAXPROCS=1 xargs -P $(JOBS) -I{} sh -c 'out=$$(../../bin/bubble.test -test.run "^TestGeneratedFleets$$" -fleet.seed {} -fleet.scenarios 1 2>&1) && echo "seed {} passed" || printf "%s\nseed {} failed\n" "$$out"' | \
+		awk -v total=$(SCENARIOS) '!/^seed [0-9]+ passed$$/ { print } /^seed [0-9]+ (passed|failed)$$/ { passed += $$3 == "passed"; if (++n % 20 == 0 || n == total) { printf "%d of %d scenarios run, %d failed\n", n, total, n - passed; fflush() } } END { exit passed != total }'
+
+.PHONY: bench-recovery
+bench-recovery: ## Measure the simulated time until GROUP_COUNT (200) groups serve after the loss of their environment
+	@go test ./sim/bubble -count=1 -v -run '^TestEnvironmentLossBenchmark$$' -fleet.groups $(or $(GROUP_COUNT),200) | grep -v '^=== '
