@@ -243,6 +243,7 @@ func speaksFor(s fsm.State, node forestall.NodeID, key string) (forestall.Node, 
 func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.AgentLink_ConnectServer) error {
 	var clock clock
 	var before heard
+	endpoints := endpointWatch{reporting: func(n forestall.NodeID) bool { seen, _ := a.seen.Node(n, time.Now()); return seen.Connected }}
 	warned := false
 	for {
 		m, err := stream.Recv()
@@ -274,7 +275,7 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 			if routine {
 				<-a.ingesting
 			}
-			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, Nodes: uint32(s().NodeCount()), KeysVersion: a.noteKeys(me, r), Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now)}}})
+			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, Nodes: uint32(s().NodeCount()), KeysVersion: a.noteKeys(me, r), Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now), FailedEndpoints: endpoints.failed(s(), routers, now)}}})
 			a.confirmEpochs(stream.Context(), me, s(), r.GetSeq(), routers)
 			news := before.hear(s(), r.GetAssignment(), obs, routers)
 			if news {

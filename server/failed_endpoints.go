@@ -1,0 +1,66 @@
+package server
+
+import (
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
+)
+
+// endpointWatch selects the endpoints whose connections one node's routers must close.
+type endpointWatch struct {
+	// reporting reports whether a node's agent is reporting to the leader.
+	reporting func(forestall.NodeID) bool
+	// unrouted holds when each endpoint was first seen with connections outside its route.
+	unrouted map[forestall.ResourceID]time.Time
+}
+
+// failed returns those of the routers' endpoints that have failed, and those that left their
+// route more than drain_timeout ago, such as the destination of a move that was rolled back.
+func (w *endpointWatch) failed(s fsm.State, routers []forestall.RouterStatus, now time.Time) (out []string) {
+	before := w.unrouted
+	w.unrouted = nil
+	for _, st := range routers {
+		g, ok := s.Group(st.Group)
+		if !ok || g.Recovery != nil {
+			continue
+		}
+		for _, e := range st.Endpoints {
+			r, _ := s.Resource(e.Resource)
+			closes := r.Health == forestall.Broken && w.abandons(s, g, r, now)
+			if !slices.ContainsFunc(g.Route.Endpoints, func(in forestall.Endpoint) bool { return in.Resource == e.Resource }) {
+				since, known := before[e.Resource]
+				if !known {
+					since = now
+				}
+				if w.unrouted == nil {
+					w.unrouted = map[forestall.ResourceID]time.Time{}
+				}
+				w.unrouted[e.Resource] = since
+				closes = closes || now.Sub(since) >= g.Spec.WithDefaults().Policy.DrainTimeout.D()
+			}
+			if closes {
+				out = append(out, string(e.Resource))
+			}
+		}
+	}
+	return out
+}
+
+// abandons reports whether it is time to close the connections to the failed resource r. If its
+// clients have no other endpoint and its host is up, they get drain_timeout to finish.
+func (w *endpointWatch) abandons(s fsm.State, g forestall.Group, r forestall.Resource, now time.Time) bool {
+	if !w.reporting(r.Node) {
+		return true
+	}
+	if op, _ := s.Operation(g.Operation); operation.Planned(op.Kind) && op.Source == r.ID && r.Phase != forestall.Steady {
+		return false // a switchover has stopped it, and migrates its sessions
+	}
+	alternative := slices.ContainsFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool {
+		other, _ := s.Resource(e.Resource)
+		return e.Weight > 0 && other.Health != forestall.Broken
+	})
+	return alternative || r.Phase != forestall.Steady || now.Sub(r.HealthSince) >= g.Spec.WithDefaults().Policy.DrainTimeout.D()
+}
