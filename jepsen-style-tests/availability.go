@@ -1,10 +1,8 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -30,9 +28,6 @@ func (s *suite) awaitPrimaries(ctx context.Context, n nemesis, r *round, l load,
 	var down []workload
 	_ = local.Until(ctx, availableWithin-time.Since(injected), "primary", func(ctx context.Context) (bool, error) { // down has the result
 		down = slices.DeleteFunc(slices.Clone(waiting), func(db workload) bool { return available(db.routed(), db.rows.Now()-quiet) })
-		if len(down) > 0 && n.environment {
-			s.failOverInStorm(ctx, r, down)
-		}
 		return len(down) == 0, nil
 	})
 	if ctx.Err() != nil {
@@ -53,58 +48,6 @@ func survivors(all []workload, lost []string) []workload {
 	return slices.DeleteFunc(slices.Clone(all), func(db workload) bool {
 		return len(slices.DeleteFunc(slices.Clone(db.nodes), func(n string) bool { return !slices.Contains(lost, n) })) > 1
 	})
-}
-
-// failOverInStorm acts as the manual tells an operator to: the loss of several hosts starts
-// storm mode, in which a failover must be ordered. It never accepts data loss, and a
-// rejected request is repeated by the next call.
-func (s *suite) failOverInStorm(ctx context.Context, r *round, down []workload) {
-	ctx, cancel := context.WithTimeout(ctx, 2*apiTimeout)
-	defer cancel()
-	if status, _ := s.world.GetStatus(ctx, &forestallpb.GetStatusRequest{}); len(status.GetStorms()) == 0 {
-		return
-	}
-	lost := s.world.scenario.environmentOf(r.Whom)
-	for _, db := range down {
-		g, _ := s.world.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: db.id})
-		if g.GetGroup().GetOperation() != "" || !slices.ContainsFunc(g.GetGroup().GetResources(), func(m *forestallpb.Resource) bool {
-			return m.GetRole() == string(forestall.RoleWriter) && slices.Contains(lost, m.GetNode())
-		}) {
-			continue
-		}
-		if started, _ := s.world.StartOperation(ctx, &forestallpb.StartOperationRequest{Group: db.id, Kind: string(forestall.Failover), Reason: "storm mode"}); started.GetOperation() != nil {
-			r.StormFailovers = append(r.StormFailovers, db.id)
-		}
-	}
-	_ = sleep(ctx, time.Second) // the caller checks ctx
-}
-
-// avoidBackOff switches over each database whose last two moves were failovers. Forestall
-// delays further consecutive failovers by up to five minutes, and the rounds are meant to
-// be independent.
-func (s *suite) avoidBackOff(ctx context.Context) error {
-	for _, db := range s.world.databases {
-		if s.story.consecutiveFailovers(db.id) >= 2 {
-			if err := s.world.move(ctx, db); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// consecutiveFailovers counts a group's failovers since its last planned move.
-func (s *story) consecutiveFailovers(group string) (n int) {
-	for _, o := range slices.SortedFunc(maps.Values(s.operations), func(a, b *forestallpb.Operation) int { return cmp.Compare(a.GetSequence(), b.GetSequence()) }) {
-		switch kind := forestall.OperationKind(o.GetKind()); {
-		case o.GetGroup() != group || o.GetState() != string(forestall.Succeeded):
-		case kind == forestall.Failover:
-			n++
-		case kind == forestall.Switchover || kind == forestall.Failback:
-			n = 0
-		}
-	}
-	return n
 }
 
 // available reports whether some client has committed every write since the given time,

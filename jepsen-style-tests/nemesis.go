@@ -107,6 +107,10 @@ func nemeses() []nemesis {
 			inside := w.scenario.environmentOf(h)
 			return w.between(inside, w.others(inside...), lan.Link{Cut: true}), nil
 		})},
+		{name: "environment-lost", says: "every host of the primary's environment, including a server, loses power", lasts: failover, environment: true, strike: writer(func(w *world, h string) (func() error, error) {
+			inside := w.scenario.environmentOf(h)
+			return w.each(inside, (*host.Host).Reboot), w.each(inside, (*host.Host).LosePower)()
+		})},
 		{name: "node-cut-off", says: "the primary's host is partitioned from the cluster, but not from clients and their router", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
 			return w.between([]string{h}, w.others(h, "c1"), lan.Link{Cut: true}), nil
 		})},

@@ -33,9 +33,6 @@ func (r round) String() string {
 	if r.Manual != "" {
 		line += "\n    operator, on " + r.Target + ": " + r.Manual
 	}
-	if len(r.StormFailovers) > 0 {
-		line += "\n    operator, because of storm mode: failover of " + strings.Join(r.StormFailovers, ", ")
-	}
 	for _, v := range r.Violations {
 		line += "\n    " + v
 	}

@@ -36,17 +36,15 @@ const (
 
 // round is one harm and what came of it.
 type round struct {
-	Number  int    `json:"number"`
-	Nemesis string `json:"nemesis"`
-	Target  string `json:"target"` // the database that the fault and the operator aim at
-	Whom    string `json:"whom"`
-	Manual  string `json:"manual,omitempty"` // the operation ordered during the fault
-	// StormFailovers are the databases whose failover was ordered because of storm mode.
-	StormFailovers []string  `json:"storm_failovers,omitempty"`
-	Began          time.Time `json:"began"`
-	Struck         time.Time `json:"struck"`
-	Undone         time.Time `json:"undone"`
-	Ended          time.Time `json:"ended"`
+	Number  int       `json:"number"`
+	Nemesis string    `json:"nemesis"`
+	Target  string    `json:"target"` // the database that the fault and the operator aim at
+	Whom    string    `json:"whom"`
+	Manual  string    `json:"manual,omitempty"` // the operation ordered during the fault
+	Began   time.Time `json:"began"`
+	Struck  time.Time `json:"struck"`
+	Undone  time.Time `json:"undone"`
+	Ended   time.Time `json:"ended"`
 	// The longest times without a commit that the harm caused, of the control plane
 	// and of the target.
 	Pause         time.Duration    `json:"pause_ns"`
@@ -107,9 +105,6 @@ func (s *suite) begin(ctx context.Context, r *round) (load, error) {
 func (s *suite) fight(ctx context.Context, n nemesis, number int) (r round, err error) {
 	dice := rand.New(rand.NewPCG(s.seed, uint64(number)))
 	if err := s.world.healthy(ctx, 2*limit); err != nil {
-		return r, fmt.Errorf("before %s: %w", n.name, err)
-	}
-	if err := s.avoidBackOff(ctx); err != nil {
 		return r, fmt.Errorf("before %s: %w", n.name, err)
 	}
 	db := n.target(s.world.databases, dice)

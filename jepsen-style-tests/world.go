@@ -168,11 +168,6 @@ func (w *world) healthy(ctx context.Context, limit time.Duration) error {
 		if s.GetQuorumAtRisk() || int(s.GetNodesConnected()) != len(w.Agents) {
 			return false, fmt.Errorf("leader %s, quorum at risk %t, %d nodes connected", s.GetLeader(), s.GetQuorumAtRisk(), s.GetNodesConnected())
 		}
-		for _, storm := range s.GetStorms() { // a person's word: what failed was ours
-			if _, err := w.ClearStorm(ctx, &forestallpb.ClearStormRequest{Environment: storm.GetEnvironment(), Reason: "the fault is over"}); err != nil {
-				return false, err
-			}
-		}
 		for _, db := range w.databases {
 			if _, _, err := w.protected(ctx, db.id, db.copies); err != nil {
 				return false, err

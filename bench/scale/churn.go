@@ -53,8 +53,6 @@ func (c *churn) injectFaults(ctx context.Context, step int) error {
 		c.world.of(c.anyGroup()).crash()
 	}
 	switch step % 60 {
-	case 15:
-		c.clearStorms(ctx)
 	case 1:
 		i := c.random.IntN(c.size)
 		err := c.call(i, "Worker.Stop", nodeID(i))

@@ -219,16 +219,6 @@ func (f *fleet) untilSettled(ctx context.Context) error {
 	})
 }
 
-// clearStorms ends storm mode, and returns the number of environments that were in it.
-func (f *fleet) clearStorms(ctx context.Context) (cleared int) {
-	for _, env := range environments {
-		if _, err := f.cluster.ClearStorm(ctx, &forestallpb.ClearStormRequest{Environment: string(env), Reason: "benchmark"}); err == nil {
-			cleared++
-		}
-	}
-	return cleared
-}
-
 func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():

@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/local"
@@ -177,13 +175,8 @@ func (f *fleet) measureLeaderChange(ctx context.Context) error {
 	return f.untilSettled(ctx)
 }
 
-// measureMassFailure powers off one environment, a third of the fleet. That starts storm
-// mode, so the benchmark then does what an operator would.
+// measureMassFailure powers off one environment, a third of the fleet.
 func (f *fleet) measureMassFailure(ctx context.Context) error {
-	f.results.add("environments in storm mode before the loss", "%d", f.clearStorms(ctx))
-	if err := f.untilMetrics(ctx, "the end of storm mode", func(m metrics) bool { return m.sum("forestall_alert", "Storm") == 0 }); err != nil {
-		return err
-	}
 	var lost []forestall.NodeID
 	began := time.Now()
 	for i := 0; i < f.size; i += len(environments) {
@@ -192,38 +185,10 @@ func (f *fleet) measureMassFailure(ctx context.Context) error {
 	}
 	f.world.powerOff(lost...)
 	down := f.down()
-	if err := f.untilMetrics(ctx, "storm mode", func(m metrics) bool { return m.sum("forestall_alert", "Storm") > 0 }); err != nil {
-		return err
-	}
-	alerted := time.Since(began)
-	if err := f.failOver(ctx); err != nil {
-		return err
-	}
 	err := f.untilServing(ctx)
-	f.results.add("third of fleet lost: groups down, alert, all serving", "%d, %.1f s, %.1f s", len(down), alerted.Seconds(), time.Since(began).Seconds())
+	f.results.add("third of fleet lost: groups down, all serving", "%d, %.1f s", len(down), time.Since(began).Seconds())
 	f.reportFenced("third of fleet lost")
 	return err
-}
-
-// failOver requests a failover for each group that is down, until all were accepted.
-func (f *fleet) failOver(ctx context.Context) error {
-	var requests errgroup.Group
-	requests.SetLimit(16)
-	for _, id := range f.down() {
-		requests.Go(func() error {
-			return local.Until(ctx, patience, "a failover of "+string(id), func(ctx context.Context) (bool, error) {
-				if f.world.of(id).active() != "" {
-					return true, nil
-				}
-				_, err := f.cluster.StartOperation(ctx, &forestallpb.StartOperationRequest{Group: string(id), Kind: string(forestall.Failover), Reason: "site lost"})
-				if err != nil {
-					return false, errors.Join(err, sleep(ctx, time.Second))
-				}
-				return true, nil
-			})
-		})
-	}
-	return requests.Wait()
 }
 
 func quantiles(all []time.Duration) string {
