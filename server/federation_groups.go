@@ -123,7 +123,7 @@ func (f *federation) applyGroup(ctx context.Context, w rpc.Write, spec forestall
 			}
 		}
 		out.Group, _ = log.Group(spec.ID)
-		out.Departures, out.CrossSite = conf.Departures(spec), true
+		out.Departures, out.CrossSite, out.Exposure = conf.Departures(spec), true, sites.Warning(log, out.Group, time.Now())
 		return nil
 	})
 	return out, err

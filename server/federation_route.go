@@ -52,6 +52,10 @@ func (b backend) Route(ctx context.Context, datacenter, method string, req any) 
 	case !here && (datacenter != federationLog || s.Federation().ID == ""):
 		return f.toDatacenter(datacenter)
 	}
+	if r, ok := req.(*forestallpb.GetGroupRequest); ok && r.GetConsistency() != string(rpc.Linearizable) && f.leader().Address == "" {
+		conn, err := f.network.Client(wan.Log, f.name, b.cfg.advertise())
+		return lastKnown{conn}, err
+	}
 	if r, ok := req.(interface{ GetConsistency() string }); ok && r.GetConsistency() == string(rpc.Stale) {
 		return f.network.Client(wan.Log, f.name, b.cfg.advertise())
 	}

@@ -45,7 +45,7 @@ func (s *Server) describeFederation(ctx context.Context, plan string) *forestall
 		out.Datacenters = append(out.Datacenters, m)
 	}
 	for g := range log.Groups() {
-		e := sites.Expose(log, g, func(id forestall.ResourceID) *forestall.DataState {
+		e := sites.Expose(log, g, time.Now(), func(id forestall.ResourceID) *forestall.DataState {
 			if o, ok := s.seen.Observed(id); ok && time.Since(o.At) <= evidence.TTL {
 				return o.Data
 			}
@@ -131,7 +131,7 @@ func (s *Server) federationAlerts() []forestall.Alert {
 	}
 	all := s.federation.ownAlerts()
 	for _, a := range s.federation.state().Alerts() {
-		if a.Group != "" && a.Ended.IsZero() {
+		if a.Group != "" && a.Ended.IsZero() && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
 			all = append(all, forestall.Alert{Name: a.Name, Group: a.Group, Node: a.Node, Subject: a.Subject, Severity: a.Severity, Summary: a.Summary})
 		}
 	}
@@ -208,6 +208,9 @@ func (f *federation) addStatus(out, more *forestallpb.GetStatusResponse) {
 		names = append(names, d.Name)
 	}
 	out.Federation = append([]string{strings.Join(names, ", ")}, f.problems()...)
+	if slices.ContainsFunc(more.GetGroupStates(), func(in *forestallpb.GroupsInState) bool { return in.GetState() == staleState }) {
+		out.Federation = append(out.Federation, "the state of cross-site groups is stale: the leader of the federation log is unreachable")
+	}
 }
 
 // readLog repeats a read on the federation log, and returns all pages as one response of the same
@@ -247,5 +250,6 @@ func readLog[M proto.Message](ctx context.Context, f *federation, method string,
 	if err := read(wan.Member{Datacenter: f.name, Address: f.local.cfg.advertise()}); err != nil {
 		f.local.log.Debug("cross-site groups are missing from a response", "method", method, "err", err)
 	}
+	markStale(all)
 	return all
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/specdiff"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/sites"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -28,7 +29,11 @@ func (b backend) Protection() func(forestall.Group) forestall.Protection {
 	})
 	return func(g forestall.Group) forestall.Protection { // reads only the groups that are asked for
 		b.seen.Extend(view, append([]forestall.GroupID{g.Spec.ID}, units[g.Spec.ID]...), now)
-		return survey().Protection(g)
+		p := survey().Protection(g)
+		if p.State != "" {
+			p.Exposure = sites.Warning(s, g, now)
+		}
+		return p
 	}
 }
 

@@ -144,6 +144,7 @@ type Applied struct {
 	// CrossSite is true if the group has just entered the federation log, whose leader has no
 	// reports about it yet. Plan is then empty.
 	CrossSite bool
+	Exposure  string // see forestall.Protection; set only with CrossSite
 }
 
 // Deleted is the result of deleting a group.

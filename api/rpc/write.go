@@ -188,7 +188,9 @@ func (p *controlPlane) ApplyGroup(ctx context.Context, r *forestallpb.ApplyGroup
 		return nil, err
 	}
 	if a.CrossSite {
-		out.Group.Protection = nil
+		if out.Group.Protection = nil; a.Exposure != "" {
+			out.Group.Protection = &forestallpb.Protection{Exposure: a.Exposure}
+		}
 	}
 	out.Plan, err = decision(a.Plan)
 	return out, err

@@ -138,7 +138,7 @@ func groupRow(g *forestallpb.Group) []string {
 	s := g.GetSpec()
 	autonomy := cmp.Or(s.GetPolicy().GetAutonomy(), "recommend")
 	return []string{
-		s.GetId(), s.GetKind(), s.GetHome(), strings.Join(active, ","), number(standbys), g.GetState(),
+		s.GetId(), s.GetKind(), s.GetHome(), strings.Join(active, ","), number(standbys), groupState(g),
 		score, autonomy, g.GetOperation(), g.GetProtection().GetState(),
 	}
 }
@@ -148,6 +148,12 @@ func groupNotes(g *forestallpb.Group, holds []*forestallpb.Hold) string {
 	var notes []string
 	if s := g.GetConfigStatus(); s != "" && s != string(specdiff.Applied) {
 		notes = append(notes, "config "+spaced(s))
+	}
+	if g.GetStale() {
+		notes = append(notes, "federation log unreachable")
+	}
+	if g.GetProtection().GetExposure() != "" {
+		notes = append(notes, "cross-site failover is manual")
 	}
 	if g.GetDeleting() {
 		notes = append(notes, "being deleted")
@@ -213,7 +219,7 @@ func (a *app) drawGroup(w io.Writer, r *forestallpb.GetGroupResponse, holds []*f
 	g := r.GetGroup()
 	s := g.GetSpec()
 	facts(w,
-		"group", s.GetId(), "state", g.GetState(), "protection", protection(g.GetProtection()), "to fix", g.GetProtection().GetRemedy(),
+		"group", s.GetId(), "state", groupState(g), "protection", protection(g.GetProtection()), "to fix", g.GetProtection().GetRemedy(), "warning", g.GetProtection().GetExposure(),
 		"config", cmp.Or(unconfirmed(g), spaced(g.GetConfigStatus())), "kind", s.GetKind()+", driver "+s.GetDriver(), "home", s.GetHome(),
 		"writers", s.GetWriterPolicy(), "epoch", number(g.GetEpoch()), "autonomy", cmp.Or(s.GetPolicy().GetAutonomy(), "recommend"),
 		"move order", strings.Join(g.GetUnit(), ", then "), "moving", when(g.GetUnitMove() != nil, "to "+g.GetUnitMove().GetTo()+": "+g.GetUnitMove().GetReason()),

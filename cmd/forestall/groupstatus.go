@@ -15,11 +15,14 @@ import (
 // protection returns a group's protection state and its reason on one line.
 func protection(p *forestallpb.Protection) string {
 	label := map[forestall.ProtectionState]string{forestall.ProtectedManually: "manual failover only", forestall.Unprotected: "UNPROTECTED"}
-	return when(p != nil, cmp.Or(label[forestall.ProtectionState(p.GetState())], p.GetState())+": "+p.GetReason())
+	return when(p.GetState() != "", cmp.Or(label[forestall.ProtectionState(p.GetState())], p.GetState())+": "+p.GetReason())
 }
 
+// groupState returns the state of g, marked if it is only the last known one.
+func groupState(g *forestallpb.Group) string { return g.GetState() + when(g.GetStale(), " (stale)") }
+
 func drawProtection(w io.Writer, p *forestallpb.Protection) {
-	facts(w, "protection", protection(p), "to fix", p.GetRemedy())
+	facts(w, "protection", protection(p), "to fix", p.GetRemedy(), "warning", p.GetExposure())
 }
 
 // spaced turns an API value such as pending_restart into words.

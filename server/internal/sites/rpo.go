@@ -1,9 +1,8 @@
 package sites
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
+	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
@@ -28,7 +27,7 @@ type Exposure struct {
 
 // Expose computes the exposure of g. data returns a resource's current replication state,
 // or nil.
-func Expose(log fsm.State, g forestall.Group, data func(forestall.ResourceID) *forestall.DataState) Exposure {
+func Expose(log fsm.State, g forestall.Group, now time.Time, data func(forestall.ResourceID) *forestall.DataState) Exposure {
 	e := Exposure{RPO: RPOUnknown}
 	resources := log.ResourcesOf(g.Spec.ID)
 	var written forestall.Position
@@ -40,7 +39,7 @@ func Expose(log fsm.State, g forestall.Group, data func(forestall.ResourceID) *f
 			}
 		}
 	}
-	remote, synchronous := 0, 0
+	remote := 0
 	for _, r := range resources {
 		site := log.DatacenterOf(r.Environment)
 		if r.Role != forestall.RoleStandby {
@@ -52,9 +51,6 @@ func Expose(log fsm.State, g forestall.Group, data func(forestall.ResourceID) *f
 		if r.Phase == forestall.Steady && (r.Health == forestall.Healthy || r.Health == forestall.Unwell) {
 			remote++
 		}
-		if slices.Contains(g.Sync.Held.Members, r.ID) {
-			synchronous++
-		}
 		if d := data(r.ID); d != nil && d.Source != "" {
 			behind := max(d.LagBytes, forestall.Bytes(written.Offset-min(written.Offset, d.Received.Offset)))
 			if e.RPO == RPOUnknown || behind < e.LagBytes {
@@ -62,31 +58,28 @@ func Expose(log fsm.State, g forestall.Group, data func(forestall.ResourceID) *f
 			}
 		}
 	}
-	can, policy, held := g.Spec.Capabilities(), g.Spec.WithDefaults().Policy, g.Sync.Held
 	switch {
-	case !can.HoldsData:
+	case !g.Spec.Capabilities().HoldsData:
 		e.RPO = RPONone
-	case held.K > 0 && synchronous >= held.Quorum():
+	case log.NeedsRemoteStandby(g, g.Sync.Held):
 		e.RPO, e.Lag, e.LagBytes = RPOZero, 0, 0
 	}
-	switch autonomy := cmp.Or(policy.AutonomyFor[forestall.Failover], policy.Autonomy); {
-	case !log.Federation().Automatic:
-		e.Manual = "the federation has no witness"
+	switch e.Manual = log.NoTakeover(g, now); {
+	case e.Manual != "":
 	case remote == 0:
 		e.Manual = "no standby in another datacenter is ready"
-	case autonomy != forestall.Auto:
-		e.Manual = "autonomy is " + string(autonomy)
-	case g.Spec.WriterPolicy != forestall.Multi && policy.OnControlLoss == forestall.KeepWriting:
-		e.Manual = "on_control_loss is keep_writing"
-	case e.RPO == RPONone || e.RPO == RPOZero:
-	case can.Sync.Standbys > 0 && held.K == 0:
-		e.Manual = "no standby is confirmed to have all acknowledged writes"
-	case can.Sync.Standbys > 0:
-		e.Manual = fmt.Sprintf("commits wait for %s, which need not include another datacenter; set sync above the number of local standbys", held)
-	case policy.AutonomyFor[forestall.Failover] == "":
-		e.Manual = "replication is asynchronous; accept the loss with policy.autonomy_for.failover: auto"
+	case !revocable(log, g):
+		e.Manual = "the primary has not confirmed its remote standbys yet"
 	}
 	return e
+}
+
+// revocable reports whether another datacenter could make the lease of g's writer expire.
+func revocable(log fsm.State, g forestall.Group) bool {
+	writer, ok := log.SteadyWriter(g.Spec.ID)
+	return !ok || slices.ContainsFunc(log.ResourcesOf(g.Spec.ID), func(m forestall.Resource) bool {
+		return log.DatacenterOf(m.Environment) != log.DatacenterOf(writer.Environment) && log.Withholds(writer, m.ID) == nil
+	})
 }
 
 func with(set []string, name string) []string {

@@ -117,7 +117,7 @@ func TestRPOIsZeroOnlyIfEveryCommitLeavesTheDatacenter(t *testing.T) {
 	log = apply(t, log, fsm.ImportGroups{Transfer: tr})
 	for k, want := range []string{RPOLag, RPOLag, RPOZero} {
 		g.Sync.Held = forestall.Synchrony{K: k, Members: []forestall.ResourceID{"far", "near"}}
-		e := Expose(log, g, func(forestall.ResourceID) *forestall.DataState { return &forestall.DataState{Source: "writer"} })
+		e := Expose(log, g, time.Now(), func(forestall.ResourceID) *forestall.DataState { return &forestall.DataState{Source: "writer"} })
 		if e.RPO != want || (e.Manual == "") != (want == RPOZero) {
 			t.Errorf("%s: %+v", g.Sync.Held, e)
 		}

@@ -42,6 +42,19 @@ export function Plan({ decision }: { decision?: Message<"Decision"> }) {
 }
 
 export function ProtectionNotice({ protection }: { protection?: Message<"Protection"> }) {
+  return (
+    <>
+      <HostLossNotice protection={protection} />
+      {protection?.exposure && (
+        <Notice tone="warn" title="A failover to another datacenter would need an operator">
+          {protection.exposure}
+        </Notice>
+      )}
+    </>
+  );
+}
+
+function HostLossNotice({ protection }: { protection?: Message<"Protection"> }) {
   if (!protection?.state || protection.state === "protected") return null;
   return (
     <Notice

@@ -54,6 +54,11 @@ export default function GroupPage({ id }: { id: string }) {
               </Notice>
             ))}
           <Holds holds={status?.holds?.filter((hold) => affects(hold, group))} />
+          {group.stale && (
+            <Notice tone="warn" title="This state is stale">
+              The leader of the federation log is unreachable, so this page shows the last known state.
+            </Notice>
+          )}
           <ProtectionNotice protection={group.protection} />
           <div className="columns">
             <Stack>

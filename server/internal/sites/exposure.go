@@ -1,0 +1,47 @@
+package sites
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// Warning describes what the loss or isolation of the datacenter of g's primary would leave to
+// an operator. It returns "" if another datacenter would take over, or g has no primary.
+func Warning(log fsm.State, g forestall.Group, now time.Time) string {
+	why := log.NoTakeover(g, now)
+	if !log.Federation().Log || !g.Spec.Leased() || why == "" {
+		return ""
+	}
+	site := log.DatacenterOf(g.Spec.Home)
+	writer, placed := log.SteadyWriter(g.Spec.ID)
+	if placed {
+		site = log.DatacenterOf(writer.Environment)
+	}
+	// Until the standbys exist, the spec is the better explanation.
+	if sync := g.Spec.Capabilities().Sync.Standbys; sync > 0 && sync <= localStandbys(log, g.Spec, site) && len(g.Sync.Held.Members) <= sync && log.Federation().Automatic {
+		why = fmt.Sprintf("the standbys in %s can satisfy sync: %d; set sync above the number of local standbys", site, sync)
+	}
+	isolated := "the primary keeps running but cannot fail over"
+	switch loss := g.Spec.WithDefaults().Policy.OnControlLoss; {
+	case loss == forestall.Fence:
+		isolated = "the primary stops (on_control_loss: fence)"
+	case loss == forestall.Failsafe && log.Federation().Automatic && !log.Has(fsm.LeaseScopes):
+		isolated = "the primary stops (until the federation log has feature version 6)"
+	case log.NeedsRemoteStandby(g, g.Sync.Ordered):
+		isolated = "the primary keeps running, but its commits wait for a remote standby"
+	}
+	return fmt.Sprintf("if %[1]s is lost, failover is manual (%[2]s); while %[1]s is isolated, %[3]s", site, why, isolated)
+}
+
+// localStandbys returns the number of permanent standbys that spec names in a datacenter.
+func localStandbys(log fsm.State, spec forestall.GroupSpec, site string) (n int) {
+	for _, r := range spec.WithDefaults().Standbys {
+		if r.When.Always && log.DatacenterOf(r.Environment) == site && log.DatacenterOf(spec.Home) == site {
+			n = max(n, r.Count)
+		}
+	}
+	return n
+}
