@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/reconcile"
 )
 
 // confirmEpochsEvery limits the confirmations for an agent that sends extra reports.
@@ -24,7 +25,7 @@ func (a *agents) confirmEpochs(ctx context.Context, me *session, s fsm.State, se
 	}
 	var groups []forestall.GroupID
 	for _, st := range routers {
-		if g, ok := s.Group(st.Group); ok && g.Spec.Leased() {
+		if g, ok := s.Group(st.Group); ok && reconcile.Gated(g.Spec) {
 			groups = append(groups, st.Group)
 		}
 	}

@@ -49,7 +49,7 @@ type AssignedGroup struct {
 	Route *forestall.Route
 	// Adaptive is true if the router uses adaptive load balancing for Route.
 	Adaptive bool
-	// Leased is true if the group has a single writer, which holds a lease.
+	// Leased is true if routers check the epoch of the group's writer. See Gated.
 	Leased bool
 	// Members lists the nodes of a single-writer group.
 	Members []Member
@@ -80,3 +80,7 @@ func Members(s fsm.State, resources []forestall.Resource) []Member {
 func Adaptive(s fsm.State, g forestall.Group) bool {
 	return s.Has(fsm.Balance) && g.Spec.WriterPolicy == forestall.Multi && g.Spec.Listen != nil && g.Spec.Listen.Balance != forestall.BalanceFixed
 }
+
+// Gated reports whether routers drop the responses of a group's writer once its lease has
+// expired. An external endpoint keeps running then, and only a power-off can replace it.
+func Gated(s forestall.GroupSpec) bool { return s.Leased() && !s.Capabilities().Unmanaged }

@@ -281,8 +281,8 @@ func reachedOf(spec forestall.GroupSpec, candidates []forestall.Node) (nodes []f
 }
 
 func (c cachedGroup) update(s fsm.State, g forestall.Group, resources []forestall.Resource) cachedGroup {
-	hosted := AssignedGroup{ID: g.Spec.ID, Leased: g.Spec.Leased()}
-	if hosted.Leased {
+	hosted := AssignedGroup{ID: g.Spec.ID, Leased: Gated(g.Spec)}
+	if g.Spec.Leased() {
 		hosted.Members = Members(s, resources)
 	}
 	next := cachedGroup{spec: reuse(c.spec, new(g.Spec)), hosted: reuse(c.hosted, &hosted)}
