@@ -1,10 +1,11 @@
 package server
 
 import (
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/forestall/forestall/internal/gossip"
 )
 
 // withSeeds fills an empty join list with the other servers in gossip's member cache.
@@ -15,11 +16,9 @@ func (c Config) withSeeds() Config {
 		return c
 	}
 	for _, generation := range []Config{c, c.present()} {
-		cache, _ := os.ReadFile(filepath.Join(generation.DataDir, "serf", "members.snapshot")) // absent before the first start
-		for line := range strings.Lines(string(cache)) {
-			f := strings.Fields(line)
-			if len(f) == 3 && f[0] == "alive:" && strings.HasPrefix(f[1], serverName("")) && f[1] != serverName(generation.ID) && !slices.Contains(c.Join, f[2]) {
-				c.Join = append(c.Join, f[2])
+		for _, m := range gossip.Cached(filepath.Join(generation.DataDir, "serf")) {
+			if strings.HasPrefix(m.Name, serverName("")) && m.Name != serverName(generation.ID) && !slices.Contains(c.Join, m.Address) {
+				c.Join = append(c.Join, m.Address)
 			}
 		}
 	}

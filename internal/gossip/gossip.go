@@ -18,6 +18,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -76,6 +77,11 @@ type Member struct {
 	Address string // gossip address as host:port
 	Tags    map[string]string
 	Status  Status
+	// Ambiguous is true if the member is also alive at an older address. That lasts a few
+	// seconds after a move, and indefinitely if it runs twice.
+	Ambiguous bool
+
+	moves int // see alias
 }
 
 // Event is a member whose status or tags changed.
@@ -90,6 +96,9 @@ type Gossip struct {
 	serf    *serf.Serf
 	events  chan serf.Event
 	keyring *memberlist.Keyring
+
+	uninformed []Member // see chooseAlias
+	aliases    sync.Map // current alias by name, of the members that have moved
 }
 
 // Open starts listening for gossip. The caller must then call Run or Close.
@@ -103,7 +112,6 @@ func Open(cfg Config) (*Gossip, error) {
 	}
 	g := &Gossip{cfg: cfg, keyring: m.Keyring, events: make(chan serf.Event, eventQueue)}
 	c := serf.DefaultConfig()
-	c.NodeName = cfg.Name
 	c.Tags = cfg.Tags
 	c.EventCh = g.events
 	c.MemberlistConfig = m
@@ -112,7 +120,7 @@ func Open(cfg Config) (*Gossip, error) {
 	c.EnableNameConflictResolution = false // identity comes from certificates
 	c.LeavePropagateDelay = time.Second
 	if cfg.Snapshot != "" {
-		c.SnapshotPath = filepath.Join(cfg.Snapshot, "members.snapshot")
+		c.SnapshotPath = filepath.Join(cfg.Snapshot, cacheFile)
 		c.RejoinAfterLeave = true
 	}
 	t := cfg.Transport
@@ -121,9 +129,11 @@ func Open(cfg Config) (*Gossip, error) {
 			return nil, fmt.Errorf("open gossip as %s: %w", cfg.Name, err)
 		}
 	}
-	if ip, _, err := t.FinalAdvertiseAddr(m.AdvertiseAddr, m.AdvertisePort); err != nil || ip.IsUnspecified() {
+	ip, port, err := t.FinalAdvertiseAddr(m.AdvertiseAddr, m.AdvertisePort)
+	if err != nil || ip.IsUnspecified() {
 		return nil, errors.Join(fmt.Errorf("gossip %q: no address to advertise; set gossip_advertise to a host:port that other nodes can reach", cfg.Bind), t.Shutdown())
 	}
+	c.NodeName, g.uninformed = chooseAlias(cfg, net.JoinHostPort(ip.String(), strconv.Itoa(port)))
 	m.Transport = screen(t, cfg.Log)
 	if g.serf, err = serf.Create(c); err != nil {
 		return nil, errors.Join(fmt.Errorf("open gossip as %s: %w", cfg.Name, err), m.Transport.Shutdown())
@@ -136,7 +146,6 @@ func Open(cfg Config) (*Gossip, error) {
 // encryption and a cluster label.
 func memberlistConfig(cfg Config) (*memberlist.Config, error) {
 	m := memberlist.DefaultLANConfig()
-	m.Name = cfg.Name
 	m.Label = cfg.Cluster
 	keyring, err := memberlist.NewKeyring(nil, cfg.Key)
 	if err != nil {
@@ -146,7 +155,7 @@ func memberlistConfig(cfg Config) (*memberlist.Config, error) {
 	m.GossipVerifyIncoming, m.GossipVerifyOutgoing = true, true
 	// RequireNodeNames stays off: it refuses a join by address alone, and whom we
 	// join we do not know by name yet.
-	m.DeadNodeReclaimTime = 30 * time.Second // a restarted host may return at another address
+	m.DeadNodeReclaimTime = 30 * time.Second // for a member that has moved and lost its cache; see alias
 	m.UDPBufferSize = 1400
 	m.LogOutput, m.Logger = nil, log.New(logWriter{cfg.Log}, "", 0)
 	if err := setAddresses(m, cfg); err != nil {
@@ -173,6 +182,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	group.Go(func() error { g.stayJoined(ctx); return nil })
 	group.Go(func() error { g.stayMerged(ctx); return nil })
 	group.Go(func() error { g.stayKnown(ctx); return nil })
+	group.Go(func() error { g.announceMove(ctx); return nil })
 	_ = group.Wait()
 	return g.Close()
 }
@@ -192,11 +202,13 @@ func (g *Gossip) deliver(ctx context.Context) {
 			return
 		case e := <-g.events:
 			me, ok := e.(serf.MemberEvent)
-			if !ok || g.cfg.OnEvent == nil {
+			if !ok {
 				continue
 			}
 			for _, m := range me.Members {
-				g.cfg.OnEvent(Event{Member: member(m), Gone: me.Type == serf.EventMemberReap})
+				if e := g.event(member(m), me.Type == serf.EventMemberReap); g.cfg.OnEvent != nil {
+					g.cfg.OnEvent(e)
+				}
 			}
 		}
 	}
@@ -308,14 +320,17 @@ func (g *Gossip) Members() []Member {
 	for i, m := range ms {
 		out[i] = member(m)
 	}
-	slices.SortFunc(out, func(a, b Member) int { return strings.Compare(a.Name, b.Name) })
-	return out
+	return current(out)
 }
+
+// Address returns the host:port at which other members reach this one.
+func (g *Gossip) Address() string { return member(g.serf.LocalMember()).Address }
 
 // Alive reports whether gossip considers the named member alive.
 func (g *Gossip) Alive(name string) bool {
 	return slices.ContainsFunc(g.serf.Members(), func(m serf.Member) bool {
-		return m.Name == name && m.Status == serf.StatusAlive
+		n, _ := parseAlias(m.Name)
+		return n == name && m.Status == serf.StatusAlive
 	})
 }
 
@@ -325,6 +340,9 @@ func (g *Gossip) RTT(name string) (time.Duration, bool) {
 	ours, err := g.serf.GetCoordinate()
 	if err != nil {
 		return 0, false
+	}
+	if a, moved := g.aliases.Load(name); moved {
+		name, _ = a.(string)
 	}
 	theirs, ok := g.serf.GetCachedCoordinate(name)
 	if !ok || !ours.IsCompatibleWith(theirs) {
@@ -337,7 +355,8 @@ func member(m serf.Member) Member {
 	status := map[serf.MemberStatus]Status{
 		serf.StatusAlive: Alive, serf.StatusLeaving: Leaving, serf.StatusLeft: Left, serf.StatusFailed: Failed,
 	}[m.Status]
-	return Member{Name: m.Name, Address: net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))), Tags: m.Tags, Status: status}
+	name, moves := parseAlias(m.Name)
+	return Member{Name: name, Address: net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))), Tags: m.Tags, Status: status, moves: moves}
 }
 
 // logWriter turns serf's and memberlist's lines into ours, one level lower:

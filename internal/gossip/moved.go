@@ -1,0 +1,136 @@
+package gossip
+
+import (
+	"context"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// memberlist ignores a name's new address until the old one has been dead for some time. A
+// member that has moved therefore joins under an alias: its name and the number of its moves.
+// Member.Name never contains the alias.
+
+// aliasSeparator has capitals, which no ID can contain.
+const aliasSeparator = ".MOVED-"
+
+const cacheFile = "members.snapshot"
+
+func alias(name string, moves int) string {
+	if moves == 0 {
+		return name
+	}
+	return name + aliasSeparator + strconv.Itoa(moves)
+}
+
+func parseAlias(alias string) (name string, moves int) {
+	name, suffix, _ := strings.Cut(alias, aliasSeparator)
+	moves, _ = strconv.Atoi(suffix) // 0 without a suffix
+	return name, moves
+}
+
+// Cached returns the members that the cache in dir (see Config.Snapshot) lists, each at its
+// latest address. Only Name and Address are set.
+func Cached(dir string) []Member {
+	if dir == "" {
+		return nil
+	}
+	cache, _ := os.ReadFile(filepath.Join(dir, cacheFile)) // absent before the first start
+	var all []Member
+	for line := range strings.Lines(string(cache)) {
+		if f := strings.Fields(line); len(f) == 3 && f[0] == "alive:" && strings.HasSuffix(line, "\n") {
+			m := Member{Address: f[2]}
+			m.Name, m.moves = parseAlias(f[1])
+			all = append(all, m)
+		}
+	}
+	slices.Reverse(all)
+	return current(all)
+}
+
+// current sorts members by name, and keeps one alias of each: a live one if there is any,
+// and among those the newest.
+func current(all []Member) []Member {
+	slices.SortStableFunc(all, func(a, b Member) int {
+		switch {
+		case a.Name != b.Name:
+			return strings.Compare(a.Name, b.Name)
+		case a.Status == Alive && b.Status != Alive:
+			return -1
+		case a.Status != Alive && b.Status == Alive:
+			return 1
+		}
+		return b.moves - a.moves
+	})
+	out := all[:0]
+	for _, m := range all {
+		if last := len(out) - 1; last < 0 || out[last].Name != m.Name {
+			out = append(out, m)
+		} else if m.Status == Alive {
+			out[last].Ambiguous = true
+		}
+	}
+	return out
+}
+
+// chooseAlias returns the alias of the member that starts at address. If it has moved, it
+// also returns the other cached members, which cannot know where it is.
+func chooseAlias(cfg Config, address string) (_ string, uninformed []Member) {
+	cached := Cached(cfg.Snapshot)
+	i := slices.IndexFunc(cached, func(m Member) bool { return m.Name == cfg.Name })
+	if i < 0 {
+		return cfg.Name, nil
+	}
+	moves := cached[i].moves
+	if cached[i].Address == address {
+		return alias(cfg.Name, moves), nil
+	}
+	cfg.Log.Info("the gossip address has changed", "from", cached[i].Address, "to", address)
+	return alias(cfg.Name, moves+1), slices.Delete(cached, i, i+1)
+}
+
+// announceMove contacts the former members that are not in the pool, in random order. One that
+// responds introduces all that it knows. Serf itself stops at the first response, which may
+// be from another member that has moved.
+func (g *Gossip) announceMove(ctx context.Context) {
+	rand.Shuffle(len(g.uninformed), func(i, j int) { g.uninformed[i], g.uninformed[j] = g.uninformed[j], g.uninformed[i] })
+	for _, m := range g.uninformed {
+		if g.Alive(m.Name) {
+			continue
+		}
+		g.Contact(m.Address)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+// Contact exchanges member lists with the member at address, in the background. Unlike Join, it
+// does not queue behind attempts to reach addresses that are gone, which take 10 s each.
+func (g *Gossip) Contact(address string) {
+	go func() {
+		_, err := g.serf.Memberlist().Join([]string{address})
+		g.cfg.Log.Debug("gossip join", "err", err)
+	}()
+}
+
+// event describes a change of m. The end of an old alias is not a failure of the member.
+func (g *Gossip) event(m Member, gone bool) Event {
+	if _, moved := g.aliases.Load(m.Name); !moved && m.moves == 0 {
+		return Event{Member: m, Gone: gone}
+	}
+	for _, now := range g.Members() {
+		if now.Name == m.Name {
+			g.aliases.Store(m.Name, alias(now.Name, now.moves))
+			return Event{Member: now}
+		}
+	}
+	g.aliases.Delete(m.Name)
+	return Event{Member: m, Gone: gone}
+}
