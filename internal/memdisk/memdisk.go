@@ -1,6 +1,6 @@
 // Package memdisk simulates a disk for Raft's log, vote and snapshots. Completed
 // writes survive a crash, and interrupted ones are atomic. Tests can make the disk
-// slow or make it hang.
+// slow or full, or make it hang.
 package memdisk
 
 import (
@@ -11,6 +11,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -21,6 +22,7 @@ type Disk struct {
 	mu      sync.Mutex // guards all below, volumes too
 	volumes map[string]*Volume
 	slow    time.Duration
+	full    bool
 	hung    chan struct{} // closed when it answers again; nil: it does
 	pending []*write      // begun, in order
 }
@@ -100,6 +102,13 @@ func (d *Disk) Slow(by time.Duration) {
 	d.slow = by
 }
 
+// SetFull makes writes fail with ENOSPC, or succeed again.
+func (d *Disk) SetFull(full bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.full = full
+}
+
 // Crash returns the disk as a restarted process would find it. Writes in progress are
 // included if kept is true. Later writes to d do not affect the result.
 func (d *Disk) Crash(kept bool) *Disk {
@@ -119,9 +128,13 @@ func (d *Disk) Crash(kept bool) *Disk {
 }
 
 // write does what do says once the disk gets to it.
-func (v *Volume) write(do func(*Volume)) {
+func (v *Volume) write(do func(*Volume)) error {
 	d, w := v.disk, &write{v.name, do}
 	d.mu.Lock()
+	if d.full {
+		d.mu.Unlock()
+		return fmt.Errorf("write %s: %w", v.name, syscall.ENOSPC)
+	}
 	d.pending = append(d.pending, w)
 	slow := d.slow
 	d.mu.Unlock()
@@ -136,6 +149,7 @@ func (v *Volume) write(do func(*Volume)) {
 	defer d.mu.Unlock()
 	d.pending = slices.DeleteFunc(d.pending, func(p *write) bool { return p == w })
 	do(v)
+	return nil
 }
 
 // FirstIndex implements raft.LogStore.
@@ -170,7 +184,7 @@ func (v *Volume) StoreLog(l *raft.Log) error { return v.StoreLogs([]*raft.Log{l}
 // StoreLogs implements raft.LogStore.
 func (v *Volume) StoreLogs(logs []*raft.Log) error {
 	logs = slices.Clone(logs)
-	v.write(func(v *Volume) {
+	return v.write(func(v *Volume) {
 		for _, l := range logs {
 			v.logs[l.Index] = l
 			if v.low == 0 {
@@ -179,12 +193,11 @@ func (v *Volume) StoreLogs(logs []*raft.Log) error {
 			v.high = max(v.high, l.Index)
 		}
 	})
-	return nil
 }
 
 // DeleteRange implements raft.LogStore.
 func (v *Volume) DeleteRange(lo, hi uint64) error {
-	v.write(func(v *Volume) {
+	return v.write(func(v *Volume) {
 		for i := lo; i <= hi; i++ {
 			delete(v.logs, i)
 		}
@@ -198,14 +211,12 @@ func (v *Volume) DeleteRange(lo, hi uint64) error {
 			v.low, v.high = 0, 0
 		}
 	})
-	return nil
 }
 
 // Set implements raft.StableStore.
 func (v *Volume) Set(key, value []byte) error {
 	value = bytes.Clone(value)
-	v.write(func(v *Volume) { v.keys[string(key)] = value })
-	return nil
+	return v.write(func(v *Volume) { v.keys[string(key)] = value })
 }
 
 // Get implements raft.StableStore.
@@ -277,8 +288,7 @@ func (x *snapshot) Cancel() error { return nil }
 // Close publishes the snapshot and retains the previous one.
 func (x *snapshot) Close() error {
 	x.meta.Size = int64(x.data.Len())
-	x.on.write(func(v *Volume) {
+	return x.on.write(func(v *Volume) {
 		v.snapshots = append([]*snapshot{x}, v.snapshots[:min(1, len(v.snapshots))]...)
 	})
-	return nil
 }

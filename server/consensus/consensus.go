@@ -73,6 +73,10 @@ type Config struct {
 	Log     *slog.Logger
 	Metrics prometheus.Registerer // optional
 
+	// Locate, if set, returns a member's current address, or "" if the one in the member list
+	// applies. It lets servers that have moved elect a leader. It must not block.
+	Locate func(forestall.ServerID) string
+
 	// OnApply is called in order after each entry, with the new state and its events.
 	// After a snapshot restore it is called without events, and the callee must reread the
 	// state. It must not block, because it runs on the apply path.
@@ -108,6 +112,7 @@ type Node struct {
 	machine *machine
 	metrics *metrics
 	dog     *watchdog
+	disk    *diskWriter
 	// stalledIn is the term of the leadership that the last stall cost; 0: none, or another led and committed since.
 	stalledIn atomic.Uint64
 	upkeep    *upkeep
@@ -170,6 +175,7 @@ func Open(cfg Config) (*Node, error) {
 	n.machine.term = n.applied
 	n.hint = n.handOver
 	n.dog = newWatchdog(t.stall, n.stalled, n.unstalled)
+	n.disk = newDiskWriter(cfg.Log, n.metrics.writeFailing)
 	if err := n.start(); err != nil {
 		if n.trans != nil {
 			_ = n.trans.Close()
@@ -190,12 +196,13 @@ func (n *Node) start() error {
 	if n.stores = stores; err != nil {
 		return err
 	}
+	logs.disk, votes.disk = n.disk, n.disk
 	cached, err := raft.NewLogCache(logCache, logs)
 	if err != nil {
 		return fmt.Errorf("cache the log: %w", err)
 	}
 	logger := newLogger(n.cfg.Log)
-	n.trans = newTransport(n.cfg.Stream, n.dog, logger)
+	n.trans = newTransport(n.cfg, n.dog, n.disk, logger)
 	if n.raft, err = raft.NewRaft(n.raftConfig(logger), n.machine, cached, votes, n.stores.Snapshots, n.trans); err != nil {
 		return fmt.Errorf("start raft: %w", cmp.Or(n.machine.broken, err)) // raft does not say why it cannot restore
 	}
@@ -305,6 +312,7 @@ func (n *Node) Close() error {
 		}()
 		// Before raft is down: its goroutines wait for answers of peers.
 		_ = n.trans.Close()
+		close(n.disk.stop) // only now: see voteStore.SetUint64
 		t := time.NewTimer(closeTimeout)
 		defer t.Stop()
 		select {
@@ -361,6 +369,12 @@ func (n *Node) State() fsm.State { return *n.machine.state.Load() }
 // Leader returns the current leader as known to this server, or empty values if there
 // is none.
 func (n *Node) Leader() (id forestall.ServerID, address string) {
+	if _, err := n.disk.state(); err != nil {
+		if l := n.trans.leader.Load(); l != nil && time.Since(l.at) < 2*n.timing.heartbeat {
+			return forestall.ServerID(l.id), string(l.address)
+		}
+		return "", ""
+	}
 	a, i := n.raft.LeaderWithID()
 	return forestall.ServerID(i), string(a)
 }

@@ -25,6 +25,7 @@ type logStore struct {
 	inner       raft.LogStore
 	snaps       raft.SnapshotStore
 	dog         *watchdog
+	disk        *diskWriter
 	metrics     *metrics
 	fail        func(error)
 	log         *slog.Logger
@@ -76,7 +77,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	}
 	start := time.Now()
 	done := s.dog.begin()
-	err := s.inner.StoreLogs(sealed)
+	err := s.disk.write(func() error { return s.inner.StoreLogs(sealed) })
 	done()
 	s.metrics.storeSeconds.Observe(time.Since(start).Seconds())
 	if err != nil {

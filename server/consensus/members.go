@@ -20,11 +20,16 @@ import (
 type Server struct {
 	ID      forestall.ServerID
 	Address string // Raft address as host:port
-	Voter   bool   // false until the server has been stable for Config.StableAfter
-	Leader  bool
+	// Previous is the address in the member list, if the server has moved since it was recorded.
+	Previous string
+	Voter    bool // false until the server has been stable for Config.StableAfter
+	Leader   bool
 	// Contact is the time since the server last responded to the leader. It is 0 for the
 	// leader itself, and negative if there was no response or this node is not the leader.
 	Contact time.Duration
+	// WriteError is why the server cannot write its log, or empty. Only the leader knows it for
+	// other servers.
+	WriteError string
 }
 
 // HasState reports whether this server has ever been part of a cluster.
@@ -96,8 +101,11 @@ func (n *Node) Servers() []Server {
 	var out []Server
 	for _, s := range n.configuration().Servers {
 		v := Server{
-			ID: forestall.ServerID(s.ID), Address: string(s.Address), Voter: s.Suffrage == raft.Voter,
-			Leader: forestall.ServerID(s.ID) == leader, Contact: -1,
+			ID: forestall.ServerID(s.ID), Address: string(n.cfg.locate(s.ID, s.Address)), Voter: s.Suffrage == raft.Voter,
+			Leader: forestall.ServerID(s.ID) == leader, Contact: -1, WriteError: n.writeError(s.ID),
+		}
+		if v.Address != string(s.Address) {
+			v.Previous = string(s.Address)
 		}
 		if leading && v.ID == n.cfg.ID {
 			v.Contact = 0
@@ -119,17 +127,24 @@ func (n *Node) server(id forestall.ServerID) (Server, bool) {
 }
 
 // AddServer adds a server as a non-voter, or updates a member's address. The server
-// becomes a voter once it is stable. AddServer must be called on the leader.
+// becomes a voter once it is stable. A member may take the address of another, so the caller
+// must have verified who is there. AddServer must be called on the leader.
 func (n *Node) AddServer(ctx context.Context, id forestall.ServerID, address string) error {
 	t := n.tenure.Load()
 	if t == nil {
 		return fmt.Errorf("add server %s: %w", id, forestall.ErrNotLeader)
 	}
+	_, member := n.server(id)
 	for _, s := range n.configuration().Servers {
 		switch {
-		case s.ID == raft.ServerID(id) && s.Address == raft.ServerAddress(address):
+		case s.Address != raft.ServerAddress(address):
+		case s.ID == raft.ServerID(id):
 			return nil
-		case s.ID != raft.ServerID(id) && s.Address == raft.ServerAddress(address):
+		case member:
+			if err := n.vacate(ctx, s.ID); err != nil {
+				return err
+			}
+		default:
 			return fmt.Errorf("add server %s: server %s already uses address %s; remove it first: %w", id, s.ID, address, forestall.ErrConflict)
 		}
 	}
@@ -159,7 +174,7 @@ func (n *Node) RemoveServer(ctx context.Context, id forestall.ServerID) error {
 				continue
 			}
 			left++
-			if v.Contact >= 0 && v.Contact < 2*n.timing.heartbeat {
+			if v.Contact >= 0 && v.Contact < 2*n.timing.heartbeat && v.WriteError == "" {
 				there++
 			}
 		}

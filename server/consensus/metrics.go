@@ -9,6 +9,7 @@ import (
 // metrics answers: do we commit, how fast, and what did the guards catch?
 type metrics struct {
 	leader        prometheus.Gauge
+	writeFailing  prometheus.Gauge
 	stalls        prometheus.Counter
 	cutsRefused   prometheus.Counter
 	damaged       prometheus.Counter
@@ -22,6 +23,7 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 	seconds := prometheus.ExponentialBuckets(100e-6, 2, 18) // 0.1 ms to 13 s
 	m := &metrics{
 		leader:        prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_raft_leader", Help: "Whether this server is the Raft leader (1) or not (0)."}),
+		writeFailing:  prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_raft_log_write_failing", Help: "Whether the disk is rejecting writes to the Raft log (1) or not (0)."}),
 		stalls:        prometheus.NewCounter(prometheus.CounterOpts{Name: "forestall_raft_log_stalls_total", Help: "Number of Raft log writes that stalled long enough to suspend replication and heartbeats."}),
 		cutsRefused:   prometheus.NewCounter(prometheus.CounterOpts{Name: "forestall_raft_log_cuts_refused_total", Help: "Number of rejected attempts to truncate committed entries. Any increase indicates a bug or an attack."}),
 		damaged:       prometheus.NewCounter(prometheus.CounterOpts{Name: "forestall_raft_log_damaged_total", Help: "Number of Raft log entries read from disk with a checksum mismatch."}),
@@ -33,7 +35,7 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 	if r == nil {
 		return m, nil
 	}
-	for _, c := range []prometheus.Collector{m.leader, m.stalls, m.cutsRefused, m.damaged, m.refused, m.storeSeconds, m.commitSeconds, m.entryRequests} {
+	for _, c := range []prometheus.Collector{m.leader, m.writeFailing, m.stalls, m.cutsRefused, m.damaged, m.refused, m.storeSeconds, m.commitSeconds, m.entryRequests} {
 		if err := r.Register(c); err != nil {
 			return nil, fmt.Errorf("register metrics: %w", err)
 		}

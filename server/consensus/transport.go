@@ -22,16 +22,20 @@ var errStalled = errors.New("replication is suspended because the local log stor
 // filter (raft#695). What elects is asked again where an old connection was closed.
 type transport struct {
 	*raft.NetworkTransport
-	dog  *watchdog
-	raft atomic.Pointer[raft.Raft]
-	rpcs chan raft.RPC
-	done chan struct{}
-	once sync.Once
+	dog    *watchdog
+	disk   *diskWriter
+	target func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
+	leader atomic.Pointer[sender] // see noteLeader
+	raft   atomic.Pointer[raft.Raft]
+	rpcs   chan raft.RPC
+	done   chan struct{}
+	once   sync.Once
 
 	number atomic.Uint64 // of the newest append, or of the newest question who follows us
 
-	mu    sync.Mutex // guards peers
-	peers map[raft.ServerID]contact
+	mu         sync.Mutex // guards all below
+	peers      map[raft.ServerID]contact
+	rejections map[raft.ServerID]rejection
 }
 
 // contact is what a peer's newest answer to an append said.
@@ -48,12 +52,13 @@ var (
 	_ raft.WithClose   = (*transport)(nil)
 )
 
-func newTransport(stream raft.StreamLayer, dog *watchdog, logger hclogger) *transport {
+func newTransport(cfg Config, dog *watchdog, disk *diskWriter, logger hclogger) *transport {
 	t := &transport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: stream, MaxPool: transportPool, Timeout: transportTimeout, MaxRPCsInFlight: maxInFlight, Logger: logger,
+			Stream: cfg.Stream, MaxPool: transportPool, Timeout: transportTimeout, MaxRPCsInFlight: maxInFlight, Logger: logger,
 		}),
 		dog: dog, rpcs: make(chan raft.RPC), done: make(chan struct{}), peers: map[raft.ServerID]contact{},
+		disk: disk, target: cfg.target, rejections: map[raft.ServerID]rejection{},
 	}
 	go t.forward()
 	return t
@@ -85,6 +90,8 @@ func (t *transport) enqueue(rpc raft.RPC) {
 	switch c := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		c.LeaderCommitIndex = min(c.LeaderCommitIndex, c.PrevLogEntry+uint64(len(c.Entries)))
+	case *raft.RequestVoteRequest:
+		nameCandidate(c)
 	case *raft.InstallSnapshotRequest:
 		if t.holds(c) {
 			_, err := io.Copy(io.Discard, rpc.Reader)
@@ -95,11 +102,22 @@ func (t *transport) enqueue(rpc raft.RPC) {
 	t.give(rpc)
 }
 
+// give passes a request to raft's main loop, or rejects it while that waits for the disk.
 func (t *transport) give(rpc raft.RPC) {
-	select {
-	case t.rpcs <- rpc:
-	case <-t.done:
-		rpc.Respond(nil, raft.ErrTransportShutdown)
+	for {
+		failing, err := t.disk.state()
+		if err != nil {
+			rpc.Respond(nil, fmt.Errorf("%s%w", writeErrorPrefix, err))
+			return
+		}
+		select {
+		case t.rpcs <- rpc:
+			return
+		case <-t.done:
+			rpc.Respond(nil, raft.ErrTransportShutdown)
+			return
+		case <-failing:
+		}
 	}
 }
 
@@ -132,6 +150,9 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
 func (t *transport) SetHeartbeatHandler(fast func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
 		hb, ok := rpc.Command.(*raft.AppendEntriesRequest)
+		if ok {
+			t.noteLeader(hb)
+		}
 		if r := t.raft.Load(); ok && r != nil && r.State() == raft.Follower && hb.Term == r.CurrentTerm() {
 			fast(rpc)
 			return
@@ -146,7 +167,9 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 		return errStalled
 	}
 	number := t.number.Add(1)
-	if err := t.NetworkTransport.AppendEntries(id, to, req, resp); err != nil {
+	err := t.NetworkTransport.AppendEntries(id, t.target(id, to), req, resp)
+	t.noteWrite(id, resp.Success && req.PrevLogEntry+uint64(len(req.Entries)) > 0, err) // a heartbeat needs no disk
+	if err != nil {
 		return err
 	}
 	t.mu.Lock()
@@ -165,7 +188,9 @@ func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req
 	if t.dog.shut() {
 		return errStalled
 	}
-	return t.NetworkTransport.InstallSnapshot(id, to, req, resp, data)
+	err := t.NetworkTransport.InstallSnapshot(id, t.target(id, to), req, resp, data)
+	t.noteWrite(id, resp.Success, err)
+	return err
 }
 
 // AppendEntriesPipeline opens a pipeline that also stops during a stall. When
@@ -175,7 +200,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 	if t.dog.shut() {
 		return nil, errStalled
 	}
-	p, err := t.NetworkTransport.AppendEntriesPipeline(id, to)
+	p, err := t.NetworkTransport.AppendEntriesPipeline(id, t.target(id, to))
 	if err != nil {
 		return nil, err // as it is: raft compares it
 	}
@@ -207,17 +232,17 @@ func afresh(call func() error) (err error) {
 
 // RequestVote requests a vote. It is safe to retry.
 func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return afresh(func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
+	return afresh(func() error { return t.NetworkTransport.RequestVote(id, t.target(id, to), req, resp) })
 }
 
 // RequestPreVote asks whether a peer would grant its vote.
 func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return afresh(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
+	return afresh(func() error { return t.NetworkTransport.RequestPreVote(id, t.target(id, to), req, resp) })
 }
 
 // TimeoutNow asks a peer to start an election.
 func (t *transport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return afresh(func() error { return t.NetworkTransport.TimeoutNow(id, to, req, resp) })
+	return afresh(func() error { return t.NetworkTransport.TimeoutNow(id, t.target(id, to), req, resp) })
 }
 
 // contact is the newest answer of a peer; false if it never gave one.
@@ -235,7 +260,7 @@ func (t *transport) successor(voters []raft.Server, recent time.Duration) (raft.
 	newest, found := contact{}, false
 	for _, v := range voters {
 		c, ok := t.contact(v.ID)
-		if !ok || time.Since(c.at) > recent {
+		if _, failing := t.rejection(v.ID); !ok || failing || time.Since(c.at) > recent {
 			continue
 		}
 		if !found || c.lastIndex > newest.lastIndex || c.lastIndex == newest.lastIndex && v.ID < best.ID {

@@ -40,6 +40,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // else. The term never falls.
 type voteStore struct {
 	inner raft.StableStore
+	disk  *diskWriter
 
 	mu      sync.Mutex // guards all below
 	saved   vote
@@ -85,7 +86,7 @@ func read(s raft.StableStore, key []byte) ([]byte, error) {
 }
 
 func (s *voteStore) write(v vote) error {
-	if err := s.inner.Set(keyRecord, v.encode()); err != nil {
+	if err := s.disk.write(func() error { return s.inner.Set(keyRecord, v.encode()) }); err != nil {
 		return fmt.Errorf("store term and vote: %w", err)
 	}
 	s.saved = v
@@ -106,7 +107,12 @@ func (s *voteStore) SetUint64(key []byte, v uint64) error {
 		}
 		next := s.saved
 		next.term = v
-		return s.write(next)
+		if err := s.write(next); !errors.Is(err, errAbandoned) {
+			return err
+		}
+		// The library panics on an error. The transport is closed and all further writes fail,
+		// so the term that was not stored has no effect.
+		return nil
 	case bytes.Equal(key, keyVoteTerm):
 		s.pending = v
 		return nil

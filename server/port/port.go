@@ -279,9 +279,15 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 // Addr returns the advertised address.
 func (s *streamLayer) Addr() net.Addr { return s.addr }
 
+// Target implements consensus.Authenticator.
+func (*streamLayer) Target(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
+	return address + "@" + raft.ServerAddress(id)
+}
+
 // Dial connects to another server of our cluster, handshake included, within
-// timeout.
-func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+// timeout. If target comes from Target, the certificate must be that server's.
+func (s *streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	address, want, named := strings.Cut(string(target), "@")
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	go func() { // Close must not wait for a host that does not answer
@@ -291,7 +297,7 @@ func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 		case <-ctx.Done():
 		}
 	}()
-	raw, err := s.cfg.Dial(ctx, "tcp", string(address))
+	raw, err := s.cfg.Dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("dial server %s: %w", address, err)
 	}
@@ -303,6 +309,10 @@ func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	if got := c.ConnectionState().NegotiatedProtocol; got != RaftProtocol {
 		_ = c.Close()
 		return nil, fmt.Errorf("dial server %s: negotiated protocol %q, expected %s", address, got, RaftProtocol)
+	}
+	if id, _ := tlsx.IdentityOf(c.ConnectionState()); named && id.Name != want {
+		_ = raw.Close()
+		return nil, fmt.Errorf("dial server %s at %s: server %s has that address now", want, address, id.Name)
 	}
 	conn := &raftConn{Conn: c, closed: make(chan struct{}), layer: s}
 	if !s.track(conn) {
