@@ -140,6 +140,7 @@ type Agent struct {
 	watchers keeperOf[*watcher]
 	epochs   epochs
 	keys     keySync
+	gossiped gossipedServers
 	shutdown shutdownState
 }
 
@@ -158,7 +159,12 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 	if err != nil {
 		return err
 	}
-	err = a.run(netallow.With(ctx, cfg.Addresses()))
+	if err = a.waitWhileCopy(ctx); err == nil {
+		err = a.run(netallow.With(ctx, cfg.Addresses()))
+	}
+	if errors.Is(err, errDuplicate) {
+		err = a.markDuplicate()
+	}
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		err = nil
 	}
@@ -277,11 +283,11 @@ func (a *Agent) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// servers are those that the last assignment named, and those of the configuration,
-// which may all have been replaced since.
+// servers returns the servers of the last assignment, of gossip and of the configuration.
+// Any of these lists may be outdated.
 func (a *Agent) servers() []string {
 	var all []string
-	for _, s := range slices.Concat(a.current.Load().Servers, a.cfg.Servers) {
+	for _, s := range slices.Concat(a.current.Load().Servers, a.gossiped.list(), a.cfg.Servers) {
 		if !slices.Contains(all, s) {
 			all = append(all, s)
 		}
@@ -309,6 +315,7 @@ func (a *Agent) newUplink(l *links) *uplink {
 				Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAt, Federates: true, Deltas: true,
 				Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots), //nolint:gosec // the configuration was checked
 			}
+			h.BootId, h.Gossip = a.bootID(), a.gossipAddress()
 			h.Holdings, h.Complete = a.holdings(ctx)
 			h.CrossSite = a.current.Load().message.GetCrossSite()
 			for g, e := range a.epochs.read(ctx) {
@@ -627,7 +634,7 @@ func (a *Agent) openGossip() (*gossip.Gossip, error) {
 		Tags: map[string]string{
 			gossip.TagRole: "agent", gossip.TagEnvironment: string(a.node.Environment), gossip.TagID: string(a.cfg.Node),
 		},
-		Join: a.node.Gossip, Snapshot: a.home.path("gossip"), Log: a.log,
+		Join: a.node.Gossip, Snapshot: a.home.path("gossip"), Log: a.log, OnEvent: a.gossiped.note,
 	}
 	if a.parts.Gossip != nil {
 		a.parts.Gossip(&gc)

@@ -19,10 +19,11 @@ type renewer struct {
 	*links
 	// crossSite reports whether the federation log manages a group.
 	crossSite func(forestall.GroupID) bool
+	bootID    string
 }
 
 func (a *Agent) newRenewer() *renewer {
-	return &renewer{links: &links{servers: a.servers, connections: connections[string]{dial: a.dial}}, crossSite: a.isCrossSite}
+	return &renewer{links: &links{servers: a.servers, connections: connections[string]{dial: a.dial}}, crossSite: a.isCrossSite, bootID: a.bootID()}
 }
 
 // hedge is the part of a request's time, one in so many, after which the other
@@ -31,7 +32,7 @@ const hedge = 3
 
 // renew implements lease.Renew.
 func (r *renewer) renew(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch, revision uint64, holds bool) (lease.Answer, error) {
-	return r.question(ctx, &forestallpb.RenewRequest{Group: string(group), Resource: string(resource), Epoch: epoch, Revision: revision, Holds: holds})
+	return r.question(ctx, &forestallpb.RenewRequest{Group: string(group), Resource: string(resource), Epoch: epoch, Revision: revision, Holds: holds, BootId: r.bootID})
 }
 
 // stands implements lease.Ask.

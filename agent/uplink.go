@@ -108,10 +108,13 @@ func (h *hunt) after(address, hint string, found bool) (to string, wait bool) {
 	return h.servers[h.next], true
 }
 
-// Run stays connected to the leader, reconnecting as needed, until ctx is cancelled.
+// Run stays connected to the leader, reconnecting as needed, until ctx is cancelled. It fails
+// only with errDuplicate.
 func (u *uplink) Run(ctx context.Context) error {
 	var background sync.WaitGroup
 	defer background.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	background.Go(func() { u.preconnect(ctx, u.servers) })
 	h := hunt{servers: u.servers()}
 	address, wait, tries := h.servers[0], false, 0
@@ -125,6 +128,8 @@ func (u *uplink) Run(ctx context.Context) error {
 		}
 		took := time.Since(began)
 		switch {
+		case errors.Is(err, errDuplicate):
+			return err
 		case found:
 			refused = ""
 			u.log.Info("lost the connection to the leader; reconnecting", "peer", address, "took", took, "err", err)
@@ -321,6 +326,9 @@ func (s *session) receive(ctx context.Context) error {
 	for {
 		m, err := s.stream.Recv()
 		if err != nil {
+			if len(s.stream.Trailer().Get(convert.DuplicateTrailer)) > 0 {
+				return errDuplicate
+			}
 			return convert.FromError(err)
 		}
 		switch m := m.GetItem().(type) {

@@ -139,7 +139,7 @@ func (w *watcher) look(ctx context.Context) {
 	seen.Resource, seen.At = w.id, at
 	seen.Epoch, seen.Glass = w.a.epochs.of(as.Resource.Group), w.a.epochs.glass(ctx, as.Resource.Group, w.id)
 	seen.CPU, seen.CPUs = w.a.evidence.CPUs(w.id)
-	if seen.Address == "" {
+	if seen.Address == "" || w.staysAtOldAddress(ctx, as.Resource, seen) {
 		seen.Address = as.Resource.Address
 	}
 	seen.Config = w.config.report(seen, before.Ended, as.encoded)

@@ -63,6 +63,9 @@ func (s *Server) notifyAlertmanager(ctx context.Context, to Webhook) error {
 					Name: "QuorumLost", Severity: "critical", Subject: string(s.cfg.ID), Since: healthy,
 					Summary: "server " + string(s.cfg.ID) + " cannot reach a majority of the servers; without one, no failover is possible",
 				}
+				for _, a := range s.writeAlerts() {
+					lost.Summary += "; " + a.Summary
+				}
 			case firing && !isolated:
 				lost.Ended = now
 			}

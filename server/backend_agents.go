@@ -22,9 +22,15 @@ func (b backend) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink
 		return stream.Send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Redirect{Redirect: &forestallpb.Redirect{Address: addr}}})
 	}
 	c := rpc.CallerOf(stream.Context())
-	stream, end := b.federation.tap(node, stream)
+	stream, end := b.federation.tap(node, &ownedStream{AgentLink_ConnectServer: stream, server: b.Server, caller: c})
 	defer end()
-	err := b.agents.serve(node, c.Key, b.node.State, func(h *forestallpb.Hello) error { return b.admit(stream.Context(), node, c, h) }, stream)
+	err := b.agents.serve(node, c.Key, b.node.State, func(h *forestallpb.Hello) error {
+		if err := b.admit(stream.Context(), node, c, h); err != nil {
+			return err
+		}
+		b.updateNode(stream.Context(), node, h)
+		return nil
+	}, stream)
 	if denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied; denied && b.agents.news(node, err) {
 		b.noteRefusal(stream.Context(), "agent "+string(node), err.Error())
 	}
@@ -47,6 +53,11 @@ func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestal
 	}
 	if _, err := speaksFor(s, node, c.Key); err != nil {
 		return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
+	}
+	if req.GetResource() != "" {
+		if err := b.owners.renew(nodeKey{node, c.Key}, req.GetBootId(), hostOnly(c.From), time.Now()); err != nil {
+			return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
+		}
 	}
 	clock := b.leases.Load()
 	ask := reconcile.Renewal{

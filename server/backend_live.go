@@ -54,12 +54,14 @@ func (l live) Servers() []rpc.Server {
 	var out []rpc.Server
 	leader, _ := l.node.Leader()
 	for _, m := range l.node.Servers() {
-		sv := rpc.Server{ID: m.ID, Address: m.Address, Leader: m.ID == leader, Voter: m.Voter, Version: l.versionOf(m.ID), ClockOffset: forestall.Duration(l.skews.of(m.ID))}
+		sv := rpc.Server{ID: m.ID, Address: m.Address, Leader: m.ID == leader, Voter: m.Voter, Version: l.versionOf(m.ID), ClockOffset: forestall.Duration(l.skews.of(m.ID)), WriteError: m.WriteError}
 		alive := l.Server.Alive(m.ID)
 		if m.ID == l.cfg.ID || l.gossiping(m.ID) {
 			sv.Alive = &alive
 		}
-		if leader == l.cfg.ID { // who answers the leader, nobody else measures
+		if m.WriteError != "" {
+			sv.Healthy = new(false)
+		} else if leader == l.cfg.ID { // who answers the leader, nobody else measures
 			sv.Healthy = new(alive && m.Contact >= 0 && m.Contact < healthyContact)
 		}
 		if m.ID == l.cfg.ID {

@@ -72,6 +72,9 @@ func (s *Server) checkCluster(ctx context.Context) []diagnose.Result {
 	_ = c.tasks.Wait() // tasks put their errors in the report
 	var voters []diagnose.Voter
 	for i, server := range servers {
+		if server.WriteError != "" {
+			c.report.Problem(diagnose.Failed, "disk", "server "+string(server.ID), "it cannot write its Raft log: "+server.WriteError, writeErrorRemedy)
+		}
 		if server.Voter {
 			voters = append(voters, c.voter(server, reached[i]))
 		} else {
@@ -118,6 +121,10 @@ func (c *clusterCheck) checkServer(ctx context.Context, server consensus.Server)
 	}
 	if err != nil {
 		c.report.Problem(diagnose.Failed, "service", subject, "the port is open, but a call failed: "+err.Error(), "run forestall doctor on that host")
+		return false
+	}
+	if status.GetServer() != string(server.ID) {
+		c.report.Problem(diagnose.Failed, "service", subject, fmt.Sprintf("server %s responds at its address %s", status.GetServer(), server.Address), "start it, and check join in its configuration")
 		return false
 	}
 	c.report.Clock(subject, c.self, estimate(asked, status.GetAt().AsTime(), time.Now()).sure())

@@ -152,7 +152,7 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 	pool, err := gossip.Open(gossip.Config{
 		Name: self.Datacenter + "." + self.Server, Cluster: federationLog, Bind: self.Address, Advertise: self.Address, Key: key[:],
 		Tags: map[string]string{tagMember: self.String(), tagGeneration: fmt.Sprint(record.Generation), tagSeed: record.Seed},
-		Log:  f.local.log.With("log", federationLog), Transport: f.network.Gossip(),
+		Log:  f.local.log.With("log", federationLog), Transport: f.network.Gossip(), Snapshot: f.path(""),
 	})
 	if err != nil {
 		return err
@@ -187,9 +187,11 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 // joinPool contacts the members' servers that the WAN pool does not list as alive.
 func (f *federation) joinPool(ctx context.Context, pool *gossip.Gossip) {
 	for turn := 0; pause(ctx, 500*time.Millisecond); turn++ {
-		var missing []string
+		missing := f.local.addresses() // the record is outdated if these servers have moved
 		for _, d := range f.record().Datacenters {
-			missing = append(missing, d.Servers...)
+			if d.Name != f.name {
+				missing = append(missing, d.Servers...)
+			}
 		}
 		for _, m := range f.alive() {
 			missing = slices.DeleteFunc(missing, func(address string) bool { return address == m.Address })

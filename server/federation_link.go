@@ -169,7 +169,10 @@ func (l federationLink) serveAgent(ctx context.Context, datacenter string, hello
 	go func() {
 		defer a.close()
 		if n, ok := a.state().Node(forestall.NodeID(a.node)); ok && a.state().DatacenterOf(n.Environment) == datacenter {
-			err := l.log.agents.serve(n.ID, n.Key, a.state, func(h *forestallpb.Hello) error { return l.log.agents.admit(n.ID, n.Key, h, a.state()) }, a)
+			err := l.log.agents.serve(n.ID, n.Key, a.state, func(h *forestallpb.Hello) error {
+				l.log.owners.relayed(nodeKey{n.ID, n.Key}, h.GetBootId())
+				return l.log.agents.admit(n.ID, n.Key, h, a.state())
+			}, a)
 			l.log.log.Debug("relayed session ended", "node", n.ID, "err", err)
 		}
 	}()

@@ -41,7 +41,7 @@ func (f *federation) openLog(record fsm.Federation, self wan.Member, pool *gossi
 		return nil, err
 	}
 	s.agents = newAgents(s.seen, s.wakeUp, func() []string { return nil }, s.log)
-	rc.Stream = f.network.Raft(generationOf(record), self)
+	rc.Stream, rc.Locate = f.network.Raft(generationOf(record), self), locateInPool(pool)
 	if s.node, err = consensus.Open(rc); err != nil {
 		return nil, errors.Join(err, rc.Stream.Close())
 	}
@@ -117,7 +117,7 @@ func (s *Server) adjustMembers(ctx context.Context) error {
 	}
 	current := map[string]string{} // Raft ID by address
 	for _, found := range s.federation.pool() {
-		if m := wan.ParseMember(found.Tags[tagMember]); staying(m) && found.Tags[tagGeneration] == fmt.Sprint(own.Generation) && found.Tags[tagSeed] == own.Seed {
+		if m := wan.ParseMember(found.Tags[tagMember]); staying(m) && !found.Ambiguous && found.Tags[tagGeneration] == fmt.Sprint(own.Generation) && found.Tags[tagSeed] == own.Seed {
 			current[m.Address] = m.ID()
 			if err := s.node.AddServer(ctx, forestall.ServerID(m.ID()), m.String()); err != nil {
 				return err
@@ -128,8 +128,10 @@ func (s *Server) adjustMembers(ctx context.Context) error {
 	var servers []sites.Server
 	for _, member := range members {
 		m := wan.ParseMember(member.Address)
-		healthy := member.Contact >= 0 && member.Contact < 3*time.Second && s.node.CaughtUp(member.ID)
-		if replaced := !healthy && current[m.Address] != "" && current[m.Address] != m.ID(); replaced || !staying(m) {
+		healthy := member.Contact >= 0 && member.Contact < 3*time.Second && s.node.CaughtUp(member.ID) && member.WriteError == ""
+		// A server that has moved is listed at its previous address until its datacenter publishes the new one.
+		listed := staying(m) || member.Previous != "" && staying(wan.ParseMember(member.Previous))
+		if replaced := !healthy && current[m.Address] != "" && current[m.Address] != m.ID(); replaced || !listed {
 			// Other removals and promotions can provide the quorum that this one lacks.
 			if err := s.node.RemoveServer(ctx, member.ID); !errors.Is(err, forestall.ErrRefused) {
 				return err

@@ -291,7 +291,7 @@ func (t *tap) connect(s fsm.State) {
 	if !t.open && relay.send != nil && published.InstanceID == n.InstanceID {
 		t.open, t.idle, t.withdrawn = true, nil, ""
 		t.forward(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: &forestallpb.Hello{
-			Node: string(t.node), Cluster: federationLog, InstanceId: n.InstanceID, Peer: t.hello.GetPeer(), Environment: string(published.Environment),
+			Node: string(t.node), Cluster: federationLog, InstanceId: n.InstanceID, Peer: t.hello.GetPeer(), BootId: t.hello.GetBootId(), Environment: string(published.Environment),
 		}}})
 	}
 }

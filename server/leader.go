@@ -44,7 +44,7 @@ type around struct {
 	self         forestall.ServerID
 	quorumAtRisk bool
 	clocks       map[forestall.ServerID]time.Duration // ahead of ours, beyond doubt
-	federation   []forestall.Alert
+	alerts       []forestall.Alert                    // about the federation, the servers' disks and duplicate agents
 }
 
 // run leads until ctx ends.
@@ -118,7 +118,7 @@ func (l *leader) tell(now time.Time) {
 		state: s, view: v, decisions: decisions, routes: l.seen.RouteFaults(now), clocks: servers.clocks, leader: servers.self,
 		quorumAtRisk: servers.quorumAtRisk, host: l.seen.Host, flush: l.seen.Flush, now: now,
 	}.alerts()
-	current, l.alerting = lasting(append(current, servers.federation...), l.alerting, now)
+	current, l.alerting = lasting(append(current, servers.alerts...), l.alerting, now)
 	current = append(current, l.surveyed.alerts()...)
 	current = append(current, l.capacity.Alerts()...)
 	select {

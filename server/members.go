@@ -293,10 +293,9 @@ func (s *Server) admitServers(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		members := s.node.Servers()
+		s.recordAddresses(ctx)
 		for _, found := range s.servers() {
-			member := slices.IndexFunc(members, func(m consensus.Server) bool { return m.ID == found.ID })
-			if member >= 0 && members[member].Address == found.Address || member < 0 && !s.admits(found.ID) {
+			if s.isMember(found.ID) || !s.admits(found.ID) {
 				continue
 			}
 			if err := s.proves(ctx, found); err != nil {

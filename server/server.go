@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -77,6 +78,9 @@ type Server struct {
 	wake      chan struct{}
 	leases    atomic.Pointer[lease.Clock]
 	skews     skews
+	owners    owners
+	located   sync.Map                           // verified address by ID, of the servers that have moved; see locate
+	gossipAt  sync.Map                           // gossip address by node ID, as its agent reported it
 	removed   atomic.Bool                        // from the cluster: see watchMembership
 	agreed    atomic.Pointer[[]consensus.Server] // the first member list that this server agreed to: see bootstrap
 	lock      io.Closer                          // of the data directory
@@ -177,7 +181,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	undo = append(undo, func() { _ = s.port.Close() })
 	rc := consensus.Config{
 		ID: cfg.ID, Dir: filepath.Join(cfg.DataDir, "raft"), Storage: consensus.Storage(cfg.Storage), Profile: consensus.Profile(cfg.Profile), Log: log, Metrics: s.registry,
-		Stream: s.port.StreamLayer(), Liveness: s, OnApply: s.applied,
+		Stream: s.port.StreamLayer(), Locate: s.locate, Liveness: s, OnApply: s.applied,
 	}
 	if parts.Raft != nil {
 		parts.Raft(&rc)
@@ -258,6 +262,7 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { s.federation.run(ctx, grpcServer); return nil })
 	g.Go(func() error { return s.bootstrap(ctx) })
 	g.Go(func() error { return s.watchMembership(ctx) })
+	g.Go(func() error { s.locateServers(ctx); return nil })
 	g.Go(func() error { s.renewOwn(ctx); return nil })
 	g.Go(func() error { return s.followKeys(ctx) })
 	g.Go(func() error { s.writeAudit(ctx); return nil })
@@ -333,6 +338,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	ttl := s.node.State().Cluster().LeaseTTL
 	since := time.Now()
 	leases := lease.New(ttl, since)
+	s.owners.reset(since)
 	s.leases.Store(leases)
 	s.seen.Reset()
 	for _, m := range s.gossip.Members() {
@@ -353,7 +359,9 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 		}),
 		state: s.node.State, lift: lift, seen: s.seen, metrics: s.metrics, since: since, log: s.log, wake: s.wake,
 		notify: newNotifier(s.identity.Identity().Cluster, s.cfg.Webhooks, s.webhooks, s.metrics.alerts, s.metrics.webhooks, s.log),
-		around: func() around { return around{s.cfg.ID, s.quorum().atRisk(), s.skews.sure(), s.federationAlerts()} },
+		around: func() around {
+			return around{s.cfg.ID, s.quorum().atRisk(), s.skews.sure(), slices.Concat(s.federationAlerts(), s.writeAlerts(), s.owners.alerts(s.node.State().Node, time.Now()))}
+		},
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	l.capacity = s.newCapacityController(l.rounds.Commit)
@@ -363,11 +371,13 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	g.Go(func() error { s.recordHistory(ctx); return nil })
 	g.Go(func() error { s.applyAlerts(ctx); return nil })
 	g.Go(func() error { return s.observe(ctx) })
+	g.Go(func() error { s.followResources(ctx); return nil })
 	if s.crossSite { // the rest manages a datacenter's own servers, certificates and hosts
 		return g.Wait()
 	}
 	g.Go(func() error { return s.federation.lead(ctx) })
 	g.Go(func() error { return s.admitServers(ctx) })
+	g.Go(func() error { s.inviteAgents(ctx); return nil })
 	g.Go(func() error { s.driveRotation(ctx); return nil })
 	g.Go(func() error { return s.watchServers(ctx) })
 	g.Go(func() error { s.tellWhoLeads(ctx, term); return nil })
@@ -398,6 +408,11 @@ func (s *Server) alertsNow() []forestall.Alert {
 	}
 	for _, a := range s.node.State().Alerts() {
 		if a.Ended.IsZero() {
+			out = append(out, a)
+		}
+	}
+	for _, a := range s.writeAlerts() { // it cannot be committed if a majority is affected
+		if !slices.ContainsFunc(out, func(known forestall.Alert) bool { return known.Key() == a.Key() }) {
 			out = append(out, a)
 		}
 	}
@@ -448,11 +463,12 @@ func (s *Server) tellHealth(ctx context.Context, h *health.Server) error {
 	}
 }
 
-// quorum is how many servers have a vote, how many of them gossip believes to be
-// there, and whether one leads.
+// quorum counts the voters, and records whether there is a leader.
 type quorum struct {
-	voters, alive int
-	led           bool
+	voters     int
+	alive      int // according to gossip, and able to write
+	unwritable int
+	led        bool
 }
 
 func (s *Server) quorum() quorum {
@@ -463,7 +479,9 @@ func (s *Server) quorum() quorum {
 			continue
 		}
 		q.voters++
-		if s.Alive(m.ID) {
+		if m.WriteError != "" {
+			q.unwritable++
+		} else if s.Alive(m.ID) {
 			q.alive++
 		}
 	}
@@ -476,9 +494,11 @@ func (q quorum) atRisk() bool {
 	return !q.lost() && q.voters > 1 && q.alive <= q.voters/2+1
 }
 
-// lost reports that nothing is decided, and that no election can mend it. While
-// one leads it has a majority, whatever gossip says.
-func (q quorum) lost() bool { return !q.led && q.voters > 0 && q.alive <= q.voters/2 }
+// lost reports that nothing can be committed, and that no election can change that. A leader
+// has a majority whatever gossip reports, unless that includes servers that cannot write.
+func (q quorum) lost() bool {
+	return (!q.led || q.unwritable > 0) && q.voters > 0 && q.alive <= q.voters/2
+}
 
 // Tags of our own beside those of package gossip.
 const (
@@ -509,11 +529,13 @@ func (s *Server) gossiped(e gossip.Event) {
 	}
 }
 
-// addresses are where the API of each member of the cluster is, as agreed.
+// addresses are where the API of each member of the cluster is.
 func (s *Server) addresses() []string {
 	var all []string
 	for _, m := range s.node.Servers() {
-		all = append(all, m.Address)
+		if m.Located() {
+			all = append(all, m.Address)
+		}
 	}
 	return all
 }

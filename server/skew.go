@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -122,6 +123,9 @@ func (s *Server) ask(ctx context.Context, m consensus.Server) (*forestallpb.GetS
 	r, err := forestallpb.NewControlPlaneClient(conn).GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: consensus.Stale})
 	if err != nil {
 		return nil, skew{}, err
+	}
+	if r.GetServer() != string(m.ID) {
+		return nil, skew{}, fmt.Errorf("server %s has the address of %s", r.GetServer(), m.ID)
 	}
 	return r, estimate(asked, r.GetAt().AsTime(), time.Now()), nil
 }

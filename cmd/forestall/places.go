@@ -283,6 +283,11 @@ func drawServers(w io.Writer, servers []*forestallpb.Server) {
 		rows = append(rows, []string{s.GetId(), s.GetAddress(), role, measured(s.Alive, yesNo), measured(s.Healthy, yesNo), when(s.GetLastIndex() > 0, number(s.GetLastIndex())), span(s.GetClockOffset()), s.GetVersion()})
 	}
 	table(w, "SERVER ADDRESS ROLE ALIVE HEALTHY INDEX CLOCK VERSION", rows)
+	for _, s := range servers {
+		if s.GetWriteError() != "" {
+			fmt.Fprintf(w, "! %s cannot write its Raft log: %s\n", s.GetId(), s.GetWriteError())
+		}
+	}
 }
 
 // drawResources shows resources; with their releases, where any has one.

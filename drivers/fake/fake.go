@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -195,6 +196,17 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		}
 		return drivers.Result{Address: r.address, Message: "provisioned"}
 	})
+}
+
+// Readdress moves all resources to another host address. They keep their ports.
+func (d *Driver) Readdress(host string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, r := range d.resources {
+		if _, port, ok := strings.Cut(r.address, ":"); ok {
+			r.address = host + ":" + port
+		}
+	}
 }
 
 // Monitor implements drivers.Driver.

@@ -91,6 +91,13 @@ export function Overview() {
           </Panel>
           <Panel title="Servers">
             {cluster?.quorum_at_risk && <Notice tone="warn">Losing one more server would lose the quorum.</Notice>}
+            {cluster?.servers
+              ?.filter((server) => server.write_error)
+              .map((server) => (
+                <Notice key={server.id} tone="bad">
+                  {server.id} cannot write its Raft log: {server.write_error}
+                </Notice>
+              ))}
             {cluster?.servers?.map((server) => (
               <Group key={server.id} gap="xs">
                 <Text fw={600}>{server.id}</Text>
@@ -98,7 +105,9 @@ export function Overview() {
                   {server.address}
                 </Text>
                 <Status of={server.leader ? "leader" : server.voter ? undefined : "non-voter"} />
-                <Status of={(server.healthy ?? server.alive) ? "healthy" : "unreachable"} />
+                <Status
+                  of={server.write_error ? "failed" : (server.healthy ?? server.alive) ? "healthy" : "unreachable"}
+                />
               </Group>
             ))}
           </Panel>

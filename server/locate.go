@@ -1,0 +1,101 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/gossip"
+	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/wan"
+)
+
+// Only a leader can change an address in Raft's member list, and electing one needs the
+// addresses. Each server therefore finds the members that have moved without a quorum.
+
+const locateEvery = 500 * time.Millisecond
+
+// locate implements consensus.Config.Locate.
+func (s *Server) locate(id forestall.ServerID) string {
+	if id == s.cfg.ID {
+		return s.cfg.advertise()
+	}
+	found, _ := s.located.Load(id)
+	address, _ := found.(string)
+	return address
+}
+
+// locateServers keeps the addresses of moved members current until ctx ends.
+func (s *Server) locateServers(ctx context.Context) {
+	for pause(ctx, locateEvery) {
+		var checks sync.WaitGroup
+		announced := s.announced()
+		for _, m := range s.node.Servers() {
+			if m.ID != s.cfg.ID {
+				checks.Go(func() { s.locateServer(ctx, m, announced[m.ID]) })
+			}
+		}
+		checks.Wait()
+	}
+}
+
+// announced returns the servers that gossip lists as alive.
+func (s *Server) announced() map[forestall.ServerID]gossip.Member {
+	all := map[forestall.ServerID]gossip.Member{}
+	for _, m := range s.gossip.Members() {
+		if id := forestall.ServerID(m.Tags[gossip.TagID]); m.Status == gossip.Alive && m.Tags[gossip.TagRole] == tlsx.RoleServer && m.Name == serverName(id) {
+			all[id] = m
+		}
+	}
+	return all
+}
+
+// locateServer accepts the address that gossip announces for m if m's certificate is there.
+func (s *Server) locateServer(ctx context.Context, m consensus.Server, announced gossip.Member) {
+	address := announced.Tags[gossip.TagAPI]
+	switch {
+	case m.Previous == "" && (address == "" || address == m.Address):
+		s.located.Delete(m.ID) // the member list is current
+	case address == m.Address:
+	case address == "":
+		if s.proves(ctx, m) != nil {
+			s.located.Delete(m.ID)
+		}
+	case announced.Ambiguous && s.proves(ctx, m) == nil:
+		// A copy of the server is running. The two must not alternate as one Raft member.
+	case s.proves(ctx, consensus.Server{ID: m.ID, Address: address}) == nil:
+		s.log.Info("a server has a new address", "peer", m.ID, "from", m.Address, "to", address)
+		s.located.Store(m.ID, address)
+	}
+}
+
+// recordAddresses writes the addresses of moved members to the member list. Only the leader
+// calls it.
+func (s *Server) recordAddresses(ctx context.Context) {
+	for _, m := range s.node.Servers() {
+		if m.Previous == "" || s.proves(ctx, m) != nil {
+			continue
+		}
+		if err := s.node.AddServer(ctx, m.ID, m.Address); err != nil && ctx.Err() == nil {
+			s.log.Warn("the new address of a server was not recorded yet", "peer", m.ID, "err", err)
+		}
+	}
+}
+
+// locateInPool returns consensus.Config.Locate for the federation log. Only authenticated
+// servers take part in the WAN pool, and a Raft connection names the member that it is for.
+func locateInPool(pool *gossip.Gossip) func(forestall.ServerID) string {
+	return func(id forestall.ServerID) string {
+		members := pool.Members()
+		i := slices.IndexFunc(members, func(m gossip.Member) bool {
+			return m.Status == gossip.Alive && !m.Ambiguous && wan.ParseMember(m.Tags[tagMember]).ID() == string(id)
+		})
+		if i < 0 {
+			return ""
+		}
+		return members[i].Tags[tagMember]
+	}
+}
