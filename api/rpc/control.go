@@ -492,6 +492,7 @@ func node(live Live, n forestall.Node) (*forestallpb.Node, error) {
 		m.Version = seen.Version
 	}
 	m.FenceAgent, m.FenceError = seen.FenceAgent, seen.FenceError
+	m.ShuttingDown = seen.ShuttingDown
 	if live.Status().Leads() {
 		m.Connected = &seen.Connected
 	}

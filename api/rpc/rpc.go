@@ -84,6 +84,8 @@ type NodeLive struct {
 	Version    string                // release of the connected agent
 	FenceAgent string                // fence agent that can power off the node
 	FenceError string                // why the fence device failed its last use
+
+	ShuttingDown bool // the host is handing over its work
 }
 
 // Server is one member of the Raft cluster, as this server sees it.

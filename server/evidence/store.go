@@ -86,6 +86,7 @@ type node struct {
 	since, reported        time.Time
 	ended                  time.Time // of its last stream; zero while there is one
 	refusal                Refusal
+	shutdown               shutdown
 	fenceAgent, fenceError string
 	routes                 []forestall.GroupID // in its last report
 }

@@ -134,10 +134,10 @@ func checkLastResort(t *tx, m *move) error {
 	return nil
 }
 
-// urgent reports whether o restores service or has already stopped the primary. A
+// urgent reports whether o restores service, or its primary has stopped or is about to. A
 // degraded or recently recovered standby is then better than no primary.
 func (s State) urgent(o forestall.Operation) bool {
-	return s.Has(Availability) && (o.Kind == forestall.Failover || o.NoReturn)
+	return s.Has(Availability) && (o.Kind == forestall.Failover || o.NoReturn || s.HandsOver(o))
 }
 
 // MayActivate returns an error if the health or hold-down of standby r prevents o from

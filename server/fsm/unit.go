@@ -137,7 +137,7 @@ func (t *tx) neededBy(id forestall.GroupID) error {
 // inTurn holds the planner's moves of a unit to one at a time and to their order:
 // forward what others depend on goes first, on the way back last.
 func (t *tx) inTurn(g forestall.Group, o forestall.Operation) error {
-	if !slices.Contains(planned, o.Kind) {
+	if !slices.Contains(planned, o.Kind) || t.HandsOver(o) {
 		return nil
 	}
 	unit := t.Units()[g.Spec.ID]

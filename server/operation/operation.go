@@ -53,6 +53,8 @@ type View struct {
 	// SourceFails is the lower bound of the time at which the source is predicted to fail,
 	// or zero.
 	SourceFails time.Time
+	// ShuttingDown holds when each of the group's nodes announced its shutdown, if it has.
+	ShuttingDown map[forestall.NodeID]time.Time
 }
 
 // Sight is the latest observation of a resource, mostly as reported by its own agent.
@@ -156,9 +158,10 @@ func Next(s fsm.State, id forestall.OperationID, v View, now time.Time) Step {
 	r.src, _ = s.Resource(op.Source)
 	r.dst, _ = s.Resource(op.Destination)
 	r.base, _ = s.Resource(op.Baseline)
+	r.spec.Policy = r.hurried()
 	switch op.State {
 	case forestall.AwaitingApproval:
-		return wait("waiting for approval: run forestall operation approve %s", id)
+		return r.awaitApproval()
 	case forestall.Undoing:
 		return r.accepted(r.undo())
 	default:
@@ -178,6 +181,9 @@ func (r run) running() Step {
 	h, effect, held := r.hold()
 	if held && effect.RunningUndone && !r.stranded() {
 		return r.abort("%s", words(h))
+	}
+	if why := r.obstructsShutdown(); why != "" {
+		return r.abort("%s", why)
 	}
 	step := r.byKind()
 	if !held || step.undoes() || fsm.Migrating(r.op) {

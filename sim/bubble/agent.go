@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -36,6 +37,7 @@ type Agent struct {
 	host     *memnet.Host
 	clock    clock
 	guardian guarding
+	shutdown atomic.Pointer[func(agent.Shutdown) error] // of the running agent
 	cancel   context.CancelFunc
 	done     chan error
 }
@@ -76,7 +78,7 @@ func (a *Agent) Start() {
 			}})
 			return g, nil, err
 		},
-		Log: log, Metrics: prometheus.NewRegistry(),
+		Log: log, Metrics: prometheus.NewRegistry(), Shutdowns: a.acceptShutdowns,
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return host.DialContext(ctx, "mem", address)
 		},

@@ -1,0 +1,57 @@
+package operation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// shutdownDrain is the longest drain of a source whose host is shutting down.
+const shutdownDrain = 20 * time.Second
+
+// hurried returns the policy of the running operation. A planned move from a host that is
+// shutting down shifts all traffic in one step.
+func (r run) hurried() forestall.Policy {
+	p := r.spec.Policy
+	if Planned(r.op.Kind) && r.shuttingDown(r.src.Node) {
+		p.Canary.WarmUp, p.Canary.Soak, p.Canary.Weight, p.Ramp.Soak, p.Ramp.Steps = 0, 0, 100, 0, []int{100}
+		p.DrainTimeout = min(p.DrainTimeout, forestall.Duration(shutdownDrain))
+	}
+	return p
+}
+
+func (r run) shuttingDown(n forestall.NodeID) bool { return !r.v.ShuttingDown[n].IsZero() }
+
+// obstructsShutdown returns the reason to roll the operation back because of a host's shutdown,
+// or "". A switchover that has begun to stop its primary continues.
+func (r run) obstructsShutdown() string {
+	if r.op.NoReturn || r.src.Phase == forestall.Fencing || r.src.Health == forestall.Broken || fsm.Migrating(r.op) {
+		return ""
+	}
+	destination := r.dst.Node
+	if destination == "" {
+		destination = r.op.Node
+	}
+	arrives := Planned(r.op.Kind) || slices.Contains([]forestall.OperationKind{forestall.PreProvision, forestall.Drill, forestall.Migrate}, r.op.Kind)
+	if arrives && r.shuttingDown(destination) {
+		return "the destination " + string(destination) + " is shutting down"
+	}
+	// Copying a new standby could delay the hand-over to an existing one for hours.
+	ready := func(m forestall.Resource) bool {
+		return m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Claim == "" && m.Health != forestall.Broken && r.v.Connected[m.Node] && !r.shuttingDown(m.Node)
+	}
+	if r.op.Kind == forestall.PreProvision && r.op.RequestedBy == fsm.ActorPlanner && r.op.CreatedAt.Before(r.v.ShuttingDown[r.src.Node]) && slices.ContainsFunc(r.s.ResourcesOf(r.op.Group), ready) {
+		return "the source " + string(r.src.Node) + " is shutting down"
+	}
+	return ""
+}
+
+// awaitApproval withdraws a proposed hand-over once its host is no longer shutting down.
+func (r run) awaitApproval() Step {
+	if r.s.HandsOver(r.op) && !(r.shuttingDown(r.src.Node) && r.v.Connected[r.src.Node]) {
+		return do(fsm.EndOperation{ID: r.op.ID, State: forestall.Cancelled, Error: "withdrawn: the shutdown of " + string(r.src.Node) + " has ended"})
+	}
+	return wait("waiting for approval: run forestall operation approve %s", r.op.ID)
+}
