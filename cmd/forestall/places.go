@@ -184,6 +184,7 @@ func (a *app) drawNode(w io.Writer, r *forestallpb.GetNodeResponse) {
 	n := r.GetNode()
 	facts(w, "node", n.GetId(), "environment", n.GetEnvironment(), "address", n.GetAddress(), "slots", fmt.Sprintf("%d, of which %d used", n.GetSlots(), len(r.GetResources())),
 		"alive", yesNo(n.GetAlive()), "connected", measured(n.Connected, yesNo), "reported", ago(n.GetLastReport()), "joined", stamp(n.GetJoinedAt()), "version", n.GetVersion(),
+		"shutdown", when(n.GetShuttingDown(), "in progress; the node takes no work until its agent restarts"),
 		"fence agent", n.GetFenceAgent(), "fence error", n.GetFenceError(),
 		"warning", when(n.Connected != nil && !n.GetConnected(), "the agent is not reporting; this is its last known state"), "routes", strings.Join(r.GetOffers(), ", "))
 	for _, f := range n.GetRouteFaults() {
@@ -224,6 +225,9 @@ func nodeNotes(n *forestallpb.Node, holds []*forestallpb.Hold) string {
 	}
 	if r := n.GetRisk(); r.GetPercent() >= forestall.RiskyNodePercent && len(r.GetWhy()) > 0 {
 		notes = append(notes, r.GetWhy()[0].GetReason())
+	}
+	if n.GetShuttingDown() {
+		notes = append(notes, "shutting down")
 	}
 	if n.GetFenceError() != "" {
 		notes = append(notes, "fence device failing")
