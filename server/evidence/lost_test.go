@@ -2,6 +2,8 @@ package evidence
 
 import (
 	"fmt"
+	"iter"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -59,6 +61,36 @@ func TestFirewalledSubstituteDoesNotFailResourceThatTheLeaderReaches(t *testing.
 		}
 		if seen := s.View(service, at(15)).Seen["shop-1"]; (len(seen.FailingFrom) == 0) != works {
 			t.Errorf("the service works: %v; failing from %v", works, seen.FailingFrom)
+		}
+	}
+}
+
+// listed is a group with one external endpoint, which east-1 watches.
+type listed struct{ state }
+
+func (listed) Groups() iter.Seq[forestall.Group] {
+	return slices.Values([]forestall.Group{{Spec: forestall.GroupSpec{ID: "shop", Kind: forestall.Service, Driver: "external", WriterPolicy: forestall.Multi}}})
+}
+
+func TestLossOfTheOnlyNodeThatReachesAnEndpointIsNoFailure(t *testing.T) {
+	endpoint := listed{state{resources: []forestall.Resource{{ID: "shop-1", Group: "shop", Node: "east-1", Role: forestall.RoleServing, Address: "shop:80"}}}}
+	for _, firewalled := range []bool{true, false} {
+		s := newStore(t)
+		for i := range 24 {
+			s.Tick(endpoint, at(i))
+			if i < 12 {
+				s.Report("east-1", at(i), []forestall.Evidence{probe(at(i), 0)}, []forestall.Observed{{Resource: "shop-1", Running: "yes", Ready: true, At: at(i)}}, nil)
+			}
+			verdict := probe(at(i), 0)
+			if firewalled || i >= 12 {
+				verdict.Value = 1
+			}
+			report(s, "east-2", at(i), verdict)
+			report(s, "west-1", at(i), verdict)
+			s.View(endpoint, at(i))
+		}
+		if seen := s.View(endpoint, at(23)).Seen["shop-1"]; (len(seen.FailingFrom) == 0) != firewalled {
+			t.Errorf("the other nodes are firewalled: %v; failing from %v", firewalled, seen.FailingFrom)
 		}
 	}
 }

@@ -47,6 +47,10 @@ type reach struct {
 	advancedAt       time.Time // the replication position last changed
 	unreachableSince time.Time
 
+	// watched is true if the resource runs independently of its agent. selfSufficient is true
+	// if it can also take traffic without that agent.
+	watched, selfSufficient bool
+
 	holdsData bool      // a TCP connect does not show that it works
 	serial    bool      // one slow command blocks all clients
 	busyAt    time.Time // it last ran without responding to its agent
@@ -56,7 +60,9 @@ type reach struct {
 func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members []forestall.Resource) {
 	r.address, r.policy, r.replicas = "", spec.Policy.OnFailure, r.replicas[:0]
 	r.virtual, r.guest = m.VM.Domain != "", spec.GuestNode(m)
-	r.serial, r.holdsData = spec.Capabilities().SingleThreaded, spec.Capabilities().HoldsData
+	can := spec.Capabilities()
+	r.serial, r.holdsData, r.watched = can.SingleThreaded, can.HoldsData, can.FixedMembers
+	r.selfSufficient = r.watched && spec.WriterPolicy == forestall.Multi && !can.RoleCommands && (m.Carries() || m.Tier == forestall.Hot)
 	l := spec.Listen
 	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass
 	if m.Carries() {
@@ -184,6 +190,10 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 	clients := witnesses > 0 && now.Sub(r.clientFailedAt) <= clientMemory && !r.clientServedAt.After(r.failingSince.Add(time.Second))
 	// A probe that never passed does not become evidence because the agent restarts.
 	chronic := witnesses == 0 && s.node(r.owner).reported.Sub(r.failingSince) > grace
+	remote := slices.ContainsFunc(seen.PassingFrom, func(n forestall.NodeID) bool { return n != r.owner })
+	if r.watched && s.node(r.owner).mute(now) {
+		r.withoutAgent(seen, remote, chronic && !refused)
+	}
 	if len(seen.FailingFrom) > 0 && (silent && !chronic || refused) {
 		seen.Confirmed = append(seen.Confirmed, leaderObserver)
 	}
@@ -193,7 +203,6 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 	if clients {
 		seen.Confirmed = append(seen.Confirmed, clientsObserver)
 	}
-	remote := slices.ContainsFunc(seen.PassingFrom, func(n forestall.NodeID) bool { return n != r.owner })
 	cutOff := r.address != "" && !remote && witnesses > 0 && witnesses+len(seen.Confirmed) >= max(2, r.policy.Observers)
 	seen.Unreachable = cutOff || clients || silent && refused && !remote
 	switch {
@@ -208,6 +217,19 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 	stalled, replicating := s.replication(r, grace, now)
 	works := len(seen.PassingFrom) > 0 || seen.Commits && stalled && now.Sub(r.connectedAt) > grace
 	seen.Isolated = works && !replicating && now.Sub(r.unreachableSince) >= grace
+}
+
+// withoutAgent corrects the observations of a listed member whose agent is not reporting.
+// reached is true if probes pass on another node. chronic is true if the failing probes never
+// passed, and already failed while that agent was reporting.
+func (r *resource) withoutAgent(seen *scheduler.Seen, reached, chronic bool) {
+	switch {
+	case reached && r.selfSufficient:
+		r.readyAt = seen.At
+		seen.Unattended, seen.Running, seen.Ready, seen.ReadyAt, seen.Why = true, "yes", true, seen.At, ""
+	case chronic && r.observed.Ready: // only its agent had a network path
+		seen.FailingFrom = nil
+	}
 }
 
 // replication reports whether a running standby of r has received nothing within the

@@ -50,6 +50,9 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 		var peers []consolidate.Peer
 		for _, m := range members {
 			r := s.resources[m.ID]
+			if r != nil && spec.Capabilities().Unmanaged { // only the watching node can change
+				r.owner = m.Node
+			}
 			if r == nil || r.owner != m.Node { // new, or placed anew: nothing carries over
 				r = &resource{owner: m.Node, toldAt: now}
 				s.resources[m.ID] = r
@@ -306,6 +309,9 @@ func (s *Store) viewGroup(v *scheduler.View, group forestall.GroupID, now time.T
 		}
 		// One whose host has no CPU left may not commit for its agent each second.
 		seen.Commits = seen.Running == "yes" && now.Sub(r.committedAt) <= muteAfter && !s.node(r.owner).mute(now)
+		if seen.Running == "yes" {
+			seen.Paused = r.observed.Paused
+		}
 		seen.ReadOnly = seen.Running == "yes" && r.observed.Data != nil && r.observed.Data.Role == forestall.RoleStandby
 		s.observe(r, &seen, now)
 		if !seen.At.IsZero() {

@@ -255,7 +255,7 @@ func (t *tx) mayRun(g forestall.Group, o forestall.Operation) error {
 
 // countRestart counts a restart in place when it starts, however it ends.
 func (t *tx) countRestart(o forestall.Operation) {
-	if r, ok := t.Resource(o.Source); ok && o.Kind == forestall.Restart {
+	if r, ok := t.Resource(o.Source); ok && o.Kind == forestall.Restart && (o.Step != StepResume || !t.Has(ResumeVMs)) {
 		r.Restarts++
 		r.Index = t.index
 		t.putResource(r)

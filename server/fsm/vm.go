@@ -16,6 +16,12 @@ const FollowVMs Rules = 6
 // StepFollow is the first step of such a migration.
 const StepFollow = "follow"
 
+// ResumeVMs exempts the resume of a paused VM from policy.on_failure.restarts.
+const ResumeVMs Rules = 6
+
+// StepResume is the only step of a restart that resumes a paused VM.
+const StepResume = "resume"
+
 // EventResourceMoved reports that a VM is now on another node.
 const EventResourceMoved = "resource.moved"
 

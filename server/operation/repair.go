@@ -21,6 +21,8 @@ func (r run) restart() Step {
 	switch first := r.op.Step == FirstStep(forestall.Restart) || r.op.Step == StepKill; {
 	case r.op.Step == stepVerify:
 		return r.verifyRestart()
+	case r.op.Step == fsm.StepResume:
+		return r.resumePaused()
 	case first && r.single():
 		return r.anew()
 	case first && r.forced():

@@ -80,6 +80,7 @@ type Loop struct {
 	clock    time.Time                       // of this round, with its monotonic reading: leases go by that
 
 	blindSpots map[forestall.ResourceID]blindSpot // of the VMs that are not seen to run
+	losses     evidence.Losses
 }
 
 // New returns the Loop for a new leadership.
@@ -131,6 +132,7 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 	}
 	l.fenceable(ctx, groups, now)
 	l.recordVMs(ctx, groups)
+	l.replaceWatchers(ctx, groups, now)
 	l.synchronize(ctx, groups, now)
 	l.clear(ctx, groups, now)
 	l.told(ctx, groups)
@@ -222,8 +224,11 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, groups []forestall
 		if d.Operation != "" {
 			op := scheduler.Start(d, l.operationID(d), s)
 			op.Step, op.StepSince = operation.FirstStep(op.Kind), now
-			if d.Class == scheduler.ClassHung {
+			switch d.Class {
+			case scheduler.ClassHung:
 				op.Step = operation.StepKill
+			case scheduler.ClassPaused:
+				op.Step = fsm.StepResume
 			}
 			commands = append(commands, fsm.StartOperation{Operation: op})
 		}

@@ -147,8 +147,13 @@ func (l *Loop) sights(s fsm.State, group forestall.GroupID, tasks ...forestall.T
 		}
 	}
 	for _, r := range s.ResourcesOf(group) {
-		if o, ok := l.cfg.Seen.Observed(r.ID); ok {
-			seen, probed := sight(o), l.probed[r.ID]
+		o, ok := l.cfg.Seen.Observed(r.ID)
+		probed := l.probed[r.ID]
+		if probed.Unattended {
+			o, ok = forestall.Observed{Running: probed.Running, Ready: probed.Ready, Address: r.Address, At: probed.At}, true
+		}
+		if ok {
+			seen := sight(o)
 			seen.Failing = slices.Contains(probed.FailingFrom, r.Node) && len(probed.PassingFrom) == 0
 			seen.Isolated, seen.Flush = probed.Isolated, operation.Flush(l.cfg.Seen.Flush(r.ID))
 			remote := func(n forestall.NodeID) bool { return n != r.Node }

@@ -18,7 +18,7 @@ type Power interface {
 
 // next returns the next step of op, powering off a host if the step asks for that.
 func (l *Loop) next(s fsm.State, op forestall.Operation, seen operation.View, now time.Time) operation.Step {
-	step := l.nextWithoutSecondCopy(s, op, seen, now)
+	step := l.nextWithoutAgent(s, op, l.nextWithoutSecondCopy(s, op, seen, now), seen, now)
 	if step.PowerOff == "" || l.cfg.Power == nil {
 		return step
 	}

@@ -83,6 +83,7 @@ type proposal struct {
 	beside     *placement // of the baseline that a rollout's is compared with
 	predictive bool
 	failback   bool              // a migration to the home environment
+	resume     bool              // a restart that only resumes a paused VM
 	consented  bool              // applying the spec was the consent
 	sake       forestall.GroupID // of the unit, for which it is done; empty: its own
 	why        string
@@ -180,6 +181,9 @@ func (k *situation) describe(p proposal, d forestall.Decision) string {
 		}
 		return fmt.Sprintf("provision %s (%s) %s", d.Destination, d.Tier, where)
 	case forestall.Restart:
+		if p.resume {
+			return "resume " + string(d.Source)
+		}
 		return fmt.Sprintf("restart %s in place", cmp.Or(string(d.Source), "the active instance"))
 	case forestall.RollingRestart:
 		return "restart " + cmp.Or(string(d.Source), "every resource, one at a time")
@@ -250,8 +254,8 @@ func firstVeto(d forestall.Decision) string {
 }
 
 // Start returns the operation that executes d, with the given ID. The caller sets its
-// Step with operation.FirstStep, or to operation.StepKill for ClassHung, and proposes it with fsm.StartOperation. d.Operation
-// must not be empty.
+// Step with operation.FirstStep, or to operation.StepKill for ClassHung and fsm.StepResume for
+// ClassPaused, and proposes it with fsm.StartOperation. d.Operation must not be empty.
 func Start(d forestall.Decision, id forestall.OperationID, s fsm.State) forestall.Operation {
 	op := forestall.Operation{
 		ID: id, Kind: d.Operation, Group: d.Group, Decision: d.ID, State: forestall.Running,

@@ -535,6 +535,9 @@ func room(k *situation, p proposal) forestall.Guard {
 	if p.dest == nil {
 		return guard("destination-capacity", false, "no standby", "a standby", "add a standby")
 	}
+	if moves(p.kind) && k.seen(p.dest) && p.dest.Seen.Unattended {
+		return guard("destination-capacity", true, fmt.Sprintf("%s works without the agent on %s", p.dest.ID, p.dest.Node), "alive, connected, not overcommitted", "")
+	}
 	n := k.site(p.dest)
 	value := fmt.Sprintf("%s uses %d of %d slots and is %s and %s", p.dest.Node, n.Used, n.Slots, not(n.Alive, "alive"), not(n.Connected, "connected"))
 	return guard("destination-capacity", n.Alive && n.Connected && (n.Used <= n.Slots || p.kind == forestall.Failover), value, "alive, connected, not overcommitted", "bring the node back, or free a slot on it")

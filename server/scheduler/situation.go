@@ -63,6 +63,8 @@ func look(in Snapshot) *situation {
 func (k *situation) trouble(m *Member) int {
 	fresh := k.scored(m)
 	switch {
+	case m.Health == forestall.Broken && k.pauseOf(m) == forestall.PausedOnRequest: // it must not hide another failure
+		return 3500
 	case m.Health == forestall.Broken:
 		return 4000
 	case fresh && k.suspect(m, k.pol.PreProvision):

@@ -96,10 +96,11 @@ type Site struct {
 	Used      int              `json:"used"`
 	Alive     bool             `json:"alive"`
 	Connected bool             `json:"connected"`
-	Late      bool             `json:"late,omitempty"`  // see NodeSeen
-	Risk      int              `json:"risk,omitempty"`  // node score in percent; 0 below forestall.RiskyNodePercent
-	Size      string           `json:"size,omitempty"`  // set if a provider created the host
-	Fence     string           `json:"fence,omitempty"` // see NodeSeen
+	Late      bool             `json:"late,omitempty"`     // see NodeSeen
+	Starting  int              `json:"starting,omitempty"` // VMs that are failing over to it
+	Risk      int              `json:"risk,omitempty"`     // node score in percent; 0 below forestall.RiskyNodePercent
+	Size      string           `json:"size,omitempty"`     // set if a provider created the host
+	Fence     string           `json:"fence,omitempty"`    // see NodeSeen
 }
 
 // Budgets counts the operations that are running in the fleet before the decision.
@@ -146,6 +147,7 @@ type census struct {
 	budgets Budgets
 	inEnv   map[forestall.EnvironmentID]int // resources that this plan adds
 	onNode  map[forestall.NodeID]int        // likewise
+	starts  map[forestall.NodeID]int        // see Site.Starting
 	storms  map[forestall.EnvironmentID]bool
 	holds   []forestall.Hold
 	units   map[forestall.GroupID][]forestall.GroupID
@@ -158,7 +160,7 @@ func count(s fsm.State, v View, now time.Time) *census {
 	c := &census{
 		state: s, view: v, now: now.UTC().Round(0),
 		budgets: Budgets{PredictiveIn: map[forestall.EnvironmentID]int{}, DrillsIn: map[forestall.EnvironmentID]int{}},
-		inEnv:   map[forestall.EnvironmentID]int{}, onNode: map[forestall.NodeID]int{},
+		inEnv:   map[forestall.EnvironmentID]int{}, onNode: map[forestall.NodeID]int{}, starts: map[forestall.NodeID]int{},
 		storms: map[forestall.EnvironmentID]bool{}, units: s.Units(), kins: map[forestall.GroupID]*Kin{}, places: map[forestall.EnvironmentID]Place{},
 	}
 	c.budgets.Fleet = s.FleetSize()
@@ -180,6 +182,9 @@ func count(s fsm.State, v View, now time.Time) *census {
 
 // spend takes the token of one operation.
 func (c *census) spend(op forestall.Operation) {
+	if op.Kind == forestall.Failover && op.Relocates() {
+		c.starts[op.Node]++
+	}
 	if fsm.Arriving(op) {
 		c.onNode[op.Node]++
 		delete(c.places, op.Environment)
@@ -329,7 +334,7 @@ func (c *census) place(e forestall.Environment) Place {
 	p.Nodes = slices.Grow(p.Nodes, len(nodes))
 	for _, n := range nodes {
 		seen := c.view.Nodes[n.Node]
-		p.Nodes = append(p.Nodes, Site{ID: n.Node, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Fence: seen.Fence, Risk: placementRisk(seen.Risk)})
+		p.Nodes = append(p.Nodes, Site{ID: n.Node, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Starting: c.starts[n.Node], Fence: seen.Fence, Risk: placementRisk(seen.Risk)})
 	}
 	c.supply(&p)
 	c.places[e.ID] = p

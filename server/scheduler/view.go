@@ -97,6 +97,11 @@ type Seen struct {
 	Confirmed []forestall.NodeID `json:"confirmed,omitempty"`
 	// Silent is true if the resource's agent has not reported for the failure grace period.
 	Silent bool `json:"silent,omitempty"`
+	// Unattended is true for a listed member that can take traffic without its agent, if that
+	// agent is not reporting and probes pass on another node. It then counts as running and ready.
+	Unattended bool `json:"unattended,omitempty"`
+	// Paused is why a VM is paused, according to its agent.
+	Paused forestall.PauseCause `json:"paused,omitempty"`
 	// Unreachable is true if clients cannot connect to the resource.
 	Unreachable bool `json:"unreachable,omitempty"`
 	// Isolated is true if the resource works on its own host, but no other node has reached

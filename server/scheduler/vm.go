@@ -15,6 +15,7 @@ func (k *situation) vmPolicy() []rule {
 		return nil
 	}
 	return []rule{
+		k.pauseRule(),
 		{"failed-relocate", true, (*situation).stranded, (*situation).restartElsewhere},
 		{"failed-guest", false, func(k *situation) bool { return k.unique() && k.failed() && !k.gone(k.source) }, (*situation).awaitGuest},
 		{"risk-migrate", false, (*situation).evacuating, (*situation).evacuate},
@@ -44,7 +45,8 @@ func (k *situation) stranded() bool {
 	if !k.site(m).Connected || m.Seen != nil && (m.Seen.Silent || m.Seen.Isolated) {
 		return true
 	}
-	return k.gone(m) && (f.Action == "move" || m.Restarts >= f.Restarts || k.attempt(forestall.Restart).Failures > 0)
+	return k.gone(m) && (f.Action == "move" || m.Restarts >= f.Restarts || k.attempt(forestall.Restart).Failures > 0 ||
+		slices.Contains(k.attempt(forestall.Failover).Nodes, m.Node)) // it did not start after its failover
 }
 
 func (k *situation) restartElsewhere() proposal {
@@ -114,7 +116,7 @@ func (k *situation) askedVM(p proposal) proposal {
 
 // placeVM selects another node for m, in env and equal to only if those are given. It
 // prefers fewer failed attempts, a lower node score, fewer VMs of the group, the same
-// environment and less load.
+// environment, fewer VMs that are about to boot, and less load.
 func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env forestall.EnvironmentID, only forestall.NodeID) *placement {
 	p := &placement{}
 	if m == nil {
@@ -131,10 +133,10 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 		full := e.ID != m.Environment && e.Capacity > 0 && e.Used >= e.Capacity
 		for _, n := range e.Nodes {
 			avoided := k.heldAt(e.ID, n.ID) != nil || k.insideVM(n.ID)
-			if n.ID == m.Node || full || !n.Connected || n.Used >= n.Slots || n.ID != only && (only != "" || avoided) {
+			if n.ID == m.Node || full || !n.Connected || n.Late || n.Used >= n.Slots || n.ID != only && (only != "" || avoided) {
 				continue
 			}
-			rank := []int{0, n.Risk, k.mine(n.ID), 0, 1000 * n.Used / n.Slots}
+			rank := []int{0, n.Risk, k.mine(n.ID), 0, n.Starting, 1000 * n.Used / n.Slots}
 			for _, failed := range k.attempt(kind).Nodes {
 				if failed == n.ID {
 					rank[0]++

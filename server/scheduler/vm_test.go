@@ -22,6 +22,15 @@ func TestVMDecisions(t *testing.T) {
 		hung(in)
 		in.Members[0].Seen.Running, in.Places[0].Nodes[0].Connected = "unknown", false
 	}
+	paused := func(cause forestall.PauseCause) edit {
+		return func(in *Snapshot) { hung(in); in.Members[0].Seen.Paused = cause }
+	}
+	full := paused(forestall.PausedByIOError)
+	failed := func(kind forestall.OperationKind, ago time.Duration) edit {
+		return func(in *Snapshot) {
+			in.Attempts = []Attempt{{Kind: kind, Failures: 1, EndedAt: noon.Add(-ago), Nodes: []forestall.NodeID{"east-1"}}}
+		}
+	}
 	fence := func(in *Snapshot) { in.Places[0].Nodes[0].Fence = "fence_ipmilan" }
 	ask := func(a Asked) edit { return func(in *Snapshot) { in.Asked = &a } }
 	for name, c := range map[string]struct {
@@ -38,6 +47,14 @@ func TestVMDecisions(t *testing.T) {
 		"failed migration, standby":     {[]edit{hypervisor, func(in *Snapshot) { in.Attempts = []Attempt{{Kind: forestall.Migrate, Failures: 1, EndedAt: noon}} }}, forestall.Switchover, ""},
 		"crashed":                       {[]edit{single, killed}, forestall.Restart, ""},
 		"rebooting guest":               {[]edit{single, hung, fence}, "", ""},
+		"full disk":                     {[]edit{single, full}, forestall.Restart, ""},
+		"full disk, back-off":           {[]edit{single, full, failed(forestall.Restart, 0)}, "", "retry"},
+		"full disk, many restarts":      {[]edit{single, full, failed(forestall.Restart, time.Minute), func(in *Snapshot) { in.Members[0].Restarts = 9 }}, forestall.Restart, ""},
+		"full disk, approve":            {[]edit{single, full, func(in *Snapshot) { in.Spec.Policy.Autonomy = forestall.Approve }}, "", ""},
+		"full disk, standby":            {[]edit{full}, forestall.Restart, ""},
+		"failed resume, standby":        {[]edit{full, failed(forestall.Restart, 0)}, forestall.Failover, ""},
+		"paused by an operator":         {[]edit{paused(forestall.PausedOnRequest)}, "", ""},
+		"failed start after a failover": {[]edit{single, killed, failed(forestall.Failover, time.Minute)}, forestall.Failover, ""},
 		"lost host":                     {[]edit{single, lost, fence}, forestall.Failover, ""},
 		"lost host, no fence":           {[]edit{single, lost}, "", "writer-policy"},
 		"lost host, local disks":        {[]edit{single, lost, fence, func(in *Snapshot) { in.Spec.Libvirt.Storage = forestall.StorageLocal }}, "", "movable"},

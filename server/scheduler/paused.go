@@ -1,0 +1,36 @@
+package scheduler
+
+import (
+	"fmt"
+
+	"github.com/forestall/forestall"
+)
+
+// ClassPaused is the class of a decision about a VM that is paused.
+const ClassPaused = "failed-paused"
+
+// pauseOf returns why m is paused, if its agent has just reported that.
+func (k *situation) pauseOf(m *Member) forestall.PauseCause {
+	if !k.seen(m) || m.Seen.Silent {
+		return ""
+	}
+	return m.Seen.Paused
+}
+
+// pauseRule handles a failed VM that is paused, and never discards its memory. If a resume has
+// failed, interchangeable VMs also fail over, which leaves the source as it is.
+func (k *situation) pauseRule() rule {
+	cause := k.pauseOf(k.source)
+	resumes := cause == forestall.PausedByIOError && k.autonomy(proposal{kind: forestall.Restart}) == forestall.Auto
+	return rule{ClassPaused, resumes && !k.unique(), func(k *situation) bool { return k.failed() && cause != "" }, func(k *situation) proposal {
+		m := k.source
+		manually := fmt.Sprintf("run virsh resume %s on %s", m.VM.Domain, m.Node)
+		switch {
+		case resumes:
+			return proposal{act: true, kind: forestall.Restart, resume: true, source: m, why: "QEMU paused it because of an I/O error or a full disk"}
+		case cause == forestall.PausedByIOError:
+			return proposal{why: fmt.Sprintf("QEMU paused %s because of an I/O error or a full disk; repair its storage or free space, then %s", m.ID, manually)}
+		}
+		return proposal{why: fmt.Sprintf("%s was paused outside Forestall and is left alone; to continue it, %s", m.ID, manually)}
+	}}
+}
