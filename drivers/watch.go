@@ -9,6 +9,7 @@ type Watcher interface {
 	// the resource. ref.Role is a serving role if the resource may have been activated. Watch
 	// fails if the resource does not work from here, unless ref.How is forestall.AtOnce.
 	Watch(ctx context.Context, ref Ref) (Result, error)
-	// Unwatch removes this node's state of a resource that is no longer assigned to it.
+	// Unwatch removes this node's state of a resource that is no longer assigned to it. It
+	// ignores the resources of other drivers. Only ref.Resource and ref.Dir are set.
 	Unwatch(ref Ref) error
 }

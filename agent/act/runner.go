@@ -202,6 +202,13 @@ func (r *Runner) Standing(resource forestall.ResourceID) Standing {
 // Forget discards the state of a resource that was removed from this node.
 func (r *Runner) Forget(resource forestall.ResourceID) {
 	r.removeFallback(resource)
+	for _, d := range r.cfg.Drivers {
+		if w, can := d.(drivers.Watcher); can {
+			if err := w.Unwatch(drivers.Ref{Resource: resource, Dir: r.cfg.Dirs(resource)}); err != nil {
+				r.cfg.Log.Warn("cannot remove the state of an endpoint that is no longer watched here", "resource", resource, "err", err)
+			}
+		}
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.standing, resource)

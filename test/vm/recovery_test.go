@@ -39,13 +39,13 @@ func TestVMPausedByFullDiskIsResumed(t *testing.T) {
 	onHost(fmt.Sprintf("mkdir %s; mount -t tmpfs -o size=8m tmpfs %[1]s; cd %[1]s; truncate -s 4M disk; head -c 7M /dev/zero >filler", small))
 	s.startDomain("wiki", guestIP, "shared")
 	s.virsh(s.h1, "destroy", "wiki")
-	s.virsh(s.h1, "attach-disk", "wiki", small+"/disk", "vdb", "--config")
+	s.virsh(s.h1, "attach-disk", "wiki", small+"/disk", "vdc", "--config")
 	s.virsh(s.h1, "start", "wiki")
 	boot := s.bootID(guestIP)
 	s.adopt("shared", "", "autonomy: recommend, prediction: off")
 
 	s.say("the guest fills the host's file system")
-	s.guest(guestIP, "(sleep 2; yes pending | dd of=/dev/vdb bs=1M count=3 iflag=fullblock conv=fsync && touch /written) >/dev/null 2>&1 &")
+	s.guest(guestIP, "(sleep 2; yes pending | dd of=/dev/vdc bs=1M count=3 iflag=fullblock conv=fsync && touch /written) >/dev/null 2>&1 &")
 	s.awaitDecision("then run virsh resume wiki on h1")
 
 	s.say("with autonomy auto, resumes fail while the disk is full")
