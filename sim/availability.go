@@ -70,7 +70,7 @@ func (b *book) possibleWriter() *database {
 	switch {
 	case last == nil, w.leader == nil, w.now < w.wild, !w.state.Has(fsm.Availability):
 		return nil
-	case len(w.state.HoldsAt(w.time())) > 0, len(w.state.Storms()) > 0, op.State == forestall.AwaitingApproval:
+	case len(w.state.HoldsAt(w.time())) > 0, op.State == forestall.AwaitingApproval:
 		return nil // the policy waits for an operator
 	case last.usable():
 		if (last.writes || busy || b.allows(forestall.Restart)) && b.canAcknowledge(last) {

@@ -385,14 +385,6 @@ func (b *book) correct(env forestall.EnvironmentID) {
 	})
 }
 
-// clear ends a storm some minutes after it began, as people do who had a look.
-func (w *World) clear(env forestall.EnvironmentID) {
-	w.trouble = w.now
-	w.insist(func() fsm.Command { return fsm.ClearStorm{Environment: env, Actor: "ann", Reason: "faults repaired"} }, func() bool {
-		return !slices.ContainsFunc(w.state.Storms(), func(s forestall.Storm) bool { return s.Environment == env })
-	})
-}
-
 func (w *World) killAgent(n *node, back time.Duration) {
 	if n.off || n.process.dead {
 		return
@@ -419,9 +411,9 @@ func (w *World) risk(d *database, at time.Time, evs []forestall.Evidence) []fore
 	return append(evs, fills, stalls)
 }
 
-// Settle ends all faults, clears storm mode, and runs until every group has a healthy
-// writer and no operation is running. If that takes longer than within, the error
-// describes what is still wrong.
+// Settle ends all faults, and runs until every group has a healthy writer and no
+// operation is running. If that takes longer than within, the error describes what is
+// still wrong.
 func (w *World) Settle(within time.Duration) error {
 	w.cuts, w.wild, w.servers = nil, 0, 3
 	for _, n := range w.nodes {
@@ -439,9 +431,6 @@ func (w *World) Settle(within time.Duration) error {
 	for w.now < until {
 		if err := w.Run(w.now + 10*time.Second); err != nil {
 			return err
-		}
-		for _, s := range w.state.Storms() {
-			w.clear(s.Environment)
 		}
 		if w.unsettled() == "" {
 			return nil

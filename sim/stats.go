@@ -117,8 +117,6 @@ func (w *World) covers(c fsm.Command) {
 		name, _, _ := strings.Cut(c.To, "-")
 		name, _, _ = strings.Cut(name, ".")
 		w.Stats.Steps[string(op.Kind)+" "+name]++
-	case fsm.LatchStorm:
-		w.after(w.between(2*time.Minute, 5*time.Minute), func() { w.clear(c.Storm.Environment) })
 	}
 }
 

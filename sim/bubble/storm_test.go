@@ -280,7 +280,7 @@ func (s *storm) retire() {
 }
 
 // settle waits until nothing is under way, all agents report, both groups are
-// served by one that is well, and have a standby. What only a person clears, one does.
+// served by one that is well, and have a standby.
 func (s *storm) settle(what string, within time.Duration) {
 	c := s.c
 	c.t.Helper()
@@ -292,9 +292,6 @@ func (s *storm) settle(what string, within time.Duration) {
 		}
 		if time.Now().After(end) {
 			c.t.Fatalf("not within %s: %s: %s%s", within, what, why, c.describe())
-		}
-		for _, x := range c.State().Storms() {
-			_, _ = Try(c, c.API.ClearStorm, &forestallpb.ClearStormRequest{Environment: string(x.Environment), Reason: "the storm is over"})
 		}
 		time.Sleep(500 * time.Millisecond)
 	}
