@@ -345,6 +345,8 @@ func (d nodeDriver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Obs
 		t.observeVM(&o)
 	case spec.Systemd != nil:
 		t.observeUnit(&o)
+	case spec.Process != nil && spec.WriterPolicy != forestall.Multi:
+		o.Data = new(forestall.DataState) // the agent has a cgroup, so the guardian can stop it
 	case t.workload.replicated() && t.Resting:
 		o.ReadyWhy, o.Data = "", &forestall.DataState{Role: forestall.RoleStandby, Received: t.Position, Replayed: t.Position}
 	case t.workload.replicated() && t.Responds():

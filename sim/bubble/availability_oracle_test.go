@@ -80,16 +80,17 @@ func (g groupTruth) serving() (all []fake.Instance) {
 }
 
 // bound returns how long the group may be down although it could be served.
-func (g groupTruth) bound(hung bool) time.Duration {
+// hung is the active instance that hung during this outage, if any.
+func (g groupTruth) bound(hung fake.Instance) time.Duration {
 	can := g.spec.Capabilities()
 	bound := recoveryBound + can.Sync.DegradeAfter
 	if g.spec.Kind == forestall.VM {
 		bound += fake.BootTime
 	}
 	switch {
-	case hung && can.SingleThreaded:
+	case hung.Hung && can.SingleThreaded:
 		bound += slowCommandTime
-	case hung && g.spec.Kind == forestall.VM && g.single():
+	case hung.Hung && g.spec.Kind == forestall.VM && (g.single() || g.replacement(hung) == ""):
 		bound += rebootTime
 	}
 	return bound
@@ -194,7 +195,9 @@ func (g groupTruth) promotable() string {
 		}
 	}
 	lossless := w.Waits.K > 0 && confirmed > len(w.Waits.Members)-w.Waits.K && best.Has == g.Acknowledged && g.AcknowledgedAt.Sub(g.WaitsSince) >= settleTime
-	accepted := g.spec.Capabilities().Sync.Standbys == 0 && g.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
+	// The consent to data loss covers recent writes, not all that a stopped standby has missed.
+	current := !best.Resting && g.Acknowledged-best.Has <= uint64(settleTime/checkInterval)
+	accepted := current && g.spec.Capabilities().Sync.Standbys == 0 && g.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
 	if best.ID == "" || !lossless && !accepted || !g.canAcknowledge(best) {
 		return ""
 	}

@@ -58,9 +58,9 @@ type watchedGroup struct {
 
 	hitAt       time.Time // the latest fault that hit it
 	servedSince time.Time
-	owedSince   time.Time // it has been down since then although a remedy exists
-	hung        bool      // an active instance hung during this outage
-	promisedAt  time.Time // it was shown as protected, and then lost its active host
+	owedSince   time.Time     // it has been down since then although a remedy exists
+	hung        fake.Instance // the active instance that hung during this outage
+	promisedAt  time.Time     // it was shown as protected, and then lost its active host
 	// pinned holds the instances that must keep serving because only the servers lost contact.
 	pinned      []fake.Instance
 	pinnedUntil time.Time // zero while the fault lasts
@@ -293,14 +293,16 @@ func (c *availabilityCheck) check(g *watchedGroup) {
 		if g.servedSince.IsZero() {
 			g.servedSince = g.now
 		}
-		g.owedSince, g.promisedAt, g.hung = time.Time{}, time.Time{}, false
+		g.owedSince, g.promisedAt, g.hung = time.Time{}, time.Time{}, fake.Instance{}
 		return
 	}
 	g.servedSince = time.Time{}
-	g.hung = g.hung || slices.ContainsFunc(g.Instances, func(i fake.Instance) bool { return i.Hung && i.Active })
+	if at := slices.IndexFunc(g.Instances, func(i fake.Instance) bool { return i.Hung && i.Active }); at >= 0 {
+		g.hung = g.Instances[at]
+	}
 	bound, remedy := g.bound(g.hung), g.remedy()
 	switch {
-	case remedy == "" || g.hitAt.IsZero() && len(c.history) == 0:
+	case remedy == "" || len(c.history) == 0: // the first start has its own bound
 		g.owedSince = time.Time{}
 	case g.owedSince.IsZero() || g.owedSince.Before(g.hitAt):
 		g.owedSince = g.now
@@ -327,7 +329,7 @@ func (c *availabilityCheck) report() {
 		fmt.Fprintf(&b, "instance: %+v\n", i)
 	}
 	c.explain(&b, v.group.spec.ID)
-	fmt.Fprintf(&b, "to repeat: go test ./sim/bubble -run '%s' -fleet.scenarios 1 -fleet.seed %s -fleet.log", "GeneratedFleets", strings.TrimPrefix(c.t.Name(), "TestGeneratedFleets/seed-"))
+	fmt.Fprintf(&b, "to repeat: go test ./sim/bubble -run GeneratedFleets -fleet.scenarios 1 -fleet.seed %s -fleet.log", strings.TrimPrefix(c.t.Name(), "TestGeneratedFleets/seed-"))
 	c.log.quiet.Store(!*fleetLog)
 	c.t.Fatal(b.String())
 }
