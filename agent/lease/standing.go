@@ -111,6 +111,9 @@ func signal(c chan<- struct{}) {
 	}
 }
 
+// expiresSoon is the remainder of a lease below which its writer has probably missed a renewal.
+const expiresSoon = time.Second
+
 // renew asks once and says when to ask again.
 func (s *Standing) renew(ctx context.Context, group forestall.GroupID, g *stand) {
 	sent, began := s.clock(), time.Now()
@@ -121,9 +124,11 @@ func (s *Standing) renew(ctx context.Context, group forestall.GroupID, g *stand)
 	}
 	s.mu.Unlock()
 	a, err := timed(ctx, within, s.ask, group, g.epoch)
-	if err != nil || !a.Granted { // it may go on all the same, and its guardian knows for how long
+	// A writer that is cut off from the servers may continue, and its guardian knows for how long.
+	// It is asked before the leader's lease expires, or the router would drop connections in between.
+	if granted := err == nil && a.Granted; !granted || a.TTL < expiresSoon {
 		at, from := s.clock(), time.Now()
-		if b, e := timed(ctx, within, s.holder, group, g.epoch); e == nil && b.Granted {
+		if b, e := timed(ctx, within, s.holder, group, g.epoch); e == nil && b.Granted && (!granted || b.TTL > a.TTL) {
 			a, err, sent, began = b, nil, at, from
 		}
 	}

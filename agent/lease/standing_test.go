@@ -143,3 +143,27 @@ func TestConfirmationCountsFromTheReportAndOnlyForItsEpoch(t *testing.T) {
 		}
 	})
 }
+
+func TestEpochStaysValidWhileTheLeadersLeaseExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		answer := func(left func() time.Duration) Ask {
+			return func(context.Context, forestall.GroupID, uint64) (Answer, error) {
+				time.Sleep(2 * time.Millisecond)
+				return Answer{Granted: left() > 0, TTL: left()}, nil
+			}
+		}
+		leader, holder := answer(func() time.Duration { return ttl - time.Since(began) }), answer(func() time.Duration { return ttl })
+		s := NewStanding(leader, holder, func() guardian.Clock {
+			d := time.Since(began) + time.Hour
+			return guardian.Clock{Mono: d, Boot: d, Wall: d}
+		}, slog.New(slog.DiscardHandler))
+		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
+		go func() { _ = s.Run(t.Context()) }()
+		for ; time.Since(began) < 2*ttl; time.Sleep(time.Millisecond) {
+			if !s.Stands("pg", 7) {
+				t.Fatalf("the epoch is not valid after %s, although its writer continues", time.Since(began))
+			}
+		}
+	})
+}
