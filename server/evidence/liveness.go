@@ -36,9 +36,10 @@ func (s *Store) Alive(id forestall.NodeID, alive bool, at time.Time) {
 	if !alive && !n.connected && n.ended.IsZero() { // its stream ended under an earlier leader
 		n.ended = at
 	}
-	if n.alive != alive {
-		n.alive, n.since = alive, at
+	if n.alive != alive && !n.connected { // gossip must not make a silent stream look new
+		n.since = at
 	}
+	n.alive = alive
 }
 
 // NodeInfo is a node's liveness, which is not replicated.

@@ -42,3 +42,17 @@ func TestCachedNodeViewEqualsANewOne(t *testing.T) {
 		}
 	}
 }
+
+func TestGossipDoesNotReviveASilentNode(t *testing.T) {
+	s, err := NewStore(prometheus.NewRegistry())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Alive("a", true, at(0))
+	s.Connected("a", true, at(0))
+	lost := at(0).Add(TTL + time.Second)
+	s.Alive("a", false, lost)
+	if seen := s.ViewNodes(lost)["a"]; seen.Connected || seen.Alive {
+		t.Errorf("a node that neither reports nor gossips is %+v", seen)
+	}
+}
