@@ -137,9 +137,10 @@ func (r run) vanished() bool {
 	return !r.op.NoReturn && !r.v.Connected[r.dst.Node] && min(r.waited(), r.now.Sub(r.v.Seen[r.dst.ID].At)) > patience
 }
 
-// down reports whether an active instance of the group has failed.
+// down reports whether an active instance of the group has failed, or its commits are blocked.
 func (r run) down() bool {
-	return slices.ContainsFunc(r.carriers(), func(m forestall.Resource) bool { return m.Health == forestall.Broken })
+	return Lacking(r.s, r.g) > 0 && !r.spec.Capabilities().Sync.Degrades ||
+		slices.ContainsFunc(r.carriers(), func(m forestall.Resource) bool { return m.Health == forestall.Broken })
 }
 
 // orphaned reports that what is copied from is no more: its process set is gone,

@@ -300,13 +300,14 @@ func because(why string) string {
 	return ": " + why
 }
 
-// lostReadiness is T3: a hot standby whose agent says that it is not ready, for
+// lostReadiness is T3: a standby whose agent says that it is not ready, for
 // longer than readiness lasts. A new leader knows of no readiness yet, and that
 // of an agent which comes to it after the others it learns last. One that cannot
 // follow because its writer is gone is just what is needed then.
 func (p *patient) lostReadiness() (fsm.Transition, bool) {
-	hot := p.Role == forestall.RoleStandby && p.Phase == forestall.Steady && p.Tier == forestall.Hot && p.Health != forestall.Broken
-	if !hot || p.upheld || p.adrift || p.Claim != "" || !p.visible() || p.seen.Ready || !p.listened() || p.now.Sub(later(p.seen.ReadyAt, p.ReadyAt)) <= evidenceTTL {
+	// A frozen standby is not probed, so only this notices that its processes are gone.
+	checked := p.Tier == forestall.Hot || p.Tier == forestall.Warm && p.visible() && p.seen.Running == "no"
+	if p.Role != forestall.RoleStandby || p.Phase != forestall.Steady || !checked || p.Health == forestall.Broken || p.upheld || p.adrift || p.Claim != "" || !p.visible() || p.seen.Ready || !p.listened() || p.now.Sub(later(p.seen.ReadyAt, p.ReadyAt)) <= evidenceTTL {
 		return fsm.Transition{}, false
 	}
 	return fsm.Transition{

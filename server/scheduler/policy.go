@@ -230,8 +230,11 @@ func (k *situation) stray() *Member {
 		return nil
 	}
 	all := slices.Concat(k.lost, k.broken)
-	if k.have() < max(1, k.floor()) {
+	switch {
+	case k.have() < max(1, k.floor()):
 		all = append(all, slices.DeleteFunc(slices.Clone(k.quar), k.sharesHost)...)
+	case k.inOneDomain():
+		all = append(all, slices.DeleteFunc(slices.Clone(k.quar), func(m *Member) bool { return k.shared(m.Environment) })...)
 	}
 	for _, m := range k.rejoinOrder(all) {
 		// One that fails again and again is tried at the pace of a standby that lost
@@ -261,15 +264,22 @@ func (k *situation) foreign() bool {
 
 // floorGap are the rules whose floor is not reached.
 func (k *situation) floorGap() []forestall.StandbyRule {
+	if k.inOneDomain() {
+		return k.permanentRules()
+	}
 	return k.unmet(func(r forestall.StandbyRule) bool { return r.When.Always })
 }
 
 func (k *situation) keepFloor() proposal {
 	rules := k.floorGap()
-	return k.adoptReplica(proposal{
-		act: true, kind: forestall.PreProvision, source: k.donor(), place: k.placeBy(rules, false),
-		why: k.floorStatus(rules[0]) + k.targetReason(),
-	})
+	p := proposal{act: true, kind: forestall.PreProvision, source: k.donor(), place: k.placeBy(rules, false), why: k.floorStatus(rules[0]) + k.targetReason()}
+	switch {
+	case k.commitsBlocked() && k.have() < k.in.Spec.Capabilities().Sync.Standbys:
+		p.place, p.why = k.placeReplacement(rules), p.why+"; commits are waiting for one"
+	case k.inOneDomain() && k.have() >= k.floor():
+		p.why = "all standbys are in the failure domain of " + string(k.source.Resource.ID)
+	}
+	return k.adoptReplica(p)
 }
 
 // consider is the predictive path: to move where the score is past activate and
@@ -350,7 +360,7 @@ func (k *situation) surplus() *Member {
 	var pick *Member
 	for _, m := range k.removable() {
 		kept := k.away() && k.returns() && m.Environment == k.in.Spec.Home
-		if m.Claim != "" || kept || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) <= 0 || k.in.Now.Sub(later(m.PhaseSince, m.ReadyAt)) < k.pol.MinKeep.D() {
+		if m.Claim != "" || kept || k.lastRemote(m) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) <= 0 || k.in.Now.Sub(later(m.PhaseSince, m.ReadyAt)) < k.pol.MinKeep.D() {
 			continue
 		}
 		if pick == nil || k.old(m) && !k.old(pick) || k.old(m) == k.old(pick) && m.ReadyAt.After(pick.ReadyAt) {

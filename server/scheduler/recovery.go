@@ -46,7 +46,15 @@ func (k *situation) stateless() bool {
 // usable reports whether a failover could activate standby m now.
 func (k *situation) usable(m *Member) bool {
 	p := proposal{act: true, kind: forestall.Failover, source: k.source, dest: m}
-	return ready(k, p).OK && room(k, p).OK && (k.held(m) == nil || k.held(k.source) != nil)
+	return ready(k, p).OK && room(k, p).OK && (k.held(m) == nil || k.held(k.source) != nil) && !k.failedToActivate(m)
+}
+
+// failedToActivate reports whether a recent failover to m did not succeed. Nothing else shows
+// that a stopped standby cannot start. A database's standby is chosen by its data instead.
+func (k *situation) failedToActivate(m *Member) bool {
+	a := k.attempt(forestall.Failover)
+	return k.failed() && !k.in.Spec.Capabilities().HoldsData && slices.Contains(a.Destinations, m.Resource.ID) &&
+		a.EndedAt.After(k.source.HealthSince) && k.in.Now.Sub(a.EndedAt) < retryWithin
 }
 
 // rebuildable reports whether a new instance could have all the data of a standby.

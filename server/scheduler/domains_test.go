@@ -1,0 +1,71 @@
+package scheduler
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+func TestStandbyPlacementYieldsOnlyWhileCommitsAreBlocked(t *testing.T) {
+	type change = func(*Snapshot)
+	strict := func(in *Snapshot) { in.Spec.Postgres.SyncPolicy = "" }
+	westLost := func(in *Snapshot) { in.Members, in.Places[1].Nodes[0].Connected = in.Members[:1], false }
+	newGroup := func(in *Snapshot) { in.Status.Epoch, in.Status.Held = 1, forestall.Synchrony{} }
+	besidePrimary := func(in *Snapshot) { in.Members[1].Environment, in.Members[1].Node = "east", "east-2" }
+	second := func(in *Snapshot) {
+		in.Members = append(in.Members, spare("shop-3", "west"))
+		for i := range in.Members[1:] {
+			in.Members[i+1].PhaseSince, in.Members[i+1].ReadyAt = noon.Add(-2*time.Hour), noon.Add(time.Duration(i-2)*time.Hour)
+		}
+	}
+	for name, c := range map[string]struct {
+		changes []change
+		want    string // operation and node
+	}{
+		"commits are blocked":           {[]change{strict, westLost}, "pre-provision east-2"},
+		"commits continue":              {[]change{westLost}, " "},
+		"new group":                     {[]change{strict, westLost, newGroup}, " "},
+		"the other environment is back": {[]change{strict, besidePrimary}, "pre-provision west-1"},
+		"the local standby is released": {[]change{strict, besidePrimary, second}, "deprovision east-2"},
+	} {
+		in := syncPair()
+		in.Places[0].Nodes = append(in.Places[0].Nodes, Site{ID: "east-2", Slots: 4, Alive: true, Connected: true})
+		for _, change := range c.changes {
+			change(&in)
+		}
+		d := Decide(in)
+		if d.Operation == "" {
+			d.Node = ""
+		}
+		if got := fmt.Sprintf("%s %s", d.Operation, d.Node); got != c.want {
+			t.Errorf("%s: got %q, want %q: %s", name, got, c.want, d.Reason)
+		}
+	}
+}
+
+func TestFrozenStandbyWithoutProcessesLosesItsReadiness(t *testing.T) {
+	for ready, want := range map[bool]forestall.Phase{true: "", false: forestall.Provisioning} {
+		m := spare("shop-2", "west")
+		m.Tier, m.ReadyAt, m.Seen = forestall.Warm, noon.Add(-time.Minute), &Seen{Running: "no", Ready: ready, At: noon}
+		p := patient{Resource: m.Resource, policy: base().Spec.Policy, score: m.Score, seen: m.Seen, now: noon}
+		if got, _ := p.assess(); got.Phase != want {
+			t.Errorf("ready: %t: %+v", ready, got)
+		}
+	}
+}
+
+func TestFailoverAvoidsAStandbyThatDidNotStart(t *testing.T) {
+	for want, others := range map[string][]Member{"failover shop-3": {spare("shop-3", "west")}, "pre-provision shop-9": nil} {
+		in := base()
+		killed(&in)
+		in.Status.FreshStart, in.Places[0].Nodes[0].Connected = true, false
+		in.Members[0].HealthSince, in.Members[1].PhaseSince = noon.Add(-20*time.Second), noon.Add(-6*time.Second)
+		in.Members = append(in.Members, others...)
+		in.Attempts = []Attempt{{Kind: forestall.Failover, Failures: 1, EndedAt: noon.Add(-6 * time.Second), Destinations: []forestall.ResourceID{"shop-2"}}}
+		if d := Decide(in); fmt.Sprintf("%s %s", d.Operation, d.Destination) != want {
+			t.Errorf("want %s: %s", want, d.Reason)
+		}
+	}
+}
