@@ -140,7 +140,8 @@ func (w *World) stop(i *instance) {
 	if i.PID == 0 {
 		return
 	}
-	i.PID, i.Hung, i.Resting, i.stoppedHere = 0, false, false, true
+	// A standby VM that was paused can still be booted, unlike a frozen process.
+	i.PID, i.Hung, i.Resting, i.stoppedHere = 0, false, i.Resting && i.workload.spec.Libvirt != nil, true
 	for _, c := range w.watchers[placement{i.Location, i.ID}] {
 		select {
 		case c <- struct{}{}:

@@ -109,7 +109,10 @@ func (t *task) up(ctx context.Context, active bool) error {
 	took, fresh := stepTime, t.PID == 0 || !t.Active
 	switch {
 	case t.PID == 0 && t.ref.Spec.Libvirt != nil:
-		took = BootTime
+		took, t.addresses[t.Address] = BootTime, t.instance
+		if active && t.ref.Spec.WriterPolicy != forestall.Multi {
+			t.promote(t.instance) // a guest writes to its disk while it boots
+		}
 	case t.PID == 0:
 		took = startTime
 	}

@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	fleetSeed      = flag.Uint64("fleet.seed", 1, "first seed of TestGeneratedFleets")
-	fleetScenarios = flag.Uint64("fleet.scenarios", 0, "number of scenarios that TestGeneratedFleets runs")
+	fleetSeed      = flag.Uint64("fleet.seed", 4, "first seed of TestGeneratedFleets")
+	fleetScenarios = flag.Uint64("fleet.scenarios", 7, "number of scenarios that TestGeneratedFleets runs")
 	fleetLog       = flag.Bool("fleet.log", false, "print the log of the servers and agents after a failure")
 )
 
@@ -44,6 +44,7 @@ type availabilityCheck struct {
 	watched      []*watchedGroup
 	began        time.Time
 	changedAt    time.Time // the latest fault, repair or boot
+	dialedAt     time.Time
 	usableSince  map[string]time.Time
 	managedSince map[string]time.Time
 	history      []string
@@ -55,6 +56,7 @@ type watchedGroup struct {
 	groupTruth
 	plan   groupPlan
 	serves []fake.Instance
+	failed bool // a violation was reported
 
 	hitAt       time.Time // the latest fault that hit it
 	servedSince time.Time
@@ -122,7 +124,8 @@ func (c *availabilityCheck) restore(property string, protected map[forestall.Gro
 				open = append(open, violation{g, property, "it is still being watched for a move"})
 			}
 		}
-		if len(open) == 0 && len(protected) > 0 {
+		failed := func(v violation) bool { return v.group.failed }
+		if open = slices.DeleteFunc(open, failed); len(open) == 0 && len(protected) > 0 {
 			shown := c.shownProtected()
 			for _, g := range c.watched {
 				if protected[g.spec.ID] && !shown[g.spec.ID] {
@@ -130,7 +133,7 @@ func (c *availabilityCheck) restore(property string, protected map[forestall.Gro
 				}
 			}
 		}
-		if len(open) == 0 {
+		if open = slices.DeleteFunc(open, failed); len(open) == 0 {
 			return
 		}
 		if time.Since(c.changedAt) > restoreBound {
@@ -142,6 +145,7 @@ func (c *availabilityCheck) restore(property string, protected map[forestall.Gro
 
 // shownProtected returns the groups that the API shows as protected.
 func (c *availabilityCheck) shownProtected() map[forestall.GroupID]bool {
+	c.redial()
 	shown := map[forestall.GroupID]bool{}
 	list, _ := Try(c.Cluster, c.API.ListGroups, &forestallpb.ListGroupsRequest{PageSize: 1000}) // without a leader nothing is shown
 	for _, g := range list.GetGroups() {
@@ -160,7 +164,7 @@ func (c *availabilityCheck) shownProtectedOn(host *location) (groups []*watchedG
 	}
 	shown := c.shownProtected()
 	for _, g := range c.watched {
-		if shown[g.spec.ID] && slices.ContainsFunc(g.serves, func(i fake.Instance) bool { return i.Location == host.name }) {
+		if shown[g.spec.ID] && !g.failed && slices.ContainsFunc(g.serves, func(i fake.Instance) bool { return i.Location == host.name }) {
 			groups = append(groups, g)
 		}
 	}
@@ -224,7 +228,9 @@ func (c *availabilityCheck) tick() {
 		}
 	}
 	for _, g := range c.watched {
-		c.check(g)
+		if !g.failed {
+			c.check(g)
+		}
 	}
 	if len(c.violations) > 0 {
 		c.report()
@@ -315,27 +321,47 @@ func (c *availabilityCheck) check(g *watchedGroup) {
 	}
 }
 
-// report fails the test with the scenario, and with the details of the first violation.
+// report fails the test for each violation. The scenario continues without those groups.
 func (c *availabilityCheck) report() {
-	var b strings.Builder
-	v := c.violations[0]
-	fmt.Fprintf(&b, "%s: %s: %s\n", v.property, v.group.spec.ID, v.detail)
-	for _, other := range c.violations[1:] {
-		fmt.Fprintf(&b, "also %s: %s: %s\n", other.property, other.group.spec.ID, other.detail)
-	}
-	spec, _ := json.Marshal(v.group.plan.GroupSpec)
-	fmt.Fprintf(&b, "fleet: %s\nspec: %s\n%s\n%s == violation\n", c.layout, spec, strings.Join(c.history, "\n"), time.Now().Format("15:04:05.000"))
-	for _, i := range v.group.Instances {
-		fmt.Fprintf(&b, "instance: %+v\n", i)
-	}
-	c.explain(&b, v.group.spec.ID)
-	fmt.Fprintf(&b, "to repeat: go test ./sim/bubble -run GeneratedFleets -fleet.scenarios 1 -fleet.seed %s -fleet.log", strings.TrimPrefix(c.t.Name(), "TestGeneratedFleets/seed-"))
 	c.log.quiet.Store(!*fleetLog)
-	c.t.Fatal(b.String())
+	for _, v := range c.violations {
+		g := v.group
+		if g.failed {
+			continue
+		}
+		g.failed, g.owedSince, g.promisedAt = true, time.Time{}, time.Time{}
+		var b strings.Builder
+		spec, _ := json.Marshal(g.plan.GroupSpec)
+		fmt.Fprintf(&b, "%s: %s: %s\nfleet: %s\nspec: %s\n", v.property, g.spec.ID, v.detail, c.layout, spec)
+		fmt.Fprintf(&b, "%s\n%s == violation\n", strings.Join(c.history, "\n"), time.Now().Format("15:04:05.000"))
+		for _, i := range g.Instances {
+			fmt.Fprintf(&b, "instance: %+v\n", i)
+		}
+		c.explain(&b, g.spec.ID)
+		if seed, generated := strings.CutPrefix(c.t.Name(), "TestGeneratedFleets/seed-"); generated {
+			fmt.Fprintf(&b, "to repeat: go test ./sim/bubble -run GeneratedFleets -fleet.scenarios 1 -fleet.seed %s -fleet.log", seed)
+		}
+		c.t.Error(b.String())
+	}
+	c.violations = nil
+	if !slices.ContainsFunc(c.watched, func(g *watchedGroup) bool { return !g.failed }) {
+		c.t.FailNow()
+	}
+}
+
+// redial connects the operator again after a change, as each command does. An older
+// connection may lead to a server that is lost.
+func (c *availabilityCheck) redial() {
+	if c.dialedAt.Before(c.changedAt) {
+		_ = c.API.Close()
+		c.Dial()
+		c.dialedAt = time.Now()
+	}
 }
 
 // explain writes what forestall explain and forestall group describe show of a group.
 func (c *availabilityCheck) explain(b *strings.Builder, id forestall.GroupID) {
+	c.redial()
 	e, err := Try(c.Cluster, c.API.Explain, &forestallpb.ExplainRequest{Subject: string(id)})
 	if err != nil {
 		fmt.Fprintf(b, "explain: %v\n", err)
