@@ -59,6 +59,10 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "Losing one more server would lose the quorum: forestall server list"}
+      - alert: ForestallEnvironmentLost
+        expr: max(forestall_alert{name="EnvironmentLost"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "An environment is lost, and its failover needs approval: forestall status"}
       - alert: ForestallAgentSilent
         expr: max(forestall_alert{name="AgentSilent"}) > 0
         for: 30s

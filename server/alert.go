@@ -65,7 +65,7 @@ func (p picture) progress(id forestall.ResourceID) operation.Flush {
 
 // alerts is what a human should know, from the same inputs as the planner.
 func (p picture) alerts() []forestall.Alert {
-	out := p.predictionAlerts()
+	out := append(p.predictionAlerts(), p.environmentAlerts()...)
 	add := func(name, severity string, about forestall.Alert, format string, args ...any) {
 		about.Name, about.Severity, about.Summary = name, severity, fmt.Sprintf(format, args...)
 		out = append(out, about)

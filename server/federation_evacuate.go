@@ -12,17 +12,12 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/bulkmove"
 	"github.com/forestall/forestall/server/internal/sites"
 )
 
-// The states of an evacuation step.
-const (
-	stepPending = "pending"
-	stepMoving  = "moving"
-	stepMoved   = "moved"
-	stepBlocked = "blocked"
-	stepStays   = "stays"
-)
+// stepStays is the state of a local group in an evacuation. Package bulkmove has the others.
+const stepStays = "stays"
 
 // evacuationCancelled is the reason for rolling back the move of a cancelled evacuation.
 // That rollback may end after the next evacuation has started, and must not block it.
@@ -90,8 +85,8 @@ func (s *Server) evacuate(ctx context.Context) {
 						_, err = backend{s}.CancelOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: op.RequestedBy}, Reason: evacuationCancelled}, op.ID)
 					}
 				}
-			} else if _, next := s.planEvacuation(ctx, d); next != nil {
-				_, _, err = backend{s}.StartOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: e.By}, Reason: evacuationOf(d.Name) + "(" + e.Reason + ")"}, *next)
+			} else if _, next := s.planEvacuation(d); next != nil {
+				_, err = backend{s}.change(ctx, rpc.Write{Caller: rpc.Caller{Name: e.By}}, next...)
 			}
 			if err != nil && ctx.Err() == nil {
 				s.log.Warn("the evacuation did not advance", "peer", d.Name, "err", err)
@@ -101,84 +96,37 @@ func (s *Server) evacuate(ctx context.Context) {
 }
 
 // planEvacuation returns a step for each group that uses d, in dependency order, and the
-// operation to start now, if any. Groups move one at a time.
-func (s *Server) planEvacuation(ctx context.Context, d fsm.Datacenter) (steps []*forestallpb.EvacuationStep, next *rpc.Ask) {
-	log := s.node.State()
-	states := map[forestall.GroupID]string{}
-	for first := range log.Groups() {
-		for _, id := range log.UnitOf(first.Spec.ID) {
-			g, _ := log.Group(id)
-			if states[id] != "" || !slices.ContainsFunc(sites.Used(log, g), func(e forestall.EnvironmentID) bool { return log.DatacenterOf(e) == d.Name }) {
-				continue
-			}
-			state, detail, ask := s.planMove(ctx, log, d, g)
-			for _, on := range g.Spec.DependsOn {
-				if state == stepPending && states[on] == stepBlocked {
-					state, detail = stepBlocked, fmt.Sprintf("it depends on %s, which is blocked", on)
-				}
-				if states[on] != "" && states[on] != stepMoved {
-					ask = nil
-				}
-			}
-			states[id], next = state, cmp.Or(next, ask)
-			steps = append(steps, &forestallpb.EvacuationStep{Group: string(id), State: state, Detail: detail})
+// commands that start the next operation, if any. Groups move one at a time.
+func (s *Server) planEvacuation(d fsm.Datacenter) (steps []*forestallpb.EvacuationStep, next []fsm.Command) {
+	log, request := s.node.State(), cmp.Or(d.Evacuation, &fsm.Evacuation{By: "evacuation", Since: time.Now()})
+	inside := func(e forestall.EnvironmentID) bool { return log.DatacenterOf(e) == d.Name }
+	job := bulkmove.Job{
+		Scope: bulkmove.Scope{
+			Planned: forestall.Switchover, Destination: "in another datacenter",
+			Leaves: func(_ forestall.GroupSpec, r forestall.Resource) bool { return inside(r.Environment) },
+			Admits: func(e forestall.EnvironmentID, _ forestall.NodeID) bool {
+				return !inside(e) && !bulkmove.Closed(log, e)
+			},
+		},
+		By: request.By, Reason: evacuationOf(d.Name) + "(" + request.Reason + ")",
+		Tried: func(op forestall.Operation) bool {
+			return evacuates(op, d.Name) && (!op.State.Final() || op.EndedAt.After(request.Since) && !strings.Contains(op.Error, evacuationCancelled))
+		},
+	}
+	var users []forestall.GroupID
+	for g := range log.Groups() {
+		if slices.ContainsFunc(sites.Used(log, g), inside) {
+			users = append(users, g.Spec.ID)
+		}
+	}
+	for _, step := range bulkmove.Plan(s.moveInput(log), job, users) {
+		steps = append(steps, &forestallpb.EvacuationStep{Group: string(step.Group), State: step.State, Detail: step.Detail})
+		if next == nil {
+			next = step.Commands
 		}
 	}
 	if slices.ContainsFunc(log.RunningOperations(), func(op forestall.Operation) bool { return evacuates(op, d.Name) }) {
 		next = nil
 	}
 	return steps, next
-}
-
-// planMove finds the next operation that takes g out of d. It passes the guards of a manual one.
-func (s *Server) planMove(ctx context.Context, log fsm.State, d fsm.Datacenter, g forestall.Group) (state, detail string, next *rpc.Ask) {
-	id, resources := g.Spec.ID, log.ResourcesOf(g.Spec.ID)
-	source := slices.IndexFunc(resources, func(r forestall.Resource) bool { return r.Carries() && log.DatacenterOf(r.Environment) == d.Name })
-	switch op, busy := log.Operation(g.Operation); {
-	case busy && evacuates(op, d.Name):
-		return stepMoving, fmt.Sprintf("%s: %s", op.ID, op.Step), nil
-	case source < 0 && slices.ContainsFunc(resources, forestall.Resource.Carries):
-		return stepMoved, "active in " + cmp.Or(string(log.WhereIs(id)), "other datacenters"), nil
-	case busy && op.Kind != forestall.Drill:
-		return stepPending, "waiting for " + string(op.ID), nil
-	case source < 0:
-		return stepBlocked, "it has no active resource", nil
-	}
-	for op := range log.History(id) {
-		if d.Evacuation != nil && evacuates(op, d.Name) && op.EndedAt.After(d.Evacuation.Since) && op.State != forestall.Succeeded &&
-			!strings.Contains(op.Error, evacuationCancelled) {
-			return stepBlocked, fmt.Sprintf("%s ended as %s (%s); repeat the command to retry", op.ID, op.State, op.Error), nil
-		}
-	}
-	open := func(e forestall.EnvironmentID) bool {
-		to := log.Federation().Datacenter(log.DatacenterOf(e))
-		return to != nil && to.Name != d.Name && to.Evacuation == nil && !slices.ContainsFunc(g.Spec.DependsOn, func(on forestall.GroupID) bool {
-			at := log.WhereIs(on)
-			return at != "" && at != e && log.DatacenterOf(at) != d.Name
-		})
-	}
-	var options []rpc.Ask
-	for _, r := range resources {
-		if r.Role == forestall.RoleStandby && open(r.Environment) {
-			options = append(options, rpc.Ask{Group: id, Kind: forestall.Switchover, Source: resources[source].ID, Destination: r.ID, Alone: true})
-		}
-	}
-	if len(options) == 0 {
-		for _, e := range slices.DeleteFunc(sites.Named(g.Spec), func(e forestall.EnvironmentID) bool { return !open(e) }) {
-			options = append(options, rpc.Ask{Group: id, Kind: forestall.PreProvision, Environment: e})
-		}
-	}
-	detail = "its spec names no usable environment in another datacenter"
-	for _, ask := range options {
-		_, _, err := backend{s}.startOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: "evacuation"}, Reason: "dry run", ValidateOnly: true}, ask)
-		switch {
-		case err != nil:
-			detail = err.Error()
-		case ask.Kind == forestall.Switchover:
-			return stepPending, fmt.Sprintf("switch over from %s to %s", ask.Source, ask.Destination), &ask
-		default:
-			return stepPending, fmt.Sprintf("add a standby in %s, then switch over", ask.Environment), &ask
-		}
-	}
-	return stepBlocked, detail, nil
 }

@@ -47,7 +47,7 @@ func (l federationLink) DescribeLog(ctx context.Context, r *forestallpb.Describe
 		}
 	}
 	if r.GetStatus() {
-		out.Status = l.log.describeFederation(ctx, r.GetEvacuate())
+		out.Status = l.log.describeFederation(r.GetEvacuate())
 	}
 	return out, nil
 }

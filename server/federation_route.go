@@ -25,6 +25,7 @@ var crossSiteMethods = strings.Fields(`
 	GetStatus ListEnvironments ListNodes GetNode ListServers TransferLeadership ListEvents Watch Renew
 	ListGroups GetGroup ApplyGroup DeleteGroup ListGroupSummaries GetGroupDocument GetHistory ListResources GetResource
 	StartOperation ListOperations GetOperation ApproveOperation PauseOperation CancelOperation MarkOutcome
+	StartEnvironmentMove GetEnvironmentMove ListEnvironmentMoves CancelEnvironmentMove
 	Plan Explain ListDecisions ListHolds SetHold LiftHold ClearStorm AcceptGroup ListModels GetModel AddModel PromoteModel DemoteModel`)
 
 // Datacenter implements rpc.FederationBackend.
@@ -43,6 +44,7 @@ func (b backend) Route(ctx context.Context, datacenter, method string, req any) 
 	case (b.crossSite || datacenter == federationLog) && !supported:
 		return nil, fmt.Errorf("%w: %s is not available for the federation log; call it in a datacenter", forestall.ErrRefused, path.Base(method))
 	case b.crossSite:
+		renameMove(req, sites.Resolve(s, wan.Caller(ctx)))
 		if r, ok := req.(*forestallpb.StartOperationRequest); ok {
 			r.Environment = string(sites.Resolve(s, wan.Caller(ctx))(forestall.EnvironmentID(r.GetEnvironment())))
 		}
@@ -77,6 +79,8 @@ func (f *federation) concerns(s fsm.State, req any) bool {
 	case *forestallpb.ClearStormRequest:
 		_, own := s.Environment(forestall.EnvironmentID(r.GetEnvironment()))
 		return !own && f.state().DatacenterOf(forestall.EnvironmentID(r.GetEnvironment())) != ""
+	case *forestallpb.StartEnvironmentMoveRequest, *forestallpb.GetEnvironmentMoveRequest, *forestallpb.CancelEnvironmentMoveRequest:
+		return f.foreignMove(s, req)
 	case *forestallpb.GetNodeRequest:
 		_, own := s.Node(forestall.NodeID(r.GetId()))
 		_, shared := f.state().Node(forestall.NodeID(r.GetId()))

@@ -21,7 +21,7 @@ import (
 
 // describeFederation describes the federation log. Only its leader knows the replication lag and
 // the progress of evacuations. It also plans the evacuation of the datacenter named plan.
-func (s *Server) describeFederation(ctx context.Context, plan string) *forestallpb.GetFederationResponse {
+func (s *Server) describeFederation(plan string) *forestallpb.GetFederationResponse {
 	log := s.node.State()
 	out := &forestallpb.GetFederationResponse{AutomaticFailover: log.Federation().Automatic}
 	if s.node.Leading() {
@@ -40,7 +40,7 @@ func (s *Server) describeFederation(ctx context.Context, plan string) *forestall
 			}
 		}
 		if out.Leader != "" && (m.Evacuated || d.Name == plan) {
-			m.Evacuation, _ = s.planEvacuation(ctx, d)
+			m.Evacuation, _ = s.planEvacuation(d)
 		}
 		out.Datacenters = append(out.Datacenters, m)
 	}
@@ -65,7 +65,7 @@ func (a federationAPI) GetFederation(ctx context.Context, _ *forestallpb.GetFede
 	if r, err := a.describe(ctx, a.leader(), &forestallpb.DescribeLogRequest{Status: true}); err == nil {
 		out = r.GetStatus()
 	} else if log := a.log.Load(); log != nil {
-		out = log.describeFederation(ctx, "")
+		out = log.describeFederation("")
 	}
 	if len(out.Datacenters) == 0 {
 		for _, d := range record.Datacenters {
@@ -131,7 +131,7 @@ func (s *Server) federationAlerts() []forestall.Alert {
 	}
 	all := s.federation.ownAlerts()
 	for _, a := range s.federation.state().Alerts() {
-		if a.Group != "" && a.Ended.IsZero() && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
+		if (a.Group != "" || a.Name == environmentLost) && a.Ended.IsZero() && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
 			all = append(all, forestall.Alert{Name: a.Name, Group: a.Group, Node: a.Node, Subject: a.Subject, Severity: a.Severity, Summary: a.Summary})
 		}
 	}

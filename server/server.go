@@ -366,6 +366,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	g, ctx := errgroup.WithContext(ctx)
 	l.capacity = s.newCapacityController(l.rounds.Commit)
 	g.Go(func() error { l.capacity.Run(ctx); return nil })
+	g.Go(func() error { newMoveAPI(s).bulk.Run(ctx); return nil })
 	g.Go(func() error { return l.run(ctx) })
 	g.Go(func() error { power.Run(ctx); return nil })
 	g.Go(func() error { s.recordHistory(ctx); return nil })

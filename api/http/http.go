@@ -140,6 +140,7 @@ func New(cfg Config) (*Handler, error) {
 		forestallpb.RegisterConsoleHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterScoringHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterCostHandler(context.Background(), gateway, conn),
+		forestallpb.RegisterEnvironmentMovesHandler(context.Background(), gateway, conn),
 	); err != nil {
 		return nil, fmt.Errorf("register REST routes: %w", errors.Join(err, conn.Close()))
 	}

@@ -188,6 +188,11 @@ var rules = map[string]rule{
 	forestallpb.Federation_RecoverFederation_FullMethodName:     {need: Admin, where: leader, write: true},
 	forestallpb.Federation_EvacuateDatacenter_FullMethodName:    {need: Operator, where: leader, write: true},
 
+	forestallpb.EnvironmentMoves_StartEnvironmentMove_FullMethodName:  {need: Operator, where: leader, write: true},
+	forestallpb.EnvironmentMoves_CancelEnvironmentMove_FullMethodName: {need: Operator, where: leader, write: true},
+	forestallpb.EnvironmentMoves_GetEnvironmentMove_FullMethodName:    {need: Viewer, where: unlessStale},
+	forestallpb.EnvironmentMoves_ListEnvironmentMoves_FullMethodName:  {need: Viewer, where: unlessStale},
+
 	forestallpb.Enrollment_Enroll_FullMethodName: {need: anybody, where: leader, write: true},
 
 	forestallpb.AgentLink_Connect_FullMethodName: {need: agentOnly},

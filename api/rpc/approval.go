@@ -42,7 +42,7 @@ var errApprovalPending = fmt.Errorf("%w: this change needs a second person's app
 // every method that is not listed here. See also onlyStops and unchanged.
 func needsApproval(c Caller, r rule, req proto.Message) bool {
 	switch req.(type) {
-	case *forestallpb.CancelOperationRequest, *forestallpb.PauseOperationRequest, *forestallpb.RevokeTokenRequest, // these only stop something
+	case *forestallpb.CancelOperationRequest, *forestallpb.PauseOperationRequest, *forestallpb.RevokeTokenRequest, *forestallpb.CancelEnvironmentMoveRequest, // these only stop something
 		*forestallpb.ApproveOperationRequest, *forestallpb.ReviewApprovalRequest, // these are approvals
 		*forestallpb.StageSnapshotRequest, *forestallpb.AddModelRequest: // uploads, which take effect by a later call
 		return false

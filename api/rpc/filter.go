@@ -93,6 +93,8 @@ func (v view) hidden(m proto.Message) bool {
 		return v.hiddenGroup(m.GetSpec().GetId())
 	case *forestallpb.Event: // the text of a cluster-wide event can name any group
 		return v.hiddenGroup(m.GetGroup()) && m.GetActor() != v.caller.Name
+	case *forestallpb.GroupMove: // the federation log has filtered its own
+		return !m.GetCrossSite() && v.hiddenGroup(m.GetGroup())
 	case *forestallpb.FailureScore:
 		return v.hiddenResource(m.GetResource())
 	case *forestallpb.Hold:

@@ -94,7 +94,7 @@ func (l limitedRole) covers(req proto.Message) bool {
 		*forestallpb.ListNodesRequest, *forestallpb.GetNodeRequest, *forestallpb.ListServersRequest, *forestallpb.ListHoldsRequest,
 		*forestallpb.ListModelsRequest, *forestallpb.GetModelRequest, *forestallpb.ListDriversRequest, *forestallpb.ParseGroupDocumentRequest,
 		*forestallpb.GetIdentityRequest, *forestallpb.CreateSignInCodeRequest, *forestallpb.SignOutRequest, *forestallpb.GetSecurityStatusRequest,
-		*forestallpb.GetFederationRequest,
+		*forestallpb.GetFederationRequest, *forestallpb.GetEnvironmentMoveRequest, *forestallpb.ListEnvironmentMovesRequest,
 		*forestallpb.ListApprovalsRequest, *forestallpb.ReviewApprovalRequest, // their handlers check the scope of each request
 		*forestallpb.ReceiveAlertsRequest: // each group names its sender
 		return true
@@ -129,6 +129,8 @@ func (l limitedRole) covers(req proto.Message) bool {
 		return l.hold(forestall.ScopeKind(textOf(r, "scope")), textOf(r, "name"))
 	case *forestallpb.ApplyEnvironmentRequest, *forestallpb.ClearStormRequest, *forestallpb.CreateHostRequest:
 		return l.wholeEnvironment(textOf(r, "environment"))
+	case *forestallpb.StartEnvironmentMoveRequest, *forestallpb.CancelEnvironmentMoveRequest:
+		return l.move(textOf(r, "environment"))
 	case *forestallpb.DeleteEnvironmentRequest:
 		return l.wholeEnvironment(r.GetId())
 	}

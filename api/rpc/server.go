@@ -82,6 +82,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	if b, ok := cfg.Backend.(FederationBackend); ok {
 		forestallpb.RegisterFederationServer(s, b.Federation())
 	}
+	if b, ok := cfg.Backend.(MoveBackend); ok {
+		forestallpb.RegisterEnvironmentMovesServer(s, moveService{mover: b.Moves(), abroad: i.abroad})
+	}
 	if i.security != nil {
 		forestallpb.RegisterSecurityServer(s, newSecurity(cfg.Backend, i.security))
 	}

@@ -313,6 +313,12 @@ var table = []row{
 		why:  "runs the optimiser and the providers beside the reconcile loop, and reaches the planner only through the state",
 	},
 	{
+		from:  "server/internal/bulkmove",
+		may:   []string{".", "server/fsm", "server/scheduler", "server/operation", "api/convert", "api/forestallpb"},
+		third: []string{"google.golang.org/protobuf"},
+		why:   "moves many groups with ordinary manual operations, and keeps its progress only in the state",
+	},
+	{
 		from:  "internal/provider/...",
 		may:   []string{".", "internal/..."},
 		third: []string{"github.com/digitalocean/go-libvirt", "github.com/google/uuid", "libvirt.org/go/libvirtxml"},

@@ -64,6 +64,9 @@ type Move struct {
 	Groups    []GroupMove `json:"groups,omitempty"`
 }
 
+// InEffect reports whether a cancellation would change m.
+func (m Move) InEffect() bool { return m.ID != "" && (!m.State.Final() || m.Evacuated) }
+
 // GroupMove is one group's part of a Move. No transition depends on it, so the state
 // machine does not interpret it.
 type GroupMove struct {
@@ -249,8 +252,8 @@ func (t *tx) updateMove(c UpdateMove) error {
 }
 
 func (t *tx) cancelMove(c CancelMove) error {
-	m, ok := t.LatestMove(c.Environment)
-	if !ok || m.State.Final() && !m.Evacuated {
+	m, _ := t.LatestMove(c.Environment)
+	if !m.InEffect() {
 		return no("cancel: environment %s has no running failover or failback, and is not evacuated", c.Environment)
 	}
 	if m.Evacuated = false; m.State == MoveRunning {

@@ -119,6 +119,9 @@ func (k *situation) askedGuards(p proposal) []check {
 		if k.in.Asked.Destination != "" {
 			all[1] = keptThere
 		}
+		if k.asksRejoin() {
+			all[1] = rejoinable
+		}
 		if p.kind == forestall.Rollout {
 			all = append([]check{replaceable, carrierThere, another, coolDown, storm}, all...)
 		}
@@ -172,6 +175,10 @@ func (k *situation) asked() proposal {
 		if k.fixed() {
 			next := k.enlist()
 			p.dest, p.place = next.dest, next.place
+			break
+		}
+		if k.asksRejoin() {
+			p.source, p.dest = k.source, find(a.Destination, nil)
 			break
 		}
 		p.source, p.place = k.donor(), k.placeAsked(a.Environment)

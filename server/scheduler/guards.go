@@ -36,7 +36,7 @@ func survivor() []check { return []check{ready, room, rested} }
 // guardsFor are all guards of a kind of operation, in the order in which they
 // are shown. Autonomy comes last: where only it vetoes, the rest is in order.
 func (k *situation) guardsFor(p proposal) []check {
-	all := k.guardsOf(p)
+	all := append(k.environmentGuards(p), k.guardsOf(p)...)
 	if moves(p.kind) && k.distance(p.source, p.dest) > 0 {
 		all = append([]check{crossSite}, all...)
 	}

@@ -106,6 +106,7 @@ func protection(in Snapshot) forestall.Protection {
 
 // afterLoss returns what would happen if node, which hosts an active instance, were lost.
 func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
+	alone := needsApprovalWithout(in, node)
 	in = withoutHost(in, node)
 	k := look(in)
 	for _, m := range k.carry {
@@ -133,6 +134,8 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 		return unprotected("synchrony",
 			fmt.Sprintf("after a failover to %s, commits would block until a standby is back (sync: %d, sync_policy: strict)", d.Destination, sync.Standbys),
 			"add a standby, or set postgres.sync_policy: degrade_after 5s")
+	case d.Autonomy == forestall.Auto && alone != "":
+		return awaitsApproval(d, alone)
 	case d.Autonomy == forestall.Auto:
 		return forestall.Protection{State: forestall.Protected, Reason: fmt.Sprintf("if %s is lost, %s on %s takes over automatically", node, d.Destination, d.Node)}
 	}
@@ -171,6 +174,7 @@ func withoutHost(in Snapshot, node forestall.NodeID) Snapshot {
 		if at := slices.IndexFunc(p.Nodes, func(n Site) bool { return n.ID == node }); at >= 0 {
 			p.Nodes = slices.Clone(p.Nodes)
 			p.Nodes[at].Alive, p.Nodes[at].Connected = false, false
+			p.Failover = "" // see needsApprovalWithout
 		}
 	}
 	in.Members = slices.DeleteFunc(slices.Clone(in.Members), func(m Member) bool { return m.Node == node && !m.Carries() })

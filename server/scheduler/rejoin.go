@@ -35,6 +35,28 @@ func (k *situation) awaitsRejoin() bool {
 	return k.in.Spec.Capabilities().HoldsData && (slices.ContainsFunc(k.standby, stale) || len(k.quar) > 0 && !k.dispensable())
 }
 
+// asksRejoin reports whether an operator wants an existing copy to become a standby again.
+func (k *situation) asksRejoin() bool {
+	a := k.in.Asked
+	return a.Kind == forestall.PreProvision && a.Destination != "" && k.in.Spec.WriterPolicy != forestall.Multi && !k.fixed()
+}
+
+// rejoinable checks the destination of a manual rejoin, which discards the writes that only that copy has.
+func rejoinable(k *situation, p proposal) forestall.Guard {
+	const name, limit = "destination", "a former primary or an unready standby, and a primary that serves"
+	switch m := p.dest; {
+	case m == nil:
+		return guard(name, false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, "specify one of the group's resources")
+	case k.source == nil || k.failed() || !k.dispensable():
+		return guard(name, false, "the primary is not serving, so the data on "+string(m.ID)+" may be needed", limit, "repair the primary, or fail over")
+	case m.Phase == forestall.Quarantine && k.sharesHost(m):
+		return guard(name, false, string(m.Node)+" already has a copy of the data", limit, "add a new standby")
+	default:
+		ok := slices.Contains(slices.Concat(k.quar, k.lost, k.broken), m) && k.site(m).Connected
+		return guard(name, ok, string(m.ID)+" is "+string(m.State())+", and its agent is "+not(k.site(m).Connected, "connected"), limit, "add a new standby")
+	}
+}
+
 // sharesHost reports whether a quarantined copy's node has the primary or a standby. As a standby,
 // it would count as protection although it fails together with that copy.
 func (k *situation) sharesHost(m *Member) bool {

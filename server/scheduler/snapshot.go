@@ -87,6 +87,8 @@ type Place struct {
 	Nodes                 []Site  `json:"nodes,omitempty"`
 	Supply                *Supply `json:"supply,omitempty"` // nil without a provider or a spend limit
 	Omitted               Omitted `json:"omitted,omitzero"`
+	Evacuated             bool    `json:"evacuated,omitempty"` // see fsm.State.Evacuated
+	Survivors             int     `json:"survivors,omitempty"` // hosts that report; set only with failover: approve
 }
 
 // Site is a node in a Place.
@@ -337,6 +339,7 @@ func (c *census) place(e forestall.Environment) Place {
 		p.Nodes = append(p.Nodes, Site{ID: n.Node, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Starting: c.starts[n.Node], Fence: seen.Fence, Risk: placementRisk(seen.Risk)})
 	}
 	c.supply(&p)
+	c.noteEnvironment(&p)
 	c.places[e.ID] = p
 	return p
 }

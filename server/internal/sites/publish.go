@@ -82,6 +82,11 @@ func (p *publisher) environments() {
 		if own.Capacity > 0 {
 			e.Capacity = p.room(string(e.ID), own.Capacity)
 		}
+		if p.log.Has(fsm.EnvironmentMoves) {
+			e.Failover = own.Failover
+		} else if own.Failover == forestall.Approve {
+			p.warnings = append(p.warnings, fmt.Sprintf("failover: approve of %s does not apply to cross-site groups until the federation log has feature version %d", e.ID, fsm.EnvironmentMoves))
+		}
 		p.shared[e.ID] = true
 		old, _ := p.log.Environment(e.ID)
 		if e.Index = old.Index; !reflect.DeepEqual(e, old) {

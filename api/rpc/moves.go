@@ -1,0 +1,85 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// MoveBackend is an optional part of a Backend. If it is implemented, the server also offers
+// the EnvironmentMoves service.
+type MoveBackend interface {
+	Moves() EnvironmentMover
+}
+
+// EnvironmentMover mirrors the EnvironmentMoves service. Calls to the federation log that are
+// made with a method's context carry the client's identity.
+type EnvironmentMover interface {
+	Start(context.Context, Write, *forestallpb.StartEnvironmentMoveRequest) (*forestallpb.EnvironmentMove, error)
+	Get(context.Context, *forestallpb.GetEnvironmentMoveRequest) (*forestallpb.EnvironmentMove, error)
+	List(context.Context, *forestallpb.ListEnvironmentMovesRequest) ([]*forestallpb.EnvironmentMove, error)
+	Cancel(context.Context, Write, forestall.EnvironmentID) (*forestallpb.EnvironmentMove, error)
+}
+
+type moveService struct {
+	forestallpb.UnimplementedEnvironmentMovesServer
+	mover  EnvironmentMover
+	abroad func(context.Context) context.Context
+}
+
+func (s moveService) forwarding(ctx context.Context) context.Context { return onBehalf(s.abroad(ctx)) }
+
+func (s moveService) StartEnvironmentMove(ctx context.Context, r *forestallpb.StartEnvironmentMoveRequest) (*forestallpb.StartEnvironmentMoveResponse, error) {
+	w, err := write(ctx, r)
+	kind := forestall.OperationKind(r.GetKind())
+	faults := []error{given("environment", r.GetEnvironment(), "specify the environment"), oneOf("kind", kind, forestall.Failover, forestall.Failback)}
+	if !w.ValidateOnly {
+		faults = append(faults, given("reason", r.GetReason(), "give a reason for the audit log"))
+	}
+	if kind == forestall.Failback && r.GetTo() != "" {
+		faults = append(faults, &forestall.FieldError{Field: "to", Value: r.GetTo(), Remedy: "omit it; a failback moves groups to their home"})
+	}
+	if r.GetId() != "" {
+		err = cmp.Or(err, forestall.CheckName("id", r.GetId()))
+	}
+	if err := cmp.Or(err, check(faults...)); err != nil {
+		return nil, err
+	}
+	m, err := s.mover.Start(s.forwarding(ctx), w, r)
+	return &forestallpb.StartEnvironmentMoveResponse{Move: m}, err
+}
+
+func (s moveService) GetEnvironmentMove(ctx context.Context, r *forestallpb.GetEnvironmentMoveRequest) (*forestallpb.GetEnvironmentMoveResponse, error) {
+	if err := given("environment", r.GetEnvironment(), "specify the environment"); err != nil {
+		return nil, err
+	}
+	m, err := s.mover.Get(s.forwarding(ctx), r)
+	return &forestallpb.GetEnvironmentMoveResponse{Move: m}, err
+}
+
+func (s moveService) ListEnvironmentMoves(ctx context.Context, r *forestallpb.ListEnvironmentMovesRequest) (*forestallpb.ListEnvironmentMovesResponse, error) {
+	all, err := s.mover.List(s.forwarding(ctx), r)
+	return &forestallpb.ListEnvironmentMovesResponse{Moves: all}, err
+}
+
+func (s moveService) CancelEnvironmentMove(ctx context.Context, r *forestallpb.CancelEnvironmentMoveRequest) (*forestallpb.CancelEnvironmentMoveResponse, error) {
+	w, err := write(ctx, r)
+	if err := cmp.Or(err, given("environment", r.GetEnvironment(), "specify the environment")); err != nil {
+		return nil, err
+	}
+	m, err := s.mover.Cancel(s.forwarding(ctx), w, forestall.EnvironmentID(r.GetEnvironment()))
+	return &forestallpb.CancelEnvironmentMoveResponse{Move: m}, err
+}
+
+// move requires the whole environment, and every group that is active there. A group may go to
+// any environment of its spec, as in a manual failover.
+func (l limitedRole) move(environment string) bool {
+	for r := range l.state.Resources() {
+		if string(r.Environment) == environment && r.Carries() && !l.group(string(r.Group)) {
+			return false
+		}
+	}
+	return l.wholeEnvironment(environment)
+}

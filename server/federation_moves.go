@@ -1,0 +1,134 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/bulkmove"
+	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/wan"
+)
+
+// renameMove renames the environments in a request about a move. It returns the request's
+// environment, or "" for other requests.
+func renameMove(req any, rename sites.Rename) forestall.EnvironmentID {
+	var names []*string
+	switch r := req.(type) {
+	case *forestallpb.StartEnvironmentMoveRequest:
+		names = []*string{&r.Environment, &r.To}
+	case *forestallpb.GetEnvironmentMoveRequest:
+		names = []*string{&r.Environment}
+	case *forestallpb.ListEnvironmentMovesRequest:
+		names = []*string{&r.Environment}
+	case *forestallpb.CancelEnvironmentMoveRequest:
+		names = []*string{&r.Environment}
+	default:
+		return ""
+	}
+	for _, name := range names {
+		*name = string(rename(forestall.EnvironmentID(*name)))
+	}
+	return forestall.EnvironmentID(*names[0])
+}
+
+// foreignMove reports whether req is about the move of another datacenter's environment. It
+// removes this datacenter's name from the environments in req.
+func (f *federation) foreignMove(s fsm.State, req any) bool {
+	e := renameMove(req, func(e forestall.EnvironmentID) forestall.EnvironmentID {
+		if _, own := s.Environment(e); own {
+			return e
+		}
+		return f.unqualified(e)
+	})
+	_, own := s.Environment(e)
+	return !own && f.state().DatacenterOf(e) != ""
+}
+
+// crossSiteMove returns the latest move of a local environment in this server's copy of the
+// federation log, or the zero value.
+func (a moveAPI) crossSiteMove(e forestall.EnvironmentID) (m fsm.Move) {
+	if !a.crossSite {
+		m, _ = a.federation.state().LatestMove(a.federation.qualified(e))
+	}
+	return m
+}
+
+// hasCrossSite reports whether cross-site groups may run in a local environment.
+func (a moveAPI) hasCrossSite(e forestall.EnvironmentID) bool {
+	record := a.federation.record()
+	return !a.crossSite && len(record.Shared) > 0 && slices.Contains(record.Environments, e)
+}
+
+// startCrossSite repeats a request on the federation log, and adds the result to the local one.
+// A failure is a warning, because the local groups must not depend on the WAN.
+func (a moveAPI) startCrossSite(ctx context.Context, w rpc.Write, r fsm.MoveRequest, local *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
+	f, log := a.federation, a.federation.state()
+	if !a.hasCrossSite(r.Environment) && !a.crossSiteMove(r.Environment).Evacuated {
+		return local
+	}
+	request := &forestallpb.StartEnvironmentMoveRequest{
+		Id: r.ID, Environment: string(f.qualified(r.Environment)), Kind: string(r.Kind), To: string(sites.Resolve(log, f.name)(r.To)),
+		AcceptDataLoss: r.AcceptDataLoss, Reason: r.Reason, RequestId: w.RequestID, ValidateOnly: w.ValidateOnly,
+	}
+	for _, id := range r.PoweredOff {
+		if n, _ := log.Node(id); log.DatacenterOf(n.Environment) == f.name {
+			request.PoweredOff = append(request.PoweredOff, string(id))
+		}
+	}
+	var response *forestallpb.StartEnvironmentMoveResponse
+	conn, err := f.toLeader(wan.Log)
+	if err == nil {
+		ctx, cancel := context.WithTimeout(ctx, moveChecksWithin)
+		defer cancel()
+		response, err = forestallpb.NewEnvironmentMovesClient(conn).StartEnvironmentMove(ctx, request)
+	}
+	if err != nil {
+		local.Warnings = append(local.Warnings, fmt.Sprintf("cross-site groups are not included: %v; repeat the command when that is resolved", err))
+	}
+	return bulkmove.Merge(local, response.GetMove())
+}
+
+func (a moveAPI) getCrossSite(ctx context.Context, e forestall.EnvironmentID, id, consistency string) *forestallpb.EnvironmentMove {
+	if id == "" || !a.hasCrossSite(e) {
+		return nil
+	}
+	request := &forestallpb.GetEnvironmentMoveRequest{Environment: string(a.federation.qualified(e)), Id: id, Consistency: consistency}
+	return a.localNames(readLog(ctx, a.federation, forestallpb.EnvironmentMoves_GetEnvironmentMove_FullMethodName, request, &forestallpb.GetEnvironmentMoveResponse{}).GetMove())
+}
+
+func (a moveAPI) listCrossSite(ctx context.Context, consistency string) []*forestallpb.EnvironmentMove {
+	if a.crossSite || len(a.federation.state().Moves()) == 0 {
+		return nil
+	}
+	request := &forestallpb.ListEnvironmentMovesRequest{Consistency: consistency}
+	all := readLog(ctx, a.federation, forestallpb.EnvironmentMoves_ListEnvironmentMoves_FullMethodName, request, &forestallpb.ListEnvironmentMovesResponse{}).GetMoves()
+	for _, m := range all {
+		a.localNames(m)
+	}
+	return all
+}
+
+func (a moveAPI) cancelCrossSite(ctx context.Context, w rpc.Write, e forestall.EnvironmentID) (*forestallpb.EnvironmentMove, error) {
+	var response *forestallpb.CancelEnvironmentMoveResponse
+	conn, err := a.federation.toLeader(wan.Log)
+	if err == nil {
+		request := &forestallpb.CancelEnvironmentMoveRequest{Environment: string(a.federation.qualified(e)), Reason: w.Reason, RequestId: w.RequestID}
+		response, err = forestallpb.NewEnvironmentMovesClient(conn).CancelEnvironmentMove(ctx, request)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cancel the move of the cross-site groups: %w", err)
+	}
+	return a.localNames(response.GetMove()), nil
+}
+
+func (a moveAPI) localNames(m *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
+	if m != nil {
+		m.Environment = string(a.federation.unqualified(forestall.EnvironmentID(m.GetEnvironment())))
+	}
+	return m
+}

@@ -1,0 +1,184 @@
+package bulkmove
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// The values of fsm.GroupMove.DataLoss, from best to worst.
+const (
+	LossNone    = "none"
+	LossUnknown = "unknown"
+	LossLost    = "lost"
+)
+
+var losses = []string{"", LossNone, LossUnknown, LossLost}
+
+// newRecord returns the record of a group that joins a move. Its running operation counts.
+func (in Input) newRecord(id forestall.GroupID) fsm.GroupMove {
+	rec := fsm.GroupMove{Group: id}
+	for op := range in.State.History(id) {
+		if op.State.Final() {
+			rec.Counted = op.Sequence
+		}
+	}
+	return rec
+}
+
+// measure adds the operations that have ended, and the group's current outage, to rec.
+func (in Input) measure(rec fsm.GroupMove) fsm.GroupMove {
+	g, _ := in.State.Group(rec.Group)
+	for op := range in.State.History(rec.Group) {
+		if op.State.Final() && op.Sequence > rec.Counted {
+			rec = in.count(rec, g, op)
+		}
+	}
+	running, _ := in.State.Operation(g.Operation)
+	var failed, working []forestall.Resource
+	for _, r := range in.State.ResourcesOf(rec.Group) {
+		switch {
+		case r.Carries() && r.Health != forestall.Broken:
+			working = append(working, r)
+		case r.Carries(), running.Kind == forestall.Failover && r.ID == running.Source:
+			failed = append(failed, r)
+		}
+	}
+	switch {
+	case isMove(running.Kind) && running.Kind != forestall.Failover: // its steps show the interruption
+	case len(working) == 0 && rec.DownSince.IsZero():
+		for _, r := range failed {
+			rec.DownSince = later(rec.DownSince, in.failedAt(r))
+		}
+	case len(working) > 0 && !rec.DownSince.IsZero() && running.Kind != forestall.Failover: // it recovered in place
+		rec.Downtime += forestall.Duration(max(0, working[0].HealthSince.Sub(rec.DownSince)))
+		rec.DownSince = time.Time{}
+	}
+	if len(working) == 0 && len(failed) == 1 && failed[0].Carries() && rec.Behind == nil {
+		rec.Behind = in.behind(failed[0])
+	}
+	return rec
+}
+
+// failedAt returns the first sign of the failure of r.
+func (in Input) failedAt(r forestall.Resource) time.Time {
+	if since := in.View.Seen[r.ID].FailingSince; !since.IsZero() && since.Before(r.HealthSince) {
+		return since.UTC()
+	}
+	return r.HealthSince
+}
+
+// behind compares the last reported position of a lost primary with the later reports of the
+// other copies. The primary may have written more, so the differences are lower bounds.
+func (in Input) behind(primary forestall.Resource) (bytes map[forestall.ResourceID]uint64) {
+	last, _ := in.Observed(primary.ID)
+	if last.Data == nil || in.View.Nodes[primary.Node].Connected { // a connected agent may still serve the log
+		return nil
+	}
+	written := last.Data.Received
+	for _, r := range in.State.ResourcesOf(primary.Group) {
+		seen, _ := in.Observed(r.ID)
+		if has := in.received(r.ID); has.Known() && has.Timeline == written.Timeline && has.Offset < written.Offset && seen.At.Sub(last.At) > time.Second {
+			if bytes == nil {
+				bytes = map[forestall.ResourceID]uint64{}
+			}
+			bytes[r.ID] = written.Offset - has.Offset
+		}
+	}
+	return bytes
+}
+
+// count adds an operation that has ended.
+func (in Input) count(rec fsm.GroupMove, g forestall.Group, op forestall.Operation) fsm.GroupMove {
+	rec.Counted = op.Sequence
+	if !isMove(op.Kind) {
+		return rec
+	}
+	rec.Operations = append(slices.Clone(rec.Operations), op.ID)
+	held, since := queued(op)
+	switch {
+	case op.Kind == forestall.Migrate:
+		pause, known := guestPause(op)
+		rec.Downtime += forestall.Duration(pause)
+		rec.Unmeasured = rec.Unmeasured || !known && op.State == forestall.Succeeded
+	case op.Kind != forestall.Failover:
+		rec.Downtime += forestall.Duration(held)
+	case op.State == forestall.Succeeded:
+		began := []time.Time{rec.DownSince, since}
+		if source, ok := in.State.Resource(op.Source); rec.DownSince.IsZero() && !in.othersServe(op) {
+			if began = append(began, op.CreatedAt); ok && source.Health == forestall.Broken {
+				began = append(began, in.failedAt(source))
+			}
+		}
+		if began = slices.DeleteFunc(began, time.Time.IsZero); len(began) > 0 {
+			rec.Downtime += forestall.Duration(max(0, op.EndedAt.Sub(slices.MinFunc(began, time.Time.Compare))))
+		}
+		rec.DownSince = time.Time{}
+	}
+	if op.State != forestall.Succeeded {
+		return rec
+	}
+	if rec.Method != forestall.Failover || op.Kind == forestall.Failover {
+		rec.Method = op.Kind
+	}
+	loss := dataLoss(g.Spec, op)
+	if bytes := rec.Behind[op.Destination]; loss == LossUnknown && bytes > 0 {
+		loss, rec.LostBytes = LossLost, rec.LostBytes+bytes
+	}
+	rec.DataLoss, rec.Behind = losses[max(slices.Index(losses, loss), slices.Index(losses, rec.DataLoss))], nil
+	return rec
+}
+
+// othersServe reports whether instances other than those of op are working.
+func (in Input) othersServe(op forestall.Operation) bool {
+	return slices.ContainsFunc(in.State.ResourcesOf(op.Group), func(r forestall.Resource) bool {
+		return r.Carries() && r.Health != forestall.Broken && r.ID != op.Source && r.ID != op.Destination
+	})
+}
+
+// queued returns for how long routers queued requests during a single writer's switchover, and
+// when they last began to. Only such a move has the step hold, which a new check ends.
+func queued(op forestall.Operation) (total time.Duration, since time.Time) {
+	for _, step := range op.Steps {
+		switch {
+		case step.Name == "hold":
+			since = step.Began
+		case strings.HasPrefix(step.Name, "check"):
+			since = time.Time{}
+		}
+		if !since.IsZero() {
+			total += step.Ended.Sub(step.Began)
+		}
+	}
+	return total, since
+}
+
+// pauseReport matches the hypervisor's measurement in the result of a live migration.
+var pauseReport = regexp.MustCompile(`the guest was paused for (\d+) ms`)
+
+func guestPause(op forestall.Operation) (time.Duration, bool) {
+	for _, step := range op.Steps {
+		if match := pauseReport.FindStringSubmatch(step.Message); match != nil {
+			pause, err := time.ParseDuration(match[1] + "ms")
+			return pause, err == nil
+		}
+	}
+	return 0, false
+}
+
+// dataLoss tells whether a move that succeeded is proven to have kept every acknowledged write.
+func dataLoss(spec forestall.GroupSpec, op forestall.Operation) string {
+	switch can := spec.Capabilities(); {
+	case op.Kind != forestall.Failover:
+		return LossNone
+	case !can.HoldsData && spec.Kind == forestall.Database: // it is replicated outside Forestall
+		return LossUnknown
+	case !can.HoldsData, !fsm.AcceptsLoss(op) && (op.Final.Known() || can.Sync.Standbys > 0):
+		return LossNone
+	}
+	return LossUnknown
+}

@@ -1,0 +1,401 @@
+package bulkmove
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// provisionTries is how many standbys a job tries to add to a group, besides one per instance.
+const provisionTries = 2
+
+// mover finds the least harmful next operation of one group.
+type mover struct {
+	*planner
+	g      forestall.Group
+	source forestall.Resource
+	down   bool // the source does not work
+}
+
+// option is an operation that has passed its guards.
+type option struct {
+	op         forestall.Operation
+	commands   []fsm.Command
+	after      fsm.State
+	overridden int // number of failing guards that an operator may override
+}
+
+// refusal gives the reason why a group cannot move, and the remedy.
+type refusal struct {
+	reason    string
+	transient bool
+}
+
+func refuse(format string, args ...any) *refusal {
+	return &refusal{reason: fmt.Sprintf(format, args...)}
+}
+
+// next returns a move to an existing standby or node, or else the provisioning of a standby.
+func (m mover) next() (option, *refusal) {
+	tiers, why := m.environments()
+	if why != nil {
+		return option{}, why
+	}
+	if m.down { // any standby that exists is better than waiting for a new one
+		tiers = [][]forestall.EnvironmentID{slices.Concat(tiers...)}
+	}
+	for _, environments := range tiers {
+		next, notMoved := m.move(environments)
+		if next.op.ID != "" {
+			return next, nil
+		}
+		if why = cmp.Or(why, notMoved); notMoved != nil {
+			continue
+		}
+		next, notAdded := m.provision(environments)
+		if notAdded == nil {
+			return next, nil
+		}
+		why = cmp.Or(why, notAdded)
+	}
+	return option{}, why
+}
+
+// environments returns the valid destinations in tiers, best first. A group follows its
+// dependencies, and prefers the environments that its whole unit can use.
+func (m mover) environments() (tiers [][]forestall.EnvironmentID, _ *refusal) {
+	all := slices.DeleteFunc(m.usable(m.g), func(e forestall.EnvironmentID) bool { return !m.job.Admits(e, "") })
+	if len(all) == 0 {
+		return nil, refuse("its spec names no usable environment %s; add a standby rule for one", m.job.Destination)
+	}
+	preferred := func(e forestall.EnvironmentID) bool {
+		return !slices.ContainsFunc(m.units[m.g.Spec.ID], func(id forestall.GroupID) bool {
+			other, _ := m.State.Group(id)
+			return !slices.Contains(m.usable(other), e)
+		})
+	}
+	for _, on := range m.g.Spec.DependsOn {
+		step := m.steps[on]
+		at := cmp.Or(step.To, m.State.WhereIs(on))
+		switch {
+		case step.State == Blocked && !m.down:
+			return nil, &refusal{reason: fmt.Sprintf("it depends on %s, which is blocked", on), transient: step.Transient}
+		case at == "" || step.State != "" && step.To == "":
+		case slices.Contains(all, at) && !m.down:
+			all = []forestall.EnvironmentID{at}
+		case m.down:
+			preferred = func(e forestall.EnvironmentID) bool { return e == at }
+		default:
+			return nil, refuse("it depends on %s, which runs in %s; add a standby rule for %[2]s, or choose a destination that both can use", on, at)
+		}
+	}
+	others := slices.DeleteFunc(slices.Clone(all), preferred)
+	all = slices.DeleteFunc(all, func(e forestall.EnvironmentID) bool { return !preferred(e) })
+	return slices.DeleteFunc([][]forestall.EnvironmentID{all, others}, func(t []forestall.EnvironmentID) bool { return len(t) == 0 }), nil
+}
+
+// usable returns the environments that the spec of g names or in which g has a resource.
+func (p *planner) usable(g forestall.Group) (all []forestall.EnvironmentID) {
+	add := func(e forestall.EnvironmentID) {
+		if !slices.Contains(all, e) {
+			all = append(all, e)
+		}
+	}
+	add(g.Spec.Home)
+	for _, rule := range g.Spec.Standbys {
+		add(rule.Environment)
+	}
+	if migration := g.Spec.Capabilities().Migration; migration != nil {
+		for _, e := range migration.Environments {
+			add(e)
+		}
+	}
+	for _, r := range p.State.ResourcesOf(g.Spec.ID) {
+		add(r.Environment)
+	}
+	return all
+}
+
+// awaited returns a dependency that must move before this group. A group that is down does not
+// wait for one that is serving.
+func (m mover) awaited() forestall.GroupID {
+	for _, on := range m.g.Spec.DependsOn {
+		if step := m.steps[on]; (step.State == Pending || step.State == Moving) && (!m.down || step.Method == forestall.Failover) {
+			return on
+		}
+	}
+	return ""
+}
+
+// copies returns the group's inactive resources in the given environments that pass a test.
+// Standbys come first, and among them those with the most data.
+func (m mover) copies(environments []forestall.EnvironmentID, test func(forestall.Resource) bool) []forestall.Resource {
+	all := slices.DeleteFunc(m.State.ResourcesOf(m.g.Spec.ID), func(r forestall.Resource) bool {
+		return r.Carries() || !slices.Contains(environments, r.Environment) || !m.job.Admits(r.Environment, r.Node) || !test(r)
+	})
+	rank := func(r forestall.Resource) []int64 {
+		position, standby := m.received(r.ID), int64(0)
+		if r.Role == forestall.RoleStandby {
+			standby = 1
+		}
+		if !m.down { // a switchover waits for the standby to catch up
+			position = forestall.Position{}
+		}
+		return []int64{-standby, -int64(position.Timeline), -int64(position.Offset), int64(slices.Index(environments, r.Environment))}
+	}
+	slices.SortStableFunc(all, func(a, b forestall.Resource) int { return slices.Compare(rank(a), rank(b)) })
+	return all
+}
+
+func (in Input) received(id forestall.ResourceID) forestall.Position {
+	if o, _ := in.Observed(id); o.Data != nil {
+		return o.Data.Received
+	}
+	return forestall.Position{}
+}
+
+func (m mover) connected(r forestall.Resource) bool { return m.View.Nodes[r.Node].Connected }
+
+// move returns the best move into one of the environments. Without one, it returns the first
+// refusal, or nil if there was no destination to try.
+func (m mover) move(environments []forestall.EnvironmentID) (best option, why *refusal) {
+	for _, asks := range m.moves(environments) {
+		var first *refusal
+		for _, a := range asks {
+			next, refused := m.check(a)
+			first = cmp.Or(first, refused)
+			// The order of a failover's candidates is by data, which matters more than their condition.
+			if refused == nil && (best.op.ID == "" || !a.AcceptDataLoss && next.overridden < best.overridden) {
+				best = next
+			}
+		}
+		if best.op.ID != "" {
+			return best, nil
+		}
+		why = cmp.Or(first, why)
+	}
+	return best, why
+}
+
+// moves returns the requests that would move the source, in rounds of increasing harm.
+func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Asked {
+	can := m.g.Spec.Capabilities()
+	base := scheduler.Asked{Kind: m.job.Planned, Alone: true}
+	if m.source.Carries() {
+		base.Source = m.source.ID
+	}
+	if m.down {
+		base.Kind = forestall.Failover
+		if slices.Contains(m.job.PoweredOff, m.source.Node) && !m.connected(m.source) {
+			base.PoweredOff = m.source.Node
+		}
+	}
+	var toStandby, toNode, lossy []scheduler.Asked
+	for _, r := range m.copies(environments, m.connected) {
+		a := base
+		a.Destination = r.ID
+		usable := r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.Broken
+		if lastResort := m.down && can.HoldsData && fsm.Promotable(r); usable || lastResort {
+			toStandby = append(toStandby, a)
+			if a.AcceptDataLoss = true; m.down && m.job.AcceptDataLoss {
+				lossy = append(lossy, a)
+			}
+		}
+	}
+	if can.Migration != nil {
+		for _, e := range environments {
+			a := base
+			if a.Environment, a.Alone = e, false; !m.down {
+				a.Kind = forestall.Migrate
+			}
+			toNode = append(toNode, a)
+		}
+	}
+	if m.down {
+		return [][]scheduler.Asked{toStandby, toNode, lossy}
+	}
+	return [][]scheduler.Asked{toNode, toStandby}
+}
+
+// provision returns an operation that gives the group a standby in one of the environments.
+// It prefers an existing copy of the data to a new one.
+func (m mover) provision(environments []forestall.EnvironmentID) (option, *refusal) {
+	id, can := m.g.Spec.ID, m.g.Spec.Capabilities()
+	if can.HoldsData && m.down {
+		return option{}, &refusal{transient: m.connected(m.source), reason: fmt.Sprintf(
+			"it has no reachable copy of its data %s, and a new one cannot be made while %s is down; bring %s back", m.job.Destination, m.source.ID, m.source.Node)}
+	}
+	var attempts []forestall.Operation
+	for op := range m.State.History(id) {
+		if op.Kind == forestall.PreProvision && m.job.Tried(op) {
+			attempts = append(attempts, op)
+		}
+	}
+	if n := len(attempts); n >= provisionTries+max(1, m.g.Spec.Instances) {
+		return option{}, refuse("no usable standby after %d attempts: %s", n, failure(attempts[n-1]))
+	}
+	if why := m.immovable(); why != nil {
+		return option{}, why
+	}
+	var asks []scheduler.Asked
+	for _, r := range m.copies(environments, m.connected) {
+		retried := slices.ContainsFunc(attempts, func(op forestall.Operation) bool { return op.Destination == r.ID })
+		if m.g.Spec.WriterPolicy != forestall.Multi && !can.FixedMembers && !retried {
+			asks = append(asks, scheduler.Asked{Kind: forestall.PreProvision, Destination: r.ID})
+		}
+	}
+	var why *refusal
+	for _, e := range environments {
+		if named := slices.ContainsFunc(m.g.Spec.Standbys, func(r forestall.StandbyRule) bool { return r.Environment == e }); named || e == m.g.Spec.Home || can.FixedMembers {
+			asks = append(asks, scheduler.Asked{Kind: forestall.PreProvision, Environment: e})
+		}
+	}
+	for _, a := range asks {
+		next, refused := m.check(a)
+		if refused == nil {
+			return next, nil
+		}
+		if a.Destination == "" {
+			why = cmp.Or(why, &refusal{reason: "cannot add a standby: " + refused.reason, transient: refused.transient})
+		}
+	}
+	return option{}, cmp.Or(why, refuse("it has no usable standby %s, and no standby rule for such an environment; add one", m.job.Destination))
+}
+
+// immovable returns a refusal if the group could not move even with a new standby.
+func (m mover) immovable() *refusal {
+	a := scheduler.Asked{Kind: m.job.Planned, Source: m.source.ID, Alone: true}
+	if m.down {
+		return nil
+	}
+	for _, g := range m.decide(a).Guards {
+		if g.Name == "writer-policy" && !g.OK {
+			return refuse("%s", blockedBy(g))
+		}
+	}
+	return nil
+}
+
+func failure(op forestall.Operation) string {
+	return strings.TrimSuffix(fmt.Sprintf("%s ended as %s: %s", op.ID, op.State, op.Error), ": ")
+}
+
+func blockedBy(g forestall.Guard) string {
+	return fmt.Sprintf("guard %s: %s (required: %s); to unblock: %s", g.Name, g.Value, g.Limit, g.Lifts)
+}
+
+func (m mover) decide(a scheduler.Asked) forestall.Decision {
+	a.By, a.Reason = m.job.By, m.job.Reason
+	return scheduler.Decide(scheduler.Ask(m.State, m.View, m.g, m.Now, a))
+}
+
+// check runs the planner's and the state machine's checks of a manual operation.
+func (m mover) check(a scheduler.Asked) (option, *refusal) {
+	a.By, a.Reason = m.job.By, m.job.Reason
+	d := m.decide(a)
+	if why := cmp.Or(m.repeats(a), m.unready(a, d), vetoes(d)); why != nil {
+		return option{}, why
+	}
+	if !m.job.Admits(d.Environment, d.Node) || a.Environment != "" && d.Environment != a.Environment {
+		return option{}, refuse("no destination is available %s; add a standby there", m.job.Destination)
+	}
+	op := scheduler.StartAsked(d, a, forestall.OperationID(fmt.Sprintf("%s-%s-m%d", m.g.Spec.ID, d.Operation, m.index)), m.State)
+	op.Step, op.StepSince, op.Restore = operation.FirstStep(a.Kind), m.Now, operation.RouteBeforeRestart(m.State, m.g)
+	next := option{op: op, commands: []fsm.Command{fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op}}}
+	trial := next.commands
+	if _, exists := m.State.Resource(op.Destination); !exists && op.Kind == forestall.PreProvision { // its first step takes the slot
+		slot := forestall.Resource{ID: op.Destination, Group: op.Group, Node: op.Node, Environment: op.Environment, Tier: op.Tier}
+		trial = append(slices.Clone(trial), fsm.AddResource{Resource: slot, Claim: op.ID})
+	}
+	var err error
+	if next.after, err = m.try(a.By, trial...); err != nil {
+		return option{}, refuse("%v", err)
+	}
+	for _, g := range d.Guards {
+		if !g.OK {
+			next.overridden++
+		}
+	}
+	return next, nil
+}
+
+// try returns the state after commands.
+func (in Input) try(actor string, commands ...fsm.Command) (fsm.State, error) {
+	after, results, _ := in.State.Apply(in.State.Index()+1, fsm.Entry{At: in.Now, Requests: []fsm.Request{{Actor: actor, Commands: commands}}})
+	return after, results[0].Err
+}
+
+// repeats refuses a move that this job has already tried. Clients would be interrupted again.
+func (m mover) repeats(a scheduler.Asked) *refusal {
+	for op := range m.State.History(m.g.Spec.ID) {
+		same := op.Kind == a.Kind && isMove(a.Kind) && (a.Destination != "" && op.Destination == a.Destination || a.Destination == "" && op.Environment == a.Environment)
+		if same && op.State.Final() && op.State != forestall.Succeeded && m.job.Tried(op) {
+			return refuse("%s; repeat the command to retry", failure(op))
+		}
+	}
+	return nil
+}
+
+// unready refuses a switchover that an operator could start, but that would be rolled back.
+func (m mover) unready(a scheduler.Asked, d forestall.Decision) *refusal {
+	to, ok := m.State.Resource(a.Destination)
+	if !ok || a.Kind != m.job.Planned {
+		return nil
+	}
+	if to.Tier != forestall.Hot {
+		if m.g.Spec.Capabilities().HoldsData && !m.g.Spec.Capabilities().FixedMembers {
+			return refuse("%s is a %s standby, which cannot receive the primary's last writes; use tier hot in its standby rule", to.ID, to.Tier)
+		}
+		return nil
+	}
+	for _, g := range d.Guards {
+		if g.Name == "destination-ready" && !g.OK {
+			return &refusal{reason: g.Value + "; wait until it is ready, or repair it", transient: true}
+		}
+	}
+	return nil
+}
+
+// vetoes describes the guards of d that an operator cannot override.
+func vetoes(d forestall.Decision) *refusal {
+	var all []string
+	for _, g := range d.Guards {
+		if scheduler.Binding(forestall.Decision{Guards: []forestall.Guard{g}}) != nil {
+			all = append(all, blockedBy(g))
+		}
+	}
+	if all == nil {
+		return nil
+	}
+	return refuse("%s", strings.Join(all, "; also "))
+}
+
+// describe says what an option does.
+func (m mover) describe(next option) string {
+	op := next.op
+	to := cmp.Or(string(op.Destination), string(op.Node))
+	verb := map[forestall.OperationKind]string{
+		forestall.Switchover: "switch over", forestall.Failback: "switch over", forestall.Failover: "fail over", forestall.Migrate: "live-migrate",
+	}
+	if isMove(op.Kind) {
+		text := fmt.Sprintf("%s from %s to %s", verb[op.Kind], m.source.ID, to)
+		if fsm.AcceptsLoss(op) {
+			text += ", which may lose acknowledged writes"
+		}
+		return text
+	}
+	then := verb[forestall.Switchover]
+	if m.down {
+		then = verb[forestall.Failover]
+	}
+	if slices.ContainsFunc(m.State.ResourcesOf(op.Group), func(r forestall.Resource) bool { return r.ID == op.Destination && r.Address != "" }) {
+		return fmt.Sprintf("rejoin %s as a standby, then %s", to, then)
+	}
+	return fmt.Sprintf("add a standby in %s, then %s", op.Environment, then)
+}

@@ -1,0 +1,172 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/bulkmove"
+)
+
+// moveChecksWithin limits a dry run's checks on the nodes, so that those of the cross-site
+// groups also fit within the CLI's timeout.
+const moveChecksWithin = 8 * time.Second
+
+// moveAPI serves the failover and failback of environments. A move of a shared environment has
+// two parts with one ID: this datacenter's, and that of the federation log.
+type moveAPI struct {
+	backend
+	bulk bulkmove.Config
+}
+
+var _ rpc.MoveBackend = backend{}
+
+// Moves implements rpc.MoveBackend.
+func (b backend) Moves() rpc.EnvironmentMover { return newMoveAPI(b.Server) }
+
+func newMoveAPI(s *Server) moveAPI {
+	return moveAPI{backend{s}, bulkmove.Config{
+		State: func() fsm.State { return s.node.State() }, Input: s.moveInput, CheckOnNodes: backend{s}.checkOnNodes, Log: s.log,
+		Propose: func(ctx context.Context, requests []fsm.Request) []error {
+			if len(requests) > 0 {
+				defer s.wakeUp()
+			}
+			return s.node.ProposeAll(ctx, requests)
+		},
+	}}
+}
+
+func (s *Server) moveInput(state fsm.State) bulkmove.Input {
+	now := time.Now().UTC()
+	return bulkmove.Input{State: state, View: s.seen.View(state, now), Now: now, Observed: s.seen.Observed, Waiting: s.seen.Waiting}
+}
+
+func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnvironmentMoveRequest) (*forestallpb.EnvironmentMove, error) {
+	s, err := a.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return nil, err
+	}
+	request := fsm.MoveRequest{
+		Environment: forestall.EnvironmentID(r.GetEnvironment()), Kind: forestall.OperationKind(r.GetKind()), To: forestall.EnvironmentID(r.GetTo()),
+		AcceptDataLoss: r.GetAcceptDataLoss(), RequestedBy: w.Caller.Name, Reason: w.Reason,
+	}
+	for _, n := range r.GetPoweredOff() {
+		request.PoweredOff = append(request.PoweredOff, forestall.NodeID(n))
+	}
+	request.ID = cmp.Or(r.GetId(), a.unfinished(s, request), newMoveID(w, request.Kind))
+	_, own := s.Environment(request.To)
+	if _, shared := a.federation.state().Environment(request.To); request.To != "" && !own && !shared && r.GetId() == "" {
+		return nil, fmt.Errorf("environment %q: %w", request.To, forestall.ErrUnknown)
+	}
+	checks, cancel := context.WithTimeout(ctx, moveChecksWithin)
+	defer cancel()
+	start, out, err := a.bulk.Prepare(checks, s, request, w.ValidateOnly)
+	if err == nil && !w.ValidateOnly {
+		_, err = a.change(ctx, w, start)
+	}
+	if err != nil {
+		return nil, err
+	}
+	out = a.startCrossSite(ctx, w, start.Request, out)
+	if w.ValidateOnly {
+		out.Id, out.State, out.Evacuated, out.StartedAt = "", bulkmove.Planned, s.Evacuated(request.Environment), nil
+	}
+	return out, nil
+}
+
+// unfinished returns the ID of the move that r continues, if any.
+func (a moveAPI) unfinished(s fsm.State, r fsm.MoveRequest) string {
+	local, _ := s.LatestMove(r.Environment)
+	for _, m := range []fsm.Move{local, a.crossSiteMove(r.Environment)} {
+		if m.Kind == r.Kind && (m.State == fsm.MoveRunning || m.State == fsm.MoveIncomplete && m.ID == local.ID) {
+			return m.ID
+		}
+	}
+	return ""
+}
+
+// newMoveID is the same for the same request ID, so that a retry finds its move.
+func newMoveID(w rpc.Write, kind forestall.OperationKind) string {
+	return fmt.Sprintf("%s-%.4x", kind, sha256.Sum256([]byte(cmp.Or(w.RequestID, token(16)))))
+}
+
+func (a moveAPI) Get(ctx context.Context, r *forestallpb.GetEnvironmentMoveRequest) (*forestallpb.EnvironmentMove, error) {
+	s, err := a.node.Read(ctx, cmp.Or(r.GetConsistency(), consensus.Default))
+	if err != nil {
+		return nil, err
+	}
+	environment, id := forestall.EnvironmentID(r.GetEnvironment()), r.GetId()
+	latest, _ := s.LatestMove(environment)
+	if id == "" || id == "latest" {
+		if id = latest.ID; a.crossSiteMove(environment).StartedAt.After(latest.StartedAt) {
+			id = a.crossSiteMove(environment).ID
+		}
+	}
+	var local *forestallpb.EnvironmentMove
+	if m, ok := s.Move(id); ok && m.Environment == environment {
+		local = bulkmove.Report(s, m, a.seen.Waiting, time.Now())
+	}
+	crossSite := a.getCrossSite(ctx, environment, id, r.GetConsistency())
+	if crossSite == nil && local != nil && id == latest.ID && a.hasCrossSite(environment) {
+		local.Warnings = []string{"cross-site groups are not included; check forestall federation status, then repeat the command"}
+	}
+	if out := bulkmove.Merge(local, crossSite); out != nil {
+		return out, nil
+	}
+	return nil, fmt.Errorf("failover or failback %q of environment %q: %w; see forestall environment moves", cmp.Or(r.GetId(), "latest"), environment, forestall.ErrUnknown)
+}
+
+func (a moveAPI) List(ctx context.Context, r *forestallpb.ListEnvironmentMovesRequest) (all []*forestallpb.EnvironmentMove, _ error) {
+	s, err := a.node.Read(ctx, cmp.Or(r.GetConsistency(), consensus.Default))
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range s.Moves() {
+		all = append(all, bulkmove.Summary(m))
+	}
+	for _, m := range a.listCrossSite(ctx, r.GetConsistency()) {
+		if i := slices.IndexFunc(all, func(own *forestallpb.EnvironmentMove) bool { return own.GetId() == m.GetId() }); i >= 0 {
+			all[i] = bulkmove.Merge(all[i], m)
+		} else {
+			all = append(all, m)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *forestallpb.EnvironmentMove) int {
+		return b.GetStartedAt().AsTime().Compare(a.GetStartedAt().AsTime())
+	})
+	return slices.DeleteFunc(all, func(m *forestallpb.EnvironmentMove) bool {
+		return r.GetEnvironment() != "" && m.GetEnvironment() != r.GetEnvironment()
+	}), nil
+}
+
+func (a moveAPI) Cancel(ctx context.Context, w rpc.Write, environment forestall.EnvironmentID) (out *forestallpb.EnvironmentMove, _ error) {
+	s, err := a.node.Read(ctx, consensus.Default)
+	if err != nil {
+		return nil, err
+	}
+	if _, ok := s.Environment(environment); !ok {
+		return nil, fmt.Errorf("environment %q: %w", environment, forestall.ErrUnknown)
+	}
+	local, _ := s.LatestMove(environment)
+	crossSite := a.crossSiteMove(environment)
+	if local.InEffect() || !crossSite.InEffect() {
+		if s, err = a.change(ctx, w, fsm.CancelMove{Environment: environment, Reason: w.Reason}); err != nil {
+			return nil, err
+		}
+		local, _ = s.LatestMove(environment)
+		out = bulkmove.Summary(local)
+	}
+	if !crossSite.InEffect() {
+		return out, nil
+	}
+	more, err := a.cancelCrossSite(ctx, w, environment)
+	return bulkmove.Merge(out, more), err
+}

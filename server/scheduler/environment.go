@@ -1,0 +1,100 @@
+package scheduler
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// GuardEnvironmentApproval is the guard that holds back the failovers out of a lost environment.
+const GuardEnvironmentApproval = "environment-approval"
+
+const (
+	// lossSpread is how long after a failure some host of its environment must still report. The
+	// hosts of a lost environment stop within a few seconds of each other, and each is noticed
+	// only after two missed reports.
+	lossSpread = 8 * time.Second
+	// returnGrace is how long a host that reconnects does not count as a survivor, because the hosts
+	// of a lost environment also return one by one.
+	returnGrace = time.Minute
+)
+
+// environmentGuards returns the guards that an operator's choices about whole environments add
+// to an automatic move.
+func (k *situation) environmentGuards(p proposal) []check {
+	from, to := k.place(envOf(p.source)), k.place(target(p))
+	switch {
+	case k.in.Asked != nil:
+	case p.kind == forestall.Failover && from != nil && from.Failover == forestall.Approve:
+		return []check{environmentApproved}
+	case slices.Contains([]forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Migrate}, p.kind) && to != nil && to.Evacuated && to != from:
+		return []check{inService}
+	}
+	return nil
+}
+
+func inService(_ *situation, p proposal) forestall.Guard {
+	return guard("environment-evacuated", false, fmt.Sprintf("an operator has failed over %s", target(p)), "an environment in service",
+		fmt.Sprintf("run forestall environment failback %s, or forestall environment cancel %[1]s", target(p)))
+}
+
+// environmentApproved lets a failover start if an operator has failed over its environment, or if
+// that environment is known to have outlived the source.
+func environmentApproved(k *situation, p proposal) forestall.Guard {
+	const limit = "a host that still reports, or an operator's approval"
+	m, e := p.source, k.place(p.source.Environment)
+	failed := m.HealthSince
+	if m.Seen != nil && !m.Seen.FailingSince.IsZero() && m.Seen.FailingSince.Before(failed) {
+		failed = m.Seen.FailingSince
+	}
+	approve := "run forestall environment failover " + string(e.ID)
+	switch {
+	case e.Evacuated:
+		return guard(GuardEnvironmentApproval, true, fmt.Sprintf("an operator has failed over %s", e.ID), limit, "")
+	case k.gone(m) && k.site(m).Connected && !k.site(m).Late:
+		return guard(GuardEnvironmentApproval, true, fmt.Sprintf("the agent on %s reported the failure", m.Node), limit, "")
+	case e.Survivors == 0:
+		return guard(GuardEnvironmentApproval, false, fmt.Sprintf("all hosts of %s are lost or have only just returned, and it has failover: approve", e.ID), limit, approve)
+	}
+	return guard(GuardEnvironmentApproval, k.in.Now.Sub(failed) >= lossSpread, fmt.Sprintf("hosts of %s that report %s after the failure: %d", e.ID, k.age(failed), e.Survivors), limit,
+		fmt.Sprintf("wait until they have outlived it by %s, or %s", lossSpread, approve))
+}
+
+// noteEnvironment adds what environmentGuards needs to p.
+func (c *census) noteEnvironment(p *Place) {
+	p.Evacuated = c.state.Evacuated(p.ID)
+	if p.Failover != forestall.Approve {
+		return
+	}
+	for _, n := range p.Nodes {
+		since := c.view.Nodes[n.ID].Since
+		returned := since.Sub(c.view.Since) > evidenceTTL && c.now.Sub(since) < returnGrace // all agents reconnect to a new leader
+		if n.Connected && !n.Late && !returned {
+			p.Survivors++
+		}
+	}
+}
+
+// needsApprovalWithout returns the environment of node if losing the node would be the loss of that
+// whole environment, and need an operator's approval.
+func needsApprovalWithout(in Snapshot, node forestall.NodeID) forestall.EnvironmentID {
+	for _, e := range in.Places {
+		has := slices.ContainsFunc(e.Nodes, func(n Site) bool { return n.ID == node })
+		others := slices.ContainsFunc(e.Nodes, func(n Site) bool { return n.ID != node && n.Connected })
+		if has && !others && e.Failover == forestall.Approve && !e.Evacuated {
+			return e.ID
+		}
+	}
+	return ""
+}
+
+// awaitsApproval returns the protection of a group whose host is the last one of an environment
+// that has failover: approve.
+func awaitsApproval(d forestall.Decision, e forestall.EnvironmentID) forestall.Protection {
+	return forestall.Protection{
+		State: forestall.ProtectedManually, Guard: GuardEnvironmentApproval, Remedy: fmt.Sprintf("add a host to %s, or set its failover to auto", e),
+		Reason: fmt.Sprintf("a failover to %s needs an operator, because %s has no other host and has failover: approve", d.Destination, e),
+	}
+}
