@@ -14,6 +14,7 @@ import { SingleSignOn } from "./security/SingleSignOn";
 
 const GroupPage = lazy(() => import("./group/GroupPage"));
 const OperationPage = lazy(() => import("./pages/OperationPage"));
+const MovePage = lazy(() => import("./pages/MovePage"));
 const Datacenters = lazy(() => import("./pages/Datacenters"));
 const SecurityPage = lazy(() => import("./security/SecurityPage"));
 const CostPage = lazy(() => import("./cost/CostPage"));
@@ -44,6 +45,9 @@ export function App({ signInError }: { signInError?: string }) {
                   <Route path="/operations" component={Operations} />
                   <Route path="/rollouts" component={Rollouts} />
                   <Route path="/nodes" component={Nodes} />
+                  <Route path="/environments/:environment/moves/:id">
+                    {({ environment, id }) => <MovePage key={id} environment={environment} id={id} />}
+                  </Route>
                   <Route path="/datacenters" component={Datacenters} />
                   <Route path="/cost" component={CostPage} />
                   <Route path="/models" component={Models} />

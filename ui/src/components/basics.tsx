@@ -9,8 +9,11 @@ import { clock, label } from "../format";
 type Tone = "good" | "info" | "warn" | "bad" | "plain";
 
 const tones: [Tone, string[]][] = [
-  ["good", ["active", "protected", "succeeded", "healthy", "connected", "passed", "verified", "promoted", "watched"]],
-  ["info", ["standby", "running", "leader", "provisioning", "activating", "draining", "applying"]],
+  [
+    "good",
+    ["active", "protected", "succeeded", "healthy", "connected", "passed", "verified", "promoted", "watched", "moved"],
+  ],
+  ["info", ["standby", "running", "leader", "provisioning", "activating", "draining", "applying", "moving"]],
   [
     "warn",
     [
@@ -30,7 +33,7 @@ const tones: [Tone, string[]][] = [
       "at risk",
     ],
   ],
-  ["bad", ["failed", "none active", "unprotected", "critical", "unreachable", "disconnected"]],
+  ["bad", ["failed", "none active", "unprotected", "critical", "unreachable", "disconnected", "blocked", "incomplete"]],
 ];
 
 const labels: Record<string, string> = {

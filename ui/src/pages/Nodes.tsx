@@ -1,5 +1,6 @@
 import { Group, TextInput } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
+import { EnvironmentNotices, MoveEnvironment, moveLink, useMoves } from "../actions/environments";
 import { Holds, SetHold } from "../actions/holds";
 import { api, call } from "../api/client";
 import { useEnvironments, useStatus } from "../api/queries";
@@ -13,9 +14,11 @@ export function Nodes() {
   const [chosen] = useParam("node");
   const query = useQuery({ queryKey: ["nodes"], queryFn: () => call(api.GET("/v1/nodes")) });
   const environments = useEnvironments();
+  const moves = useMoves().data?.moves;
   const holds = useStatus().data?.holds?.filter((hold) => hold.scope === "node" || hold.scope === "environment");
   return (
     <Page title="Nodes">
+      <EnvironmentNotices />
       <Holds holds={holds} />
       {chosen && <NodeWatched id={chosen} />}
       <Panel
@@ -78,12 +81,37 @@ export function Nodes() {
                 "Failure domain": (e) => e.failure_domain?.join(" / "),
                 Capacity: (e) => e.capacity ?? "Unlimited",
                 "Hourly cost per standby": (e) => e.hourly_cost ?? 0,
-                Actions: (e) => <SetHold mode="maintenance" scope="environment" name={e.id} />,
+                "If all hosts are lost": (e) => (e.failover === "approve" ? "Wait for approval" : "Fail over"),
+                Actions: ({ id = "" }) => (
+                  <Group gap="xs" wrap="nowrap">
+                    <MoveEnvironment kind="failover" environment={id} />
+                    <MoveEnvironment kind="failback" environment={id} />
+                    <SetHold mode="maintenance" scope="environment" name={id} />
+                  </Group>
+                ),
               }}
             />
           )}
         </Loaded>
       </Panel>
+      {moves && (
+        <Panel title="Environment failovers and failbacks">
+          <DataTable
+            name="Environment move list"
+            rows={moves}
+            rowKey={(m) => m.id}
+            empty="None."
+            columns={{
+              Report: (m) => <To href={moveLink(m)}>{m.id}</To>,
+              Environment: (m) => m.environment,
+              State: (m) => <Status of={m.state} />,
+              Started: (m) => <Time at={m.started_at} />,
+              By: (m) => m.requested_by,
+              Reason: (m) => m.reason,
+            }}
+          />
+        </Panel>
+      )}
       <Checks />
     </Page>
   );

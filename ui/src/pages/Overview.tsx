@@ -1,5 +1,6 @@
 import { Button, Checkbox, Group, Paper, SimpleGrid, Stack, Text, TextInput } from "@mantine/core";
 import { useLocation } from "wouter";
+import { EnvironmentNotices } from "../actions/environments";
 import { Holds, SetHold } from "../actions/holds";
 import { OperationActions } from "../actions/operations";
 import type { Message } from "../api/client";
@@ -35,6 +36,7 @@ export function Overview() {
         </>
       }
     >
+      <EnvironmentNotices />
       <Holds holds={cluster?.holds} />
       {cluster?.storms?.map((storm) => (
         <Notice
