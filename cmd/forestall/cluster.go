@@ -42,6 +42,9 @@ func (a *app) status() *cobra.Command {
 			}
 			if err := a.show(r, func(w io.Writer) {
 				draw(w, r)
+				if r.GetLeader() != "" {
+					a.drawCurrentMoves(ctx, w, c)
+				}
 				fmt.Fprint(w, exposedGroups(ctx, c, r))
 			}); err != nil {
 				return err

@@ -17,8 +17,8 @@ import (
 )
 
 func (a *app) environment() *cobra.Command {
-	return noun("environment", "Manage environments, such as datacenters or zones", "  forestall environment list",
-		a.environmentList(), a.environmentApply(), a.environmentDelete())
+	return noun("environment", "Manage, fail over and fail back environments, such as datacenters or zones", "  forestall environment list\n  forestall environment failover east --dry-run",
+		append(a.environmentMoves(), a.environmentList(), a.environmentApply(), a.environmentDelete())...)
 }
 
 func (a *app) environmentList() *cobra.Command {
@@ -61,6 +61,7 @@ func (a *app) environmentApply() *cobra.Command {
 	f.Int32Var(&e.Capacity, "capacity", 0, "maximum number of resources; 0 means the sum of its nodes' slots")
 	f.Float64Var(&e.HourlyCost, "hourly-cost", 0, "hourly cost of one resource")
 	f.Float64Var(&e.SpendLimit, "spend-limit", 0, "maximum hourly cost of hosts and standbys; 0 means unlimited; unchanged by default")
+	f.StringVar(&e.Failover, "failover", "", "auto, or approve to make failovers wait for an operator when all of its hosts are lost; unchanged by default")
 	f.BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if file != "" && len(args) == 0 {
@@ -80,6 +81,7 @@ func (a *app) environmentApply() *cobra.Command {
 					continue
 				}
 				e.Provider, e.WarmHourlyCost, e.ColdHourlyCost = old.GetProvider(), old.GetWarmHourlyCost(), old.GetColdHourlyCost()
+				e.Failover = cmp.Or(e.GetFailover(), old.GetFailover())
 				if !f.Changed("spend-limit") {
 					e.SpendLimit = old.GetSpendLimit()
 				}

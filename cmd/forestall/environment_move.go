@@ -1,0 +1,276 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+func (a *app) environmentMoves() []*cobra.Command {
+	failover := a.environmentMove(forestall.Failover, "Move all groups out of an environment", `Moves every group that is active in the environment, by priority and in dependency order. A group switches over if
+its source works, and fails over if it does not. The command also approves the failovers that wait for
+failover: approve. Automation does not move groups back until you run failback or cancel.`,
+		"east --dry-run", "east --to west --reason rehearsal", "east --powered-off east --accept-data-loss")
+	failback := a.environmentMove(forestall.Failback, "Move all groups back to their home environment", `Moves every group whose home is the environment back there, by priority and in dependency order. It first rejoins
+or adds a standby there if the group has none.`, "east --dry-run", "east")
+	return []*cobra.Command{failover, failback, a.environmentReport(), a.environmentMoveList(), a.environmentCancel()}
+}
+
+func (a *app) environmentMove(kind forestall.OperationKind, short, long string, examples ...string) *cobra.Command {
+	r := &forestallpb.StartEnvironmentMoveRequest{Kind: string(kind)}
+	var detach bool
+	prefix := "  forestall environment " + r.Kind + " "
+	c := &cobra.Command{
+		Use: r.Kind + " ENVIRONMENT", Short: short, Args: cobra.ExactArgs(1), Example: prefix + strings.Join(examples, "\n"+prefix),
+		Long: long + "\n\nThe servers carry out the move, and keep a report of each group's downtime and data loss. Exit code 4 means that a\ngroup is blocked. Repeat the command to retry, or to change the flags of a running move.",
+	}
+	f := c.Flags()
+	if kind == forestall.Failover {
+		f.StringVar(&r.To, "to", "", "`ENVIRONMENT` to move to; default: the best one for each group")
+	}
+	f.BoolVar(&r.AcceptDataLoss, "accept-data-loss", false, "fail over the groups whose source is down even if they may lose acknowledged writes")
+	f.StringSliceVar(&r.PoweredOff, "powered-off", nil, "confirm that these unreachable nodes are powered off; an environment's name stands for all of its nodes")
+	f.StringVar(&r.Reason, "reason", "manual request", "reason to record in the audit log")
+	f.BoolVar(&r.ValidateOnly, "dry-run", false, "check and show the plan without starting anything")
+	f.BoolVar(&detach, "detach", false, "return without waiting for completion")
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		r.Environment = args[0]
+		return a.startMove(cmd.Context(), r, detach)
+	}
+	return c
+}
+
+func (a *app) startMove(ctx context.Context, r *forestallpb.StartEnvironmentMoveRequest, detach bool) error {
+	c, err := a.connect()
+	if err != nil {
+		return err
+	}
+	defer c.Close() //nolint:errcheck // the result is already known
+	start := func(dry bool) (m *forestallpb.EnvironmentMove, err error) {
+		request := proto.CloneOf(r)
+		request.ValidateOnly, request.RequestId = dry, rand.Text()
+		err = a.once(ctx, func(ctx context.Context) error {
+			response, err := c.Moves().StartEnvironmentMove(ctx, request)
+			m = response.GetMove()
+			return err
+		})
+		if errors.Is(err, forestall.ErrBusy) {
+			err = hint{err, "forestall environment report " + r.GetEnvironment()}
+		}
+		return m, err
+	}
+	if !r.GetValidateOnly() && !a.yes && a.asks {
+		plan, err := start(true)
+		if err != nil {
+			return err
+		}
+		drawMove(a.err, plan)
+	}
+	if !r.GetValidateOnly() {
+		if err := a.confirm(fmt.Sprintf("start the %s of environment %s", r.GetKind(), r.GetEnvironment())); err != nil {
+			return err
+		}
+	}
+	m, err := start(r.GetValidateOnly())
+	if err == nil && !r.GetValidateOnly() && !detach {
+		for _, warning := range m.GetWarnings() {
+			fmt.Fprintln(a.err, "warning: "+warning)
+		}
+		m, err = a.awaitMove(ctx, c, r.GetEnvironment(), m.GetId())
+	}
+	if err != nil {
+		return err
+	}
+	return cmp.Or(a.showMove(m), moveError(m))
+}
+
+// awaitMove waits for the end of a move, and prints each change of a group's state to stderr.
+func (a *app) awaitMove(ctx context.Context, c *client.Client, environment, id string) (m *forestallpb.EnvironmentMove, err error) {
+	printed := map[string]string{}
+	err = a.poll(ctx, a.limit, progressEvery, "the move of environment "+environment+" has not finished", func(ctx context.Context) (progress, error) {
+		r, err := c.Moves().GetEnvironmentMove(ctx, &forestallpb.GetEnvironmentMoveRequest{Environment: environment, Id: id})
+		if err != nil {
+			return progress{}, err
+		}
+		if m, id = r.GetMove(), r.GetMove().GetId(); !moveRuns(m) {
+			return progress{}, nil
+		}
+		waiting := ""
+		for _, g := range m.GetGroups() {
+			line := escapeControls(fmt.Sprintf("%s: %s: %s", g.GetGroup(), g.GetState(), g.GetDetail()), "")
+			if printed[g.GetGroup()] != g.GetState() && g.GetState() != "pending" {
+				printed[g.GetGroup()] = g.GetState()
+				fmt.Fprintln(a.err, line)
+			}
+			if g.GetState() == "moving" {
+				waiting = cmp.Or(waiting, "; "+line)
+			}
+		}
+		return progress{waiting: moveCounts(m) + waiting, timed: waiting != ""}, nil
+	})
+	if running, ok := errors.AsType[runningError](err); ok {
+		running.resume, running.stop = "forestall environment report "+environment+" --watch", "forestall environment cancel "+environment
+		return m, running
+	}
+	return m, err
+}
+
+func moveRuns(m *forestallpb.EnvironmentMove) bool {
+	return m.GetState() == "running" || m.GetState() == "cancelling"
+}
+
+// moveError returns the exit status of a plan, or of a move that has ended.
+func moveError(m *forestallpb.EnvironmentMove) error {
+	blocked := slices.DeleteFunc(slices.Clone(m.GetGroups()), func(g *forestallpb.GroupMove) bool { return g.GetState() != "blocked" })
+	switch {
+	case m.GetState() == "cancelled":
+		return fmt.Errorf("the %s of environment %s was cancelled", m.GetKind(), m.GetEnvironment())
+	case len(blocked) > 0 && !moveRuns(m):
+		return hint{fmt.Errorf("%w: %d of %s cannot move", forestall.ErrRefused, len(blocked), counted(len(m.GetGroups()), "group")), "remove the causes above, then repeat the command"}
+	case len(m.GetWarnings()) > 0:
+		return errors.New(strings.Join(m.GetWarnings(), "; "))
+	}
+	return nil
+}
+
+func moveCounts(m *forestallpb.EnvironmentMove) string {
+	count := map[string]int{}
+	for _, g := range m.GetGroups() {
+		count[g.GetState()]++
+	}
+	done := fmt.Sprintf("%d of %d moved", count["moved"], len(m.GetGroups()))
+	if m.GetState() == "planned" {
+		done = fmt.Sprintf("%d of %d can move", len(m.GetGroups())-count["blocked"], len(m.GetGroups()))
+	}
+	return done + when(count["blocked"] > 0, fmt.Sprintf(", %d blocked", count["blocked"]))
+}
+
+func (a *app) showMove(m *forestallpb.EnvironmentMove) error {
+	return a.show(m, func(w io.Writer) { drawMove(w, m) })
+}
+
+func drawMove(w io.Writer, m *forestallpb.EnvironmentMove) {
+	plan, took := m.GetState() == "planned", ""
+	if m.GetEndedAt() != nil {
+		took = short(m.GetEndedAt().AsTime().Sub(m.GetStartedAt().AsTime()).Round(100 * time.Millisecond))
+	}
+	facts(w, m.GetKind(), m.GetEnvironment()+when(m.GetTo() != "", " to "+m.GetTo()), "id", m.GetId(), "state", m.GetState()+when(plan, " (dry run: nothing was started)"),
+		"requested", when(!plan, fmt.Sprintf("%s by %s: %s", stamp(m.GetStartedAt()), m.GetRequestedBy(), m.GetReason())), "took", took, "groups", moveCounts(m),
+		"evacuated", when(m.GetEvacuated(), "yes, until forestall environment failback "+m.GetEnvironment()), "warnings", strings.Join(m.GetWarnings(), "; "))
+	if len(m.GetGroups()) == 0 {
+		return
+	}
+	header := "GROUP STATE METHOD FROM TO" + when(!plan, " DOWNTIME DATA-LOSS") + " DETAIL"
+	var rows [][]string
+	for _, g := range m.GetGroups() {
+		row := []string{g.GetGroup(), g.GetState(), g.GetMethod(), g.GetFrom(), g.GetTo()}
+		if !plan {
+			downtime := cmp.Or(span(g.GetDowntime()), when(g.GetState() == "moved", "unknown")) + when(g.GetDown(), ", still down")
+			loss := cmp.Or(when(g.GetLostBytes() > 0, fmt.Sprint("at least ", forestall.Bytes(g.GetLostBytes()))), g.GetDataLoss())
+			row = append(row, downtime, loss)
+		}
+		rows = append(rows, append(row, g.GetDetail()))
+	}
+	fmt.Fprintln(w)
+	table(w, header, rows)
+}
+
+func (a *app) environmentReport() *cobra.Command {
+	var watch bool
+	c := &cobra.Command{
+		Use: "report ENVIRONMENT [ID]", Short: "Show the progress or the report of an environment's failover or failback", Args: cobra.RangeArgs(1, 2),
+		Long:    "Shows each group's state, downtime and data loss. Without an ID from forestall environment moves, it shows the latest move.",
+		Example: "  forestall environment report east --watch\n  forestall environment report east -o json",
+	}
+	c.Flags().BoolVarP(&watch, "watch", "w", false, "show the progress until the move ends, and exit as the command that started it")
+	a.reads(c)
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		id := append(args, "latest")[1]
+		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			if watch {
+				m, err := a.awaitMove(cmd.Context(), c, args[0], id)
+				if err != nil {
+					return err
+				}
+				return cmp.Or(a.showMove(m), moveError(m))
+			}
+			r, err := c.Moves().GetEnvironmentMove(ctx, &forestallpb.GetEnvironmentMoveRequest{Environment: args[0], Id: id, Consistency: a.fresh})
+			if err != nil {
+				return err
+			}
+			return a.showMove(r.GetMove())
+		})
+	}
+	return c
+}
+
+func (a *app) environmentMoveList() *cobra.Command {
+	c := &cobra.Command{Use: "moves [ENVIRONMENT]", Short: "List the stored failovers and failbacks of environments", Args: cobra.MaximumNArgs(1), Example: "  forestall environment moves"}
+	a.reads(c)
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			r, err := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Environment: strings.Join(args, ""), Consistency: a.fresh})
+			if err != nil {
+				return err
+			}
+			return a.show(r, func(w io.Writer) { drawMoves(w, r.GetMoves()) })
+		})
+	}
+	return c
+}
+
+func drawMoves(w io.Writer, moves []*forestallpb.EnvironmentMove) {
+	var rows [][]string
+	for _, m := range moves {
+		rows = append(rows, []string{m.GetEnvironment(), m.GetId(), m.GetKind(), m.GetState(), yesNo(m.GetEvacuated()), stamp(m.GetStartedAt()), m.GetRequestedBy(), m.GetReason()})
+	}
+	table(w, "ENVIRONMENT ID KIND STATE EVACUATED STARTED BY REASON", rows)
+}
+
+// drawCurrentMoves adds the running moves and the evacuated environments to a status. It omits
+// them if they cannot be read, as from an older server.
+func (a *app) drawCurrentMoves(ctx context.Context, w io.Writer, c *client.Client) {
+	r, _ := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Consistency: a.fresh})
+	if current := slices.DeleteFunc(r.GetMoves(), func(m *forestallpb.EnvironmentMove) bool { return !moveRuns(m) && !m.GetEvacuated() }); len(current) > 0 {
+		fmt.Fprintln(w, "\nenvironment moves")
+		drawMoves(w, current)
+	}
+}
+
+func (a *app) environmentCancel() *cobra.Command {
+	r := &forestallpb.CancelEnvironmentMoveRequest{}
+	c := &cobra.Command{
+		Use: "cancel ENVIRONMENT", Short: "Stop an environment's failover or failback", Args: cobra.ExactArgs(1), Example: "  forestall environment cancel east",
+		Long: `Starts no further group, and rolls back the switchovers that can still be rolled back. Groups that have moved stay
+where they are. The command also ends the evacuation that a failover leaves, so automation may use the environment again.`,
+	}
+	c.Flags().StringVar(&r.Reason, "reason", "manual request", "reason to record in the audit log")
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		r.Environment, r.RequestId = args[0], rand.Text()
+		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			response, err := c.Moves().CancelEnvironmentMove(ctx, r)
+			if err != nil {
+				return err
+			}
+			m, err := a.awaitMove(cmd.Context(), c, args[0], response.GetMove().GetId())
+			if err != nil {
+				return err
+			}
+			return a.showMove(m)
+		})
+	}
+	return c
+}
