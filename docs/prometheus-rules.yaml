@@ -84,6 +84,14 @@ groups:
         expr: max by (group) (forestall_alert{name="RouteNotServed"}) > 0
         labels: {severity: critical}
         annotations: {summary: "A node cannot serve the route of {{ $labels.group }}: forestall group describe {{ $labels.group }}"}
+      - alert: ForestallServerCannotWrite
+        expr: forestall_raft_log_write_failing > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} cannot write its Raft log: forestall server list"}
+      - alert: ForestallDuplicateAgent
+        expr: max(forestall_alert{name="DuplicateAgent"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "An agent runs on a copy of a node's data directory: forestall status"}
       - alert: ForestallClockOff
         expr: max(forestall_alert{name="ClockOff"}) > 0
         for: 1m
