@@ -13,6 +13,11 @@ func TestStandbyPlacementYieldsOnlyWhileCommitsAreBlocked(t *testing.T) {
 	strict := func(in *Snapshot) { in.Spec.Postgres.SyncPolicy = "" }
 	westLost := func(in *Snapshot) { in.Members, in.Places[1].Nodes[0].Connected = in.Members[:1], false }
 	newGroup := func(in *Snapshot) { in.Status.Epoch, in.Status.Held = 1, forestall.Synchrony{} }
+	failedAttempts := func(n int, ago time.Duration) change {
+		return func(in *Snapshot) {
+			in.Attempts = []Attempt{{Kind: forestall.PreProvision, Failures: n, EndedAt: noon.Add(-ago)}}
+		}
+	}
 	besidePrimary := func(in *Snapshot) { in.Members[1].Environment, in.Members[1].Node = "east", "east-2" }
 	second := func(in *Snapshot) {
 		in.Members = append(in.Members, spare("shop-3", "west"))
@@ -27,6 +32,8 @@ func TestStandbyPlacementYieldsOnlyWhileCommitsAreBlocked(t *testing.T) {
 		"commits are blocked":           {[]change{strict, westLost}, "pre-provision east-2"},
 		"commits continue":              {[]change{westLost}, " "},
 		"new group":                     {[]change{strict, westLost, newGroup}, " "},
+		"after three failed rejoins":    {[]change{strict, westLost, failedAttempts(3, 5*time.Second)}, "pre-provision east-2"},
+		"after failed copies too":       {[]change{strict, westLost, failedAttempts(5, 19*time.Second)}, " "},
 		"the other environment is back": {[]change{strict, besidePrimary}, "pre-provision west-1"},
 		"the local standby is released": {[]change{strict, besidePrimary, second}, "deprovision east-2"},
 	} {
@@ -67,5 +74,29 @@ func TestFailoverAvoidsAStandbyThatDidNotStart(t *testing.T) {
 		if d := Decide(in); fmt.Sprintf("%s %s", d.Operation, d.Destination) != want {
 			t.Errorf("want %s: %s", want, d.Reason)
 		}
+	}
+}
+
+func TestLostInstanceDoesNotHideACrashedOne(t *testing.T) {
+	in := base()
+	killed(&in)
+	crashed := in.Members[0]
+	crashed.ID, crashed.Node, crashed.Environment = "shop-2", "west-1", "west"
+	in.Members[0].Seen, in.Places[0].Nodes[0].Connected = &Seen{Running: "unknown", Silent: true, At: noon, FailingFrom: []forestall.NodeID{"west-1"}}, false
+	in.Members[1], in.Spec.Instances = crashed, 2
+	if d := Decide(in); d.Operation != forestall.Restart || d.Source != "shop-2" {
+		t.Error(d.Reason)
+	}
+}
+
+func TestBlockedCommitsDoNotWaitForAStandbyThatCannotStart(t *testing.T) {
+	in := syncPair()
+	in.Spec.Postgres.SyncPolicy = ""
+	in.Places[1].Nodes = append(in.Places[1].Nodes, Site{ID: "west-2", Slots: 4, Alive: true, Connected: true})
+	m := &in.Members[1]
+	m.Phase, m.PhaseSince, m.Health, m.Seen = forestall.Provisioning, noon.Add(-6*time.Second), forestall.Broken, &Seen{Running: "no", At: noon}
+	in.Attempts = []Attempt{{Kind: forestall.PreProvision, Failures: rejoinTries, EndedAt: noon.Add(-5 * time.Second), Destinations: []forestall.ResourceID{m.ID, m.ID, m.ID}}}
+	if d := Decide(in); d.Operation != forestall.PreProvision || d.Node != "west-2" {
+		t.Error(d.Reason)
 	}
 }

@@ -52,7 +52,7 @@ func (k *situation) recovering(m *Member) bool {
 	case k.failed() && k.rebuildable():
 		return k.failsAlike(m) || k.in.Now.Sub(m.PhaseSince) < evidenceTTL
 	case m.Phase == forestall.Provisioning:
-		return lately
+		return lately && (k.repairable(m) || !k.commitsBlocked())
 	}
 	// It runs but fails its probes. A replacement would probably fail them too.
 	shared := k.source != nil && k.running(k.source) && (k.failed() || k.in.Now.Sub(k.source.HealthSince) < evidenceTTL)

@@ -52,7 +52,7 @@ func look(in Snapshot) *situation {
 	}
 	if len(k.carry) > 0 {
 		k.source = slices.MaxFunc(k.carry, func(a, b *Member) int {
-			return cmp.Or(cmp.Compare(k.trouble(a), k.trouble(b)), cmp.Compare(b.Resource.ID, a.Resource.ID))
+			return cmp.Or(cmp.Compare(k.trouble(a), k.trouble(b)), cmp.Compare(k.restartChance(a), k.restartChance(b)), cmp.Compare(b.Resource.ID, a.Resource.ID))
 		})
 	}
 	return k
@@ -73,6 +73,15 @@ func (k *situation) trouble(m *Member) int {
 		return 1500
 	}
 	return max(m.Score.Permille, k.avoided(m))
+}
+
+// restartChance orders failed instances, so that one that cannot recover does not hide one
+// that a restart would fix. Those that have crashed on a working host take turns.
+func (k *situation) restartChance(m *Member) int {
+	if m.Health != forestall.Broken || !k.gone(m) || !k.reporting(m) || k.in.Spec.Capabilities().Unmanaged {
+		return math.MinInt
+	}
+	return -m.Restarts
 }
 
 // newFor is for how long a router may keep something from an endpoint only because that

@@ -138,6 +138,12 @@ func (g groupTruth) fence() string {
 	return ""
 }
 
+// fenceable reports whether the hardware allows a failover from the current host. A writer
+// without a lease may have moved to a host that has no fence device.
+func (g groupTruth) fenceable() bool {
+	return !g.single() || g.spec.Capabilities().Fenceable || g.named[g.Writer.Location].fenceDevice
+}
+
 // replacement describes what can serve instead of former.
 func (g groupTruth) replacement(former fake.Instance) string {
 	if g.replicated() {

@@ -128,7 +128,7 @@ func (c *availabilityCheck) restore(property string, protected map[forestall.Gro
 		if open = slices.DeleteFunc(open, failed); len(open) == 0 && len(protected) > 0 {
 			shown := c.shownProtected()
 			for _, g := range c.watched {
-				if protected[g.spec.ID] && !shown[g.spec.ID] {
+				if protected[g.spec.ID] && !shown[g.spec.ID] && g.fenceable() {
 					open = append(open, violation{g, property, "it was shown as protected before the faults, and is not now"})
 				}
 			}
