@@ -271,11 +271,12 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 			if h := r.GetHost(); h != nil {
 				a.seen.ReportHost(me.node, convert.FromHostReport(h))
 			}
+			handOvers := a.handOvers(s(), me.node, r, now) // first, so that no pass sees a stopped resource without its cause
 			a.seen.Report(me.node, now, evs, obs, routers)
 			if routine {
 				<-a.ingesting
 			}
-			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, Nodes: uint32(s().NodeCount()), KeysVersion: a.noteKeys(me, r), Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now), FailedEndpoints: endpoints.failed(s(), routers, now)}}})
+			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, Nodes: uint32(s().NodeCount()), KeysVersion: a.noteKeys(me, r), Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now), HandOvers: handOvers, FailedEndpoints: endpoints.failed(s(), routers, now)}}})
 			a.confirmEpochs(stream.Context(), me, s(), r.GetSeq(), routers)
 			news := before.hear(s(), r.GetAssignment(), obs, routers)
 			if news {

@@ -170,7 +170,10 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 	r.failingFrom = seen.FailingFrom
 	grace := max(r.policy.Grace.D(), muteAfter)
 	silent := now.Sub(s.node(r.owner).reported) >= grace && now.Sub(s.since) >= grace
-	seen.Silent = silent
+	seen.Silent, seen.StoppedByShutdown = silent, s.stoppedByShutdown(r)
+	if r.observed.Data != nil {
+		seen.Unfenceable = r.observed.Data.Unfenceable
+	}
 	if seen.Running == "yes" && r.observed.Data == nil {
 		r.busyAt = r.observed.At
 	}

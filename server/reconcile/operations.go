@@ -116,15 +116,15 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 	v := l.sights(s, group, tasks...)
 	v.Routers, v.Connected = l.cfg.Seen.Routers(group), map[forestall.NodeID]bool{}
 	g, _ := s.Group(group)
-	v.SourceFails = l.sourceFails(s, g)
+	v.SourceFails, v.ShuttingDown = l.sourceFails(s, g), map[forestall.NodeID]time.Time{}
 	if op, _ := s.Operation(g.Operation); op.Node != "" {
-		v.Connected[op.Node] = l.cfg.Agents.Connected(op.Node)
+		v.Connected[op.Node], v.ShuttingDown[op.Node] = l.cfg.Agents.Connected(op.Node), l.cfg.Seen.ShuttingDown(op.Node)
 	}
 	for n := range v.Routers {
 		v.Connected[n] = l.cfg.Agents.Connected(n)
 	}
 	for _, r := range s.ResourcesOf(group) {
-		v.Connected[r.Node] = l.cfg.Agents.Connected(r.Node)
+		v.Connected[r.Node], v.ShuttingDown[r.Node] = l.cfg.Agents.Connected(r.Node), l.cfg.Seen.ShuttingDown(r.Node)
 		// What may still renew, such as a source that stops gracefully, has a lease
 		// whose end nobody may rely on.
 		if r.Phase == forestall.Fencing && s.MayRenew(r.ID, g.Epoch) != nil {

@@ -18,7 +18,7 @@ func (k *situation) adoptReplica(p proposal) proposal {
 		for _, place := range k.in.Places {
 			env := place.Environment.ID
 			for _, n := range place.Nodes {
-				if n.ID != replica.Node || k.mine(n.ID) > 0 || !n.Alive || !n.Connected || n.Used >= n.Slots || k.heldAt(env, n.ID) != nil {
+				if n.ID != replica.Node || k.mine(n.ID) > 0 || !n.Alive || !n.Connected || n.shuttingDown() || n.Used >= n.Slots || k.heldAt(env, n.ID) != nil {
 					continue
 				}
 				p.place, p.consented = k.try(env, forestall.Hot), true

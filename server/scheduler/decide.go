@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -54,7 +55,7 @@ func (k *situation) choose() forestall.Decision {
 		return k.settle(forestall.ClassByHand, k.askedVM(k.asked()))
 	}
 	var vetoed *forestall.Decision
-	for _, c := range k.rules() {
+	for _, c := range slices.Insert(k.rules(), 0, k.shutdownRules()...) {
 		if !c.when(k) {
 			continue
 		}
@@ -84,6 +85,7 @@ type proposal struct {
 	predictive bool
 	failback   bool              // a migration to the home environment
 	resume     bool              // a restart that only resumes a paused VM
+	handOver   bool              // the source's host is shutting down
 	consented  bool              // applying the spec was the consent
 	sake       forestall.GroupID // of the unit, for which it is done; empty: its own
 	why        string

@@ -37,6 +37,9 @@ func survivor() []check { return []check{ready, room, rested} }
 // are shown. Autonomy comes last: where only it vetoes, the rest is in order.
 func (k *situation) guardsFor(p proposal) []check {
 	all := append(k.environmentGuards(p), k.guardsOf(p)...)
+	if k.startsOn(p) != "" {
+		all = append([]check{staysUp}, all...)
+	}
 	if moves(p.kind) && k.distance(p.source, p.dest) > 0 {
 		all = append([]check{crossSite}, all...)
 	}
@@ -53,6 +56,9 @@ func (k *situation) guardsFor(p proposal) []check {
 }
 
 func (k *situation) guardsOf(p proposal) []check {
+	if p.handOver {
+		return k.handOverGuards(p)
+	}
 	if p.relocates() {
 		return k.vmGuards(p)
 	}
@@ -385,6 +391,10 @@ func writers(k *situation, p proposal) forestall.Guard {
 	if can := k.in.Spec.Capabilities(); w == forestall.Single && by == "" && k.source != nil && can.FixedMembers && can.Fenceable {
 		return k.fencedByAgent(k.source)
 	}
+	if m := k.source; w == forestall.Single && by == "" && m != nil && m.Seen != nil && m.Seen.Unfenceable != "" {
+		return guard("writer-policy", false, "lease expiry would not stop "+string(m.ID)+": "+m.Seen.Unfenceable, "writer_policy multi, or a primary that stops when its lease expires",
+			"fix that on "+string(m.Node)+", set writer_policy: multi for a stateless service, or configure a fence device for the node")
+	}
 	value := string(w)
 	if w == forestall.Single {
 		value += "; fencing: " + cmp.Or(by, "unknown")
@@ -542,6 +552,9 @@ func room(k *situation, p proposal) forestall.Guard {
 		return guard("destination-capacity", true, fmt.Sprintf("%s works without the agent on %s", p.dest.ID, p.dest.Node), "alive, connected, not overcommitted", "")
 	}
 	n := k.site(p.dest)
+	if n.shuttingDown() {
+		return shutdownVeto(n.ID)
+	}
 	value := fmt.Sprintf("%s uses %d of %d slots and is %s and %s", p.dest.Node, n.Used, n.Slots, not(n.Alive, "alive"), not(n.Connected, "connected"))
 	return guard("destination-capacity", n.Alive && n.Connected && (n.Used <= n.Slots || p.kind == forestall.Failover), value, "alive, connected, not overcommitted", "bring the node back, or free a slot on it")
 }

@@ -156,7 +156,7 @@ func (k *situation) placeAdoptee(a Adoptee) *placement {
 	var fit []Site
 	if e := k.place(a.Environment); e != nil && (e.Capacity == 0 || e.Used < e.Capacity) {
 		fit = slices.DeleteFunc(slices.Clone(e.Nodes), func(n Site) bool {
-			return !n.Connected || n.Used >= n.Slots || a.Node != "" && n.ID != a.Node || a.Node == "" && k.heldAt(a.Environment, n.ID) != nil
+			return !n.Connected || n.shuttingDown() || n.Used >= n.Slots || a.Node != "" && n.ID != a.Node || a.Node == "" && k.heldAt(a.Environment, n.ID) != nil
 		})
 	}
 	value := cmp.Or(string(a.Node), "every node in "+string(a.Environment)) + " is disconnected or full"

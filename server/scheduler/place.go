@@ -110,7 +110,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 		there = there || n.ID == only
 		switch {
 		case only != "" && n.ID != only:
-		case !n.Alive || !n.Connected || n.Late || n.Used >= n.Slots:
+		case !n.Alive || !n.Connected || n.shuttingDown() || n.Late || n.Used >= n.Slots:
 		case k.source != nil && k.source.Node == n.ID && (k.in.Spec.WriterPolicy != forestall.Multi || k.failed() && k.in.Asked == nil): // it would fail with the source
 		case !suits(n, sizes):
 		case k.occupied(n.ID), k.hasCopy(n.ID):

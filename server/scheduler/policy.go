@@ -154,7 +154,7 @@ func (k *situation) restartable() bool {
 	if k.in.Spec.Capabilities().Unmanaged || k.erasedByRestart() != nil {
 		return false
 	}
-	if !k.failed() || !k.gone(k.source) && !k.readOnly(k.source) || !k.site(k.source).Connected || k.source.Restarts >= k.pol.OnFailure.Restarts {
+	if !k.failed() || !k.gone(k.source) && !k.readOnly(k.source) || !k.site(k.source).Connected || k.site(k.source).shuttingDown() || k.source.Restarts >= k.pol.OnFailure.Restarts {
 		return false
 	}
 	freer := rank(k.autonomy(proposal{kind: forestall.Failover})) > rank(k.autonomy(proposal{kind: forestall.Restart}))
@@ -241,7 +241,7 @@ func (k *situation) stray() *Member {
 		// its readiness.
 		rested := m.Health != forestall.Broken || m.Phase == forestall.Quarantine || k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= evidenceTTL
 		rested = rested || k.gone(m) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL
-		if m.Claim == "" && k.seen(m) && !m.Seen.Silent && k.site(m).Connected && rested && k.repairable(m) && !k.partitioned(m) {
+		if m.Claim == "" && k.seen(m) && !m.Seen.Silent && k.site(m).Connected && !k.site(m).shuttingDown() && rested && k.repairable(m) && !k.partitioned(m) {
 			return m
 		}
 	}

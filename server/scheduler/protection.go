@@ -187,7 +187,7 @@ func withoutHost(in Snapshot, node forestall.NodeID) Snapshot {
 		observers := slices.DeleteFunc(slices.Concat(was.PassingFrom, was.FailingFrom), func(n forestall.NodeID) bool { return n == node })
 		m.Health, m.HealthSince, m.Phase, m.PhaseSince, m.Score = forestall.Unknown, in.Now, forestall.Steady, time.Time{}, nil
 		m.Seen = &Seen{
-			Running: "unknown", Silent: true, Glass: was.Glass, At: in.Now,
+			Running: "unknown", Silent: true, Glass: was.Glass, Unfenceable: was.Unfenceable, At: in.Now,
 			FailingFrom: observers, FailingSince: in.Now.Add(-in.Spec.Policy.OnFailure.Grace.D()),
 			Confirmed: []forestall.NodeID{"the leader"}, // it confirms a failure when the agent stops reporting
 		}
@@ -275,8 +275,11 @@ func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
 			}
 			if n.ID == node {
 				m.ID, m.Role = "the active instance", forestall.RoleWriter
-				if can.HoldsData || k.source != nil && k.source.Fenceable != "" { // only database drivers report that lease expiry stops a writer
+				if can.HoldsData || can.Fenceable && k.source == nil || k.source != nil && k.source.Fenceable != "" { // only a running writer's agent reports a problem
 					m.Fenceable = "its guardian"
+				}
+				if k.source != nil && k.source.Seen != nil {
+					m.Seen.Unfenceable = k.source.Seen.Unfenceable
 				}
 			} else {
 				in.Status.Held.Members = append(in.Status.Held.Members, m.ID)

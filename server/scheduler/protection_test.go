@@ -22,7 +22,7 @@ func TestProtectionNamesTheReasonAndTheRemedy(t *testing.T) {
 			in.Spec.Driver = "redis"
 		},
 		"even with a standby, failover would be blocked by guard writer-policy": func(in *Snapshot) {
-			in.Spec.WriterPolicy, in.Spec.Standbys[0].When.Always, in.Members, in.Status.Routed = forestall.Single, true, nil, false
+			in.Spec.WriterPolicy, in.Spec.Standbys[0].When.Always, in.Members, in.Status.Routed = forestall.Single, true, in.Members[:1], false
 		},
 	} {
 		in := base()

@@ -103,6 +103,9 @@ type Site struct {
 	Risk      int              `json:"risk,omitempty"`     // node score in percent; 0 below forestall.RiskyNodePercent
 	Size      string           `json:"size,omitempty"`     // set if a provider created the host
 	Fence     string           `json:"fence,omitempty"`    // see NodeSeen
+
+	ShutdownSince time.Time `json:"shutdown_since,omitzero"` // see NodeSeen; zero unless Connected
+	HandsOver     bool      `json:"hands_over,omitempty"`    // it is shutting down, and the cluster has fsm.ShutdownHandOver
 }
 
 // Budgets counts the operations that are running in the fleet before the decision.
@@ -337,6 +340,9 @@ func (c *census) place(e forestall.Environment) Place {
 	for _, n := range nodes {
 		seen := c.view.Nodes[n.Node]
 		p.Nodes = append(p.Nodes, Site{ID: n.Node, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Starting: c.starts[n.Node], Fence: seen.Fence, Risk: placementRisk(seen.Risk)})
+		if site := &p.Nodes[len(p.Nodes)-1]; seen.Connected && !seen.ShutdownSince.IsZero() {
+			site.ShutdownSince, site.HandsOver = encodable(seen.ShutdownSince), c.state.Has(fsm.ShutdownHandOver)
+		}
 	}
 	c.supply(&p)
 	c.noteEnvironment(&p)

@@ -213,7 +213,7 @@ func (k *situation) begins(p proposal) bool {
 
 // joint: p moves a group that does not move by itself.
 func (k *situation) joint(p proposal) bool {
-	return k.in.Unit != nil && (p.kind == forestall.Switchover || p.kind == forestall.Failback) && !(k.in.Asked != nil && k.in.Asked.Alone)
+	return k.in.Unit != nil && !p.handOver && (p.kind == forestall.Switchover || p.kind == forestall.Failback) && !(k.in.Asked != nil && k.in.Asked.Alone)
 }
 
 // together: the groups of a unit move one at a time and in their order, and none

@@ -126,6 +126,11 @@ type Seen struct {
 	// permille. Routers reduce it during slow start and when the resource performs worse
 	// than its peers.
 	Avoided int `json:"avoided,omitempty"`
+	// StoppedByShutdown is true if the resource was active when its host shut down, and has
+	// not run since.
+	StoppedByShutdown bool `json:"stopped_by_shutdown,omitempty"`
+	// Unfenceable is the last reason that its agent gave why lease expiry would not stop it.
+	Unfenceable string `json:"unfenceable,omitempty"`
 	// Glass describes who promoted the resource with break-glass and why. It is empty
 	// otherwise.
 	Glass string    `json:"glass,omitempty"`
@@ -140,4 +145,7 @@ type NodeSeen struct {
 	Late      bool      `json:"late,omitempty"` // it still counts as connected, but has missed two reports
 	Since     time.Time `json:"since,omitzero"`
 	Fence     string    `json:"fence,omitempty"` // working fence agent that can power off the node
+
+	// ShutdownSince is when the node announced its shutdown, or zero.
+	ShutdownSince time.Time `json:"shutdown_since,omitzero"`
 }
