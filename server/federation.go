@@ -45,6 +45,7 @@ type federation struct {
 	log     atomic.Pointer[Server]  // runs the federation log; nil if it is not open
 	relay   relay
 	epochs  epochCache
+	reports localReports
 
 	inventories inventories
 

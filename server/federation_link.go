@@ -46,6 +46,7 @@ func (l federationLink) DescribeLog(ctx context.Context, r *forestallpb.Describe
 			out.Voters = append(out.Voters, string(m.ID))
 		}
 	}
+	out.Reached = l.log.probeMembers(ctx, r.GetProbe())
 	if r.GetStatus() {
 		out.Status = l.log.describeFederation(r.GetEvacuate())
 	}

@@ -83,17 +83,16 @@ func (s *Server) leadFederation(ctx context.Context, term uint64) error {
 			return nil
 		}
 	}
-	// A witness passes the leadership on, so that its own loss causes no election.
-	for local.cfg.Witness {
-		if err := s.node.TransferLeadership(ctx, ""); err == nil || !pause(ctx, 100*time.Millisecond) {
-			return nil
-		}
+	if local.cfg.Witness {
+		s.passLeadership(ctx)
+		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
 	running.Go(func() { s.keepVoters(ctx) })
+	running.Go(func() { s.followDemand(ctx) })
 	running.Go(func() { s.evacuate(ctx) })
 	running.Go(func() { s.raiseLogVersion(ctx) })
 	return s.lead(ctx, crossSiteTerms+term)

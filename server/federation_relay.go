@@ -258,6 +258,7 @@ func (t *tap) report(s fsm.State, r *forestallpb.Report) {
 		Routers:  extract(&r.Routers, func(st *forestallpb.RouterStatus) bool { return s.Shares(forestall.GroupID(st.GetGroup())) }),
 	}
 	out.ShuttingDown, out.StoppedByShutdown = r.GetShuttingDown(), r.GetStoppedByShutdown()
+	t.f.reports.note(t.node, out.GetObserved())
 	if t.f.state().Federation().Rebuilding { // the log cannot yet tell a node what to keep
 		return
 	}

@@ -129,7 +129,7 @@ func (s *Server) federationAlerts() []forestall.Alert {
 	if s.crossSite {
 		return nil
 	}
-	all := s.federation.ownAlerts()
+	all := append(s.federation.ownAlerts(), s.federation.isolationAlerts()...)
 	for _, a := range s.federation.state().Alerts() {
 		if (a.Group != "" || a.Name == environmentLost) && a.Ended.IsZero() && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
 			all = append(all, forestall.Alert{Name: a.Name, Group: a.Group, Node: a.Node, Subject: a.Subject, Severity: a.Severity, Summary: a.Summary})

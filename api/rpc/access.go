@@ -150,7 +150,7 @@ var rules = map[string]rule{
 	forestallpb.Console_SignIn_FullMethodName:             {need: anybody, where: leader, write: true},
 	forestallpb.Console_SignOut_FullMethodName:            {need: Viewer, where: leader, write: true},
 	forestallpb.Console_CreateAPIToken_FullMethodName:     {need: Admin, where: leader, write: true},
-	forestallpb.Console_ListGroupSummaries_FullMethodName: {need: Viewer, where: leader},
+	forestallpb.Console_ListGroupSummaries_FullMethodName: {need: Viewer, where: unlessStale},
 	forestallpb.Console_GetHistory_FullMethodName:         {need: Viewer, where: leaderIfKnow},
 	forestallpb.Console_ListHistory_FullMethodName:        {need: Viewer},
 	forestallpb.Console_GetGroupDocument_FullMethodName:   {need: Viewer, where: leader},

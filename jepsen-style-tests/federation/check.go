@@ -57,6 +57,7 @@ func (w *world) play(ctx context.Context, run string, r round) error {
 		return err
 	}
 	owner, struck := w.siteOf(primary.GetNode()), rows.Now()
+	w.afterRepair = func() error { return nil }
 	if err := r.do(ctx, w, owner); err != nil {
 		return err
 	}
@@ -71,7 +72,7 @@ func (w *world) play(ctx context.Context, run string, r round) error {
 	if !owner.hosts["s1"].Up() && !owner.hosts["s2"].Up() {
 		err = errors.Join(w.other(owner).cli("federation status"), w.other(owner).cli("group list --datacenter all"))
 	}
-	if err := errors.Join(err, w.repair(), w.settle(ctx)); err != nil {
+	if err := errors.Join(err, w.repair(), w.afterRepair(), w.settle(ctx)); err != nil {
 		return err
 	}
 	stop()

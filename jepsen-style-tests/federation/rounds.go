@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/local"
 )
@@ -44,10 +45,8 @@ var rounds = []round{
 		w.cut(func(from, to *site) bool { return sends && to == owner || !sends && from == owner })
 		return nil
 	}},
-	{"split", "the datacenters reach only the witness", func(_ context.Context, w *world, _ *site) error {
-		w.cut(func(from, to *site) bool { return from != w.witness && to != w.witness })
-		return nil
-	}},
+	{"no-takeover", "the primary's datacenter is cut off while the remote standby may not be promoted", noTakeover},
+	{"split", "the datacenters reach only the witness, and the standby's has the leader of the federation log", split},
 	{"flapping", "the WAN link of the primary's datacenter fails repeatedly", func(_ context.Context, w *world, owner *site) error {
 		for range 4 {
 			w.isolate(owner)
@@ -86,6 +85,65 @@ func (w *world) other(s *site) *site {
 		return w.west
 	}
 	return w.east
+}
+
+// noTakeover makes replication asynchronous, so the isolated primary must keep running.
+func noTakeover(ctx context.Context, w *world, owner *site) error {
+	if err := w.apply("ledger", w.ledger(asyncStandby)); err != nil {
+		return err
+	}
+	w.afterRepair = func() error {
+		return local.Until(ctx, patience, "synchronous spec", func(context.Context) (bool, error) {
+			time.Sleep(2 * time.Second)
+			err := w.apply("ledger", w.ledger(remoteStandby))
+			return err == nil, err
+		})
+	}
+	if err := local.Until(ctx, patience, "site lease scope", func(ctx context.Context) (bool, error) {
+		r, err := owner.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "ledger"})
+		return r.GetGroup().GetControlLoss().GetSiteOnly() && r.GetGroup().GetSync().GetSettled(), err
+	}); err != nil {
+		return err
+	}
+	time.Sleep(3 * time.Second) // the primary learns its scope at the next renewal
+	w.isolate(owner)
+	time.Sleep(15 * time.Second)
+	if w.other(owner).cli("group failover ledger --accept-data-loss --reason test") == nil {
+		return errors.New("a failover was accepted without proof that the primary has stopped")
+	}
+	return errors.Join(owner.cli("group list"), owner.cli("group describe ledger"))
+}
+
+// split cuts the link between the datacenters, so the leadership must move to the primary's.
+func split(ctx context.Context, w *world, owner *site) error {
+	ledFrom := func(s *site) (bool, error) {
+		r, err := s.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
+		return strings.HasPrefix(r.GetLeader(), s.name+"/"), err
+	}
+	other := w.other(owner)
+	if err := local.Until(ctx, patience, "a leader in "+other.name, func(ctx context.Context) (bool, error) {
+		if led, err := ledFrom(other); led {
+			return true, err
+		}
+		ctx = client.InDatacenter(ctx, "federation")
+		r, err := other.ListServers(ctx, &forestallpb.ListServersRequest{})
+		for _, s := range r.GetServers() {
+			if s.GetVoter() && strings.HasPrefix(s.GetId(), other.name+"/") {
+				_, err = other.TransferLeadership(ctx, &forestallpb.TransferLeadershipRequest{To: s.GetId()})
+				break
+			}
+		}
+		time.Sleep(3 * time.Second)
+		return false, err
+	}); err != nil {
+		return err
+	}
+	shop, err := w.active(ctx, "shop")
+	w.cut(func(from, to *site) bool { return from != w.witness && to != w.witness })
+	if err != nil || w.siteOf(shop.GetNode()) != owner { // with one group in each, the leader stays
+		return err
+	}
+	return local.Until(ctx, 15*time.Second, "a leader in "+owner.name, func(context.Context) (bool, error) { return ledFrom(owner) })
 }
 
 func predictedMove(ctx context.Context, w *world, _ *site) error {

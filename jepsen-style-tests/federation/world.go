@@ -78,6 +78,9 @@ type world struct {
 	sites               []*site
 	east, west, witness *site
 	ports               int // of the switch, in use
+
+	ledger      func(more string) string // returns the database's spec
+	afterRepair func() error             // undoes the current round's change of that spec
 }
 
 func (w *world) addSite(name string, hosts ...string) (s *site, err error) {
@@ -127,10 +130,10 @@ func (w *world) build(ctx context.Context) (err error) {
 	if err := errors.Join(os.WriteFile(secret, []byte(rand.Text()), 0o600), os.WriteFile(passes, []byte("*:*:*:"+history.Role+":unused\n"), 0o600)); err != nil {
 		return err
 	}
-	ledger := func(more string) string {
+	w.ledger = func(more string) string {
 		return fmt.Sprintf(ledgerSpec, passes, secret, history.Role, w.east.client().Network()) + more
 	}
-	if err := w.apply("ledger", ledger("")); err != nil {
+	if err := w.apply("ledger", w.ledger("")); err != nil {
 		return err
 	}
 	if w.west, err = w.addDatacenter(ctx, "west"); err != nil {
@@ -148,7 +151,7 @@ func (w *world) build(ctx context.Context) (err error) {
 	if err := history.Prepare(ctx, dsn("postgres", w.east.router("5432")), w.east.client().Dial); err != nil {
 		return err
 	}
-	if err := errors.Join(w.apply("ledger", ledger(remoteStandby)), w.apply("shop", fmt.Sprintf(shopSpec, w.bin))); err != nil {
+	if err := errors.Join(w.apply("ledger", w.ledger(remoteStandby)), w.apply("shop", fmt.Sprintf(shopSpec, w.bin))); err != nil {
 		return err
 	}
 	return errors.Join(w.settle(ctx), w.west.cli("federation status"))
@@ -204,7 +207,9 @@ postgres:
 
 const remoteStandby = `  sync: 1
   sync_policy: degrade_after 5s
-standbys:
+` + asyncStandby
+
+const asyncStandby = `standbys:
   - {environment: west.main, when: {always: true}}
 `
 

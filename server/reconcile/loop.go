@@ -81,6 +81,7 @@ type Loop struct {
 
 	blindSpots map[forestall.ResourceID]blindSpot // of the VMs that are not seen to run
 	losses     evidence.Losses
+	narrowing  map[forestall.GroupID]uint64 // revision since which a lease scope should be narrowed
 }
 
 // New returns the Loop for a new leadership.
@@ -88,7 +89,7 @@ func New(cfg Config) *Loop {
 	return &Loop{
 		schedule: schedule{watched: map[forestall.GroupID]bool{}, replanAt: map[forestall.GroupID]time.Time{}, lateSince: map[forestall.GroupID]time.Time{}},
 		cfg:      cfg, sayings: map[forestall.GroupID][]scheduler.Saying{}, recorded: map[forestall.GroupID]forestall.Decision{},
-		refused: map[forestall.GroupID]refusal{}, trials: map[forestall.OperationID]*trial{},
+		narrowing: map[forestall.GroupID]uint64{}, refused: map[forestall.GroupID]refusal{}, trials: map[forestall.OperationID]*trial{},
 		calls: map[call]uint32{}, failed: map[forestall.ResourceID]string{}, blindSpots: map[forestall.ResourceID]blindSpot{},
 	}
 }
@@ -136,6 +137,7 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 	l.synchronize(ctx, groups, now)
 	l.clear(ctx, groups, now)
 	l.told(ctx, groups)
+	l.scopeLeases(ctx, groups, now)
 	l.advance(ctx, groups, now)
 	l.cfg.Agents.Assign(l.cfg.State()) // send this pass's routes at once
 	if second := now.Truncate(time.Second); second != l.labelled {

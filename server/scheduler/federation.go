@@ -13,14 +13,15 @@ import (
 type Federation struct {
 	Automatic bool     `json:"automatic"`           // see fsm.Federation
 	Evacuated []string `json:"evacuated,omitempty"` // datacenters
+	Grants    *Grants  `json:"grants,omitempty"`
 }
 
-func federationOf(s fsm.State) *Federation {
+func federationOf(s fsm.State, g forestall.Group) *Federation {
 	f := s.Federation()
 	if !f.Log {
 		return nil
 	}
-	out := &Federation{Automatic: f.Automatic}
+	out := &Federation{Automatic: f.Automatic, Grants: grantsOf(s, g)}
 	for _, d := range f.Datacenters {
 		if d.Evacuation != nil {
 			out.Evacuated = append(out.Evacuated, d.Name)
@@ -58,15 +59,38 @@ func (k *situation) ruleSite(r forestall.StandbyRule) string {
 	return k.datacenterOf(r.Environment)
 }
 
-// siteFloor returns the number of permanent standbys for a datacenter, or for all if site is "".
+// siteFloor returns the number of permanent standbys for a datacenter.
 func (k *situation) siteFloor(site string) (n int) {
 	largest := map[string]int{}
 	for _, r := range k.in.Spec.Standbys {
-		if named := k.datacenterOf(r.Environment); r.When.Always && k.kind(r) && (site == "" || k.ruleSite(r) == site) && r.Count > largest[named] {
+		if named := k.datacenterOf(r.Environment); r.When.Always && k.kind(r) && k.ruleSite(r) == site && r.Count > largest[named] {
 			n, largest[named] = n+r.Count-largest[named], r.Count
 		}
 	}
 	return n
+}
+
+// allSiteFloors returns the sum of the datacenters' floors.
+func (k *situation) allSiteFloors() (n int) {
+	counted := map[string]bool{}
+	for _, r := range k.in.Spec.Standbys {
+		if site := k.ruleSite(r); !counted[site] {
+			n, counted[site] = n+k.siteFloor(site), true
+		}
+	}
+	return n
+}
+
+// wantsBack reports whether the group, or the datacenter of m, lacks a standby that m could be.
+func (k *situation) wantsBack(m *Member) bool {
+	return k.have() < max(1, k.floor()) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) < 0
+}
+
+// superseded reports whether the group and the datacenter of m have enough ready standbys without m.
+func (k *situation) superseded(m *Member) bool {
+	site := k.datacenter(m)
+	ready := slices.DeleteFunc(slices.Clone(k.standby), func(other *Member) bool { return k.datacenter(other) != site })
+	return len(k.standby) >= max(1, k.floor()) && (!k.countsPerSite() || len(ready) >= k.siteFloor(site))
 }
 
 // siteSurplus returns how many standbys a datacenter has beyond its floor.

@@ -43,6 +43,9 @@ func (k *situation) guardsFor(p proposal) []check {
 	if moves(p.kind) && k.distance(p.source, p.dest) > 0 {
 		all = append([]check{crossSite}, all...)
 	}
+	if k.needsLeaseProof(p) {
+		all = append(all, leaseProof)
+	}
 	if k.fixed() && p.kind != "" {
 		all = append([]check{supported}, all...)
 	}

@@ -230,12 +230,9 @@ func (k *situation) stray() *Member {
 		return nil
 	}
 	all := slices.Concat(k.lost, k.broken)
-	switch {
-	case k.have() < max(1, k.floor()):
-		all = append(all, slices.DeleteFunc(slices.Clone(k.quar), k.sharesHost)...)
-	case k.inOneDomain():
-		all = append(all, slices.DeleteFunc(slices.Clone(k.quar), func(m *Member) bool { return k.shared(m.Environment) })...)
-	}
+	all = append(all, slices.DeleteFunc(slices.Clone(k.quar), func(m *Member) bool {
+		return k.sharesHost(m) || !k.wantsBack(m) && (!k.inOneDomain() || k.shared(m.Environment))
+	})...)
 	for _, m := range k.rejoinOrder(all) {
 		// One that fails again and again is tried at the pace of a standby that lost
 		// its readiness.
@@ -333,7 +330,7 @@ func (k *situation) remains() *Member {
 		// A database's standby keeps its data while it can be repaired or receives every commit,
 		// until it is replaced.
 		useful := k.repairable(m) || k.seen(m) && m.Seen.Flushing
-		if k.in.Spec.Capabilities().HoldsData && m.Role == forestall.RoleStandby && useful && len(k.standby) < max(1, k.floor()) {
+		if k.in.Spec.Capabilities().HoldsData && m.Role == forestall.RoleStandby && useful && !k.superseded(m) {
 			continue
 		}
 		if m.Claim == "" && k.seen(m) && (!m.Seen.Ready || len(failingProbes(proposal{dest: m})) > 0) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= k.pol.HoldDown.D() {

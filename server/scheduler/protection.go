@@ -126,6 +126,8 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 	veto := d.Vetoed()
 	const automate = "set policy.autonomy: auto for automatic failover"
 	switch sync := in.Spec.Capabilities().Sync; {
+	case veto != nil && veto.Name == guardLeaseProof:
+		return withoutLeaseProof(d)
 	case veto != nil && veto.Name != guardAutonomy:
 		return unprotected(veto.Name, fmt.Sprintf("failover would be blocked by guard %s: %s", veto.Name, veto.Value), k.prevention(veto))
 	case veto == nil && d.Operation != forestall.Failover:

@@ -243,7 +243,7 @@ func (k *situation) floor() int {
 		}
 	}
 	if k.countsPerSite() {
-		n = k.siteFloor("")
+		n = k.allSiteFloors()
 	}
 	if k.away() && k.returns() {
 		n = max(n, len(k.at(k.in.Spec.Home)))

@@ -252,7 +252,7 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 	spec.Process, spec.Probes, spec.Listen, spec.Metrics = nil, nil, nil, forestall.MetricsSpec{}
 	spec.Libvirt = plannerLibvirt(spec.Libvirt)
 	in := Snapshot{
-		Planner: Version, Now: c.now, Spec: spec, Federation: federationOf(c.state),
+		Planner: Version, Now: c.now, Spec: spec, Federation: federationOf(c.state, g),
 		Status: Status{
 			Epoch: g.Epoch, Routed: len(g.Route.Endpoints) > 0, Legacy: !c.state.Has(fsm.Availability), Budgeted: !c.state.Has(fsm.ConcurrentRecovery),
 			MovedAt: g.MovedAt, CoolDownUntil: g.CoolDownUntil, DrilledAt: g.DrilledAt, Held: g.Sync.Held,

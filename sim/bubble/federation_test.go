@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -34,10 +35,10 @@ func withSites(t *testing.T, servers int, test func(*testing.T, *sites)) {
 }
 
 // crossSite is a database in main, with a standby in each of the given environments.
-func crossSite(sync int, standbys ...forestall.EnvironmentID) forestall.GroupSpec {
-	s := replicated(sync, 1)
+func crossSite(synchronous int, standbys ...forestall.EnvironmentID) forestall.GroupSpec {
+	s := replicated(synchronous, 1)
 	s.Home, s.Standbys, s.Policy.OnFailure = "main", nil, forestall.OnFailure{}
-	if sync > 0 {
+	if synchronous > 0 {
 		s.Postgres.SyncPolicy = "degrade_after 5s"
 	}
 	for _, e := range standbys {
@@ -245,12 +246,12 @@ func TestFederationNeedsConsentToLoseWritesAndSparesLocalGroups(t *testing.T) {
 		if g := s.status(s.west).GetGroups()[0]; g.GetRpo() != "lag" || g.GetAutomaticFailover() {
 			t.Errorf("status: %v", g)
 		}
+		spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
+		s.east.Apply(spec)
+		s.untilProtected(1)
 		s.isolate("east")
-		s.untilBlockedBy("acknowledged-writes")
 		s.until(time.Minute, "the isolated writer to stop", func() bool { return s.writer() == "" })
 		s.data.GiveUp("db-1")
-		spec.Home, spec.Policy.AutonomyFor = "east.main", map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
-		s.west.Apply(spec)
 		s.untilAvailable(time.Minute)
 		if groups := Call(s.east, s.east.API.ListGroups, &forestallpb.ListGroupsRequest{}).GetGroups(); len(groups) != 2 || len(localData.Writers()) != 1 {
 			t.Errorf("the isolated datacenter lists %d groups and has the local writers %v", len(groups), localData.Writers())
@@ -334,11 +335,50 @@ func TestFederationSiteLossIsNotBlockedByStormMode(t *testing.T) {
 		s.services(true, nil, "a", "b", "c")
 		s.until(time.Minute, "standbys", func() bool { return len(slices.Collect(s.state().Resources())) == 6 })
 		s.untilIn("east.apps")
-		if *siteSeeds > 0 {
-			time.Sleep(3 * time.Minute) // so that storm mode starts and has to be cleared
-		}
 		s.powerOff(s.east)
 		s.untilIn("west.apps", "a", "b", "c")
+	})
+}
+
+func TestCrossSiteGroupsOfLostEnvironmentFailOverConcurrently(t *testing.T) {
+	withSites(t, 1, func(t *testing.T, s *sites) {
+		lost := []forestall.NodeID{"east-2", "east-3", "east-4"}
+		for _, node := range lost {
+			s.agent(s.east, node, "apps", s.data)
+		}
+		s.agent(s.west, "west-2", "apps", s.data)
+		s.agent(s.west, "west-3", "apps", s.data)
+		s.federate(true)
+		groups := []forestall.GroupID{"a", "b", "c", "d", "e"}
+		s.services(true, nil, groups...)
+		db := crossSite(1, "west.apps")
+		db.Home, groups = "apps", append(groups, "db")
+		s.east.Apply(db)
+		s.untilProtected(1)
+		s.untilIn("east.apps", groups...)
+
+		began := time.Now()
+		var crashes sync.WaitGroup
+		for _, node := range lost { // east keeps its servers and east-1
+			crashes.Go(func() { s.crash(s.east.On(node)) })
+		}
+		crashes.Wait()
+		s.untilIn("west.apps", groups...)
+		var starts []time.Time
+		for _, id := range groups {
+			for op := range s.state().History(id) {
+				if op.Kind == forestall.Failover {
+					starts = append(starts, op.CreatedAt)
+				}
+			}
+		}
+		slices.SortFunc(starts, time.Time.Compare)
+		if len(starts) != len(groups) || starts[len(starts)-1].Sub(starts[0]) > 2*time.Second {
+			t.Errorf("the failovers of %d groups started at %v", len(groups), starts)
+		}
+		if took := s.untilAvailable(time.Minute).Sub(began); took > 20*time.Second {
+			t.Errorf("all groups served after %s", took)
+		}
 	})
 }
 

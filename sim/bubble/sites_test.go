@@ -263,13 +263,21 @@ func (s *sites) untilProtected(standbys int) {
 		state, healthy := s.state(), 0
 		g, _ := state.Group("db")
 		for _, r := range state.ResourcesOf("db") {
-			if r.Role != forestall.RoleNone && r.Phase == forestall.Steady && r.Health == forestall.Healthy && (s.witness == nil || r.Joined <= g.ControlLoss.Confirmed) && time.Now().After(r.HoldDownUntil) {
+			if r.Role != forestall.RoleNone && r.Phase == forestall.Steady && r.Health == forestall.Healthy && time.Now().After(r.HoldDownUntil) {
 				healthy++
 			}
 		}
-		return healthy == 1+standbys && g.Operation == "" && g.ControlLoss.Epoch == g.Epoch && (g.Spec.Postgres.Sync == 0 || g.Sync.Settled && len(g.Sync.Held.Members) == standbys) &&
+		return healthy == 1+standbys && leaseScopeSettled(state, g) && g.Operation == "" && g.ControlLoss.Epoch == g.Epoch && (g.Spec.Postgres.Sync == 0 || g.Sync.Settled && len(g.Sync.Held.Members) == standbys) &&
 			!slices.ContainsFunc(slices.Concat(s.east.Agents, s.west.Agents), func(a *Agent) bool { return !s.routes(a) })
 	})
+}
+
+// leaseScopeSettled reports whether the writer of g has the lease scope that it should have, and
+// has confirmed its members.
+func leaseScopeSettled(state fsm.State, g forestall.Group) bool {
+	writer, _ := state.SteadyWriter(g.Spec.ID)
+	return state.WantedLeaseScope(g, time.Now()) == nil &&
+		!slices.ContainsFunc(state.Members(writer), func(m forestall.Resource) bool { return m.Joined > g.ControlLoss.Confirmed })
 }
 
 // routes reports whether an agent's router leads to the writer and accepts its responses.

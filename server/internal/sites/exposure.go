@@ -30,7 +30,7 @@ func Warning(log fsm.State, g forestall.Group, now time.Time) string {
 		isolated = "the primary stops (on_control_loss: fence)"
 	case loss == forestall.Failsafe && log.Federation().Automatic && !log.Has(fsm.LeaseScopes):
 		isolated = "the primary stops (until the federation log has feature version 6)"
-	case log.NeedsRemoteStandby(g, g.Sync.Ordered):
+	case g.Spec.Capabilities().Sync.Standbys > 0 && log.NeedsRemoteStandby(g, g.Sync.Ordered):
 		isolated = "the primary keeps running, but its commits wait for a remote standby"
 	}
 	return fmt.Sprintf("if %[1]s is lost, failover is manual (%[2]s); while %[1]s is isolated, %[3]s", site, why, isolated)

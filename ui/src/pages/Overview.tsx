@@ -175,7 +175,12 @@ function GroupsByRisk() {
                   </>
                 ),
                 "Failure Score": (g) => <Score score={g.score} thresholds={g} />,
-                State: (g) => <Status of={g.state} />,
+                State: (g) => (
+                  <>
+                    <Status of={g.stale ? "stale" : g.state} />
+                    {g.stale && <Hint>last known: {g.state}</Hint>}
+                  </>
+                ),
                 Protection: (g) => (
                   <>
                     <Status of={g.protection?.state} />

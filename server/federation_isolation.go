@@ -1,0 +1,75 @@
+package server
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// A datacenter that cannot reach the leader of the federation log has only an outdated copy of
+// it. Its own agents still report on the cross-site resources that they run.
+
+// localReports holds what this datacenter's agents last observed of their cross-site resources.
+type localReports struct{ byNode sync.Map }
+
+type localReport struct {
+	at      time.Time
+	stopped map[forestall.ResourceID]bool
+}
+
+func (l *localReports) note(node forestall.NodeID, observed []*forestallpb.Observed) {
+	r := localReport{time.Now(), map[forestall.ResourceID]bool{}}
+	for _, o := range observed {
+		r.stopped[forestall.ResourceID(o.GetResource())] = o.GetRunning() == "no" || o.GetData().GetRole() == string(forestall.RoleStandby)
+	}
+	if len(observed) > 0 {
+		l.byNode.Store(node, r)
+	}
+}
+
+func (l *localReports) stopped(r forestall.Resource) bool {
+	stored, _ := l.byNode.Load(r.Node)
+	report, _ := stored.(localReport)
+	return time.Since(report.at) <= evidence.TTL && report.stopped[r.ID]
+}
+
+// isolationAlerts raises GroupDown for the cross-site groups whose active instances are all in
+// this datacenter and have stopped, while the federation log cannot do so.
+func (f *federation) isolationAlerts() (all []forestall.Alert) {
+	if f.leader().Address != "" {
+		return nil
+	}
+	log := f.state()
+	for g := range log.Groups() {
+		if why := f.downHere(log, g); why != "" {
+			all = append(all, forestall.Alert{Name: groupDown, Group: g.Spec.ID, Severity: "critical", Summary: fmt.Sprintf(
+				"%s is down in %s: %s, and no leader of the federation log is reachable; check whether another datacenter has taken over", g.Spec.ID, f.name, why)})
+		}
+	}
+	return all
+}
+
+func (f *federation) downHere(log fsm.State, g forestall.Group) string {
+	var causes []string
+	for _, r := range log.ResourcesOf(g.Spec.ID) {
+		_, maintained := log.HoldAt(time.Now(), forestall.Maintenance, r.Group, r.ID)
+		switch {
+		case !r.Carries():
+		case g.Deleting || maintained || log.DatacenterOf(r.Environment) != f.name:
+			return ""
+		case f.reports.stopped(r):
+			causes = append(causes, fmt.Sprintf("%s has stopped", r.ID))
+		case r.Fenceable != "" && !f.local.agents.Connected(r.Node): // without its agent, the lease expires
+			causes = append(causes, fmt.Sprintf("the agent of %s is not reporting", r.ID))
+		default:
+			return ""
+		}
+	}
+	return strings.Join(causes, "; ")
+}

@@ -1,0 +1,130 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/wan"
+)
+
+// If only the link between two datacenters fails, the one without the leader of the federation
+// log looks lost. The leadership then moves to where most groups are active (docs/adr/0309).
+
+// outOfReachAfter is the silence after which a voter counts as unreachable. It spans several
+// heartbeats, and leaves time for two transfers before a lease of the default length expires.
+const outOfReachAfter = 700 * time.Millisecond
+
+// voterView returns the Raft IDs of the voters, and their description. Those that responded to
+// this leader within the given time are healthy.
+func (s *Server) voterView(within time.Duration) (ids []string, voters []sites.Server) {
+	record := s.federation.record()
+	for _, v := range s.node.Servers() {
+		if d := record.Datacenter(wan.ParseMember(v.Address).Datacenter); v.Voter && d != nil {
+			ids = append(ids, string(v.ID))
+			voters = append(voters, sites.Server{Site: d.Name, Witness: d.Witness, Voter: true, Healthy: v.Contact >= 0 && v.Contact <= within, Leader: v.Leader})
+		}
+	}
+	return ids, voters
+}
+
+// followDemand transfers the leadership whenever another site would serve more instances.
+func (s *Server) followDemand(ctx context.Context) {
+	for wait := outOfReachAfter; pause(ctx, wait); {
+		wait = 100 * time.Millisecond
+		ids, voters := s.voterView(outOfReachAfter)
+		if !slices.ContainsFunc(voters, func(v sites.Server) bool { return !v.Healthy && !v.Witness }) {
+			continue
+		}
+		if to := s.betterLeader(ctx, ids, voters); to != "" {
+			s.log.Warn("transferring the leadership, because a datacenter with active groups is reachable only through another site", "to", to)
+			if err := s.node.TransferLeadership(ctx, forestall.ServerID(to)); err != nil {
+				s.log.Warn("the leadership was not transferred", "err", err)
+			}
+		}
+		wait = outOfReachAfter / 2
+	}
+}
+
+// betterLeader returns the ID of a voter through which more demand would be served, or "".
+func (s *Server) betterLeader(ctx context.Context, ids []string, voters []sites.Server) string {
+	demand := sites.DemandOf(s.node.State())
+	if demand.Served(voters) == demand.Served(reaching(voters, ids, ids)) {
+		return ""
+	}
+	asked := map[string]bool{s.federation.name: true}
+	for i, v := range voters {
+		if !v.Healthy || asked[v.Site] {
+			continue
+		}
+		asked[v.Site] = true
+		r, err := s.federation.describe(ctx, s.member(ids[i]), &forestallpb.DescribeLogRequest{Probe: ids})
+		_, now := s.voterView(outOfReachAfter) // the link may be back
+		if err == nil && demand.ServedAfterTransfer(v, reaching(voters, ids, r.GetReached())) > demand.Served(now) {
+			return ids[i]
+		}
+	}
+	return ""
+}
+
+// reaching returns a copy of voters, whose IDs are ids, in which the reached ones are healthy.
+func reaching(voters []sites.Server, ids, reached []string) []sites.Server {
+	voters = slices.Clone(voters)
+	for i, id := range ids {
+		voters[i].Healthy = slices.Contains(reached, id)
+	}
+	return voters
+}
+
+// member returns the member of the federation log with a Raft ID, or the zero value.
+func (s *Server) member(id string) wan.Member {
+	for _, m := range s.node.Servers() {
+		if string(m.ID) == id {
+			return wan.ParseMember(m.Address)
+		}
+	}
+	return wan.Member{}
+}
+
+// probeMembers returns the members of the federation log among ids that respond to this server.
+func (s *Server) probeMembers(ctx context.Context, ids []string) []string {
+	ctx, cancel := context.WithTimeout(ctx, outOfReachAfter)
+	defer cancel()
+	var probes sync.WaitGroup
+	members := s.node.Servers()
+	reached := make([]string, len(members))
+	for i, m := range members {
+		if !slices.Contains(ids, string(m.ID)) {
+			continue
+		}
+		probes.Go(func() {
+			if r, _ := s.federation.describe(ctx, wan.ParseMember(m.Address), &forestallpb.DescribeLogRequest{}); r.GetId() == string(m.ID) {
+				reached[i] = r.GetId()
+			}
+		})
+	}
+	probes.Wait()
+	return slices.DeleteFunc(reached, func(id string) bool { return id == "" })
+}
+
+// passLeadership ends a witness's leadership, so that its own loss causes no election. It
+// waits briefly for the datacenter with the most demand to respond.
+func (s *Server) passLeadership(ctx context.Context) {
+	for began := time.Now(); ; {
+		demand, waited := sites.DemandOf(s.node.State()), time.Since(began)
+		ids, voters := s.voterView(min(waited, outOfReachAfter))
+		to, i := "", demand.Successor(voters)
+		if i >= 0 && waited < 5*outOfReachAfter { // after that, any voter is better than the witness
+			to = ids[i]
+		}
+		ideal := demand.Successor(reaching(voters, ids, ids))
+		ready := waited >= outOfReachAfter || ideal < 0 || i >= 0 && demand[voters[i].Site] == demand[voters[ideal].Site]
+		if ready && s.node.TransferLeadership(ctx, forestall.ServerID(to)) == nil || !pause(ctx, 25*time.Millisecond) {
+			return
+		}
+	}
+}

@@ -1,0 +1,69 @@
+package scheduler
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// Grants describes a cross-site writer that continues without servers on peer lease grants.
+type Grants struct {
+	Writer forestall.ResourceID `json:"writer"`
+	// From lists the members that can make its lease expire by not granting it.
+	From []forestall.ResourceID `json:"from,omitempty"`
+}
+
+func grantsOf(s fsm.State, g forestall.Group) *Grants {
+	writer, ok := s.SteadyWriter(g.Spec.ID)
+	if !ok || s.Withholds(writer, "") == nil {
+		return nil
+	}
+	out := &Grants{Writer: writer.ID}
+	for _, m := range s.Members(writer) {
+		if s.Withholds(writer, m.ID) == nil {
+			out.From = append(out.From, m.ID)
+		}
+	}
+	return out
+}
+
+const guardLeaseProof = "lease-proof"
+
+// needsLeaseProof reports whether p would start to fence a writer that has Grants. A
+// recommendation does not, and the manual failover that follows it is checked.
+func (k *situation) needsLeaseProof(p proposal) bool {
+	f := k.in.Federation
+	return p.kind == forestall.Failover && f != nil && f.Grants != nil && p.source != nil && p.source.Resource.ID == f.Grants.Writer &&
+		rank(k.autonomy(p)) >= rank(forestall.Approve)
+}
+
+// leaseProof blocks a failover that could not prove that the writer has stopped. It would wait
+// until the WAN returns, and then stop a writer that has been serving all along.
+func leaseProof(k *situation, p proposal) forestall.Guard {
+	const limit = "a primary that can be stopped"
+	m := p.source
+	revokes := func(other Member) bool {
+		return slices.Contains(k.in.Federation.Grants.From, other.Resource.ID) && k.site(&other).Connected
+	}
+	switch {
+	case k.site(m).Connected || slices.ContainsFunc(k.in.Members, revokes):
+		return guard(guardLeaseProof, true, "a connected agent can end the lease of "+string(m.Resource.ID), limit, "")
+	case k.in.Asked != nil && k.in.Asked.PoweredOff == m.Node:
+		return guard(guardLeaseProof, true, fmt.Sprintf("%s confirmed that %s is powered off", k.in.Asked.By, m.Node), limit, "")
+	}
+	return guard(guardLeaseProof, false, fmt.Sprintf("%s may keep writing in %s, because it needs no lease grant from a connected node", m.Resource.ID, k.datacenter(m)), limit,
+		fmt.Sprintf("power off %[1]s, then run forestall group failover %[2]s --powered-off %[1]s", m.Node, k.in.Spec.ID))
+}
+
+// withoutLeaseProof describes a group whose failover only guard lease-proof would block.
+func withoutLeaseProof(d forestall.Decision) forestall.Protection {
+	if d.Autonomy == forestall.Auto {
+		return unprotected(guardLeaseProof, "the primary has not confirmed its standbys yet, so its lease could not be revoked", "wait for the next lease renewals")
+	}
+	return forestall.Protection{
+		State: forestall.ProtectedManually, Guard: guardLeaseProof, Remedy: "set policy.autonomy_for.failover: auto",
+		Reason: fmt.Sprintf("a failover to %s needs an operator's confirmation that the primary's host is powered off, because autonomy is %s", d.Destination, d.Autonomy),
+	}
+}
