@@ -44,7 +44,8 @@ export function Overview() {
           tone="warn"
           title={`Storm mode in ${storm.environment}: predictive moves are suspended`}
         >
-          {storm.reason}. To resume them: forestall storm clear {storm.environment}
+          {storm.reason}. Failovers continue. Storm mode ends automatically once the environment is
+          stable.
         </Notice>
       ))}
       <SimpleGrid cols={{ base: 2, sm: 4 }}>
