@@ -64,6 +64,8 @@ func (l *Loop) replaceWatchers(ctx context.Context, groups []forestall.GroupID, 
 				candidates = []forestall.Node{host}
 			case r.Environment != g.Spec.Home:
 				candidates = slices.DeleteFunc(slices.Collect(s.Nodes()), func(n forestall.Node) bool { return n.Environment != g.Spec.Home })
+			case !r.Carries() && !hosted && watchesAnother(s, r, r.Node): // one host must not take both with it
+				candidates = slices.DeleteFunc(slices.Collect(s.Nodes()), func(n forestall.Node) bool { return n.Environment != g.Spec.Home || watchesAnother(s, r, n.ID) })
 			}
 			candidates = slices.DeleteFunc(candidates, func(n forestall.Node) bool { return n.ID == r.Node || !l.mayWatch(s, g.Spec, n, settled, now) })
 			if next := l.nextWatcher(s, g, r, candidates, now); next != "" {
@@ -72,6 +74,11 @@ func (l *Loop) replaceWatchers(ctx context.Context, groups []forestall.GroupID, 
 		}
 	}
 	l.flush(ctx, &b)
+}
+
+// watchesAnother reports whether a node watches an active member of r's group other than r.
+func watchesAnother(s fsm.State, r forestall.Resource, node forestall.NodeID) bool {
+	return slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool { return m.ID != r.ID && m.Node == node && m.Carries() })
 }
 
 // reports returns true if the node's agent is reporting, and has been for the given time.

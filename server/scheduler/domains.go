@@ -14,7 +14,7 @@ import (
 func (k *situation) commitsBlocked() bool {
 	sync, status := k.in.Spec.Capabilities().Sync, k.in.Status
 	needed := status.Held.K
-	if needed == 0 && status.Epoch > 1 {
+	if needed == 0 && !status.MovedAt.IsZero() {
 		needed = sync.Standbys
 	}
 	return !sync.Degrades && k.source != nil && !k.failed() && len(k.standby) < min(needed, sync.Standbys)

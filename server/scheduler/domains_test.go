@@ -12,7 +12,7 @@ func TestStandbyPlacementYieldsOnlyWhileCommitsAreBlocked(t *testing.T) {
 	type change = func(*Snapshot)
 	strict := func(in *Snapshot) { in.Spec.Postgres.SyncPolicy = "" }
 	westLost := func(in *Snapshot) { in.Members, in.Places[1].Nodes[0].Connected = in.Members[:1], false }
-	newGroup := func(in *Snapshot) { in.Status.Epoch, in.Status.Held = 1, forestall.Synchrony{} }
+	newGroup := func(in *Snapshot) { in.Status.Held = forestall.Synchrony{} }
 	failedAttempts := func(n int, ago time.Duration) change {
 		return func(in *Snapshot) {
 			in.Attempts = []Attempt{{Kind: forestall.PreProvision, Failures: n, EndedAt: noon.Add(-ago)}}
