@@ -138,7 +138,7 @@ func empty(t *testing.T, m protoreflect.Message, path string, expected map[strin
 
 func TestEveryRecordSurvivesTheWire(t *testing.T) {
 	t.Run("Environment", survive[forestall.Environment](&forestallpb.Environment{}))
-	t.Run("Node", survive[forestall.Node](&forestallpb.Node{}, "alive", "connected", "last_report", "risk", "fence_agent", "fence_error", "route_faults"))
+	t.Run("Node", survive[forestall.Node](&forestallpb.Node{}, "alive", "connected", "last_report", "risk", "fence_agent", "fence_error", "route_faults", "shutting_down"))
 	t.Run("GroupSpec", survive[forestall.GroupSpec](&forestallpb.GroupSpec{}))
 	t.Run("Group", survive[forestall.Group](&forestallpb.Group{}, "resources", "scores", "route_faults", "offered_by", "state", "unchecked", "lost_weights", "near", "unit", "protection", "config_status", "stale",
 		"recovery.found.resource.state", "recovery.found.resource.replication", "recovery.found.resource.config_status", "recovery.found.resource.config"))

@@ -19,6 +19,9 @@ const (
 	// dialEvery is the interval of the leader's TCP check while a resource looks healthy.
 	// That check only establishes that no firewall blocks the leader.
 	dialEvery = 30 * time.Second
+	// aloneFor is how long beyond the grace period other nodes get to confirm the failure of a
+	// running resource, before its own agent's probes suffice.
+	aloneFor = 10 * time.Second
 	// clientMemory is how long a client connection counts as evidence.
 	clientMemory = 15 * time.Second
 )
@@ -200,8 +203,10 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 	if len(seen.FailingFrom) > 0 && (silent && !chronic || refused) {
 		seen.Confirmed = append(seen.Confirmed, leaderObserver)
 	}
-	if r.address != "" && seen.Running == "unknown" && now.Sub(r.observed.At) <= muteAfter && slices.Equal(seen.FailingFrom, []forestall.NodeID{r.owner}) {
-		seen.Confirmed = append(seen.Confirmed, agentObserver) // it is frozen, and no other node is left to probe it
+	// It is frozen, or it has stopped responding for a while.
+	hangs := seen.Running == "unknown" || seen.Running == "yes" && r.path[r.owner] && len(seen.PassingFrom) == 0 && now.Sub(r.failingSince) >= grace+aloneFor
+	if r.address != "" && hangs && now.Sub(r.observed.At) <= muteAfter && slices.Equal(seen.FailingFrom, []forestall.NodeID{r.owner}) {
+		seen.Confirmed = append(seen.Confirmed, agentObserver) // no other node is left to probe it
 	}
 	if clients {
 		seen.Confirmed = append(seen.Confirmed, clientsObserver)

@@ -379,6 +379,9 @@ func invariants(before, after State) error {
 	}
 	// With so few resources each budget is one operation.
 	for _, b := range []Budget{PredictiveBudget, ReactiveBudget} {
+		if b == ReactiveBudget && after.Has(ConcurrentRecovery) {
+			continue
+		}
 		// A stalled failover counts again when the clock is set back. None may start then.
 		started := slices.ContainsFunc(after.RunningOperations(), func(o forestall.Operation) bool {
 			was, _ := before.Operation(o.ID)

@@ -114,7 +114,7 @@ func (l *Loop) order(s fsm.State, tasks []forestall.Task, now time.Time) {
 // view is what the leader sees of one group, and of some tasks.
 func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.TaskID) operation.View {
 	v := l.sights(s, group, tasks...)
-	v.Routers, v.Connected = l.cfg.Seen.Routers(group), map[forestall.NodeID]bool{}
+	v.Routers, v.Connected, v.Silent = l.cfg.Seen.Routers(group), map[forestall.NodeID]bool{}, map[forestall.NodeID]bool{}
 	g, _ := s.Group(group)
 	v.SourceFails, v.ShuttingDown = l.sourceFails(s, g), map[forestall.NodeID]time.Time{}
 	if op, _ := s.Operation(g.Operation); op.Node != "" {
@@ -125,6 +125,8 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 	}
 	for _, r := range s.ResourcesOf(group) {
 		v.Connected[r.Node], v.ShuttingDown[r.Node] = l.cfg.Agents.Connected(r.Node), l.cfg.Seen.ShuttingDown(r.Node)
+		node, known := l.cfg.Seen.Node(r.Node, l.clock)
+		v.Silent[r.Node] = known && !node.Connected
 		// What may still renew, such as a source that stops gracefully, has a lease
 		// whose end nobody may rely on.
 		if r.Phase == forestall.Fencing && s.MayRenew(r.ID, g.Epoch) != nil {

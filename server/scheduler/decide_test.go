@@ -308,7 +308,7 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 		in := situations[c.kind]()
 		c.change(&in)
 		if c.kind == flee { // otherwise a blocked failover leads to a restart
-			in.Members[0].Restarts, in.Status.RestartedAt = 9, noon
+			in.Members[0].Restarts, in.Members[0].RestartedAt = 9, noon
 			in.Attempts = append(in.Attempts, Attempt{Kind: again, EndedAt: noon})
 		}
 		d := Decide(in)
@@ -820,7 +820,7 @@ func TestRetriesWaitLongerEachTime(t *testing.T) {
 		failures int
 		ago      time.Duration
 		ok       bool
-	}{{0, 0, true}, {1, 4 * time.Second, false}, {1, 5 * time.Second, true}, {3, 19 * time.Second, false}, {3, 20 * time.Second, true}, {60, 59 * time.Second, false}, {60, time.Minute, true}} {
+	}{{0, 0, true}, {1, 4 * time.Second, false}, {1, 5 * time.Second, true}, {3, 19 * time.Second, false}, {3, 20 * time.Second, true}, {60, 29 * time.Second, false}, {60, 30 * time.Second, true}} {
 		in := situations[forestall.Failover]()
 		in.Attempts = []Attempt{{Kind: forestall.Failover, Failures: c.failures, EndedAt: noon.Add(-c.ago)}}
 		if d := Decide(in); (d.Operation == forestall.Failover) != c.ok {

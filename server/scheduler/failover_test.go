@@ -142,7 +142,7 @@ func TestRepeatedFailoversBackOff(t *testing.T) {
 			Kind: forestall.Failover, State: forestall.Succeeded, RequestedBy: fsm.ActorPlanner, CreatedAt: noon, EndedAt: noon.Add(-delay),
 			Source: forestall.ResourceID(fmt.Sprint("r", i)), Destination: in.Members[0].ID,
 		})
-		in.Streaks, in.Status.RestartedAt = streaks, noon
+		in.Streaks, in.Members[0].RestartedAt = streaks, noon
 		in.Members[0].Restarts, in.Members[0].HealthSince = 9, noon.Add(-delay)
 		if d := Decide(in); d.Operation != forestall.Failover {
 			t.Errorf("after %s: %s", delay, d.Reason)

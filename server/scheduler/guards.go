@@ -264,6 +264,9 @@ func retry(k *situation, p proposal) forestall.Guard {
 	if upkeep && k.failed() && a.EndedAt.Before(k.source.HealthSince) {
 		return guard("retry", true, "no attempt since the failure", "", "")
 	}
+	if p.kind == forestall.Restart && len(k.carry) > 1 && !a.Refused { // each instance has its own delay
+		ago = k.in.Now.Sub(p.source.RestartedAt)
+	}
 	if a.Refused {
 		return guard("retry", ago >= full, "cancelled by an operator "+ago.Round(time.Second).String()+" ago", full.String(), "wait, or start the operation manually")
 	}
@@ -277,16 +280,17 @@ func retry(k *situation, p proposal) forestall.Guard {
 		wait = max(wait, k.pol.HoldDown.D())
 	case forestall.Drill: // nothing is at stake meanwhile but the rehearsal
 		wait = k.pol.CoolDown.D()
-	case forestall.Failover, forestall.Restart: // the group is down meanwhile
-		full = retryWithin
 	default:
-		if k.fixed() || k.failed() { // adoption is cheap, and should follow soon after a repair
+		if k.fixed() { // adoption is cheap, and should follow soon after a repair
 			full = retryWithin
 		}
 	}
+	if p.kind == forestall.Failover || p.kind == forestall.Restart || upkeep && k.failed() { // the group is down meanwhile
+		full = outageDelayMax
+	}
 	wait = min(wait<<min(a.Failures-1, 10), max(full, wait))
 	if p.kind == forestall.PreProvision && k.commitsBlocked() { // the delay grows only when a new copy has failed too
-		wait = min(retryAfter<<min(max(a.Failures-rejoinTries, 0), 10), retryWithin)
+		wait = min(retryAfter<<min(max(a.Failures-rejoinTries, 0), 10), outageDelayMax)
 	}
 	return guard("retry", ago >= wait, fmt.Sprintf("consecutive failed attempts: %d, the last %s ago", a.Failures, ago.Round(time.Second)), wait.String()+" since the last attempt", "wait for the next retry, or fix the last error"+because(a.Why))
 }

@@ -22,9 +22,10 @@ const (
 	// database gets longer, because it then needs a crash recovery.
 	hungFor         = 10 * time.Second
 	databaseHungFor = 30 * time.Second
-	// Delays between restarts of an instance that keeps crashing or hanging. The second is
-	// longer, so that a slow start is not mistaken for a hang forever.
-	crashDelayMax  = 30 * time.Second
+	// outageDelayMax is the longest delay between two attempts to recover a group.
+	outageDelayMax = 30 * time.Second
+	// Delays between restarts of an instance that keeps hanging. They grow further, so that a
+	// slow start is not mistaken for a hang forever.
 	hangDelayFirst = 30 * time.Second
 	hangDelayMax   = 10 * time.Minute
 )
@@ -123,7 +124,7 @@ func (k *situation) replace() proposal {
 	}
 	if full := p.place.node == "" && p.place.size == ""; k.rebuildable() && (len(useless) > max(1, k.floor()) || len(useless) > 0 && full) {
 		oldest := slices.MinFunc(useless, func(a, b *Member) int { return a.PhaseSince.Compare(b.PhaseSince) })
-		old := k.in.Now.Sub(oldest.PhaseSince) >= crashDelayMax || oldest.Phase == forestall.Quarantine
+		old := k.in.Now.Sub(oldest.PhaseSince) >= outageDelayMax || oldest.Phase == forestall.Quarantine
 		return proposal{act: old, kind: forestall.Deprovision, dest: oldest, why: fmt.Sprintf("%s, and %s must make room for a replacement", p.why, oldest.ID)}
 	}
 	return p
@@ -189,7 +190,7 @@ func (k *situation) hung() bool {
 		return false
 	}
 	// A database that was restarted since it failed may be in a long crash recovery.
-	return !can.HoldsData || k.in.Status.RestartedAt.Before(m.HealthSince)
+	return !can.HoldsData || k.source.RestartedAt.Before(m.HealthSince)
 }
 
 // restartDelay returns the back-off before the next restart of the failed source.
@@ -197,10 +198,10 @@ func (k *situation) restartDelay() time.Duration {
 	n := k.source.Restarts
 	switch {
 	case !k.hung():
-		return min(retryAfter<<min(max(n-k.pol.OnFailure.Restarts, 0), 10), crashDelayMax)
+		return min(retryAfter<<min(max(n-k.pol.OnFailure.Restarts, 0), 10), outageDelayMax)
 	case k.in.Spec.Capabilities().HoldsData:
 		return databaseHungFor
-	case k.in.Status.RestartedAt.Before(k.source.HealthSince) && !slices.ContainsFunc(slices.Concat(k.standby, k.lost, k.broken), k.failsAlike):
+	case k.source.RestartedAt.Before(k.source.HealthSince) && !slices.ContainsFunc(slices.Concat(k.standby, k.lost, k.broken), k.failsAlike):
 		return min(hungFor<<min(max(n-k.pol.OnFailure.Restarts, 0), 10), hangDelayMax)
 	}
 	return min(hangDelayFirst<<min(max(n-1, 0), 10), hangDelayMax)
@@ -236,7 +237,7 @@ func (k *situation) lastResort() bool {
 // on_failure.restarts, or despite on_failure.action. For a database, see irreplaceable.
 func (k *situation) keepsCrashing() bool {
 	return k.failed() && !k.in.Spec.Capabilities().Unmanaged && !k.in.Spec.Capabilities().HoldsData && k.gone(k.source) && k.reporting(k.source) &&
-		k.in.Now.Sub(k.in.Status.RestartedAt) >= k.restartDelay() && k.lastResort()
+		k.in.Now.Sub(k.source.RestartedAt) >= k.restartDelay() && k.lastResort()
 }
 
 func (k *situation) restartAgain() proposal {
@@ -245,7 +246,7 @@ func (k *situation) restartAgain() proposal {
 
 // mustBeKilled reports whether a hung source has had its time to recover.
 func (k *situation) mustBeKilled() bool {
-	return k.hung() && k.in.Now.Sub(later(k.source.HealthSince, k.in.Status.RestartedAt)) >= k.restartDelay() && k.lastResort()
+	return k.hung() && k.in.Now.Sub(later(k.source.HealthSince, k.source.RestartedAt)) >= k.restartDelay() && k.lastResort()
 }
 
 func (k *situation) killAndRestart() proposal {

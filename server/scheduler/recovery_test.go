@@ -30,7 +30,9 @@ func TestFailedGroupHasNoDeadEnd(t *testing.T) {
 			in.Places[place].Nodes = append(in.Places[place].Nodes, Site{ID: id, Slots: 4, Alive: true, Connected: true})
 		}
 	}
-	restarted := func(ago time.Duration) change { return func(in *Snapshot) { in.Status.RestartedAt = noon.Add(-ago) } }
+	restarted := func(ago time.Duration) change {
+		return func(in *Snapshot) { in.Members[0].RestartedAt = noon.Add(-ago) }
+	}
 	westLost := func(in *Snapshot) { in.Places[1].Nodes[0].Connected = false }
 	stateful := func(in *Snapshot) { in.Status.FreshStart = false }
 	db := func(in *Snapshot) { *in = syncPair() }

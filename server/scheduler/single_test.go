@@ -82,7 +82,7 @@ func TestAStandbyThatLostItsWriterIsReadyForItsFailoverAndForNothingElse(t *test
 	}
 	in.Members[0].Seen.Running, in.Members[0].Seen.Silent = "no", false
 	in.Members[1].Seen.Running = "unknown"
-	in.Status.RestartedAt, in.Attempts = noon, []Attempt{{Kind: forestall.Restart, EndedAt: noon}}
+	in.Members[0].RestartedAt, in.Attempts = noon, []Attempt{{Kind: forestall.Restart, EndedAt: noon}}
 	if d := Decide(in); d.Operation != "" || !strings.Contains(d.Reason, "destination-ready") {
 		t.Errorf("decided %s: %s", d.Operation, d.Reason)
 	}

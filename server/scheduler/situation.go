@@ -81,7 +81,7 @@ func (k *situation) restartChance(m *Member) int {
 	if m.Health != forestall.Broken || !k.gone(m) || !k.reporting(m) || k.in.Spec.Capabilities().Unmanaged {
 		return math.MinInt
 	}
-	return -m.Restarts
+	return int(min(k.in.Now.Sub(m.RestartedAt), time.Hour) / time.Second)
 }
 
 // newFor is for how long a router may keep something from an endpoint only because that

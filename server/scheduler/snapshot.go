@@ -49,7 +49,6 @@ type Status struct {
 	Routed        bool                 `json:"routed"`                // the group has had an active instance
 	MovedAt       time.Time            `json:"moved_at,omitzero"`
 	CoolDownUntil time.Time            `json:"cool_down_until,omitzero"`
-	RestartedAt   time.Time            `json:"restarted_at,omitzero"` // end of the last restart in place
 	DrilledAt     time.Time            `json:"drilled_at,omitzero"`
 	Held          forestall.Synchrony  `json:"held,omitzero"`      // standbys that hold every acknowledged write
 	Artifact      string               `json:"artifact,omitempty"` // release for new instances
@@ -77,6 +76,8 @@ type Member struct {
 	forestall.Resource `json:"resource"`
 	Score              *Score `json:"score,omitempty"`
 	Seen               *Seen  `json:"seen,omitempty"`
+	// RestartedAt is when its last restart in place ended, or zero.
+	RestartedAt time.Time `json:"restarted_at,omitzero"`
 }
 
 // Place is an environment that the group uses or may use.
@@ -368,8 +369,10 @@ func (c *census) history(g forestall.Group, in *Snapshot) {
 			continue
 		}
 		in.Streaks = extend(in.Streaks, op)
-		if op.Kind == forestall.Restart {
-			in.Status.RestartedAt = op.EndedAt
+		for i := range in.Members {
+			if m := &in.Members[i]; op.Kind == forestall.Restart && m.ID == op.Source {
+				m.RestartedAt = op.EndedAt
+			}
 		}
 		if op.Index < g.Index && (op.State == forestall.FailedOperation || op.State == forestall.Undone) {
 			continue // the spec was applied since, which resets the retry delay

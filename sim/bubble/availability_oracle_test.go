@@ -17,8 +17,6 @@ const (
 	recoveryBound = 45 * time.Second
 	// slowCommandTime is the documented time for which a single-threaded server may be unresponsive.
 	slowCommandTime = time.Minute
-	// rebootTime is the documented time that a guest may take to boot.
-	rebootTime = 5 * time.Minute
 	// restoreBound is the time from the last repair to full protection.
 	restoreBound = 5 * time.Minute
 	// settleTime is how long a change may take to reach the routers, the displayed protection
@@ -87,11 +85,8 @@ func (g groupTruth) bound(hung fake.Instance) time.Duration {
 	if g.spec.Kind == forestall.VM {
 		bound += fake.BootTime
 	}
-	switch {
-	case hung.Hung && can.SingleThreaded:
+	if hung.Hung && can.SingleThreaded {
 		bound += slowCommandTime
-	case hung.Hung && g.spec.Kind == forestall.VM && (g.single() || g.replacement(hung) == ""):
-		bound += rebootTime
 	}
 	return bound
 }
@@ -104,6 +99,9 @@ func (g groupTruth) remedy() string {
 	if !g.single() {
 		return g.replacement(fake.Instance{})
 	}
+	if g.holdsGuestMemory(g.Writer) && g.usable[g.Writer.Location] {
+		return ""
+	}
 	if w := g.Writer; g.canRun(w) && g.canAcknowledge(w) && slices.ContainsFunc(g.Instances, func(i fake.Instance) bool { return i.ID == w.ID }) {
 		return fmt.Sprintf("%s can run on %s", w.ID, w.Location)
 	}
@@ -114,10 +112,16 @@ func (g groupTruth) remedy() string {
 	return fence + ", and " + next
 }
 
+// holdsGuestMemory reports whether i is a hung VM. A reset would discard its memory, and no spec
+// consents to that.
+func (g groupTruth) holdsGuestMemory(i fake.Instance) bool {
+	return i.Hung && g.spec.Kind == forestall.VM
+}
+
 // canRun reports whether i responds or the servers can make it respond.
 func (g groupTruth) canRun(i fake.Instance) bool {
 	if !g.spec.Capabilities().Unmanaged {
-		return g.truth.managed[i.Location] && !i.Broken
+		return g.truth.managed[i.Location] && !i.Broken && !g.holdsGuestMemory(i)
 	}
 	return i.Responds() && g.usable[i.Location] && (g.named[i.Location].agent == nil || g.truth.managed[i.Location])
 }

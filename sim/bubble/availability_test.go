@@ -35,6 +35,22 @@ func TestGeneratedFleets(t *testing.T) {
 	}
 }
 
+// TestGeneratedFleetRegressions repeats scenarios that have found faults.
+func TestGeneratedFleetRegressions(t *testing.T) {
+	for name, seed := range map[string]uint64{
+		"two failed instances take turns":        39,
+		"standby is lost while commits wait":     111,
+		"hung instance on the only running node": 206,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := generateScenario(seed)
+				newAvailabilityCheck(t, s.layout).run(s.steps)
+			})
+		})
+	}
+}
+
 // checkInterval is the time between two writes and two checks of each group.
 const checkInterval = 400 * time.Millisecond
 

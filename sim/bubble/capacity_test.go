@@ -215,14 +215,14 @@ func TestCapacityStoppedSpareReplacesLostHost(t *testing.T) {
 		Call(p.Cluster, p.API.ApplyEnvironment, &pb.ApplyEnvironmentRequest{Environment: e})
 		s := cloudSpec(optimizedRule(99.9955))
 		s.Policy.MinKeep = forestall.Duration(time.Hour) // the measured boot time makes the spare unnecessary
-		id := placed(p.Cluster, s)
-		first, _ := p.State().Resource(id)
+		placed(p.Cluster, s)
 		p.until("a stopped spare", func() bool { h := p.State().Hosts(); return len(h) == 1 && h[0].State == fsm.HostStopped })
 		spare := p.State().Hosts()[0].ID
 		if got := Call(p.Cluster, p.API.GetGroup, &pb.GetGroupRequest{Id: "shop"}).GetGroup().GetProtection(); got.GetState() != string(forestall.Protected) {
 			t.Errorf("protection: %v", got)
 		}
-		p.On(first.Node).Crash(false)
+		p.On("east-1").Crash(false)
+		p.On("east-2").Crash(false) // a free slot at home would be used first
 		p.until("the failover", p.has(forestall.RoleServing, "cloud"))
 		// Its replacement in the pool boots just as fast here, so either may get the instance.
 		if h, _ := p.State().Host(spare); h.State == fsm.HostStopped || !strings.HasPrefix(h.Reason, "for group shop") {
