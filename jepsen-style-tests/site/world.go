@@ -31,7 +31,7 @@ var (
 
 const (
 	diskSize = 2 << 30 // sparse
-	patience = 5 * time.Minute
+	patience = 3 * time.Minute
 )
 
 const serviceSpec = `schema: forestall.group/v1
@@ -48,7 +48,7 @@ standbys:
 policy: {autonomy: auto}
 `
 
-// With two standbys, synchronous commits continue after one of them is promoted.
+// databaseSpec is the synchronous pair that the manual recommends.
 const databaseSpec = `schema: forestall.group/v1
 id: %s
 kind: database
@@ -57,10 +57,11 @@ home: east
 postgres:
   password_file: %s
   sync: 1
+  sync_policy: degrade_after 5s
   hba: ["host all postgres,%s %s trust"]
 listen: {address: "0.0.0.0:%d", protocol: postgres}
 standbys:
-  - {when: {always: true}, environment: west, count: 2}
+  - {when: {always: true}, environment: west}
 policy: {autonomy: auto}
 `
 
@@ -172,6 +173,7 @@ func (w *world) populate(ctx context.Context) error {
 // environment in which it is active. It prints the progress.
 func (w *world) untilProtected(ctx context.Context) error {
 	var printed time.Time
+	left := 0
 	return local.Until(ctx, patience, "protection of every group", func(ctx context.Context) (bool, error) {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
@@ -184,8 +186,8 @@ func (w *world) untilProtected(ctx context.Context) error {
 		if len(problems) == 0 {
 			return true, nil
 		}
-		if time.Since(printed) > 5*time.Second {
-			printed = time.Now()
+		if len(problems) != left && time.Since(printed) > 5*time.Second {
+			printed, left = time.Now(), len(problems)
 			fmt.Printf("%d of %d groups are protected\n", len(w.groups)-len(problems), len(w.groups))
 		}
 		time.Sleep(time.Second)

@@ -36,6 +36,7 @@ func policy() []rule {
 		{"follow", true, (*situation).called, (*situation).follow},
 		{"go-along", true, func(k *situation) bool { return k.leaver() != nil }, (*situation).goAlong},
 		{"rejoin", true, func(k *situation) bool { return k.stray() != nil && !k.urgent() }, (*situation).rejoin},
+		{"quarantine-in-the-way", true, func(k *situation) bool { return k.inTheWay() != nil && !k.urgent() }, (*situation).makeRoom},
 		{"floor", true, func(k *situation) bool {
 			return k.floorGap() != nil && !k.urgent() && !k.foreign() && !k.awaitsRejoin()
 		}, (*situation).keepFloor},

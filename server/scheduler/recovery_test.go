@@ -150,3 +150,16 @@ func TestReportingGapKeepsTheHysteresis(t *testing.T) {
 		}
 	}
 }
+
+func TestQuarantineMakesRoomForAPermanentStandby(t *testing.T) {
+	for used, want := range map[int]forestall.OperationKind{3: forestall.PreProvision, 4: forestall.Deprovision} {
+		in := base()
+		in.Spec.Standbys[0].When.Always, in.Places[0].Nodes[0].Used = true, used
+		in.Members = []Member{member("shop-1", "east", 0), carrier("shop-2", "west", 20)}
+		m := &in.Members[0]
+		m.Role, m.Phase, m.PhaseSince, m.Health = forestall.RoleNone, forestall.Quarantine, noon, forestall.Broken
+		if d := Decide(in); d.Operation != want {
+			t.Errorf("%d of 4 slots used: %s", used, d.Reason)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/forestall/forestall"
 )
@@ -91,4 +92,25 @@ func (k *situation) trimQuarantine() proposal {
 		act: true, kind: forestall.Deprovision, dest: k.overflow(),
 		why: fmt.Sprintf("%d resources are in quarantine, and the limit is %d", len(k.quar), k.quarantineLimit()),
 	}
+}
+
+// inTheWay returns an unhealthy quarantined instance of a multi-writer group whose slot a
+// permanent standby needs. Protection matters more than keeping it for an investigation.
+func (k *situation) inTheWay() *Member {
+	if len(k.quar) == 0 || k.in.Spec.WriterPolicy != forestall.Multi || k.source.Health != forestall.Healthy || k.floorGap() == nil {
+		return nil
+	}
+	p := k.placeBy(k.floorGap(), false)
+	full := slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && strings.HasSuffix(g.Name, "-capacity") })
+	for _, m := range k.quar {
+		if full && m.Environment == p.env && m.Health != forestall.Healthy && m.Claim == "" && k.reporting(m) {
+			return m
+		}
+	}
+	return nil
+}
+
+func (k *situation) makeRoom() proposal {
+	m := k.inTheWay()
+	return proposal{act: true, kind: forestall.Deprovision, dest: m, why: fmt.Sprintf("%s is in quarantine, and a permanent standby needs its slot in %s", m.ID, m.Environment)}
 }
