@@ -188,7 +188,7 @@ func (w *world) untilProtected(ctx context.Context) error {
 		}
 		if len(problems) != left && time.Since(printed) > 5*time.Second {
 			printed, left = time.Now(), len(problems)
-			fmt.Printf("%d of %d groups are protected\n", len(w.groups)-len(problems), len(w.groups))
+			fmt.Printf("%d of %d groups are protected; %.110s\n", len(w.groups)-len(problems), len(w.groups), problems[0])
 		}
 		time.Sleep(time.Second)
 		return false, errors.Join(problems...)

@@ -3,7 +3,6 @@ package scheduler
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/forestall/forestall"
 )
@@ -94,23 +93,26 @@ func (k *situation) trimQuarantine() proposal {
 	}
 }
 
-// inTheWay returns an unhealthy quarantined instance of a multi-writer group whose slot a
-// permanent standby needs. Protection matters more than keeping it for an investigation.
+// inTheWay returns a failed instance of a multi-writer group that is quarantined in a full
+// environment. The standby of any group may need its slot, which matters more than an investigation.
 func (k *situation) inTheWay() *Member {
-	if len(k.quar) == 0 || k.in.Spec.WriterPolicy != forestall.Multi || k.source.Health != forestall.Healthy || k.floorGap() == nil {
+	if k.in.Spec.WriterPolicy != forestall.Multi || k.source.Health != forestall.Healthy {
 		return nil
 	}
-	p := k.placeBy(k.floorGap(), false)
-	full := slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && strings.HasSuffix(g.Name, "-capacity") })
 	for _, m := range k.quar {
-		if full && m.Environment == p.env && m.Health != forestall.Healthy && m.Claim == "" && k.reporting(m) {
+		if m.Health == forestall.Broken && m.Claim == "" && k.reporting(m) && k.place(m.Environment).full() {
 			return m
 		}
 	}
 	return nil
 }
 
+// full reports whether no further resource can be placed in p now.
+func (p *Place) full() bool {
+	return p.Capacity > 0 && p.Used >= p.Capacity || !slices.ContainsFunc(p.Nodes, func(n Site) bool { return n.Connected && n.Used < n.Slots })
+}
+
 func (k *situation) makeRoom() proposal {
 	m := k.inTheWay()
-	return proposal{act: true, kind: forestall.Deprovision, dest: m, why: fmt.Sprintf("%s is in quarantine, and a permanent standby needs its slot in %s", m.ID, m.Environment)}
+	return proposal{act: true, kind: forestall.Deprovision, dest: m, why: fmt.Sprintf("%s has failed and is in quarantine, and %s has no free slot", m.ID, m.Environment)}
 }
