@@ -96,7 +96,7 @@ func (k *situation) trimQuarantine() proposal {
 // inTheWay returns a failed instance of a multi-writer group that is quarantined in a full
 // environment. The standby of any group may need its slot, which matters more than an investigation.
 func (k *situation) inTheWay() *Member {
-	if k.in.Spec.WriterPolicy != forestall.Multi || k.source.Health != forestall.Healthy {
+	if k.in.Spec.WriterPolicy != forestall.Multi || k.source == nil || k.source.Health != forestall.Healthy {
 		return nil
 	}
 	for _, m := range k.quar {

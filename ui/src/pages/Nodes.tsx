@@ -49,7 +49,9 @@ export function Nodes() {
               }
               columns={{
                 Node: (n) => <b>{n.id}</b>,
-                Status: (n) => <Status of={n.shutting_down ? "shutting down" : n.connected ? "connected" : "disconnected"} />,
+                Status: (n) => (
+                  <Status of={n.shutting_down ? "shutting down" : n.connected ? "connected" : "disconnected"} />
+                ),
                 Score: (n) =>
                   n.risk && (
                     <To href={`/nodes?node=${n.id}`}>

@@ -44,8 +44,7 @@ export function Overview() {
           tone="warn"
           title={`Storm mode in ${storm.environment}: predictive moves are suspended`}
         >
-          {storm.reason}. Failovers continue. Storm mode ends automatically once the environment is
-          stable.
+          {storm.reason}. Failovers continue. Storm mode ends automatically once the environment is stable.
         </Notice>
       ))}
       <SimpleGrid cols={{ base: 2, sm: 4 }}>
