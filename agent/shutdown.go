@@ -88,9 +88,6 @@ func (a *Agent) serveShutdown(ctx context.Context) {
 	if a.parts.Shutdowns == nil {
 		return
 	}
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	watching.Go(func() { a.watchStopped(ctx) })
 	err := a.parts.Shutdowns(ctx, func(req Shutdown) error {
 		deadline := time.Now().Add(req.Timeout)
 		progress := func(format string, args ...any) {
@@ -255,30 +252,6 @@ func (a *Agent) saveStopped() error {
 		return fmt.Errorf("record the stopped resources: %w", err)
 	}
 	return nil
-}
-
-// watchStopped returns when the resources that the previous shutdown stopped are running again.
-func (a *Agent) watchStopped(ctx context.Context) {
-	for {
-		a.shutdown.mu.Lock()
-		stopped, stopping := slices.Clone(a.shutdown.stopped), a.shutdown.stopping
-		a.shutdown.mu.Unlock()
-		if len(stopped) == 0 || stopping {
-			return
-		}
-		for _, id := range stopped {
-			if w := a.watchers.get(string(id)); w != nil {
-				if seen, err := w.observe(ctx, w.assigned().ref(a)); err == nil && seen.Running == "yes" {
-					a.forgetStopped(id)
-				}
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(lookEvery):
-		}
-	}
 }
 
 // forgetStopped ends the effect of the previous shutdown on a resource that is running again

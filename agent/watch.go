@@ -146,6 +146,9 @@ func (w *watcher) look(ctx context.Context) {
 	if seen.VM == as.Resource.VM {
 		seen.VM = forestall.VMInfo{}
 	}
+	if seen.Running == "yes" {
+		w.a.forgetStopped(w.id)
+	}
 	w.search(ref, seen)
 	w.a.outbox.observed(seen)
 	after := w.a.runner.Standing(w.id)
