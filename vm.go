@@ -59,6 +59,9 @@ const (
 	VMRunning Presence = "running"
 	VMHalted  Presence = "halted" // defined, but paused or shut off
 	VMAbsent  Presence = "absent"
+	// VMInterrupted is a VM that is shut off because its node restarted while it was there.
+	// Only a search for copies reports it.
+	VMInterrupted Presence = "interrupted"
 )
 
 // Relocates reports whether o moves its source resource itself to o.Node, by a live

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/procset"
 	"github.com/forestall/forestall/internal/version"
 )
 
@@ -47,7 +48,7 @@ func digest(id string) string {
 // bootID returns Hello.boot_id. The directory's lock admits only one agent per value.
 func (a *Agent) bootID() string {
 	var dir syscall.Stat_t
-	boot := hostID("/proc/sys/kernel/random/boot_id")
+	boot := procset.BootID()
 	if boot == "" || syscall.Stat(a.home.dir, &dir) != nil {
 		return ""
 	}

@@ -22,6 +22,7 @@ type Migrator interface {
 	// If ref.VM.Node is empty, Settle changes nothing and reports forestall.VMRunning for
 	// any copy with a process, even a paused one. It sets Result.Address if the copy runs,
 	// and Result.Empty if the resource is known to have stopped here instead of moving away.
+	// It reports forestall.VMInterrupted if the resource was last seen here before a reboot.
 	// A task that starts the resource then has a node with a stopped copy in ref.From.
 	Settle(ctx context.Context, ref Ref) (Result, error)
 	// Vacate removes what remains on this node of a resource that is on another one. It

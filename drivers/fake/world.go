@@ -59,8 +59,8 @@ type instance struct {
 	workload *workload
 	epoch    uint64
 	// incoming is set for a VM that was received and has not run here yet. stoppedHere is
-	// set if its hypervisor remembers that it stopped.
-	incoming, stoppedHere bool
+	// set if its hypervisor remembers that it stopped, and interrupted if that was before a reboot.
+	incoming, stoppedHere, interrupted bool
 }
 
 // Workload is a snapshot of one group.
@@ -133,7 +133,7 @@ func (w *World) start(i *instance) {
 		w.serial++
 		i.PID = w.serial
 	}
-	i.Resting, i.incoming, w.addresses[i.Address] = false, false, i
+	i.Resting, i.incoming, i.interrupted, w.addresses[i.Address] = false, false, false, i
 }
 
 func (w *World) stop(i *instance) {
@@ -203,7 +203,7 @@ func (w *World) SetPower(location string, on bool) {
 			w.boot(i)
 		default:
 			w.stop(i)
-			i.stoppedHere = false
+			i.interrupted, i.stoppedHere = i.interrupted || i.stoppedHere, false
 		}
 	}
 }

@@ -62,6 +62,8 @@ func (d nodeDriver) Settle(ctx context.Context, ref drivers.Ref) (drivers.Result
 			return t.checkHost(ctx)
 		case t.instance == nil, t.incoming:
 			res.Presence, res.Empty = forestall.VMAbsent, t.instance != nil && ref.VM.Node == ""
+		case t.interrupted && ref.VM.Node == "":
+			res.Presence = forestall.VMInterrupted
 		case t.PID == 0:
 			res.Presence, res.Empty = forestall.VMHalted, t.stoppedHere && ref.VM.Node == ""
 		default:

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
+	"github.com/forestall/forestall/internal/procset"
 	lab "github.com/forestall/forestall/test/lab/libvirt"
 )
 
@@ -233,6 +234,43 @@ func TestHostCheckDistinguishesStoppedGuestFromHungHost(t *testing.T) {
 	expect("", "")
 	ref.From = f.host.IP + ":7600" // a stopped agent
 	expect("", forestall.VMHalted)
+}
+
+func TestVMIsInterruptedOnlyIfLastSeenBeforeAReboot(t *testing.T) {
+	f, d := newFixture(t), &Driver{}
+	ref := f.ref(t, "app-1")
+	bootID := procset.BootID
+	t.Cleanup(func() { procset.BootID = bootID })
+	expect := func(boot string, want forestall.Presence) {
+		t.Helper()
+		procset.BootID = func() string { return boot }
+		o, err := d.Monitor(t.Context(), ref)
+		check(t, err)
+		ref.VM.Definition = o.VM.Definition
+		if res, err := d.Settle(t.Context(), ref); err != nil || res.Presence != want || res.Empty {
+			t.Errorf("in boot %s: got %+v, %v; want %s", boot, res, err, want)
+		}
+	}
+	forget := func() {
+		f.virsh(t, "destroy", "app-1")
+		check(t, syscall.Kill(f.host.PIDs("libvirtd")[0], syscall.SIGKILL))
+		conformance.Until(t, "libvirtd is back", func() bool {
+			out, _ := f.host.Run(t.Context(), "virsh", "domstate", "--reason", "app-1")
+			return out == "shut off (unknown)"
+		})
+	}
+	_, err := d.Activate(t.Context(), ref)
+	check(t, err)
+	expect("a", forestall.VMRunning)
+	forget()
+	expect("b", forestall.VMInterrupted)
+	expect("c", forestall.VMInterrupted)
+
+	f.virsh(t, "start", "app-1")
+	expect("c", forestall.VMRunning)
+	forget() // only libvirtd restarts, so the VM may have been migrated
+	expect("c", forestall.VMHalted)
+	expect("d", forestall.VMHalted)
 }
 
 func TestCopyIsFoundAndOutdatedDisksAreNotBooted(t *testing.T) {

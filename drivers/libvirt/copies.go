@@ -43,6 +43,9 @@ func findCopy(ctx context.Context, ref drivers.Ref, id identity) (drivers.Result
 		res.Presence = forestall.VMHalted
 	}
 	res.Empty = (s == shutOff || s == undefined) && v.hasNotLeft()
+	if s == shutOff && !res.Empty && v.seenBeforeReboot() {
+		res.Presence = forestall.VMInterrupted
+	}
 	return res, nil
 }
 
@@ -63,9 +66,14 @@ func (v *vm) hasNotLeft() bool {
 	if rec, err := book.Read(owned.PlaceOf(v.ref.Dir)); err == nil && rec.UUID == v.UUID && rec.Incoming != "" {
 		return true
 	}
+	stopped, err := v.stoppedOrFailedHere()
+	return err == nil && stopped
+}
+
+func (v *vm) stoppedOrFailedHere() (bool, error) {
 	_, code, err := v.DomainGetState(v.domain(), 0)
 	reason := lv.DomainShutoffReason(code)
-	return err == nil && (reason == lv.DomainShutoffFailed || slices.Contains(stoppedHere, reason))
+	return reason == lv.DomainShutoffFailed || slices.Contains(stoppedHere, reason), err
 }
 
 // checkLatestDisks returns an error if the local disks of a stopped VM may be outdated,

@@ -50,9 +50,11 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 // observe fills in o, and returns why the VM is not ready.
 func (v *vm) observe(ctx context.Context, o *forestall.Observed) error {
 	s, err := v.state()
-	switch {
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("libvirt does not respond: %w", err)
+	}
+	v.recordSighting(s)
+	switch {
 	case s == undefined && v.Incoming != "":
 		o.Running = "no"
 		return fmt.Errorf("domain %s has not been started on this node", v.Name)

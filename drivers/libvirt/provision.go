@@ -214,5 +214,5 @@ func leave(ctx context.Context, ref drivers.Ref, cleanUp func(*vm) error) error 
 			return err
 		}
 	}
-	return book.Remove(owned.PlaceOf(ref.Dir))
+	return book.Remove(owned.PlaceOf(ref.Dir), sightingFile(ref))
 }

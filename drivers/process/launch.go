@@ -237,7 +237,7 @@ func claim(dir, word string) error {
 	if !ok {
 		return errors.New("cannot read the process start time from /proc")
 	}
-	return book.Edit(p, &r, func(r *record) { r.PID, r.Start, r.Boot = self.PID, self.Start, boot() })
+	return book.Edit(p, &r, func(r *record) { r.PID, r.Start, r.Boot = self.PID, self.Start, procset.BootID() })
 }
 
 // Delegate checks that dir can be used as Config.Cgroup: it must be a cgroup v2

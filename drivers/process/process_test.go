@@ -426,7 +426,7 @@ func orphan(t *testing.T, out string) (record, procset.Proc) {
 		t.Fatalf("%+v is not in the session of %+v", s, leader)
 	}
 	t.Cleanup(func() { send(s, unix.SIGKILL) })
-	return record{PID: leader.PID, Start: leader.Start, Boot: boot()}, s
+	return record{PID: leader.PID, Start: leader.Start, Boot: procset.BootID()}, s
 }
 
 func TestAStrangerInASessionThatGotOurOldNumberIsNeitherSeenNorKilled(t *testing.T) {
@@ -759,7 +759,7 @@ func TestInAControlGroupNothingEscapesAndAFreezeHolds(t *testing.T) {
 }
 
 func BenchmarkMonitorsLookAtTheProcessSet(b *testing.B) {
-	r := record{PID: os.Getppid(), Boot: boot()}
+	r := record{PID: os.Getppid(), Boot: procset.BootID()}
 	for b.Loop() {
 		if _, err := r.members("/none", ""); err != nil {
 			b.Fatal(err)

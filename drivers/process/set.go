@@ -8,27 +8,17 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/procset"
 )
-
-// boot is this boot's id: a pid and start time mean nothing in another.
-var boot = sync.OnceValue(func() string {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(b))
-})
 
 // first is the recorded process, whether it is there or not.
 func (r record) first() procset.Proc { return procset.Proc{PID: r.PID, Start: r.Start} }
 
 // alive reports whether the recorded process itself is there.
 func (r record) alive() bool {
-	if r.PID == 0 || r.Boot != boot() {
+	if r.PID == 0 || r.Boot != procset.BootID() {
 		return false
 	}
 	return r.first().Alive()
@@ -56,7 +46,7 @@ func (r record) killer(resourceDir, cgroup string) owned.Killer {
 // matcher recognizes members by cgroup, tag and session, for one scan.
 func (r record) matcher(resourceDir, below, cgroup string) func(procset.Proc) bool {
 	inGroup := cgroupMembers(cgroup)
-	known := r.PID != 0 && r.Boot == boot()
+	known := r.PID != 0 && r.Boot == procset.BootID()
 	first, there := procset.Look(r.PID)
 	if known && there && first.Start != r.Start {
 		known = false // the number was used again, so the old session is extinct

@@ -41,7 +41,7 @@ func (l *Loop) findCopies(s fsm.State, g forestall.Group, vm forestall.Resource,
 			found.pending = node
 		case res.Presence == forestall.VMRunning:
 			found.active, found.settled = node, res.Address != ""
-		case res.Presence == forestall.VMHalted:
+		case res.Presence == forestall.VMHalted, res.Presence == forestall.VMInterrupted:
 			found.inactive = node
 		case !res.OK && i < len(near):
 			found.unknown = node

@@ -201,6 +201,23 @@ func TestLostHostWaitsForEveryNodeOnlyIfItsVMRanUnobserved(t *testing.T) {
 	}
 }
 
+func TestRebootedHostWaitsForEveryNodeOnlyIfItsVMRanUnobserved(t *testing.T) {
+	for unobserved, want := range map[int][]string{0: {"h1"}, 60: nil} {
+		r := newRack(t, forestall.StorageLocal)
+		r.passing = []forestall.ResourceID{"wiki-1"}
+		r.disconnect("h3")
+		r.run(10)
+		r.disconnect("h1")
+		r.run(unobserved)
+		r.passing = r.passing[:0]
+		r.run(30)
+		r.domains["h1"] = forestall.VMInterrupted
+		if r.run(200); !slices.Equal(r.boots, want) {
+			t.Errorf("after %d s without an agent: booted on %q", unobserved, r.boots)
+		}
+	}
+}
+
 func TestHostIsNotPoweredOffWhileAFailedGuestServesAgain(t *testing.T) {
 	r := newRack(t, forestall.StorageShared)
 	g, _ := r.s.Group("wiki")

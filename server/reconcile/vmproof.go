@@ -46,6 +46,8 @@ func (l *Loop) mayHaveMoved(op forestall.Operation, vm forestall.Resource, own f
 	switch {
 	case !vm.Carries(), op.Relocates() && op.NoReturn: // a standby, or the operation has its own proof
 		return false
+	case own.OK && own.Presence == forestall.VMInterrupted: // the same evidence as for a lost host
+		return l.blindSpots[vm.ID].served
 	case own.OK:
 		return own.Presence != forestall.VMRunning && !own.Empty
 	case op.Kind != forestall.Failover:

@@ -38,9 +38,10 @@ func TestGeneratedFleets(t *testing.T) {
 // TestGeneratedFleetRegressions repeats scenarios that have found faults.
 func TestGeneratedFleetRegressions(t *testing.T) {
 	for name, seed := range map[string]uint64{
-		"two failed instances take turns":        39,
-		"standby is lost while commits wait":     111,
-		"hung instance on the only running node": 206,
+		"hypervisor reboots while another is off": 30,
+		"two failed instances take turns":         39,
+		"standby is lost while commits wait":      111,
+		"hung instance on the only running node":  206,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
