@@ -609,6 +609,9 @@ type ControlLoss struct {
 	// SiteOnly is true if the writer of a cross-site group may be asking only its own
 	// datacenter for peer lease grants (docs/adr/0309).
 	SiteOnly bool `json:"site_only,omitempty"`
+	// SuspendedAt is the Raft index since which the writer is told Fence instead of Failsafe,
+	// because the other members are down. It is 0 otherwise.
+	SuspendedAt uint64 `json:"suspended_at,omitempty"`
 }
 
 // Disposition determines what happens to the resources of a deleted group.

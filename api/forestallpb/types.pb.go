@@ -4191,9 +4191,10 @@ func (x *SyncState) GetIndex() uint64 {
 type ControlLoss struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Policy        string                 `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`                      // failsafe, fence or keep_writing
-	Confirmed     uint64                 `protobuf:"varint,3,opt,name=confirmed,proto3" json:"confirmed,omitempty"`               // the writer's member list is at least as recent as this index
-	SiteOnly      bool                   `protobuf:"varint,4,opt,name=site_only,json=siteOnly,proto3" json:"site_only,omitempty"` // the writer may be asking only its own datacenter for peer lease grants
+	Policy        string                 `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`                               // failsafe, fence or keep_writing
+	Confirmed     uint64                 `protobuf:"varint,3,opt,name=confirmed,proto3" json:"confirmed,omitempty"`                        // the writer's member list is at least as recent as this index
+	SiteOnly      bool                   `protobuf:"varint,4,opt,name=site_only,json=siteOnly,proto3" json:"site_only,omitempty"`          // the writer may be asking only its own datacenter for peer lease grants
+	SuspendedAt   uint64                 `protobuf:"varint,5,opt,name=suspended_at,json=suspendedAt,proto3" json:"suspended_at,omitempty"` // index since which failsafe is suspended because the other members are down, or 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4254,6 +4255,13 @@ func (x *ControlLoss) GetSiteOnly() bool {
 		return x.SiteOnly
 	}
 	return false
+}
+
+func (x *ControlLoss) GetSuspendedAt() uint64 {
+	if x != nil {
+		return x.SuspendedAt
+	}
+	return 0
 }
 
 type Resource struct {
@@ -9990,12 +9998,13 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\aordered\x18\x03 \x01(\v2\x17.forestall.v1.SynchronyR\aordered\x12\x18\n" +
 	"\asettled\x18\x04 \x01(\bR\asettled\x120\n" +
 	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
-	"\x05index\x18\x06 \x01(\x04R\x05index\"v\n" +
+	"\x05index\x18\x06 \x01(\x04R\x05index\"\x99\x01\n" +
 	"\vControlLoss\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
 	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\x12\x1b\n" +
-	"\tsite_only\x18\x04 \x01(\bR\bsiteOnly\"\xba\a\n" +
+	"\tsite_only\x18\x04 \x01(\bR\bsiteOnly\x12!\n" +
+	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xba\a\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +

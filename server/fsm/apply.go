@@ -261,6 +261,8 @@ func (t *tx) command(c Command) error {
 		return t.putFederation(c)
 	case ExportGroups:
 		return t.exportGroups(c)
+	case SuspendFailsafe:
+		return t.suspendFailsafe(c)
 	case SetLeaseScope:
 		return t.setLeaseScope(c)
 	case ImportGroups:

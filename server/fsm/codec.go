@@ -366,6 +366,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_PutFederation{PutFederation: text(c)}
 	case ExportGroups:
 		w.Body = &wire.Command_ExportGroups{ExportGroups: text(c)}
+	case SuspendFailsafe:
+		w.Body = &wire.Command_SuspendFailsafe{SuspendFailsafe: text(c)}
 	case SetLeaseScope:
 		w.Body = &wire.Command_SetLeaseScope{SetLeaseScope: text(c)}
 	case ImportGroups:
@@ -623,6 +625,9 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return decoded(c, err)
 	case *wire.Command_ExportGroups:
 		c, err := record[ExportGroups](b.ExportGroups)
+		return decoded(c, err)
+	case *wire.Command_SuspendFailsafe:
+		c, err := record[SuspendFailsafe](b.SuspendFailsafe)
 		return decoded(c, err)
 	case *wire.Command_SetLeaseScope:
 		c, err := record[SetLeaseScope](b.SetLeaseScope)

@@ -76,6 +76,7 @@ func everyCommand() []Command {
 		ExportGroups{},
 		ImportGroups{},
 		SetLeaseScope{},
+		SuspendFailsafe{},
 		NoteRefusal{},
 		TakeLead{},
 		PutSecurity{},

@@ -44,8 +44,8 @@ func (t *tx) confirmMembers(c ConfirmMembers) error {
 		return nil
 	default:
 		l.Confirmed = c.Index
-		if c.Index >= g.Index { // the spec is as it was then
-			l.Policy = policy(g).OnControlLoss
+		if want, since := wantedOnControlLoss(g); c.Index >= since { // the spec is as it was then
+			l.Policy = want
 		}
 	}
 	t.putGroupRecord(g)
@@ -80,7 +80,8 @@ func (s State) Told(r forestall.Resource, epoch uint64) string {
 	if r.Role != forestall.RoleWriter || epoch != g.Epoch || mayLose(g) == forestall.Fence {
 		return forestall.Fence
 	}
-	return policy(g).OnControlLoss
+	want, _ := wantedOnControlLoss(g)
+	return want
 }
 
 // Unconfirmed returns the ConfirmMembers command that brings the state up to date with
@@ -88,7 +89,8 @@ func (s State) Told(r forestall.Resource, epoch uint64) string {
 // the writer has acknowledged, or 0 if unknown.
 func (s State) Unconfirmed(r forestall.Resource, held uint64) Command {
 	g, _ := s.Group(r.Group)
-	l, want := g.ControlLoss, policy(g).OnControlLoss
+	l := g.ControlLoss
+	want, since := wantedOnControlLoss(g)
 	if r.Role != forestall.RoleWriter || writers(g) != forestall.Single {
 		return nil
 	}
@@ -98,7 +100,7 @@ func (s State) Unconfirmed(r forestall.Resource, held uint64) Command {
 		}
 		return ConfirmMembers{Group: r.Group, Epoch: g.Epoch}
 	}
-	news := l.Policy != want && held >= g.Index
+	news := l.Policy != want && held >= since
 	for _, m := range s.Members(r) {
 		news = news || m.Joined > l.Confirmed && m.Joined <= held
 	}

@@ -114,6 +114,8 @@ func since(c Command) Rules {
 		return Federated
 	case ExportGroups, ImportGroups:
 		return Federated
+	case SuspendFailsafe:
+		return FailsafeSuspension
 	case SetLeaseScope:
 		return LeaseScopes
 	case SetAddress:

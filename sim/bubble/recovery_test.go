@@ -8,19 +8,34 @@ import (
 	"github.com/forestall/forestall"
 )
 
+// shop returns a stateless service in east, as modified by change.
+func shop(change func(*groupPlan)) groupPlan {
+	g := groupPlan{GroupSpec: forestall.GroupSpec{
+		Schema: forestall.SchemaGroup, ID: "shop", Kind: forestall.Service, Driver: "process", WriterPolicy: forestall.Multi, Home: "east",
+		Process: &forestall.ProcessSpec{Command: []string{"/usr/bin/shop"}},
+		Probes:  []forestall.ProbeSpec{{Name: "page", Type: "http", HTTP: &forestall.HTTPCheck{Path: "/"}}},
+		Listen:  &forestall.ListenSpec{Address: "0.0.0.0:9000"},
+		Policy:  forestall.Policy{Autonomy: forestall.Auto},
+	}}
+	change(&g)
+	return g
+}
+
+func TestSingleWriterFailsOverAfterAllItsStandbysWereLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := shop(func(g *groupPlan) {
+			g.WriterPolicy = forestall.Single
+			g.Standbys = []forestall.StandbyRule{{Environment: "west", Tier: forestall.Hot, Count: 1, When: forestall.StandbyWhen{Always: true}}}
+		})
+		newAvailabilityCheck(t, layout{environments: []string{"east", "west"}, hostsEach: 3, groups: []groupPlan{g}}).run([]faultStep{
+			{kind: environmentPower, standby: true, lasts: 20 * time.Second, stays: true},
+			{kind: hostPower, lasts: 10 * time.Second, await: true},
+		})
+	})
+}
+
 // TestRecoveryWithoutAHotStandby holds fixed scenarios to the oracle of TestGeneratedFleets.
 func TestRecoveryWithoutAHotStandby(t *testing.T) {
-	service := func(change func(*groupPlan)) groupPlan {
-		g := groupPlan{GroupSpec: forestall.GroupSpec{
-			Schema: forestall.SchemaGroup, ID: "shop", Kind: forestall.Service, Driver: "process", WriterPolicy: forestall.Multi, Home: "east",
-			Process: &forestall.ProcessSpec{Command: []string{"/usr/bin/shop"}},
-			Probes:  []forestall.ProbeSpec{{Name: "page", Type: "http", HTTP: &forestall.HTTPCheck{Path: "/"}}},
-			Listen:  &forestall.ListenSpec{Address: "0.0.0.0:9000"},
-			Policy:  forestall.Policy{Autonomy: forestall.Auto},
-		}}
-		change(&g)
-		return g
-	}
 	solo := func(*groupPlan) {}
 	cold := func(g *groupPlan) {
 		g.Standbys = []forestall.StandbyRule{{Environment: "west", Tier: forestall.Cold, Count: 1, When: forestall.StandbyWhen{Always: true}}}
@@ -45,7 +60,7 @@ func TestRecoveryWithoutAHotStandby(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				check := newAvailabilityCheck(t, layout{environments: []string{"east", "west"}, hostsEach: c.hosts, groups: []groupPlan{service(c.group)}})
+				check := newAvailabilityCheck(t, layout{environments: []string{"east", "west"}, hostsEach: c.hosts, groups: []groupPlan{shop(c.group)}})
 				check.run([]faultStep{{kind: c.fault, draw: 2, lasts: 10 * time.Second, await: true}})
 			})
 		})

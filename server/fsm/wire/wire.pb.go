@@ -209,6 +209,7 @@ type Command struct {
 	//	*Command_ExportGroups
 	//	*Command_ImportGroups
 	//	*Command_SetLeaseScope
+	//	*Command_SuspendFailsafe
 	//	*Command_PutHost
 	//	*Command_PutUsage
 	//	*Command_PutLedger
@@ -741,6 +742,15 @@ func (x *Command) GetSetLeaseScope() []byte {
 	return nil
 }
 
+func (x *Command) GetSuspendFailsafe() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SuspendFailsafe); ok {
+			return x.SuspendFailsafe
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPutHost() *PutHost {
 	if x != nil {
 		if x, ok := x.Body.(*Command_PutHost); ok {
@@ -1011,6 +1021,10 @@ type Command_SetLeaseScope struct {
 	SetLeaseScope []byte `protobuf:"bytes,233,opt,name=set_lease_scope,json=setLeaseScope,proto3,oneof"` // JSON
 }
 
+type Command_SuspendFailsafe struct {
+	SuspendFailsafe []byte `protobuf:"bytes,183,opt,name=suspend_failsafe,json=suspendFailsafe,proto3,oneof"` // JSON
+}
+
 type Command_PutHost struct {
 	PutHost *PutHost `protobuf:"bytes,200,opt,name=put_host,json=putHost,proto3,oneof"`
 }
@@ -1140,6 +1154,8 @@ func (*Command_ExportGroups) isCommand_Body() {}
 func (*Command_ImportGroups) isCommand_Body() {}
 
 func (*Command_SetLeaseScope) isCommand_Body() {}
+
+func (*Command_SuspendFailsafe) isCommand_Body() {}
 
 func (*Command_PutHost) isCommand_Body() {}
 
@@ -5004,7 +5020,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\x85\x1e\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xb3\x1e\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -5072,7 +5088,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x0eput_federation\x18\xe6\x01 \x01(\fH\x00R\rputFederation\x12&\n" +
 	"\rexport_groups\x18\xe7\x01 \x01(\fH\x00R\fexportGroups\x12&\n" +
 	"\rimport_groups\x18\xe8\x01 \x01(\fH\x00R\fimportGroups\x12)\n" +
-	"\x0fset_lease_scope\x18\xe9\x01 \x01(\fH\x00R\rsetLeaseScope\x128\n" +
+	"\x0fset_lease_scope\x18\xe9\x01 \x01(\fH\x00R\rsetLeaseScope\x12,\n" +
+	"\x10suspend_failsafe\x18\xb7\x01 \x01(\fH\x00R\x0fsuspendFailsafe\x128\n" +
 	"\bput_host\x18\xc8\x01 \x01(\v2\x1a.forestall.wire.v1.PutHostH\x00R\aputHost\x12;\n" +
 	"\tput_usage\x18\xc9\x01 \x01(\v2\x1b.forestall.wire.v1.PutUsageH\x00R\bputUsage\x12>\n" +
 	"\n" +
@@ -5571,6 +5588,7 @@ func file_wire_wire_proto_init() {
 		(*Command_ExportGroups)(nil),
 		(*Command_ImportGroups)(nil),
 		(*Command_SetLeaseScope)(nil),
+		(*Command_SuspendFailsafe)(nil),
 		(*Command_PutHost)(nil),
 		(*Command_PutUsage)(nil),
 		(*Command_PutLedger)(nil),

@@ -1,0 +1,57 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/forestall/forestall"
+)
+
+func failsafePair(t *testing.T) *replica {
+	r := newReplica(t)
+	r.world()
+	r.setSpec(spec("db", forestall.Single))
+	r.carrier("db", "db-1", "e1")
+	r.standby("db", "db-2", "w1")
+	r.must(SetFenceable{Resource: "db-1", Fenceable: "its guardian"})
+	r.confirm(0)
+	return r
+}
+
+func (r *replica) suspend(on bool) SuspendFailsafe {
+	return SuspendFailsafe{Group: "db", Epoch: r.group("db").Epoch, Suspend: on}
+}
+
+func (r *replica) told() string { return r.s.Told(r.resource("db-1"), r.group("db").Epoch) }
+
+func TestSuspendedFailsafeIsProofOnlyAfterWriterConfirms(t *testing.T) {
+	r := failsafePair(t)
+	r.health("db-2", T7)
+	before := r.index
+	r.must(r.suspend(true))
+	suspended := r.index
+	if r.told() != forestall.Fence {
+		t.Errorf("the writer is told %s", r.told())
+	}
+	r.confirm(before)
+	if r.s.Withholds(r.resource("db-1"), "") == nil {
+		t.Error("lease expiry is proof although the writer may still follow failsafe")
+	}
+	r.must(r.s.Unconfirmed(r.resource("db-1"), suspended))
+	if err := r.s.Withholds(r.resource("db-1"), ""); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestResumedFailsafeNeedsAMemberAtOnce(t *testing.T) {
+	r := failsafePair(t)
+	r.must(r.suspend(true))
+	suspended := r.index
+	r.confirm(suspended)
+	r.must(r.suspend(false))
+	if r.told() != forestall.Failsafe {
+		t.Errorf("the writer is told %s", r.told())
+	}
+	r.startFencing()
+	r.refused(t, "until another member", r.isOver(""))
+	r.refused(t, "no steady writer", r.suspend(true))
+}

@@ -1,0 +1,45 @@
+package reconcile
+
+import (
+	"slices"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// failsafeChange returns the command that suspends or resumes failsafe for the writer of g, or nil.
+//
+// With a member down, failsafe cannot keep the writer running. With no member left to prove
+// that it has stopped, failsafe only prevents its failover (docs/adr/0090).
+func (l *Loop) failsafeChange(s fsm.State, g forestall.Group) fsm.Command {
+	suspended := fsm.FailsafeSuspended(g)
+	if !suspended && (g.ControlLoss.Epoch != g.Epoch || g.ControlLoss.Policy != forestall.Failsafe) {
+		return nil
+	}
+	writer, steady := s.SteadyWriter(g.Spec.ID)
+	if !steady || !s.Has(fsm.FailsafeSuspension) || !l.reporting(writer.Node) {
+		return nil
+	}
+	counts := func(m forestall.Resource) bool { return m.Joined <= g.ControlLoss.Confirmed && l.reporting(m.Node) }
+	down := func(m forestall.Resource) bool { return l.down(m.Node) }
+	crossSite := s.Federation().Log // gossip does not span datacenters
+	switch members := s.Members(writer); {
+	case suspended && (crossSite || !slices.ContainsFunc(members, func(m forestall.Resource) bool { return !counts(m) })):
+		return fsm.SuspendFailsafe{Group: g.Spec.ID, Epoch: g.Epoch}
+	case !suspended && !crossSite && !slices.ContainsFunc(members, counts) && slices.ContainsFunc(members, down):
+		return fsm.SuspendFailsafe{Group: g.Spec.ID, Epoch: g.Epoch, Suspend: true}
+	}
+	return nil
+}
+
+func (l *Loop) reporting(id forestall.NodeID) bool {
+	n, _ := l.cfg.Seen.Node(id, l.clock)
+	return n.Connected
+}
+
+// down reports whether neither the servers nor, according to gossip, any other node reaches a node.
+func (l *Loop) down(id forestall.NodeID) bool {
+	n, _ := l.cfg.Seen.Node(id, l.clock)
+	return !n.Connected && !n.Alive && l.clock.After(l.cfg.Since.Add(evidence.TTL))
+}
