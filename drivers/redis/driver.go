@@ -40,6 +40,7 @@ type Driver struct {
 	watch    owned.Watch
 	versions sync.Map // program path to installed
 	reloads  sync.Map // resource directory to reloaded
+	stalls   sync.Map // resource directory to stall
 }
 
 // New returns a Redis driver.
@@ -627,6 +628,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
 		return err
 	}
 	d.reloads.Delete(ref.Dir)
+	d.stalls.Delete(p.String())
 	paths := []string{p.Drill().String(), p.Run(), p.Conf(), p.Log()}
 	if r.OwnData {
 		paths = append([]string{p.Data()}, paths...)
@@ -635,7 +637,8 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
 }
 
 // Monitor implements drivers.Driver. A server that does not respond is reported as
-// not ready, with an unknown role and position. It counts as running unless it is suspended.
+// not ready, with an unknown role and position. It counts as running unless it is
+// suspended or its storage hangs.
 func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
 	ctx, cancel := context.WithTimeout(ctx, askFor)
 	defer cancel()
@@ -654,10 +657,10 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 		return o, nil
 	}
 	d.judge(ctx, ref, p, r, &o)
-	if o.Data == nil { // distinguish a suspended server from a busy one
-		if server, ok := p.server(); ok && server.Stopped() {
-			o.Running, o.ReadyWhy = "unknown", "the server is suspended"
-		}
+	if o.Data != nil {
+		d.stalls.Delete(p.String())
+	} else if why := d.halted(p); why != "" {
+		o.Running, o.ReadyWhy = "unknown", why
 	}
 	return o, nil
 }
