@@ -102,21 +102,34 @@ func Left(res forestall.Resource) bool {
 	return res.Phase == forestall.Retiring && res.Claim == ""
 }
 
-// clearing are the steps by which res, which is Left, is removed at now. The second is
-// another one each minute, for as long as it takes. Their names have the time in them: an
+// clearAttempts is the number of removals per minute. The failover that left a resource
+// behind may raise the epoch more than once, and the agent rejects a task of an earlier one.
+const clearAttempts = 4
+
+// clearing are the steps by which res, which is Left, is removed at now. Those after the first are
+// other ones each minute, for as long as it takes. Their names have the time in them: an
 // agent remembers what it did for an earlier resource of the same name.
-func clearing(res forestall.Resource, now time.Time) [2]forestall.Operation {
+func clearing(res forestall.Resource, now time.Time) []forestall.Operation {
 	id := forestall.OperationID(fmt.Sprintf("%s-%d", res.ID, res.PhaseSince.Unix()))
 	drain := forestall.Operation{ID: id, Group: res.Group, Step: string(forestall.VerbDrain), StepSince: res.PhaseSince}
 	retire := drain
 	retire.Step = fmt.Sprintf("retire-%d", now.Sub(res.PhaseSince)/retireWithin)
-	return [2]forestall.Operation{drain, retire}
+	steps := []forestall.Operation{drain, retire}
+	for n := 1; n < clearAttempts; n++ {
+		again := retire
+		again.Step += fmt.Sprintf("-%d", n)
+		steps = append(steps, again)
+	}
+	return steps
 }
 
 // ClearTasks returns the IDs of the tasks whose results Clear needs at now.
 func ClearTasks(res forestall.Resource, now time.Time) []forestall.TaskID {
-	steps := clearing(res, now)
-	return []forestall.TaskID{TaskOf(steps[0]), TaskOf(steps[1])}
+	var ids []forestall.TaskID
+	for _, step := range clearing(res, now) {
+		ids = append(ids, TaskOf(step))
+	}
+	return ids
 }
 
 // Clear drains and removes a resource for which Left is true. It does not block the
@@ -130,7 +143,11 @@ func Clear(s fsm.State, res forestall.Resource, v View, now time.Time) Step {
 			return waiting
 		}
 	}
-	r.op = steps[1]
+	for _, r.op = range steps[1:] {
+		if got := v.Tasks[TaskOf(r.op)]; !got.Done || got.OK {
+			break
+		}
+	}
 	t := r.task(forestall.VerbDeprovision, res, retireWithin)
 	if v.Tasks[t.ID].OK {
 		return do(fsm.RemoveResource{Resource: res.ID})

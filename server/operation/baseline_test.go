@@ -1,6 +1,7 @@
 package operation
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -118,5 +119,24 @@ func TestWhatABaselineOfThatNameWasAskedBeforeSaysNothing(t *testing.T) {
 	}
 	if r, old := w.resource(left.ID), w.procs[left.ID]; r.ID != "" || old != nil && old.running {
 		t.Errorf("the state has %q, and it still runs", r.ID)
+	}
+}
+
+// An agent rejects a task whose epoch a failover has just replaced, and returns that result
+// for each repeat of the task.
+func TestRejectedRemovalIsRetriedAtOnce(t *testing.T) {
+	w := furnished(t, false)
+	left := forestall.Resource{ID: "shop-2", Group: shop, Node: "w2", Phase: forestall.Retiring, PhaseSince: w.now}
+	v := View{Tasks: map[forestall.TaskID]forestall.TaskResult{}}
+	for attempt := range clearAttempts {
+		tasks := Clear(w.s, left, v, w.now).Tasks
+		if len(tasks) == 0 {
+			t.Fatalf("no attempt after %d failures", attempt)
+		}
+		id := tasks[len(tasks)-1].ID
+		if v.Tasks[id].Done || !slices.Contains(ClearTasks(left, w.now), id) {
+			t.Fatalf("task %s has already failed, or its result would not be read", id)
+		}
+		v.Tasks[id] = forestall.TaskResult{ID: id, Done: true, Message: "stale epoch"}
 	}
 }
