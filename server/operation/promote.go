@@ -115,24 +115,26 @@ func (r run) fenceHint(res forestall.Resource) string {
 	return fmt.Sprintf("restart its agent, or power off %s and run forestall group failover %s --powered-off %s", res.Node, r.op.Group, res.Node)
 }
 
-// startHeirs returns the tasks that start the stopped synchronous standbys of a group whose
-// primary is down, so that a failover can promote one. It applies only if each of them has
-// every acknowledged write: a standby that is still recovering understates its position,
-// so it must not take part in a comparison.
+// startHeirs returns the tasks that start the stopped standbys of a group whose primary is
+// down, so that a failover can promote one. With synchronous replication, it applies only if
+// each of them has every acknowledged write: a standby that is still recovering understates
+// its position, so it must not take part in a comparison.
 func startHeirs(s fsm.State, g forestall.Group, v View, now time.Time) []forestall.Task {
-	if g.Sync.Held.Quorum() != 1 || g.Deleting || g.Spec.Policy.Autonomy == forestall.Observe {
+	if g.Sync.Held.K > 0 && g.Sync.Held.Quorum() != 1 || g.Deleting || g.Spec.Policy.Autonomy == forestall.Observe {
 		return nil
 	}
 	op, _ := s.Operation(g.Operation)
 	var tasks []forestall.Task
-	for _, id := range g.Sync.Held.Members {
-		m, _ := s.Resource(id)
-		seen := v.Seen[id]
+	for _, m := range s.ResourcesOf(g.Spec.ID) {
+		id, seen := m.ID, v.Seen[m.ID]
+		if seen.Running != "no" || !s.Successor(m) {
+			continue
+		}
 		held := slices.ContainsFunc(fsm.Modes(), func(e fsm.ModeEffect) bool {
 			_, ok := s.HoldAt(now, e.Mode, m.Group, id)
 			return ok
 		})
-		if s.Heir(m) && !held && fsm.Restarting(op) != id && seen.Running == "no" && now.Sub(seen.At) <= freshFor {
+		if !held && fsm.Restarting(op) != id && now.Sub(seen.At) <= freshFor {
 			tasks = append(tasks, forestall.Task{
 				ID:   forestall.TaskID(fmt.Sprintf("%s.start.%d", id, now.Truncate(restartWithin).Unix())),
 				Node: m.Node, Verb: forestall.VerbRestart, Group: m.Group, Resource: id, Epoch: g.Epoch,

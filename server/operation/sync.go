@@ -29,8 +29,8 @@ func SyncTask(g forestall.Group) forestall.TaskID {
 // it and the standbys have caught up, a failover relies only on what both the old and
 // the new set guarantee.
 //
-// While the primary is down, Synchronize starts stopped synchronous standbys so that
-// one can be promoted.
+// While the primary is down, Synchronize starts stopped standbys so that one can be
+// promoted.
 func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step {
 	g, _ := s.Group(id)
 	can := g.Spec.Capabilities()

@@ -57,7 +57,7 @@ func (l *Loop) due(s fsm.State, v scheduler.View, now time.Time, ahead time.Dura
 		}
 	}
 	for g := range s.Groups() {
-		if !g.Spec.Capabilities().Synchronous {
+		if !g.Spec.Capabilities().HoldsData {
 			continue
 		}
 		seen := l.sights(s, g.Spec.ID, operation.SyncTask(g))

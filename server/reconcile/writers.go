@@ -31,12 +31,13 @@ func (l *Loop) fenceable(ctx context.Context, groups []forestall.GroupID, now ti
 	l.flush(ctx, &b)
 }
 
-// synchronize has each writer wait for the standbys that its group asks for.
+// synchronize has each writer wait for the standbys that its group asks for. It also
+// starts the standbys that can replace a failed one.
 func (l *Loop) synchronize(ctx context.Context, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
 	var b batch
 	for g := range s.GroupsIn(groups) {
-		if !g.Spec.Capabilities().Synchronous || g.Recovery != nil {
+		if !g.Spec.Capabilities().HoldsData || g.Recovery != nil {
 			continue
 		}
 		step := operation.Synchronize(s, g.Spec.ID, l.sights(s, g.Spec.ID, operation.SyncTask(g)), now)

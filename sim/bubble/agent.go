@@ -61,7 +61,7 @@ func (a *Agent) Start() {
 	host := a.host
 	log := a.c.log.logger(string(a.Node), a.noticed)
 	parts := agent.Parts{
-		Drivers: map[string]drivers.Driver{"process": a.Driver, "postgres": a.Driver}, // supports synchronous replication
+		Drivers: map[string]drivers.Driver{"process": a.Driver, "postgres": a.Driver, "redis": a.Driver}, // supports synchronous replication
 		Probes:  map[string]probes.Probe{"tcp": a.probe},
 		Router: func(_ string, stands func(forestall.GroupID, uint64) bool, _ func(forestall.Route) routing.Advice) (agent.Router, error) {
 			a.Sink.mu.Lock()
