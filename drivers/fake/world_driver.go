@@ -16,6 +16,7 @@ const (
 	BootTime  = 10 * time.Second // of a VM
 	startTime = time.Second      // of any other workload
 	copyTime  = 3 * time.Second  // of a database
+	hungTime  = 11 * time.Second // until a rejoin kills a standby that does not respond
 	stepTime  = 100 * time.Millisecond
 	// monitorTimeout is how long a status check waits for a workload that does not respond.
 	monitorTimeout = 900 * time.Millisecond
@@ -207,11 +208,17 @@ func (t *task) copyData(ctx context.Context) error {
 		return nil
 	}
 	took := copyTime
-	if t.Position.Known() {
+	switch {
+	case t.Hung:
+		took = hungTime
+	case t.Position.Known():
 		took = startTime
 	}
 	if err := t.sleep(ctx, took); err != nil {
 		return err
+	}
+	if t.Hung && took == hungTime {
+		t.stop(t.instance)
 	}
 	if t.request(t.node, t.ref.Source) != Response {
 		return fmt.Errorf("cannot connect to %s", t.ref.Source)

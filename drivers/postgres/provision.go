@@ -128,6 +128,9 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record) 
 		s, err := look(ctx, ref, p, r.Port)
 		switch {
 		case err != nil:
+			if err := d.killHungStandby(ctx, ref, p, r); err != nil {
+				return err
+			}
 		case s.data.Role == forestall.RoleWriter:
 			return fmt.Errorf("the server is a primary and must be fenced before it can replicate from %s: %w", ref.Source, forestall.ErrRefused)
 		case s.data.Source == ref.Source && r.Source == ref.Source:
