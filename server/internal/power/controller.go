@@ -15,7 +15,10 @@ import (
 
 const (
 	checkEvery = 5 * time.Minute
-	retryAfter = 5 * time.Second
+	// recheckEvery applies to a device whose last use failed. Until it works again, it cannot
+	// be used for a failover.
+	recheckEvery = 15 * time.Second
+	retryAfter   = 5 * time.Second
 	// validFor limits the age of a confirmation, because the host can be powered on again.
 	validFor = 30 * time.Second
 	// inFlight is how long a report may still arrive from a host that is off, and
@@ -48,6 +51,7 @@ type Controller struct {
 	mu        sync.Mutex
 	attempts  map[forestall.NodeID]attempt
 	confirmed map[forestall.NodeID]confirmation
+	failing   map[forestall.NodeID]bool // the last use of the devices failed
 	wrongHost map[forestall.NodeID]bool // the devices were seen to control another host
 }
 
@@ -66,7 +70,8 @@ type confirmation struct {
 func New(cfg Config) *Controller {
 	return &Controller{
 		cfg: cfg, requests: make(chan forestall.NodeID, len(cfg.Devices)),
-		attempts: map[forestall.NodeID]attempt{}, confirmed: map[forestall.NodeID]confirmation{}, wrongHost: map[forestall.NodeID]bool{},
+		attempts: map[forestall.NodeID]attempt{}, confirmed: map[forestall.NodeID]confirmation{},
+		failing: map[forestall.NodeID]bool{}, wrongHost: map[forestall.NodeID]bool{},
 	}
 }
 
@@ -181,25 +186,29 @@ func (c *Controller) verifySilent(ctx context.Context, node forestall.NodeID) er
 }
 
 func (c *Controller) monitor(ctx context.Context) {
-	for ctx.Err() == nil {
+	for round := 0; ctx.Err() == nil; round++ {
 		var checks errgroup.Group
 		checks.SetLimit(maxChecks)
 		for node := range c.cfg.Devices {
-			checks.Go(func() error {
-				err := c.check(ctx, node)
-				c.record(ctx, node, err)
-				return err
-			})
+			if round%int(checkEvery/recheckEvery) == 0 || c.isFailing(node) {
+				checks.Go(func() error {
+					c.record(ctx, node, c.check(ctx, node))
+					return nil
+				})
+			}
 		}
-		pause := checkEvery
-		if checks.Wait() != nil {
-			pause = checkEvery / 10
-		}
+		_ = checks.Wait() // record has published the errors
 		select {
 		case <-ctx.Done():
-		case <-time.After(pause):
+		case <-time.After(recheckEvery):
 		}
 	}
+}
+
+func (c *Controller) isFailing(node forestall.NodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.failing[node] && !c.wrongHost[node]
 }
 
 // check queries the node's devices without changing anything.
@@ -233,6 +242,7 @@ func (c *Controller) record(ctx context.Context, node forestall.NodeID, err erro
 	if c.wrongHost[node] || errors.Is(err, errWrongHost) {
 		c.wrongHost[node], err = true, errWrongHost
 	}
+	c.failing[node] = err != nil
 	c.mu.Unlock()
 	c.cfg.Checked(node, err)
 }

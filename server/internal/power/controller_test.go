@@ -2,8 +2,10 @@ package power
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"os"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,6 +34,27 @@ func TestConfirmationEndsWhenTheAgentReportsAgain(t *testing.T) {
 				t.Errorf("after %s: off is %v: %s", time.Since(began), off, status)
 			}
 			time.Sleep(5 * time.Second)
+		}
+	})
+}
+
+func TestDeviceIsCheckedAgainSoonAfterAFailedPowerOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var failing atomic.Bool
+		c := New(Config{
+			Devices: map[forestall.NodeID][]Device{"n1": {{Agent: write(t, loggingAgent), Options: map[string]string{"plug": write(t, "")}, Timeout: time.Minute}}},
+			Confirm: func(context.Context) error { return errors.New("no quorum") }, Log: slog.New(slog.DiscardHandler),
+			Checked:    func(_ forestall.NodeID, err error) { failing.Store(err != nil) },
+			LastReport: func(forestall.NodeID) time.Time { return time.Time{} },
+		})
+		go c.Run(t.Context())
+		time.Sleep(time.Second)
+		c.Off("n1", time.Now())
+		if time.Sleep(time.Second); !failing.Load() {
+			t.Fatal("the failure was not published")
+		}
+		if time.Sleep(recheckEvery); failing.Load() {
+			t.Error("the device still counts as failing")
 		}
 	})
 }
