@@ -52,7 +52,7 @@ func (k *situation) rules() []rule {
 		switch r.class {
 		case "place":
 			// A move that can start now goes first.
-			free := len(k.standby) == 0 || k.source != nil && !k.failed() && !k.urgent()
+			free := k.source != nil && !k.failed() && !k.urgent() || !slices.ContainsFunc(k.standby, k.mayTakeOver)
 			all = append(all, rule{"adopt", true, func(k *situation) bool { return free && !k.restartable() && k.enlist().act }, (*situation).enlist})
 		case "failed-no-standby":
 			all = append(all,
@@ -68,6 +68,11 @@ func (k *situation) rules() []rule {
 		}
 	}
 	return all
+}
+
+// mayTakeOver reports whether standby m can replace the source, or has had no time to show it.
+func (k *situation) mayTakeOver(m *Member) bool {
+	return !k.failed() && k.source != nil || k.usable(m) || k.reporting(m) && k.in.Now.Sub(m.PhaseSince) < evidenceTTL
 }
 
 // enlist adopts a listed member, or returns one to its standby tier. It takes the one with

@@ -70,7 +70,7 @@ func (k *situation) busy() bool {
 	case op == nil:
 		return false
 	case op.Kind == forestall.Drill:
-		return k.source != nil && !k.failed() && !k.risky() && k.stray() == nil
+		return k.source != nil && !k.failed() && !k.risky() && k.stray() == nil && len(k.broken)+len(k.lost) == 0
 	}
 	repair := proposal{}
 	if len(k.standby) > 0 || k.restartable() || k.irreplaceable() || k.keepsCrashing() || k.mustBeKilled() {
@@ -232,7 +232,7 @@ func (k *situation) stray() *Member {
 	}
 	all := slices.Concat(k.lost, k.broken)
 	all = append(all, slices.DeleteFunc(slices.Clone(k.quar), func(m *Member) bool {
-		return k.sharesHost(m) || !k.wantsBack(m) && (!k.inOneDomain() || k.shared(m.Environment))
+		return k.sharesHost(m) || !k.wantsBack(m) && (!k.inOneDomain() && !k.lacksHotStandby() || k.shared(m.Environment))
 	})...)
 	for _, m := range k.rejoinOrder(all) {
 		// One that fails again and again is tried at the pace of a standby that lost
@@ -264,6 +264,9 @@ func (k *situation) foreign() bool {
 func (k *situation) floorGap() []forestall.StandbyRule {
 	if k.inOneDomain() {
 		return k.permanentRules()
+	}
+	if k.lacksHotStandby() {
+		return k.hotRules()
 	}
 	return k.unmet(func(r forestall.StandbyRule) bool { return r.When.Always })
 }
@@ -358,7 +361,7 @@ func (k *situation) surplus() *Member {
 	var pick *Member
 	for _, m := range k.removable() {
 		kept := k.away() && k.returns() && m.Environment == k.in.Spec.Home
-		if m.Claim != "" || kept || k.lastRemote(m) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) <= 0 || k.in.Now.Sub(later(m.PhaseSince, m.ReadyAt)) < k.pol.MinKeep.D() {
+		if m.Claim != "" || kept || k.lastRemote(m) || k.lastHot(m) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) <= 0 || k.in.Now.Sub(later(m.PhaseSince, m.ReadyAt)) < k.pol.MinKeep.D() {
 			continue
 		}
 		if pick == nil || k.old(m) && !k.old(pick) || k.old(m) == k.old(pick) && m.ReadyAt.After(pick.ReadyAt) {
