@@ -102,7 +102,7 @@ func (t *task) sleep(ctx context.Context, d time.Duration) error {
 
 // up starts or resumes the instance, and waits until it responds. A writer needs its lease.
 func (t *task) up(ctx context.Context, active bool) error {
-	for t.Hung {
+	for t.Hung && t.ref.Spec.Process == nil { // the process driver only connects
 		if err := t.sleep(ctx, time.Second); err != nil {
 			return fmt.Errorf("%s does not respond: %w", t.ID, err)
 		}

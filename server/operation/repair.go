@@ -191,6 +191,8 @@ func (r run) drill() Step {
 	switch {
 	case bad != "":
 		return r.fail("drill of %s: %s", r.dst.ID, bad)
+	case !done && r.lost(r.dst): // this says nothing about the copy, so the drill has not failed
+		return do(fsm.EndOperation{ID: r.op.ID, State: forestall.Cancelled, Error: "the agent on " + string(r.dst.Node) + " stopped reporting"})
 	case !done:
 		return r.inFlight(t, res)
 	}

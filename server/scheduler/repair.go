@@ -23,9 +23,11 @@ func (k *situation) failedRejoins(m *Member) int {
 	return failures
 }
 
-// repairable reports whether m should be restarted on its own data instead of replaced.
+// repairable reports whether m should be restarted on its own data instead of replaced. A rejoin
+// does not restart a service that is running, so it cannot repair one that fails its probes.
 func (k *situation) repairable(m *Member) bool {
-	return k.in.Spec.WriterPolicy != forestall.Multi && k.failedRejoins(m) < rejoinTries
+	hung := !k.in.Spec.Capabilities().HoldsData && m.Health == forestall.Broken && k.running(m) && slices.Contains(m.Seen.FailingFrom, m.Node)
+	return k.in.Spec.WriterPolicy != forestall.Multi && k.failedRejoins(m) < rejoinTries && !hung
 }
 
 // partitioned reports whether a rejoin of m should wait because its node cannot reach the

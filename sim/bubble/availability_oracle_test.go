@@ -17,6 +17,8 @@ const (
 	recoveryBound = 45 * time.Second
 	// slowCommandTime is the documented time for which a single-threaded server may be unresponsive.
 	slowCommandTime = time.Minute
+	// peerLossTime is how long the servers may take to learn that a node is down for all others too.
+	peerLossTime = 30 * time.Second
 	// restoreBound is the time from the last repair to full protection.
 	restoreBound = 5 * time.Minute
 	// settleTime is how long a change may take to reach the routers, the displayed protection
@@ -39,6 +41,10 @@ type groupTruth struct {
 	*truth
 	fake.Workload
 	spec forestall.GroupSpec // with defaults
+	// peers lists where the other instances were when the servers last reached the writer.
+	// alone is true if all of those had been down for peerLossTime.
+	peers []string
+	alone bool
 }
 
 func (g groupTruth) single() bool     { return g.spec.WriterPolicy != forestall.Multi }
@@ -134,12 +140,27 @@ func (g groupTruth) fence() string {
 		return ""
 	case g.truth.managed[w.Location] && !can.Unmanaged:
 		return fmt.Sprintf("the agent on %s can stop %s", w.Location, w.ID)
-	case can.Fenceable:
+	case can.Fenceable && (g.alone || slices.ContainsFunc(g.peers, func(p string) bool { return g.truth.managed[p] })):
+		// Under on_control_loss failsafe, peers that the servers cannot reach may extend the lease.
 		return fmt.Sprintf("%s stops when its lease expires", w.ID)
 	case !g.usable[w.Location] && g.canPowerOff(g.named[w.Location]): // a usable host may serve other groups
 		return w.Location + " can be powered off"
 	}
 	return ""
+}
+
+// trackPeers updates what the writer can know about the other instances.
+func (g *groupTruth) trackPeers(downSince map[string]time.Time) {
+	if !g.single() || !g.truth.managed[g.Writer.Location] {
+		return
+	}
+	g.peers, g.alone = g.peers[:0], true
+	for _, i := range g.Instances {
+		if i.Location != g.Writer.Location {
+			since, down := downSince[i.Location]
+			g.peers, g.alone = append(g.peers, i.Location), g.alone && down && g.now.Sub(since) >= peerLossTime
+		}
+	}
 }
 
 // fenceable reports whether the hardware allows a failover from the current host. A writer
@@ -206,7 +227,8 @@ func (g groupTruth) promotable() string {
 	}
 	lossless := w.Waits.K > 0 && confirmed > len(w.Waits.Members)-w.Waits.K && best.Has == g.Acknowledged && g.AcknowledgedAt.Sub(g.WaitsSince) >= settleTime
 	// The consent to data loss covers recent writes, not all that a stopped standby has missed.
-	current := !best.Resting && g.Acknowledged-best.Has <= uint64(settleTime/checkInterval)
+	// Without persistence, a standby that has stopped has nothing left.
+	current := !best.Resting && g.Acknowledged-best.Has <= uint64(settleTime/checkInterval) && (best.PID != 0 || !g.spec.Capabilities().Volatile)
 	accepted := current && g.spec.Capabilities().Sync.Standbys == 0 && g.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
 	if best.ID == "" || !lossless && !accepted || !g.canAcknowledge(best) {
 		return ""

@@ -63,6 +63,7 @@ type availabilityCheck struct {
 	changedAt    time.Time // the latest fault, repair or boot
 	dialedAt     time.Time
 	usableSince  map[string]time.Time
+	downSince    map[string]time.Time
 	managedSince map[string]time.Time
 	history      []string
 	violations   []violation
@@ -94,7 +95,10 @@ type violation struct {
 }
 
 func newAvailabilityCheck(t *testing.T, l layout) *availabilityCheck {
-	c := &availabilityCheck{simulatedFleet: startFleet(t, l), began: time.Now(), usableSince: map[string]time.Time{}, managedSince: map[string]time.Time{}}
+	c := &availabilityCheck{
+		simulatedFleet: startFleet(t, l), began: time.Now(),
+		usableSince: map[string]time.Time{}, downSince: map[string]time.Time{}, managedSince: map[string]time.Time{},
+	}
 	for _, plan := range l.groups {
 		c.watched = append(c.watched, &watchedGroup{plan: plan, groupTruth: groupTruth{spec: plan.WithDefaults()}})
 	}
@@ -240,6 +244,7 @@ func (c *availabilityCheck) tick() {
 	now := c.observe()
 	for _, g := range c.watched {
 		g.truth, g.Workload = now, c.world.Workload(g.spec.ID)
+		g.trackPeers(c.downSince)
 		for _, i := range g.Instances {
 			now.used[i.Location]++
 		}
@@ -282,6 +287,11 @@ func (c *availabilityCheck) observe() *truth {
 	for _, p := range c.locations {
 		track(t.usable, c.usableSince, p.name, c.usable(p))
 		track(t.managed, c.managedSince, p.name, c.managed(p))
+		if t.usable[p.name] {
+			delete(c.downSince, p.name)
+		} else if c.downSince[p.name].IsZero() {
+			c.downSince[p.name] = t.now
+		}
 		if t.managed[p.name] && t.now.Sub(c.managedSince[p.name]) >= settleTime {
 			t.routers = append(t.routers, p)
 		}

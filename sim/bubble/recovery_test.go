@@ -28,10 +28,30 @@ func TestSingleWriterFailsOverAfterAllItsStandbysWereLost(t *testing.T) {
 			g.Standbys = []forestall.StandbyRule{{Environment: "west", Tier: forestall.Hot, Count: 1, When: forestall.StandbyWhen{Always: true}}}
 		})
 		newAvailabilityCheck(t, layout{environments: []string{"east", "west"}, hostsEach: 3, groups: []groupPlan{g}}).run([]faultStep{
-			{kind: environmentPower, standby: true, lasts: 20 * time.Second, stays: true},
+			{kind: environmentPower, standby: true, lasts: peerLossTime + time.Second, stays: true},
 			{kind: hostPower, lasts: 10 * time.Second, await: true},
 		})
 	})
+}
+
+func TestHungStandbyIsRepairedBeforeItIsNeeded(t *testing.T) {
+	hot := []forestall.StandbyRule{{Environment: "west", Tier: forestall.Hot, Count: 1, When: forestall.StandbyWhen{Always: true}}}
+	for name, change := range map[string]func(*groupPlan){
+		"single-writer service": func(g *groupPlan) { g.WriterPolicy, g.Standbys = forestall.Single, hot },
+		"synchronous database": func(g *groupPlan) {
+			g.Kind, g.Driver, g.WriterPolicy, g.Process, g.Probes, g.Standbys = forestall.Database, "postgres", "", nil, nil, hot
+			g.Postgres = &forestall.PostgresSpec{PasswordFile: missingFile, Sync: 1}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newAvailabilityCheck(t, layout{environments: []string{"east", "west"}, hostsEach: 1, groups: []groupPlan{shop(change)}})
+				protected := c.awaitProtection()
+				c.perform(faultStep{kind: instanceHang, standby: true, lasts: 10 * time.Second}) // nobody repairs it
+				c.restore("not restored", protected)
+			})
+		})
+	}
 }
 
 // TestRecoveryWithoutAHotStandby holds fixed scenarios to the oracle of TestGeneratedFleets.
