@@ -172,8 +172,18 @@ func (k *situation) mayPassSoon(veto forestall.Guard, p proposal) bool {
 	case "destination-ready", "destination-capacity":
 		return p.place == nil && slices.ContainsFunc(k.in.Members, func(m Member) bool {
 			rejoins := m.Phase == forestall.Quarantine && k.in.Spec.Capabilities().HoldsData
-			return (m.Role == forestall.RoleStandby || m.Phase == forestall.Provisioning || rejoins) && k.site(&m).Connected && !k.site(&m).shuttingDown()
+			stays := k.site(&m).Connected && !k.site(&m).shuttingDown()
+			return (m.Role == forestall.RoleStandby || m.Phase == forestall.Provisioning || rejoins) && (stays || k.mayBeRebooting(&m, p.source))
 		})
 	}
 	return false
+}
+
+// mayBeRebooting reports whether the host of a database's copy has just disconnected, other than
+// by shutting down together with that of source. If source stopped now, that copy would return
+// without its latest writes.
+func (k *situation) mayBeRebooting(m, source *Member) bool {
+	n := k.site(m)
+	return k.in.Spec.Capabilities().HoldsData && !n.Connected && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) < k.pol.HoldDown.D() &&
+		n.ShutdownSince.Before(k.site(source).ShutdownSince.Add(-evidenceTTL))
 }

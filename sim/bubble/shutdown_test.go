@@ -147,6 +147,29 @@ func TestShutdownWithoutHandOverStopsAndResumes(t *testing.T) {
 	}
 }
 
+func TestShutdownWaitsForRebootingStandby(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, data, writer, standby := paired(t, replicated(0, 1))
+		spec := c.Group("db").Spec
+		spec.Policy.HoldDown = forestall.Duration(time.Minute)
+		c.Apply(spec)
+		c.On(standby.Node).Crash(false)
+		time.Sleep(10 * time.Second)
+		var booting sync.WaitGroup
+		defer booting.Wait()
+		booting.Go(func() {
+			time.Sleep(10 * time.Second)
+			c.On(standby.Node).Start()
+		})
+		shutDown(c, c.On(writer.Node), 55*time.Second, "db: waiting for guard destination-ready")
+		if at := activeNode(c, "db"); at != standby.Node {
+			t.Fatalf("db is active on %q%s", at, c.describe())
+		}
+		goesOn(c, data, data.Written())
+	})
+}
+
 func TestAllHostsShutDownTogether(t *testing.T) {
 	for _, stagger := range []time.Duration{0, 20 * time.Millisecond, 300 * time.Millisecond, 2 * time.Second} {
 		t.Run(stagger.String(), func(t *testing.T) {
