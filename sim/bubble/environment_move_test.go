@@ -15,6 +15,7 @@ import (
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers/fake"
 	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/server/fsm"
 )
 
 const sampleEvery = 100 * time.Millisecond
@@ -101,7 +102,8 @@ func (r *rehearsal) pass(d time.Duration) {
 		r.switchPower(false)
 		r.world.Write()
 		for _, g := range r.groups {
-			if r.servedIn(g.ID) == "" {
+			blocked := g.Capabilities().Sync.Standbys > 0 && time.Since(r.world.Workload(g.ID).AcknowledgedAt) >= sampleEvery
+			if blocked || r.servedIn(g.ID) == "" {
 				r.down[g.ID] += sampleEvery
 			}
 		}
@@ -220,7 +222,10 @@ func TestEnvironmentFailoverAndFailbackOfWorkingGroups(t *testing.T) {
 		}
 
 		r.request(moveRequest(forestall.Failover))
-		r.until(10*time.Second, "the database's move", func() bool { return r.lastMove("db").State.Final() })
+		r.until(10*time.Second, "the database's move", func() bool {
+			m, _ := r.State().LatestMove("east")
+			return slices.ContainsFunc(m.Groups, func(g fsm.GroupMove) bool { return g.Group == "db" && g.State == "moved" })
+		})
 		databaseDown := r.down["db"]
 		leader := string(r.Leader().ID)
 		r.setPower(leader, false)
@@ -359,6 +364,27 @@ func TestLostEnvironmentWaitsForOneApproval(t *testing.T) {
 		r.request(moveRequest(forestall.Failback))
 		r.report("succeeded")
 		r.wantIn("east", "db", "app", "a", "b", "c", "async", "vm")
+	})
+}
+
+func TestEnvironmentReportCountsBlockedCommits(t *testing.T) {
+	strict := movableDatabase("strict", 1)
+	strict.Postgres.SyncPolicy = forestall.StrictSync
+	rehearse(t, false, []forestall.GroupSpec{movableDatabase("db", 1), strict}, func(t *testing.T, r *rehearsal) {
+		r.requireApproval()
+		for _, a := range r.Agents { // no host is left for a standby
+			if a.Node != withRole(r.State(), "strict", forestall.RoleStandby).Node && a.Node != withRole(r.State(), "db", forestall.RoleStandby).Node {
+				r.setPower(string(a.Node), false)
+			}
+		}
+		hold(r.Cluster, forestall.Pause, "strict")
+		r.pass(20 * time.Second)
+		r.request(moveRequest(forestall.Failover))
+		report := r.report("incomplete")
+		r.wantMeasured(wantGroup(t, report, "db", "moved failover", ""), 3*time.Second, "none")
+		if g := wantGroup(t, report, "strict", "blocked", "commits are waiting"); !g.GetDown() {
+			t.Errorf("it accepts no commits, but the report has: %v", g)
+		}
 	})
 }
 

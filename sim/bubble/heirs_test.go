@@ -41,7 +41,7 @@ func TestAsynchronousStandbyThatReturnsAlone(t *testing.T) {
 				placed(c, spec)
 				quiet(c, data, 1)
 				known(c)
-				primary, standby := withRole(c.State(), forestall.RoleWriter), withRole(c.State(), forestall.RoleStandby)
+				primary, standby := withRole(c.State(), "db", forestall.RoleWriter), withRole(c.State(), "db", forestall.RoleStandby)
 				c.On(standby.Node).Crash(false)
 				time.Sleep(tt.outlived)
 				c.On(primary.Node).Crash(false)
@@ -56,7 +56,7 @@ func TestAsynchronousStandbyThatReturnsAlone(t *testing.T) {
 	}
 }
 
-func withRole(s fsm.State, role forestall.Role) forestall.Resource {
-	all := s.ResourcesOf("db")
+func withRole(s fsm.State, g forestall.GroupID, role forestall.Role) forestall.Resource {
+	all := s.ResourcesOf(g)
 	return all[slices.IndexFunc(all, func(r forestall.Resource) bool { return r.Role == role })]
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
 )
 
 const (
@@ -81,12 +82,16 @@ func Survey(in Input, m fsm.Move) (records []fsm.GroupMove, steps []Step) {
 		}
 	}
 	steps = Plan(in, jobOf(in.State, m), open)
-	for _, step := range steps {
+	for n, step := range steps {
 		i, known := at[step.Group]
 		if !known {
 			i, records = len(records), append(records, in.newRecord(step.Group))
 		}
 		rec := in.measure(records[i])
+		if g, _ := in.State.Group(step.Group); step.State == Moved && m.State == fsm.MoveRunning && !rec.DownSince.IsZero() && operation.Lacking(in.State, g) > 0 {
+			step = in.awaitCommits(step, rec.DownSince)
+			steps[n] = step
+		}
 		rec.State, rec.From, rec.To, rec.Detail = step.State, cmp.Or(rec.From, step.From), step.To, truncate(step.Detail)
 		switch {
 		case step.State == Moved:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
 )
 
 // The values of fsm.GroupMove.DataLoss, from best to worst.
@@ -48,7 +49,19 @@ func (in Input) measure(rec fsm.GroupMove) fsm.GroupMove {
 			failed = append(failed, r)
 		}
 	}
+	promoted := rec.DataLoss != "" && len(working) == 1 && g.Spec.Capabilities().Sync.Standbys > 0
 	switch {
+	case promoted && operation.Lacking(in.State, g) > 0: // clients can connect, but cannot commit
+		if rec.DownSince.IsZero() {
+			rec.DownSince = working[0].PhaseSince
+		}
+	case promoted && rec.DownSince.Equal(working[0].PhaseSince):
+		resumed := in.Now
+		if g.Sync.Since.After(rec.DownSince) {
+			resumed = g.Sync.Since
+		}
+		rec.Downtime += forestall.Duration(resumed.Sub(rec.DownSince))
+		rec.DownSince = time.Time{}
 	case isMove(running.Kind) && running.Kind != forestall.Failover: // its steps show the interruption
 	case len(working) == 0 && rec.DownSince.IsZero():
 		for _, r := range failed {
@@ -62,6 +75,17 @@ func (in Input) measure(rec fsm.GroupMove) fsm.GroupMove {
 		rec.Behind = in.behind(failed[0])
 	}
 	return rec
+}
+
+// awaitCommits returns the step of a group that has moved, but whose new primary has waited for
+// a synchronous standby since the given time.
+func (in Input) awaitCommits(step Step, since time.Time) Step {
+	g, _ := in.State.Group(step.Group)
+	step.State, step.Detail = Moving, step.Detail+"; commits are waiting for a synchronous standby"
+	if !g.Spec.Capabilities().Sync.Degrades && g.Operation == "" && in.Now.Sub(since) > patience {
+		step.State, step.Detail = Blocked, step.Detail+"; add one, or change the group's sync_policy"
+	}
+	return step
 }
 
 // failedAt returns the first sign of the failure of r.
