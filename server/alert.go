@@ -276,7 +276,7 @@ func (p picture) floorLost(g forestall.Group) int {
 		return 0
 	}
 	for _, r := range p.state.ResourcesOf(g.Spec.ID) {
-		if seen := p.view.Seen[r.ID]; r.Role == forestall.RoleStandby && (seen.Ready || seen.Running == "yes" && p.state.Successor(r)) {
+		if seen := p.view.Seen[r.ID]; r.Role == forestall.RoleStandby && (seen.Ready || seen.Running == "yes" && p.state.Successor(r, seen.Flushing)) {
 			return 0
 		}
 	}

@@ -13,23 +13,27 @@ const lostTogether = 10 * time.Second
 
 // Successor reports whether r is a standby that may replace its failed primary without being
 // ready: a synchronous one (see Heir), or an asynchronous one whose data loss is accepted.
-func (s State) Successor(r forestall.Resource) bool { return s.Heir(r) || s.asyncHeir(r) }
+// flushing tells whether r has kept up with the primary's log, however far its replay lags.
+func (s State) Successor(r forestall.Resource, flushing bool) bool {
+	return s.Heir(r) || s.asyncHeir(r, flushing)
+}
 
 // asyncHeir reports whether r is an asynchronous standby that worked until its primary
 // failed, in a group whose spec accepts the loss of unreplicated writes. That consent does
 // not cover a standby that failed earlier, or whose data was only in memory.
-func (s State) asyncHeir(r forestall.Resource) bool {
+func (s State) asyncHeir(r forestall.Resource, flushing bool) bool {
 	g, _ := s.Group(r.Group)
 	can := g.Spec.Capabilities()
 	if !can.HoldsData || can.Sync.Standbys > 0 || can.Volatile || can.FixedMembers || g.Spec.Policy.AutonomyFor[forestall.Failover] != forestall.Auto {
 		return false
 	}
-	if r.Role != forestall.RoleStandby || r.Phase != forestall.Steady || r.Tier != forestall.Hot || !r.StaleSince.IsZero() {
+	current := r.Phase == forestall.Steady || r.Phase == forestall.Provisioning && flushing
+	if r.Role != forestall.RoleStandby || !current || r.Tier != forestall.Hot || !r.StaleSince.IsZero() {
 		return false
 	}
 	op, _ := s.Operation(g.Operation)
 	return slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool {
 		primary := m.Role == forestall.RoleWriter || op.Kind == forestall.Failover && op.Source == m.ID
-		return primary && m.Health == forestall.Broken && (r.Health != forestall.Broken || m.HealthSince.Sub(r.HealthSince) <= lostTogether)
+		return primary && m.Health == forestall.Broken && (flushing || r.Health != forestall.Broken || m.HealthSince.Sub(r.HealthSince) <= lostTogether)
 	})
 }

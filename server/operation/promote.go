@@ -127,7 +127,7 @@ func startHeirs(s fsm.State, g forestall.Group, v View, now time.Time) []foresta
 	var tasks []forestall.Task
 	for _, m := range s.ResourcesOf(g.Spec.ID) {
 		id, seen := m.ID, v.Seen[m.ID]
-		if seen.Running != "no" || !s.Successor(m) {
+		if seen.Running != "no" || !s.Successor(m, false) {
 			continue
 		}
 		held := slices.ContainsFunc(fsm.Modes(), func(e fsm.ModeEffect) bool {

@@ -59,7 +59,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 		one.adrift, one.legacy, one.holdsData = !writing[r.Group], !s.Has(fsm.Availability), holdsData[r.Group]
 		if one.adrift && r.Role == forestall.RoleStandby {
 			claim, _ := s.Operation(r.Claim)
-			one.heir = s.Successor(r) && (r.Claim == "" || moves(claim.Kind)) || moves(claim.Kind) && r.Phase == forestall.Steady
+			one.heir = s.Successor(r, v.Seen[r.ID].Flushing) && (r.Claim == "" || moves(claim.Kind)) || moves(claim.Kind) && r.Phase == forestall.Steady
 		}
 		all = append(all, one)
 	}
@@ -320,7 +320,7 @@ func (p *patient) lostReadiness() (fsm.Transition, bool) {
 func (p *patient) readyAgain() (fsm.Transition, bool) {
 	back := p.Role == forestall.RoleStandby && p.Claim == "" && p.visible() && p.seen.Ready && recent(p.seen.ReadyAt, p.now) && !p.gone() && !p.stuck()
 	if !back && p.canSucceed() {
-		return fsm.Transition{Resource: p.ID, Trigger: fsm.T2, ReadyAt: p.seen.At, Reason: "synchronous standby of a primary that is down"}, true
+		return fsm.Transition{Resource: p.ID, Trigger: fsm.T2, ReadyAt: p.seen.At, Reason: "has the log of a primary that is down"}, true
 	}
 	if !back {
 		return fsm.Transition{}, false

@@ -1,0 +1,32 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/forestall/forestall"
+)
+
+func TestUnreadyAsynchronousStandbyIsASuccessorWhileItFlushes(t *testing.T) {
+	for _, consent := range []bool{true, false} {
+		r := newReplica(t)
+		r.world()
+		s := spec("db", forestall.Single)
+		s.Driver, s.Postgres = "postgres", &forestall.PostgresSpec{}
+		if consent {
+			s.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
+		}
+		r.setSpec(s)
+		r.carrier("db", "db-1", "e1")
+		r.standby("db", "db-2", "w1")
+		r.must(Transition{Resource: "db-2", Trigger: T3, Phase: forestall.Provisioning})
+		if r.s.Successor(r.resource("db-2"), true) {
+			t.Error("it is a successor although the primary works")
+		}
+		r.health("db-1", T7)
+		for _, flushing := range []bool{true, false} {
+			if got := r.s.Successor(r.resource("db-2"), flushing); got != (consent && flushing) {
+				t.Errorf("consent %v, flushing %v: successor %v", consent, flushing, got)
+			}
+		}
+	}
+}
