@@ -427,6 +427,9 @@ func softly(ctx context.Context, ref drivers.Ref, p place, q procset.Proc, grace
 	if err != nil { // then its end says nothing of its last write
 		final = forestall.Position{}
 	}
+	if final.Known() {
+		skipSilentReplicas(ctx, ref, p, final.Offset)
+	}
 	if q.Signal(unix.SIGTERM) != nil || q.Ended(ctx) != nil {
 		return forestall.Position{}
 	}
