@@ -68,6 +68,8 @@ func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestal
 	switch {
 	case clock == nil:
 		return nil, forestall.ErrNotLeader
+	case mayBeAssumed(ctx, s, clock, req):
+		return nil, errElsewhere
 	case s.Recovers(ask.Group) && (!known || r.Node == node):
 		grant := reconcile.Renew(s, clock, ask, time.Now())
 		if grant.Unknown { // routers ask the writer's own agent then
@@ -82,6 +84,12 @@ func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestal
 		return nil, fmt.Errorf("renew for %q on %q: %w", req.GetResource(), node, forestall.ErrPermissionDenied)
 	}
 	grant := reconcile.Renew(s, clock, ask, time.Now())
+	if grant.Unknown {
+		return nil, fmt.Errorf("renew for %q: %w: %s", ask.Resource, forestall.ErrUnavailable, grant.Reason)
+	}
+	if d, assumed := s.Assumed(ask.Group); assumed && ask.Holds && grant.TTL > 0 {
+		b.federation.continuity.renewed.Store(d.Group, d.Index)
+	}
 	m := renewal(grant.TTL > 0, grant.TTL, grant.Reason)
 	m.OnControlLoss, m.Revision, m.Members = grant.OnControlLoss, grant.Revision, members(s, grant.Members)
 	return m, nil

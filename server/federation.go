@@ -48,6 +48,7 @@ type federation struct {
 	reports localReports
 
 	inventories inventories
+	continuity  continuity
 
 	localChanged, logChanged chan struct{}
 	changing                 chan struct{} // held while the leader joins, leaves or transfers groups
@@ -182,6 +183,7 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 	}
 	running.Go(func() { _ = pool.Run(ctx) })
 	running.Go(func() { f.joinPool(ctx, pool) })
+	running.Go(func() { f.confirmCopy(ctx) })
 	return log.node.Run(ctx, log.leadFederation)
 }
 

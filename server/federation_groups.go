@@ -216,11 +216,11 @@ func (f *federation) reclaim(ctx context.Context, since map[forestall.GroupID]ti
 		return err
 	}
 	log := f.state()
-	maps.DeleteFunc(since, func(id forestall.GroupID, _ time.Time) bool { return !sites.Confined(log, id, f.name) })
+	maps.DeleteFunc(since, func(id forestall.GroupID, _ time.Time) bool { return !log.Confined(id, f.name) })
 	var refusals []error
 	for g := range log.Groups() {
 		id := g.Spec.ID
-		if !sites.Confined(f.state(), id, f.name) {
+		if !f.state().Confined(id, f.name) {
 			continue
 		}
 		if since[id].IsZero() {

@@ -16,16 +16,21 @@ import (
 // it. Its own agents still report on the cross-site resources that they run.
 
 // localReports holds what this datacenter's agents last observed of their cross-site resources.
-type localReports struct{ byNode sync.Map }
+type localReports struct {
+	byNode sync.Map // localReport
+	epochs sync.Map // Hello.epochs
+}
 
 type localReport struct {
 	at      time.Time
 	stopped map[forestall.ResourceID]bool
+	glass   bool // a resource was promoted with break-glass
 }
 
 func (l *localReports) note(node forestall.NodeID, observed []*forestallpb.Observed) {
-	r := localReport{time.Now(), map[forestall.ResourceID]bool{}}
+	r := localReport{at: time.Now(), stopped: map[forestall.ResourceID]bool{}}
 	for _, o := range observed {
+		r.glass = r.glass || o.GetGlass() != nil
 		r.stopped[forestall.ResourceID(o.GetResource())] = o.GetRunning() == "no" || o.GetData().GetRole() == string(forestall.RoleStandby)
 	}
 	if len(observed) > 0 {
@@ -39,6 +44,19 @@ func (l *localReports) stopped(r forestall.Resource) bool {
 	return time.Since(report.at) <= evidence.TTL && report.stopped[r.ID]
 }
 
+// epoch returns the highest epoch of a group that a node knew when it connected. It omits nodes with
+// a break-glass promotion, for which an operator must decide in any case.
+func (l *localReports) epoch(group forestall.GroupID) (highest uint64) {
+	for node, stored := range l.epochs.Range {
+		last, _ := l.byNode.Load(node)
+		epochs, _ := stored.(map[string]uint64)
+		if report, _ := last.(localReport); !report.glass {
+			highest = max(highest, epochs[string(group)])
+		}
+	}
+	return highest
+}
+
 // isolationAlerts raises GroupDown for the cross-site groups whose active instances are all in
 // this datacenter and have stopped, while the federation log cannot do so.
 func (f *federation) isolationAlerts() (all []forestall.Alert) {
@@ -47,7 +65,7 @@ func (f *federation) isolationAlerts() (all []forestall.Alert) {
 	}
 	log := f.state()
 	for g := range log.Groups() {
-		if why := f.downHere(log, g); why != "" {
+		if why := f.downHere(log, g); why != "" && !f.assumed(g.Spec.ID) {
 			all = append(all, forestall.Alert{Name: groupDown, Group: g.Spec.ID, Severity: "critical", Summary: fmt.Sprintf(
 				"%s is down in %s: %s, and no leader of the federation log is reachable; check whether another datacenter has taken over", g.Spec.ID, f.name, why)})
 		}

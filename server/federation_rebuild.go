@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -79,10 +80,19 @@ func needsInventories(log fsm.State) bool {
 
 // noteInventory keeps the cross-site part of an agent's first message.
 func (f *federation) noteInventory(node forestall.NodeID, h *forestallpb.Hello) {
-	if !needsInventories(f.state()) {
+	local := f.local.node.State()
+	if !needsInventories(f.state()) || len(local.Delegations()) > 0 { // the groups are about to be given up
 		return
 	}
-	h, groups := proto.CloneOf(h), crossSiteGroups(h)
+	h = proto.CloneOf(h)
+	for _, x := range h.GetHoldings() {
+		// A group that was assumed has this datacenter's names.
+		var spec forestall.GroupSpec
+		if r := x.GetResource(); local.Shares(forestall.GroupID(r.GetGroup())) && r.GetEnvironment() == h.GetEnvironment() && json.Unmarshal(x.GetSpec(), &spec) == nil {
+			r.Environment, x.Spec = string(f.qualified(forestall.EnvironmentID(r.GetEnvironment()))), specJSON(sites.Rename(f.qualified).Spec(spec))
+		}
+	}
+	groups := crossSiteGroups(h)
 	h.Holdings = slices.DeleteFunc(h.Holdings, func(x *forestallpb.Holding) bool {
 		return !slices.Contains(groups, forestall.GroupID(x.GetResource().GetGroup()))
 	})

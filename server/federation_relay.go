@@ -29,6 +29,23 @@ type relay struct {
 	mu   sync.Mutex // guards all below, and the fields of each tap
 	taps map[forestall.NodeID]*tap
 	send func(*forestallpb.RelayRequest) // nil while there is no link
+	// heard is when the leader last sent a message, and since is when it began to after a gap.
+	since, heard time.Time
+}
+
+func (r *relay) contact() (since, last time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.since, r.heard
+}
+
+// reopen starts new sessions, in which the leader sends each node its whole assignment.
+func (r *relay) reopen() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, t := range r.taps {
+		t.open = false
+	}
 }
 
 // exchange runs one end of a relay stream, until it fails, the peer is silent or wanted returns
@@ -137,6 +154,10 @@ func (f *federation) deliver(ctx context.Context, r *forestallpb.RelayResponse, 
 	}
 	f.relay.mu.Lock()
 	defer f.relay.mu.Unlock()
+	if time.Since(f.relay.heard) > relayTimeout {
+		f.relay.since = time.Now()
+	}
+	f.relay.heard = time.Now()
 	switch t := f.relay.taps[forestall.NodeID(r.GetNode())]; {
 	case r.GetNode() == "":
 		for _, t := range f.relay.taps {
@@ -187,6 +208,7 @@ type tap struct {
 	ack             *forestallpb.ReportAck
 	tasks           map[string]bool // relayed and not finished
 	withdrawn       string          // groups that the node was told to drop
+	cleared         bool            // the node was told to discard its assignment from the federation log
 }
 
 // tap wraps an agent's stream. The caller must call end when the stream has ended.
@@ -222,6 +244,7 @@ func (t *tap) Recv() (*forestallpb.ConnectRequest, error) {
 	s := t.f.local.node.State()
 	if h := m.GetHello(); h != nil && t.hello == nil {
 		t.f.noteInventory(t.node, h)
+		t.f.reports.epochs.Store(t.node, h.GetEpochs())
 		h.Holdings = slices.DeleteFunc(h.Holdings, func(x *forestallpb.Holding) bool { return s.Shares(forestall.GroupID(x.GetResource().GetGroup())) })
 		t.hello = h
 		return m, err
@@ -259,6 +282,10 @@ func (t *tap) report(s fsm.State, r *forestallpb.Report) {
 	}
 	out.ShuttingDown, out.StoppedByShutdown = r.GetShuttingDown(), r.GetStoppedByShutdown()
 	t.f.reports.note(t.node, out.GetObserved())
+	if !t.cleared && !t.open && len(s.Delegations()) > 0 { // it would replace an assumed group after its return
+		t.cleared = true
+		t.assign(&forestallpb.Assignment{FederationCa: []byte(bundlesOf(s.Federation()))})
+	}
 	if t.f.state().Federation().Rebuilding { // the log cannot yet tell a node what to keep
 		return
 	}

@@ -8,11 +8,15 @@ import (
 
 	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/wan"
+	"github.com/forestall/forestall/server/lease"
 )
 
 // errElsewhere neither grants nor refuses a lease, so the writer follows on_control_loss.
@@ -35,6 +39,38 @@ func renewedElsewhere(s fsm.State, req *forestallpb.RenewRequest) bool {
 	return s.Shares(id) || req.GetCrossSite() && s.Recovers(id)
 }
 
+// unassumedHeader is the metadata with which a datacenter's leader confirms that it had not assumed
+// the group when a renewal arrived. Otherwise both logs could grant the lease at the same time.
+const unassumedHeader = "forestall-unassumed"
+
+// routeRenewal returns the connection on which to forward a lease request for a cross-site group, or
+// nil if this datacenter's leader must see it first.
+func (f *federation) routeRenewal(ctx context.Context, req *forestallpb.RenewRequest) (grpc.ClientConnInterface, error) {
+	id, unassumed := forestall.GroupID(req.GetGroup()), false
+	if _, delegated := f.state().Delegated(id); delegated && req.GetResource() != "" {
+		if f.behind() {
+			return nil, nil
+		}
+		s, err := f.local.node.Read(ctx, consensus.Linearizable)
+		unassumed = err == nil && s.Shares(id)
+	}
+	conn, err := f.toLeader(wan.Log)
+	return renewals{conn, &f.epochs, unassumed}, err
+}
+
+// mayBeAssumed reports whether the federation log cannot answer a lease request, because the group's
+// datacenter may be granting the lease. A new leader does not know whether the epoch is still in use.
+func mayBeAssumed(ctx context.Context, s fsm.State, clock *lease.Clock, req *forestallpb.RenewRequest) bool {
+	id := forestall.GroupID(req.GetGroup())
+	if _, delegated := s.Delegated(id); !delegated {
+		return false
+	}
+	if req.GetResource() == "" {
+		return clock.Granted(id) != req.GetEpoch()
+	}
+	return len(metadata.ValueFromIncomingContext(ctx, unassumedHeader)) == 0
+}
+
 // epochCache lets all routers of a datacenter share one epoch check across the WAN.
 type epochCache struct {
 	calls  singleflight.Group
@@ -55,12 +91,16 @@ func (c epochCheck) left() time.Duration {
 // renewals forwards lease requests to the federation log. A writer's own are never cached.
 type renewals struct {
 	grpc.ClientConnInterface
-	cache *epochCache
+	cache     *epochCache
+	unassumed bool // see unassumedHeader
 }
 
 func (r renewals) Invoke(ctx context.Context, method string, in, out any, options ...grpc.CallOption) error {
 	req, _ := in.(*forestallpb.RenewRequest)
 	resp, _ := out.(*forestallpb.RenewResponse)
+	if r.unassumed {
+		ctx = metadata.AppendToOutgoingContext(ctx, unassumedHeader, "true")
+	}
 	if req.GetResource() != "" {
 		return r.ClientConnInterface.Invoke(ctx, method, in, out, options...)
 	}

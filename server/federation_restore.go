@@ -37,15 +37,23 @@ func (f *federation) confirmGroups(ctx context.Context) error {
 	if len(ids) == 0 || !f.state().Federation().Log {
 		return nil
 	}
-	// A new copy of the log is first replayed. An entry that changes nothing shows when it is current.
-	res, err := f.propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.PutFederation{Federation: f.state().Federation()}}})
-	if err != nil || f.state().Index() < res.Index {
+	if err := f.catchUp(ctx); err != nil {
 		return err
 	}
 	return f.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
 		*r = sites.Confirm(f.local.node.State(), f.state(), ids)
 		return nil
 	})
+}
+
+// catchUp returns nil if this server's copy of the federation log has all that was committed before
+// the call. A new copy is first replayed. An entry that changes nothing shows when it is current.
+func (f *federation) catchUp(ctx context.Context) error {
+	res, err := f.propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.PutFederation{Federation: f.state().Federation()}}})
+	if err == nil && (res.Index == 0 || f.state().Index() < res.Index) {
+		return fmt.Errorf("%w: this server's copy of the federation log is behind", forestall.ErrUnavailable)
+	}
+	return err
 }
 
 // rejoinAdvice describes how a restored datacenter gets its cross-site groups back.

@@ -61,11 +61,10 @@ func (b backend) Route(ctx context.Context, datacenter, method string, req any) 
 	if r, ok := req.(interface{ GetConsistency() string }); ok && r.GetConsistency() == string(rpc.Stale) {
 		return f.network.Client(wan.Log, f.name, b.cfg.advertise())
 	}
-	conn, err := f.toLeader(wan.Log)
-	if _, renews := req.(*forestallpb.RenewRequest); renews && err == nil {
-		return renewals{conn, &f.epochs}, nil
+	if r, renews := req.(*forestallpb.RenewRequest); renews {
+		return f.routeRenewal(ctx, r)
 	}
-	return conn, err
+	return f.toLeader(wan.Log)
 }
 
 // concerns reports whether a request is about a cross-site group.

@@ -94,12 +94,12 @@ func (f *federation) problems() (all []string) {
 		all = append(all, "cross-site failover is manual: add a witness or a third datacenter to break ties")
 	}
 	for g := range log.Groups() {
-		if _, own := local.Group(g.Spec.ID); own {
+		if _, own := local.Group(g.Spec.ID); own && !f.assumed(g.Spec.ID) {
 			all = append(all, fmt.Sprintf("cross-site group %s cannot run in %s, which has a local group of that name; delete one of them", g.Spec.ID, f.name))
 		}
 	}
 	_, warnings := sites.Publish(local, log)
-	return append(all, warnings...)
+	return slices.Concat(all, f.delegationProblems(local, log), warnings)
 }
 
 // ownAlerts describes this datacenter's connection to the federation.
@@ -118,7 +118,7 @@ func (f *federation) ownAlerts() (all []forestall.Alert) {
 	case len(record.Unconfirmed) > 0:
 		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: f.rejoinAdvice()})
 	case record.ID != "":
-		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: f.name + " cannot reach a leader of the federation log, so cross-site groups cannot fail over here; local groups are not affected"})
+		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: f.name + " cannot reach a leader of the federation log, so only the cross-site groups that are delegated to it can fail over here; local groups are not affected"})
 	}
 	return all
 }
@@ -131,7 +131,7 @@ func (s *Server) federationAlerts() []forestall.Alert {
 	}
 	all := append(s.federation.ownAlerts(), s.federation.isolationAlerts()...)
 	for _, a := range s.federation.state().Alerts() {
-		if (a.Group != "" || a.Name == environmentLost) && a.Ended.IsZero() && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
+		if (a.Group != "" || a.Name == environmentLost) && a.Ended.IsZero() && !s.federation.assumed(a.Group) && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
 			all = append(all, forestall.Alert{Name: a.Name, Group: a.Group, Node: a.Node, Subject: a.Subject, Severity: a.Severity, Summary: a.Summary})
 		}
 	}
@@ -220,6 +220,7 @@ func readLog[M proto.Message](ctx context.Context, f *federation, method string,
 	if len(f.record().Shared) == 0 {
 		return all
 	}
+	defer func() { omitAssumed(f.local.node.State(), all) }()
 	req = proto.Clone(req)
 	set := func(name protoreflect.Name, value string) {
 		if field := req.ProtoReflect().Descriptor().Fields().ByName(name); field != nil {

@@ -54,6 +54,7 @@ func (f *federation) lead(ctx context.Context) error {
 		}
 		return err
 	})
+	repeat(100*time.Millisecond, "delegation", func() error { return f.tendDelegations(ctx, began) })
 	confined := map[forestall.GroupID]time.Time{}
 	repeat(time.Second, "upkeep", func() error {
 		return errors.Join(f.reportInventories(ctx), f.confirmGroups(ctx), f.publishSelf(ctx), f.exclusively(ctx, func() error {

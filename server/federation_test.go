@@ -62,7 +62,7 @@ func (l *distantLeader) Invoke(_ context.Context, _ string, _, out any, _ ...grp
 func TestFederationCachesOnlyEpochChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader, expiry := &distantLeader{}, time.Now().Add(4*time.Second)
-		conn := renewals{leader, &epochCache{}}
+		conn := renewals{ClientConnInterface: leader, cache: &epochCache{}}
 		ask := func(resource string, epoch uint64, wantCalls int) time.Duration {
 			var resp forestallpb.RenewResponse
 			if err := conn.Invoke(t.Context(), "", &forestallpb.RenewRequest{Group: "db", Resource: resource, Epoch: epoch}, &resp); err != nil || leader.calls != wantCalls {

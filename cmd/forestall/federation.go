@@ -180,7 +180,7 @@ func (a *app) federationRecover() *cobra.Command {
 			return usageError{errors.New("--lost and --reason are required")}
 		}
 		action := "declare that all of " + r.Lost + " is powered off (a false confirmation can cause split brain)"
-		done := "the federation log continues here; for each group that was active in " + r.Lost + ", run: forestall group failover GROUP --powered-off NODE"
+		done := "the federation log continues here; for each group that was active in " + r.Lost + ", run: forestall group failover GROUP --powered-off datacenter:" + r.Lost
 		if r.Lost == "all" {
 			action = "discard any remaining copy of the federation log, and rebuild it from the nodes' reports"
 			done = "the federation log is being rebuilt; for the next step, run: forestall federation status"

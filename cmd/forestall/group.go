@@ -357,7 +357,7 @@ func (a *app) start(verb, short, example string, disturbs bool) *cobra.Command {
 	o.flags(c)
 	if verb == "failover" {
 		c.Flags().BoolVar(&o.acceptDataLoss, "accept-data-loss", false, "promote a standby even if it may lack acknowledged writes")
-		c.Flags().StringVar(&o.poweredOff, "powered-off", "", "confirm that the unreachable `NODE` is powered off, if its primary cannot be fenced otherwise")
+		c.Flags().StringVar(&o.poweredOff, "powered-off", "", "confirm that the unreachable `NODE` is powered off, if its primary cannot be fenced otherwise; datacenter:NAME confirms it for all servers and nodes of a datacenter")
 	}
 	if slices.Contains([]string{"switchover", "failover", "failback"}, verb) {
 		c.Flags().BoolVar(&o.alone, "alone", false, "do not move the groups that are linked to this one by depends_on")

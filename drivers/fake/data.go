@@ -77,14 +77,14 @@ func (d *Data) Written() forestall.Position {
 	return d.acked
 }
 
-// GiveUp discards the acknowledged writes that only resource id has, as when an
+// GiveUp discards the acknowledged writes that only the given resources have, as when an
 // operator accepts data loss.
-func (d *Data) GiveUp(id forestall.ResourceID) {
+func (d *Data) GiveUp(ids ...forestall.ResourceID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.acked = forestall.Position{}
 	for other, c := range d.copies {
-		if other != id && d.acked.Offset < c.at.Offset {
+		if !slices.Contains(ids, other) && d.acked.Offset < c.at.Offset {
 			d.acked = c.at
 		}
 	}

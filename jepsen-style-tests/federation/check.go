@@ -32,6 +32,11 @@ const (
 
 // play runs one round under load, and checks what the clients observed.
 func (w *world) play(ctx context.Context, run string, r round) error {
+	if r.name == localRound {
+		if err := w.addLocalStandby(ctx); err != nil {
+			return err
+		}
+	}
 	primary, err := w.active(ctx, "ledger")
 	if err != nil {
 		return err

@@ -46,6 +46,7 @@ var rounds = []round{
 		return nil
 	}},
 	{"no-takeover", "the primary's datacenter is cut off while the remote standby may not be promoted", noTakeover},
+	{localRound, "the primary's datacenter is cut off, and then the primary's host loses power", localFailover},
 	{"split", "the datacenters reach only the witness, and the standby's has the leader of the federation log", split},
 	{"flapping", "the WAN link of the primary's datacenter fails repeatedly", func(_ context.Context, w *world, owner *site) error {
 		for range 4 {

@@ -83,19 +83,23 @@ type world struct {
 	afterRepair func() error             // undoes the current round's change of that spec
 }
 
-func (w *world) addSite(name string, hosts ...string) (s *site, err error) {
-	s = &site{name: name, hosts: map[string]*host.Host{}}
+func (w *world) addSite(name string, hosts ...string) (*site, error) {
+	s := &site{name: name, hosts: map[string]*host.Host{}}
 	w.sites = append(w.sites, s)
+	return s, w.addHosts(s, hosts...)
+}
+
+func (w *world) addHosts(s *site, hosts ...string) (err error) {
 	for _, id := range hosts {
 		w.ports++
-		h := &host.Host{Name: name + "." + id, Port: w.ports, LAN: w.lan, Home: filepath.Join(w.dir, name, id)}
+		h := &host.Host{Name: s.name + "." + id, Port: w.ports, LAN: w.lan, Home: filepath.Join(w.dir, s.name, id)}
 		if s.hosts[id] = h; id != cluster.Operator {
 			h.Size = diskSize
 		}
 		err = errors.Join(err, h.Boot())
 	}
 	w.cut(nil)
-	return s, err
+	return err
 }
 
 func (w *world) addDatacenter(ctx context.Context, name string) (*site, error) {

@@ -263,6 +263,19 @@ func (t *tx) command(c Command) error {
 		return t.exportGroups(c)
 	case SuspendFailsafe:
 		return t.suspendFailsafe(c)
+	case DelegateGroup:
+		return t.delegateGroup(c)
+	case RecallGroup:
+		return t.recallGroup(c)
+	case EndDelegation:
+		t.endDelegation(c)
+		return nil
+	case AssumeGroup:
+		return t.assumeGroup(c)
+	case ReturnGroup:
+		return t.returnGroup(c)
+	case ForgetAssumed:
+		return t.forgetAssumed(c)
 	case SetLeaseScope:
 		return t.setLeaseScope(c)
 	case ImportGroups:

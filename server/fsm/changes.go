@@ -69,6 +69,9 @@ func (t *tx) accept() {
 		c.Nodes = append(c.Nodes, forestall.NodeID(u.key))
 	}
 	c.Groups = slices.Clone(slices.Compact(slices.DeleteFunc(c.Groups, func(g forestall.GroupID) bool { return g == "" })))
+	if t.delegations.n > 0 {
+		t.noteAssumedChanges(c.Groups)
+	}
 	switch j := t.journal; {
 	case j == nil || j.length >= maxJournal:
 		t.journal = &journal{}

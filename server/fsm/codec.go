@@ -368,6 +368,18 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_ExportGroups{ExportGroups: text(c)}
 	case SuspendFailsafe:
 		w.Body = &wire.Command_SuspendFailsafe{SuspendFailsafe: text(c)}
+	case DelegateGroup:
+		w.Body = &wire.Command_DelegateGroup{DelegateGroup: text(c)}
+	case RecallGroup:
+		w.Body = &wire.Command_RecallGroup{RecallGroup: text(c)}
+	case EndDelegation:
+		w.Body = &wire.Command_EndDelegation{EndDelegation: text(c)}
+	case AssumeGroup:
+		w.Body = &wire.Command_AssumeGroup{AssumeGroup: text(c)}
+	case ReturnGroup:
+		w.Body = &wire.Command_ReturnGroup{ReturnGroup: text(c)}
+	case ForgetAssumed:
+		w.Body = &wire.Command_ForgetAssumed{ForgetAssumed: text(c)}
 	case SetLeaseScope:
 		w.Body = &wire.Command_SetLeaseScope{SetLeaseScope: text(c)}
 	case ImportGroups:
@@ -629,6 +641,18 @@ func decodeCommand(w *wire.Command) (Command, error) {
 	case *wire.Command_SuspendFailsafe:
 		c, err := record[SuspendFailsafe](b.SuspendFailsafe)
 		return decoded(c, err)
+	case *wire.Command_DelegateGroup:
+		return decoded(record[DelegateGroup](b.DelegateGroup))
+	case *wire.Command_RecallGroup:
+		return decoded(record[RecallGroup](b.RecallGroup))
+	case *wire.Command_EndDelegation:
+		return decoded(record[EndDelegation](b.EndDelegation))
+	case *wire.Command_AssumeGroup:
+		return decoded(record[AssumeGroup](b.AssumeGroup))
+	case *wire.Command_ReturnGroup:
+		return decoded(record[ReturnGroup](b.ReturnGroup))
+	case *wire.Command_ForgetAssumed:
+		return decoded(record[ForgetAssumed](b.ForgetAssumed))
 	case *wire.Command_SetLeaseScope:
 		c, err := record[SetLeaseScope](b.SetLeaseScope)
 		return decoded(c, err)

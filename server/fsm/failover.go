@@ -43,7 +43,13 @@ func (t *tx) preempt(g *forestall.Group, o forestall.Operation) forestall.Operat
 	if !ok || !t.Has(Availability) || g.Deleting || o.State != forestall.Running || !preempts {
 		return forestall.Operation{}
 	}
-	why := fmt.Sprintf("replaced by %s %s", o.Kind, o.ID)
+	old.GaveWayTo = o.ID
+	t.abandon(g, old, fmt.Sprintf("replaced by %s %s", o.Kind, o.ID))
+	return old
+}
+
+// abandon cancels the group's running operation old without rolling it back.
+func (t *tx) abandon(g *forestall.Group, old forestall.Operation, why string) {
 	rejoin := slices.ContainsFunc(old.Steps, func(st forestall.StepRecord) bool { return st.Name == "rejoin" })
 	switch d, _ := t.Resource(old.Destination); {
 	case d.Phase == forestall.Activating && writers(*g) == forestall.Single: // it may have accepted writes
@@ -56,9 +62,7 @@ func (t *tx) preempt(g *forestall.Group, o forestall.Operation) forestall.Operat
 	default:
 		t.force(d, T15, d.Health, forestall.Retiring, why)
 	}
-	old.GaveWayTo = o.ID
 	t.end(g, old, EndOperation{ID: old.ID, State: forestall.Cancelled, Error: why})
-	return old
 }
 
 // force sets a resource's health and phase without checking guards. It must never grant

@@ -190,25 +190,34 @@ func (t *tx) overlayFederation(old State) error {
 		t.storeFederation(f)
 	}
 	for g := range old.Groups() {
-		if t.Shares(g.Spec.ID) {
+		if _, assumed := t.Assumed(g.Spec.ID); assumed || t.Shares(g.Spec.ID) {
 			return no("guard spec: %s has become a cross-site group since the snapshot; use a newer snapshot", g.Spec.ID)
 		}
 	}
 	return nil
 }
 
+// storedFederation is the federation's part of a snapshot.
+type storedFederation struct {
+	Federation
+	Delegations []Delegation `json:"delegations,omitempty"`
+}
+
 func (s State) encodeFederation() ([]byte, error) {
 	if s.Federation().Index == 0 {
 		return nil, nil
 	}
-	return json.Marshal(s.Federation())
+	return json.Marshal(storedFederation{s.Federation(), s.Delegations()})
 }
 
 func (s *State) restoreFederation(b []byte) error {
 	if len(b) == 0 {
 		return nil
 	}
-	f, err := record[Federation](b)
-	s.federation.put(federationKey, f)
+	f, err := record[storedFederation](b)
+	s.federation.put(federationKey, f.Federation)
+	for _, d := range f.Delegations {
+		s.delegations.put(string(d.Group), d)
+	}
 	return err
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -16,6 +17,9 @@ func (t *tx) putGroup(c PutGroup) error {
 	}
 	g, known := t.Group(spec.ID)
 	if err := same("group", spec.ID, c.IfIndex, g.Index); err != nil {
+		return err
+	}
+	if err := t.unassumed(append([]forestall.GroupID{spec.ID}, spec.DependsOn...)...); err != nil {
 		return err
 	}
 	if faults := t.checkSpec(spec); len(faults) > 0 {
@@ -207,7 +211,7 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	if err := same("group", c.ID, c.IfIndex, g.Index); err != nil {
 		return err
 	}
-	if err := t.neededBy(c.ID); err != nil {
+	if err := cmp.Or(t.unassumed(c.ID), t.neededBy(c.ID)); err != nil {
 		return err
 	}
 	if stops := c.Disposition == forestall.Stop || c.Disposition == forestall.HandBackAlone; stops && g.Spec.Members() != nil && g.Spec.Capabilities().Unmanaged {
@@ -262,6 +266,7 @@ func (t *tx) forgetGroup(id forestall.GroupID) {
 	t.unindexGroup(id)
 	t.groups.del(string(id))
 	t.usages.del(string(id))
+	t.delegations.del(string(id))
 }
 
 // whereabouts names resources with their nodes.

@@ -54,6 +54,9 @@ func (t *tx) setLeaseScope(c SetLeaseScope) error {
 	case g.ControlLoss.SiteOnly == c.SiteOnly:
 		return nil
 	}
+	if err := t.undelegated(g.Spec.ID); err != nil {
+		return fmt.Errorf("lease scope of %s: %w", c.Group, err)
+	}
 	g.ControlLoss.SiteOnly = c.SiteOnly
 	t.putGroupRecord(g)
 	about, site := forestall.Event{Group: c.Group}, t.DatacenterOf(writer.Environment)

@@ -91,7 +91,8 @@ func (s State) Unconfirmed(r forestall.Resource, held uint64) Command {
 	g, _ := s.Group(r.Group)
 	l := g.ControlLoss
 	want, since := wantedOnControlLoss(g)
-	if r.Role != forestall.RoleWriter || writers(g) != forestall.Single {
+	// After a return, the writer's revisions are those of its datacenter until the delegation ends.
+	if d, _ := s.Delegated(r.Group); r.Role != forestall.RoleWriter || writers(g) != forestall.Single || d.Returned > 0 {
 		return nil
 	}
 	if l.Epoch != g.Epoch {

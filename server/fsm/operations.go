@@ -60,6 +60,7 @@ func (t *tx) startOperation(c StartOperation) error {
 	if kept, ok := t.Resource(o.Destination); ok && o.Rollout != nil && kept.Artifact != o.Rollout.Artifact {
 		return no("%s: guard release: %s runs release %q, not %q", what, kept.ID, kept.Artifact, o.Rollout.Artifact)
 	}
+	t.acceptPoweredOff(&g, &o)
 	replaced := t.preempt(&g, o)
 	if err := t.makeRoom(&g, o); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
@@ -429,6 +430,9 @@ func (t *tx) commitEpoch(c CommitEpoch) error {
 		return fmt.Errorf("%s: the current epoch is %d: %w", what, g.Epoch, forestall.ErrStaleEpoch)
 	case c.Epoch != g.NextEpoch():
 		return no("%s: guard epoch: the current epoch is %d and the next must be %d", what, g.Epoch, g.NextEpoch())
+	}
+	if err := t.mayIssue(o.Group, c.Epoch); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
 	}
 	if err := t.mayStep(o); err != nil {
 		return fmt.Errorf("%s: %w", what, err)

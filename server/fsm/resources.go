@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -44,7 +45,7 @@ func (t *tx) addResource(c AddResource) error {
 	}
 	r.Artifact = t.releaseOf(r.ID, g, o)
 	r.HealthSince, r.PhaseSince = t.now, t.now
-	if err := t.mayPlace(g, o, r, n); err != nil {
+	if err := cmp.Or(t.undelegatedIn(r.Group, r.Environment), t.mayPlaceAssumed(r), t.mayPlace(g, o, r, n)); err != nil {
 		return fmt.Errorf("T1 of %s: %w", r.ID, err)
 	}
 	t.putResource(r)

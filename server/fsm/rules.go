@@ -116,6 +116,8 @@ func since(c Command) Rules {
 		return Federated
 	case SuspendFailsafe:
 		return FailsafeSuspension
+	case DelegateGroup, RecallGroup, EndDelegation, AssumeGroup, ReturnGroup, ForgetAssumed:
+		return Delegations
 	case SetLeaseScope:
 		return LeaseScopes
 	case SetAddress:

@@ -44,6 +44,7 @@ type State struct {
 	usages       table[Usage]
 	security     table[SecurityRecord]
 	moves        table[Move]
+	delegations  table[Delegation]
 
 	// Second orders, rebuilt by Restore and so in no snapshot.
 	resourcesOf  table[forestall.ResourceID]  // group, id
@@ -91,7 +92,7 @@ func (s *State) tables() []anyTable {
 		&s.environments, &s.nodes, &s.groups, &s.resources, &s.operations, &s.decisions, &s.holds, &s.storms, &s.tokens, &s.security, &s.seen, &s.alerts, &s.parts, &s.models, &s.alarms,
 		&s.hosts, &s.ledgers, &s.usages, &s.moves,
 		&s.resourcesOn, &s.resourceCount, &s.occupancy, &s.awaited, &s.groupsWith, &s.unlabelled,
-		&s.resourcesOf, &s.operationsOf, &s.decisionsOf, &s.unended, &s.seenOrder, &s.federation,
+		&s.resourcesOf, &s.operationsOf, &s.decisionsOf, &s.unended, &s.seenOrder, &s.federation, &s.delegations,
 	}
 }
 

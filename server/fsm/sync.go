@@ -25,6 +25,12 @@ func (t *tx) orderSync(c OrderSync) error {
 	if err := checkEpoch(g, c.Epoch); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
+	if d, ok := t.Delegated(c.Group); ok && !d.Recalled { // the leader repeats the order after the recall
+		return t.recallGroup(RecallGroup{Group: c.Group})
+	}
+	if err := t.undelegated(c.Group); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
+	}
 	i := slices.IndexFunc(t.ResourcesOf(c.Group), func(r forestall.Resource) bool { return r.Role == forestall.RoleWriter })
 	if i < 0 {
 		return no("%s: guard writer: the group has no writer", what)

@@ -73,6 +73,9 @@ func (s State) WantedLeaseScope(g forestall.Group, now time.Time) *SetLeaseScope
 	if !s.Federation().Log || !s.Has(LeaseScopes) || g.ControlLoss.Epoch != g.Epoch || g.Recovery != nil {
 		return nil
 	}
+	if _, delegated := s.Delegated(g.Spec.ID); delegated { // it is recalled first
+		return nil
+	}
 	siteOnly := s.NoTakeover(g, now) != ""
 	// A writer that is about to wait for a remote standby gains nothing from a shorter list.
 	settling := !g.Sync.Settled && s.NeedsRemoteStandby(g, g.Sync.Ordered)

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -71,6 +72,9 @@ func (t *tx) exportGroups(c ExportGroups) error {
 		case g.UnitMove != nil:
 			return fmt.Errorf("transfer group %s: its dependent groups are moving: %w", id, forestall.ErrBusy)
 		}
+		if err := cmp.Or(t.unassumed(id), t.undelegated(id)); err != nil {
+			return fmt.Errorf("transfer group %s: %w", id, err)
+		}
 		for _, r := range t.ResourcesOf(id) {
 			if r.Phase == forestall.Fencing || r.Phase == forestall.Activating {
 				return no("transfer group %s: %s is %s; complete the failover first", id, r.ID, r.Phase)
@@ -112,9 +116,7 @@ func (t *tx) importGroups(c ImportGroups) error {
 	case tr.LeaseTTL > t.cluster.LeaseTTL:
 		return no("a running group cannot be transferred from %s (lease_ttl %s) to %s (lease_ttl %s); create a new group instead", tr.From, tr.LeaseTTL, t.cluster.ID, t.cluster.LeaseTTL)
 	}
-	// Writers compare revisions, so they must rise across the transfer. A new offset also
-	// restarts the leader, which then waits one full lease (safety rule 2).
-	t.cluster.Lift, t.index = t.cluster.Lift+max(tr.Index, t.index)+1-t.index, max(tr.Index, t.index)+1
+	t.liftAbove(tr.Index)
 	for _, g := range tr.Groups {
 		id := g.Spec.ID
 		if _, exists := t.Group(id); exists {
@@ -141,4 +143,16 @@ func (t *tx) importGroups(c ImportGroups) error {
 	f.Received[tr.From] = tr.Index
 	t.storeFederation(f)
 	return nil
+}
+
+// Confined reports whether a group of the federation log, and all groups linked with it, use only
+// one datacenter. They then move to its log.
+func (s State) Confined(id forestall.GroupID, datacenter string) bool {
+	spans := func(id forestall.GroupID) bool {
+		g, _ := s.Group(id)
+		return s.DatacenterOf(g.Spec.Home) != datacenter ||
+			slices.ContainsFunc(g.Spec.Standbys, func(r forestall.StandbyRule) bool { return s.DatacenterOf(r.Environment) != datacenter }) ||
+			slices.ContainsFunc(s.ResourcesOf(id), func(r forestall.Resource) bool { return s.DatacenterOf(r.Environment) != datacenter })
+	}
+	return !spans(id) && !slices.ContainsFunc(s.UnitOf(id), spans)
 }

@@ -436,6 +436,9 @@ func (t *tx) ordered(row *rule, m *move) error {
 	if err := checkEpoch(m.group, m.Epoch); err != nil {
 		return err
 	}
+	if err := t.undelegatedIn(o.Group, m.before.Environment); err != nil {
+		return err
+	}
 	if row.begins {
 		return t.mayStep(o)
 	}

@@ -58,6 +58,10 @@ type Config struct {
 	// ProposeAll commits independent requests in order and returns the error or rejection of
 	// each. If it is nil, they are passed to Propose one at a time.
 	ProposeAll func(context.Context, []fsm.Request) []error
+	// Lift is the state's revision offset when the leadership began.
+	Lift uint64
+	// StillDelegated reports whether the delegation of an assumed group is known to be valid.
+	StillDelegated func(fsm.Delegation) bool
 }
 
 // Loop holds the in-memory state of one leadership. Everything durable is in the Raft
@@ -138,6 +142,7 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 	l.clear(ctx, groups, now)
 	l.told(ctx, groups)
 	l.scopeLeases(ctx, groups, now)
+	l.delegate(ctx, groups, now)
 	l.advance(ctx, groups, now)
 	l.cfg.Agents.Assign(l.cfg.State()) // send this pass's routes at once
 	if second := now.Truncate(time.Second); second != l.labelled {

@@ -34,6 +34,10 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 		if !ok || op.State.Final() {
 			continue
 		}
+		if why := l.suspended(s, op.Group); why != "" {
+			l.cfg.Seen.Waits(op.ID, why)
+			continue
+		}
 		seen := l.view(s, op.Group, operation.TasksOf(s, op, now)...)
 		if op.Rollout != nil || operation.Planned(op.Kind) {
 			seen.Verdict = l.judge(s, op, now)
@@ -130,7 +134,7 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 		// What may still renew, such as a source that stops gracefully, has a lease
 		// whose end nobody may rely on.
 		if r.Phase == forestall.Fencing && s.MayRenew(r.ID, g.Epoch) != nil {
-			v.LeaseIdle = l.cfg.Leases.Idle(group, g.Epoch, l.clock)
+			v.LeaseIdle = l.leaseIdle(s, g)
 			v.LeaseEpoch = l.cfg.Leases.Granted(group) // after Idle, which stops further grants
 		}
 	}

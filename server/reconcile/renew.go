@@ -43,6 +43,9 @@ func Renew(s fsm.State, clock *lease.Clock, ask Renewal, now time.Time) Grant {
 		clock.Heard(ask.Group, now)
 		return Grant{TTL: clock.TTL()} // of no revision: it goes by what it was told before
 	}
+	if g, _ := s.Group(ask.Group); s.PolicyChanged(g) {
+		return Grant{Unknown: true, Reason: "on_control_loss has changed, and the group's datacenter has not confirmed that yet"}
+	}
 	if err := s.MayRenew(ask.Resource, ask.Epoch); err != nil {
 		return Grant{Reason: err.Error()}
 	}
@@ -52,6 +55,9 @@ func Renew(s fsm.State, clock *lease.Clock, ask Renewal, now time.Time) Grant {
 	clock.Knows(ask.Group, ask.Epoch, ask.Revision)
 	r, _ := s.Resource(ask.Resource)
 	g := Grant{TTL: clock.TTL(), OnControlLoss: s.Told(r, ask.Epoch), Revision: s.Index()}
+	if d, assumed := s.Assumed(ask.Group); assumed { // the federation log waits only for its own lease
+		g.TTL = min(g.TTL, d.LeaseTTL)
+	}
 	if g.OnControlLoss == forestall.Failsafe {
 		g.Members = s.Members(r)
 	}

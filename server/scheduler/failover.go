@@ -3,6 +3,7 @@ package scheduler
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -122,6 +123,8 @@ func fenceable(k *situation, p proposal) forestall.Guard {
 	case off == "":
 	case !k.manual(p):
 		return guard(name, false, "--powered-off requires cluster feature version 5", limit, "upgrade all servers and wait until the version is raised")
+	case strings.HasPrefix(string(off), fsm.PoweredOffDatacenter):
+		return guard(name, false, fmt.Sprintf("%s has a node that is reporting, or this group is not active there", off), limit, "omit --powered-off, or name the primary's datacenter after it is powered off")
 	case i < 0:
 		return guard(name, false, fmt.Sprintf("node %s hosts no resource of this group", off), limit, "pass the primary's node to --powered-off")
 	case k.site(&k.in.Members[i]).Connected:

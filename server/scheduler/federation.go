@@ -14,6 +14,10 @@ type Federation struct {
 	Automatic bool     `json:"automatic"`           // see fsm.Federation
 	Evacuated []string `json:"evacuated,omitempty"` // datacenters
 	Grants    *Grants  `json:"grants,omitempty"`
+	// Delegate is the datacenter that may be managing the group. DelegateOff is true if an operator
+	// has confirmed that it is powered off, and none of its nodes is reporting.
+	Delegate    string `json:"delegate,omitempty"`
+	DelegateOff bool   `json:"delegate_off,omitempty"`
 }
 
 func federationOf(s fsm.State, g forestall.Group) *Federation {
@@ -21,7 +25,8 @@ func federationOf(s fsm.State, g forestall.Group) *Federation {
 	if !f.Log {
 		return nil
 	}
-	out := &Federation{Automatic: f.Automatic, Grants: grantsOf(s, g)}
+	delegation, _ := s.Delegated(g.Spec.ID)
+	out := &Federation{Automatic: f.Automatic, Grants: grantsOf(s, g), Delegate: delegation.Datacenter}
 	for _, d := range f.Datacenters {
 		if d.Evacuation != nil {
 			out.Evacuated = append(out.Evacuated, d.Name)
@@ -132,7 +137,7 @@ func crossSite(k *situation, p proposal) forestall.Guard {
 			"run forestall group failover "+string(k.in.Spec.ID)+", or add a witness")
 	case manual && k.in.Spec.WriterPolicy != forestall.Multi && !k.site(p.source).Connected && asked.PoweredOff != p.source.Node:
 		return guard(name, false, fmt.Sprintf("without a witness, %s keeps writing while its datacenter is unreachable", p.source.Resource.ID), "a primary that has stopped",
-			fmt.Sprintf("power off %s, then repeat the command with --powered-off %s", p.source.Node, p.source.Node))
+			k.powerOffAdvice(p.source))
 	}
 	return guard(name, true, "the group may move to "+to, "", "")
 }

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
@@ -47,14 +48,44 @@ func leaseProof(k *situation, p proposal) forestall.Guard {
 	revokes := func(other Member) bool {
 		return slices.Contains(k.in.Federation.Grants.From, other.Resource.ID) && k.site(&other).Connected
 	}
+	delegate := k.in.Federation.Delegate
+	reachable := slices.ContainsFunc(k.in.Members, func(other Member) bool { return k.datacenter(&other) == delegate && k.site(&other).Connected })
 	switch {
+	case delegate != "" && !reachable && !k.in.Federation.DelegateOff:
+		return guard(guardLeaseProof, false, fmt.Sprintf("%s may keep writing, or %s may have promoted another standby", m.Resource.ID, delegate), limit, k.powerOffAdvice(m))
 	case k.site(m).Connected || slices.ContainsFunc(k.in.Members, revokes):
 		return guard(guardLeaseProof, true, "a connected agent can end the lease of "+string(m.Resource.ID), limit, "")
 	case k.in.Asked != nil && k.in.Asked.PoweredOff == m.Node:
 		return guard(guardLeaseProof, true, fmt.Sprintf("%s confirmed that %s is powered off", k.in.Asked.By, m.Node), limit, "")
 	}
-	return guard(guardLeaseProof, false, fmt.Sprintf("%s may keep writing in %s, because it needs no lease grant from a connected node", m.Resource.ID, k.datacenter(m)), limit,
-		fmt.Sprintf("power off %[1]s, then run forestall group failover %[2]s --powered-off %[1]s", m.Node, k.in.Spec.ID))
+	return guard(guardLeaseProof, false, fmt.Sprintf("%s may keep writing in %s, because it needs no lease grant from a connected node", m.Resource.ID, k.datacenter(m)), limit, k.powerOffAdvice(m))
+}
+
+// powerOffAdvice names what an operator must power off to replace the unreachable writer m.
+func (k *situation) powerOffAdvice(m *Member) string {
+	if site := k.in.Federation.Delegate; site != "" {
+		return fmt.Sprintf("power off all servers and nodes of %[1]s, then run forestall group failover %[2]s --powered-off %[3]s%[1]s", site, k.in.Spec.ID, fsm.PoweredOffDatacenter)
+	}
+	return fmt.Sprintf("power off %[1]s, then run forestall group failover %[2]s --powered-off %[1]s", m.Node, k.in.Spec.ID)
+}
+
+// resolvePoweredOff replaces the confirmation that a datacenter is powered off with one for the node
+// of the group's active resource there. It does not if a node of that datacenter is reporting.
+func (c *census) resolvePoweredOff(in *Snapshot) {
+	off := in.Asked.PoweredOff
+	if in.Federation == nil || !strings.HasPrefix(string(off), fsm.PoweredOffDatacenter) {
+		return
+	}
+	for n := range c.state.Nodes() {
+		if c.state.ConfirmsOff(off, n.ID) && c.view.Nodes[n.ID].Connected {
+			return
+		}
+	}
+	for _, m := range in.Members {
+		if (m.Carries() || m.Phase == forestall.Activating || m.Phase == forestall.Fencing) && c.state.ConfirmsOff(off, m.Node) {
+			in.Asked.PoweredOff, in.Federation.DelegateOff = m.Node, string(off) == fsm.PoweredOffDatacenter+in.Federation.Delegate
+		}
+	}
 }
 
 // withoutLeaseProof describes a group whose failover only guard lease-proof would block.

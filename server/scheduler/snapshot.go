@@ -237,6 +237,7 @@ func Ask(s fsm.State, v View, g forestall.Group, now time.Time, a Asked) Snapsho
 	c.asked = true
 	in := c.snap(g, a.Environment)
 	in.Asked = &a
+	c.resolvePoweredOff(&in)
 	return in
 }
 
@@ -382,7 +383,11 @@ func (c *census) history(g forestall.Group, in *Snapshot) {
 		}
 	}
 	slices.SortFunc(in.Attempts, func(a, b Attempt) int { return strings.Compare(string(a.Kind), string(b.Kind)) })
-	in.Status.NextID = unused(g.Spec.ID, func(id forestall.ResourceID) bool {
+	first := 1
+	if _, assumed := c.state.Assumed(g.Spec.ID); assumed { // lower numbers may be in use in other datacenters
+		first = 1001
+	}
+	in.Status.NextID = unused(g.Spec.ID, first, func(id forestall.ResourceID) bool {
 		_, exists := c.state.Resource(id)
 		return exists || slices.Contains(used, id)
 	})
@@ -416,9 +421,9 @@ func attempted(all []Attempt, op forestall.Operation) []Attempt {
 
 // unused is the first of GROUP-1, GROUP-2 ... that was not taken before. Evidence
 // about a removed resource must never speak for its successor.
-func unused(g forestall.GroupID, taken func(forestall.ResourceID) bool) forestall.ResourceID {
+func unused(g forestall.GroupID, first int, taken func(forestall.ResourceID) bool) forestall.ResourceID {
 	base := string(g[:min(len(g), 52)])
-	for n := 1; ; n++ {
+	for n := first; ; n++ {
 		if id := forestall.ResourceID(base + "-" + strconv.Itoa(n)); !taken(id) {
 			return id
 		}

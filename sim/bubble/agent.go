@@ -280,11 +280,10 @@ func (s *Sink) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 func (s *Sink) Apply(_ context.Context, r forestall.Route) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if have, ok := s.routes[r.Group]; ok && have.Version >= r.Version {
-		if have.Version > r.Version {
-			return fmt.Errorf("route %d of %s: %d is applied: %w", r.Version, r.Group, have.Version, forestall.ErrConflict)
+	if have, ok := s.routes[r.Group]; ok {
+		if newer, err := routing.Supersedes(r, have); !newer {
+			return err
 		}
-		return nil
 	}
 	if s.routes == nil {
 		s.routes = map[forestall.GroupID]forestall.Route{}

@@ -19,8 +19,7 @@ func (s *sites) withLocalStandby() {
 	s.agent(s.east, "east-2", "spare", s.data)
 	s.federate(true)
 	s.east.Apply(crossSite(1, "spare", "west.main"))
-	s.untilProtected(2)
-	time.Sleep(2 * time.Second) // the writer learns its members at the next renewal
+	s.untilDelegated()
 }
 
 // leadFrom moves the leadership of the federation log to a datacenter.
@@ -53,22 +52,19 @@ func TestIsolatedPrimaryContinuesIfNoRemoteStandbyMayTakeOver(t *testing.T) {
 			s.isolate("east")
 			time.Sleep(20 * time.Second)
 			s.untilAvailable(time.Minute)
-			if _, err := Try(s.west, s.west.API.StartOperation, failover); !strings.Contains(fmt.Sprint(err), "--powered-off east-1") {
+			if _, err := Try(s.west, s.west.API.StartOperation, failover); !strings.Contains(fmt.Sprint(err), "--powered-off datacenter:east") {
 				t.Errorf("a failover without proof returned %v", err)
 			}
 			if fires(s.east, "GroupDown") {
 				t.Error("east reports a running group as down")
 			}
-			s.cut()
-			s.untilWhole()
-			s.untilProtected(2)
+			s.heal()
 		})
 
 		s.powerOff(s.east)
-		s.data.GiveUp("db-1")
-		s.data.GiveUp("db-2")
+		s.data.GiveUp("db-1", "db-2")
 		time.Sleep(10 * time.Second)
-		failover.PoweredOff = "east-1"
+		failover.PoweredOff = "datacenter:east"
 		s.west.Order(failover)
 		s.untilAvailable(time.Minute)
 	})

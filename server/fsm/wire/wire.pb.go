@@ -209,6 +209,12 @@ type Command struct {
 	//	*Command_ExportGroups
 	//	*Command_ImportGroups
 	//	*Command_SetLeaseScope
+	//	*Command_DelegateGroup
+	//	*Command_RecallGroup
+	//	*Command_EndDelegation
+	//	*Command_AssumeGroup
+	//	*Command_ReturnGroup
+	//	*Command_ForgetAssumed
 	//	*Command_SuspendFailsafe
 	//	*Command_PutHost
 	//	*Command_PutUsage
@@ -742,6 +748,60 @@ func (x *Command) GetSetLeaseScope() []byte {
 	return nil
 }
 
+func (x *Command) GetDelegateGroup() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_DelegateGroup); ok {
+			return x.DelegateGroup
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRecallGroup() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_RecallGroup); ok {
+			return x.RecallGroup
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetEndDelegation() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_EndDelegation); ok {
+			return x.EndDelegation
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetAssumeGroup() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_AssumeGroup); ok {
+			return x.AssumeGroup
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetReturnGroup() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_ReturnGroup); ok {
+			return x.ReturnGroup
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetForgetAssumed() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_ForgetAssumed); ok {
+			return x.ForgetAssumed
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSuspendFailsafe() []byte {
 	if x != nil {
 		if x, ok := x.Body.(*Command_SuspendFailsafe); ok {
@@ -1021,6 +1081,30 @@ type Command_SetLeaseScope struct {
 	SetLeaseScope []byte `protobuf:"bytes,233,opt,name=set_lease_scope,json=setLeaseScope,proto3,oneof"` // JSON
 }
 
+type Command_DelegateGroup struct {
+	DelegateGroup []byte `protobuf:"bytes,234,opt,name=delegate_group,json=delegateGroup,proto3,oneof"` // JSON
+}
+
+type Command_RecallGroup struct {
+	RecallGroup []byte `protobuf:"bytes,235,opt,name=recall_group,json=recallGroup,proto3,oneof"` // JSON
+}
+
+type Command_EndDelegation struct {
+	EndDelegation []byte `protobuf:"bytes,236,opt,name=end_delegation,json=endDelegation,proto3,oneof"` // JSON
+}
+
+type Command_AssumeGroup struct {
+	AssumeGroup []byte `protobuf:"bytes,237,opt,name=assume_group,json=assumeGroup,proto3,oneof"` // JSON
+}
+
+type Command_ReturnGroup struct {
+	ReturnGroup []byte `protobuf:"bytes,238,opt,name=return_group,json=returnGroup,proto3,oneof"` // JSON
+}
+
+type Command_ForgetAssumed struct {
+	ForgetAssumed []byte `protobuf:"bytes,239,opt,name=forget_assumed,json=forgetAssumed,proto3,oneof"` // JSON
+}
+
 type Command_SuspendFailsafe struct {
 	SuspendFailsafe []byte `protobuf:"bytes,183,opt,name=suspend_failsafe,json=suspendFailsafe,proto3,oneof"` // JSON
 }
@@ -1154,6 +1238,18 @@ func (*Command_ExportGroups) isCommand_Body() {}
 func (*Command_ImportGroups) isCommand_Body() {}
 
 func (*Command_SetLeaseScope) isCommand_Body() {}
+
+func (*Command_DelegateGroup) isCommand_Body() {}
+
+func (*Command_RecallGroup) isCommand_Body() {}
+
+func (*Command_EndDelegation) isCommand_Body() {}
+
+func (*Command_AssumeGroup) isCommand_Body() {}
+
+func (*Command_ReturnGroup) isCommand_Body() {}
+
+func (*Command_ForgetAssumed) isCommand_Body() {}
 
 func (*Command_SuspendFailsafe) isCommand_Body() {}
 
@@ -5020,7 +5116,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xb3\x1e\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xa3 \n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -5088,7 +5184,13 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x0eput_federation\x18\xe6\x01 \x01(\fH\x00R\rputFederation\x12&\n" +
 	"\rexport_groups\x18\xe7\x01 \x01(\fH\x00R\fexportGroups\x12&\n" +
 	"\rimport_groups\x18\xe8\x01 \x01(\fH\x00R\fimportGroups\x12)\n" +
-	"\x0fset_lease_scope\x18\xe9\x01 \x01(\fH\x00R\rsetLeaseScope\x12,\n" +
+	"\x0fset_lease_scope\x18\xe9\x01 \x01(\fH\x00R\rsetLeaseScope\x12(\n" +
+	"\x0edelegate_group\x18\xea\x01 \x01(\fH\x00R\rdelegateGroup\x12$\n" +
+	"\frecall_group\x18\xeb\x01 \x01(\fH\x00R\vrecallGroup\x12(\n" +
+	"\x0eend_delegation\x18\xec\x01 \x01(\fH\x00R\rendDelegation\x12$\n" +
+	"\fassume_group\x18\xed\x01 \x01(\fH\x00R\vassumeGroup\x12$\n" +
+	"\freturn_group\x18\xee\x01 \x01(\fH\x00R\vreturnGroup\x12(\n" +
+	"\x0eforget_assumed\x18\xef\x01 \x01(\fH\x00R\rforgetAssumed\x12,\n" +
 	"\x10suspend_failsafe\x18\xb7\x01 \x01(\fH\x00R\x0fsuspendFailsafe\x128\n" +
 	"\bput_host\x18\xc8\x01 \x01(\v2\x1a.forestall.wire.v1.PutHostH\x00R\aputHost\x12;\n" +
 	"\tput_usage\x18\xc9\x01 \x01(\v2\x1b.forestall.wire.v1.PutUsageH\x00R\bputUsage\x12>\n" +
@@ -5588,6 +5690,12 @@ func file_wire_wire_proto_init() {
 		(*Command_ExportGroups)(nil),
 		(*Command_ImportGroups)(nil),
 		(*Command_SetLeaseScope)(nil),
+		(*Command_DelegateGroup)(nil),
+		(*Command_RecallGroup)(nil),
+		(*Command_EndDelegation)(nil),
+		(*Command_AssumeGroup)(nil),
+		(*Command_ReturnGroup)(nil),
+		(*Command_ForgetAssumed)(nil),
 		(*Command_SuspendFailsafe)(nil),
 		(*Command_PutHost)(nil),
 		(*Command_PutUsage)(nil),

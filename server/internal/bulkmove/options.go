@@ -194,6 +194,9 @@ func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Asked
 		base.Kind = forestall.Failover
 		if slices.Contains(m.job.PoweredOff, m.source.Node) && !m.connected(m.source) {
 			base.PoweredOff = m.source.Node
+			if all := forestall.NodeID(fsm.PoweredOffDatacenter + m.State.DatacenterOf(m.source.Environment)); slices.Contains(m.job.PoweredOff, all) {
+				base.PoweredOff = all
+			}
 		}
 	}
 	var toStandby, toNode, lossy []scheduler.Asked

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -100,9 +101,12 @@ func poweredOff(in Input, names []forestall.NodeID) (nodes []forestall.NodeID, _
 		_, isNode := in.State.Node(name)
 		known := len(nodes)
 		for n := range in.State.Nodes() {
-			if n.ID == name || !isNode && string(n.Environment) == string(name) {
+			if in.State.ConfirmsOff(name, n.ID) || !isNode && string(n.Environment) == string(name) {
 				nodes = append(nodes, n.ID)
 			}
+		}
+		if len(nodes) > known && strings.HasPrefix(string(name), fsm.PoweredOffDatacenter) {
+			nodes = append(nodes, name)
 		}
 		if len(nodes) == known {
 			return nil, &forestall.FieldError{Field: "powered_off", Value: string(name), Remedy: "use the name of a node, or of an environment that has nodes"}

@@ -11,6 +11,9 @@ import (
 // Warning describes what the loss or isolation of the datacenter of g's primary would leave to
 // an operator. It returns "" if another datacenter would take over, or g has no primary.
 func Warning(log fsm.State, g forestall.Group, now time.Time) string {
+	if d, assumed := log.Assumed(g.Spec.ID); assumed {
+		return fmt.Sprintf("%[1]s is isolated, so it manages this cross-site group alone; the standbys in other datacenters are not shown and may not be replicating", d.Datacenter)
+	}
 	why := log.NoTakeover(g, now)
 	if !log.Federation().Log || !g.Spec.Leased() || why == "" {
 		return ""
@@ -24,7 +27,11 @@ func Warning(log fsm.State, g forestall.Group, now time.Time) string {
 	if sync := g.Spec.Capabilities().Sync.Standbys; sync > 0 && sync <= localStandbys(log, g.Spec, site) && len(g.Sync.Held.Members) <= sync && log.Federation().Automatic {
 		why = fmt.Sprintf("the standbys in %s can satisfy sync: %d; set sync above the number of local standbys", site, sync)
 	}
-	isolated := "the primary keeps running but cannot fail over"
+	_, delegated := log.Delegated(g.Spec.ID)
+	isolated := "the primary keeps running but has no standby in " + site
+	if !log.Has(fsm.Delegations) {
+		isolated = "the primary keeps running but cannot fail over"
+	}
 	switch loss := g.Spec.WithDefaults().Policy.OnControlLoss; {
 	case loss == forestall.Fence:
 		isolated = "the primary stops (on_control_loss: fence)"
@@ -32,6 +39,8 @@ func Warning(log fsm.State, g forestall.Group, now time.Time) string {
 		isolated = "the primary stops (until the federation log has feature version 6)"
 	case g.Spec.Capabilities().Sync.Standbys > 0 && log.NeedsRemoteStandby(g, g.Sync.Ordered):
 		isolated = "the primary keeps running, but its commits wait for a remote standby"
+	case log.Has(fsm.Delegations) && (delegated || localStandbys(log, g.Spec, site) > 0):
+		isolated = "the primary keeps running and can fail over within " + site
 	}
 	return fmt.Sprintf("if %[1]s is lost, failover is manual (%[2]s); while %[1]s is isolated, %[3]s", site, why, isolated)
 }

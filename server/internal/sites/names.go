@@ -76,12 +76,3 @@ func Used(log fsm.State, g forestall.Group) []forestall.EnvironmentID {
 	}
 	return all
 }
-
-// Confined reports whether a group, and all groups linked with it, use only one datacenter.
-func Confined(log fsm.State, id forestall.GroupID, datacenter string) bool {
-	confined := func(id forestall.GroupID) bool {
-		g, _ := log.Group(id)
-		return !slices.ContainsFunc(Used(log, g), func(e forestall.EnvironmentID) bool { return log.DatacenterOf(e) != datacenter })
-	}
-	return confined(id) && !slices.ContainsFunc(log.UnitOf(id), func(id forestall.GroupID) bool { return !confined(id) })
-}

@@ -1,0 +1,195 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/sites"
+)
+
+// An isolated datacenter assumes the cross-site groups that are delegated to it, and returns them
+// when the federation log is reachable again (docs/adr/0311).
+
+const (
+	// assumeAfter is how long the relay must be silent. It exceeds an election in the federation log.
+	assumeAfter = 5 * time.Second
+	// returnAfter is how long the relay must work again, and returnBusyAfter the same for a group
+	// with a running operation. The operation may need another datacenter to finish.
+	returnAfter, returnBusyAfter = 10 * time.Second, 30 * time.Second
+)
+
+// continuity is a server process's evidence that its datacenter has not been powered off as a whole,
+// which is the only case in which a single-writer group's delegation is revoked.
+type continuity struct {
+	// current is true once this process has had an up-to-date copy of the federation log.
+	current atomic.Bool
+	// renewed holds the Delegation.Index, by group, under which a running writer has renewed here.
+	renewed sync.Map
+}
+
+// stillDelegated reports whether d is known not to have been revoked.
+func (f *federation) stillDelegated(d fsm.Delegation) bool {
+	if index, _ := f.continuity.renewed.Load(d.Group); index == d.Index {
+		return true
+	}
+	current := f.continuity.current.Load() // before the copy is read
+	known, ok := f.state().Delegated(d.Group)
+	return current && ok && known.Index == d.Index
+}
+
+// confirmCopy sets continuity.current as soon as this datacenter has a delegation.
+func (f *federation) confirmCopy(ctx context.Context) {
+	defer f.continuity.current.Store(false)
+	for pause(ctx, 500*time.Millisecond) {
+		if len(f.delegations(f.state())) > 0 && f.catchUp(ctx) == nil {
+			f.continuity.current.Store(true)
+			<-ctx.Done()
+		}
+	}
+}
+
+// delegations returns those of log that name this datacenter.
+func (f *federation) delegations(log fsm.State) []fsm.Delegation {
+	return slices.DeleteFunc(log.Delegations(), func(d fsm.Delegation) bool { return d.Datacenter != f.name })
+}
+
+// assumed reports whether this datacenter manages a cross-site group in its own log.
+func (f *federation) assumed(id forestall.GroupID) bool {
+	_, ok := f.local.node.State().Assumed(id)
+	return ok
+}
+
+// tendDelegations is one pass of the local leader, whose leadership began at began.
+func (f *federation) tendDelegations(ctx context.Context, began time.Time) error {
+	switch since, last := f.relay.contact(); {
+	case time.Since(last) <= relayTimeout:
+		return errors.Join(f.returnGroups(ctx, time.Since(since)), f.endDelegations(ctx))
+	case time.Since(last) > assumeAfter && time.Since(began) > assumeAfter:
+		return f.assumeGroups(ctx)
+	}
+	return nil
+}
+
+func (f *federation) assumeGroups(ctx context.Context) error {
+	if !f.continuity.current.Load() {
+		return nil
+	}
+	local, log := f.local.node.State(), f.state()
+	var requests []fsm.Request
+	for _, d := range f.delegations(log) {
+		if d.Recalled || !local.Shares(d.Group) || f.mayHaveAssumed(local, log, d) {
+			continue
+		}
+		c := sites.Assumption(local, log, d, f.unqualified)
+		if _, err := sites.Try(local, c); errors.Join(err, local.MayWrite(c)) == nil {
+			requests = append(requests, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{c}})
+		}
+	}
+	// The first commit restarts the leader, which ends ctx.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), linkTimeout)
+	defer cancel()
+	return errors.Join(f.local.node.ProposeAll(ctx, requests)...)
+}
+
+// mayHaveAssumed reports whether this datacenter may have promoted a standby under d, in a part of
+// its log that a restore has lost. The federation log's writer would then lack acknowledged writes.
+func (f *federation) mayHaveAssumed(local, log fsm.State, d fsm.Delegation) bool {
+	state := log.StateOf(d)
+	awaited := func(r forestall.Resource) bool {
+		n, known := local.Node(r.Node)
+		return n.Recovery == forestall.Awaited || !known && !local.Cluster().Known.IsZero()
+	}
+	promoted := f.reports.epoch(d.Group) > state.Group.Epoch
+	return state.Group.Spec.Leased() && (promoted || slices.ContainsFunc(state.Resources, awaited))
+}
+
+// returnGroups gives the assumed groups back, after the relay has worked for the given time.
+func (f *federation) returnGroups(ctx context.Context, connected time.Duration) error {
+	var returns errgroup.Group
+	returns.SetLimit(32)
+	for _, d := range f.local.node.State().Delegations() {
+		returns.Go(func() error { return f.returnGroup(ctx, d, connected) })
+	}
+	return returns.Wait()
+}
+
+// returnGroup keeps managing the group until the federation log has its latest state, so that a
+// WAN failure during the return interrupts nothing.
+func (f *federation) returnGroup(ctx context.Context, d fsm.Delegation, connected time.Duration) error {
+	revoked := func() bool { known, _ := f.state().Delegated(d.Group); return known.Index != d.Index }
+	state, forget := f.local.node.State().StateOf(d), fsm.ForgetAssumed{Group: d.Group}
+	switch {
+	case revoked():
+		if err := f.catchUp(ctx); err != nil || !revoked() { // the copy may have been outdated
+			return err
+		}
+		forget.Synced = f.state().Index()
+	case connected < returnAfter, connected < returnBusyAfter && state.Group.Operation != "", state.Group.Recovery != nil:
+		return nil
+	default:
+		res, err := f.propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.ReturnGroup{State: sites.Rename(f.qualified).GroupState(state)}}})
+		if res.Err != nil {
+			f.local.log.Warn("the federation log has not taken a group back; retrying", "group", d.Group, "err", res.Err)
+			pause(ctx, time.Second)
+		}
+		if err := errors.Join(err, res.Err); err != nil {
+			return err
+		}
+		forget.Returned, forget.Synced = state.Revision, res.Index
+	}
+	defer f.relay.reopen() // the last assignments lacked the group
+	return f.local.commit(ctx, fsm.ActorLeader, forget)
+}
+
+// endDelegations gives up the recalled delegations of the groups that are not assumed.
+func (f *federation) endDelegations(ctx context.Context) error {
+	local, log := f.local.node.State(), f.state()
+	recalled := slices.DeleteFunc(f.delegations(log), func(d fsm.Delegation) bool {
+		g, _ := log.Group(d.Group)
+		op, _ := log.Operation(g.Operation)
+		return !d.Recalled || f.assumed(d.Group) || f.mayHaveAssumed(local, log, d) && !fsm.AcceptsLoss(op)
+	})
+	if len(recalled) == 0 {
+		return nil
+	}
+	// From this commit on, no copy from before the recall can be used to assume a group.
+	err := f.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error { r.Synced = max(r.Synced, log.Index()); return nil })
+	if err != nil {
+		return err
+	}
+	local = f.local.node.State()
+	var commands []fsm.Command
+	for _, d := range recalled {
+		if _, assumed := local.Assumed(d.Group); !assumed {
+			commands = append(commands, fsm.EndDelegation{Group: d.Group, Index: d.Index, Revision: local.Index()})
+		}
+	}
+	for batch := range slices.Chunk(commands, 256) {
+		if err := f.commit(ctx, fsm.ActorLeader, batch...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// delegationProblems describes the cross-site groups that the federation log cannot manage now.
+func (f *federation) delegationProblems(local, log fsm.State) (all []string) {
+	for _, d := range f.delegations(log) {
+		if _, assumed := local.Assumed(d.Group); !assumed && d.Recalled && f.mayHaveAssumed(local, log, d) {
+			all = append(all, fmt.Sprintf("%[1]s may have failed over while %[2]s was isolated, and the restored state has no record of it; start or waive the group's nodes, or choose the primary: forestall group failover %[1]s --to RESOURCE --accept-data-loss", d.Group, f.name))
+		}
+	}
+	if assumed := local.Delegations(); len(assumed) > 0 {
+		all = append(all, fmt.Sprintf("%s manages %d of the cross-site groups, such as %s, until the federation has been reachable for %s", f.name, len(assumed), assumed[0].Group, returnAfter))
+	}
+	return all
+}
