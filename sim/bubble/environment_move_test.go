@@ -388,6 +388,23 @@ func TestEnvironmentReportCountsBlockedCommits(t *testing.T) {
 	})
 }
 
+func TestEnvironmentFailoverUsesTheSpecsConsentToDataLoss(t *testing.T) {
+	async := movableDatabase("async", 0)
+	async.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
+	rehearse(t, false, []forestall.GroupSpec{async}, func(t *testing.T, r *rehearsal) {
+		r.requireApproval()
+		r.setPower("east-1", false)
+		r.setPower("east-2", false)
+		r.pass(20 * time.Second)
+		dry := moveRequest(forestall.Failover)
+		dry.ValidateOnly = true
+		wantGroup(t, r.request(dry), "async", "pending failover", "may lose acknowledged writes")
+		r.request(moveRequest(forestall.Failover))
+		r.report("succeeded")
+		r.wantIn("west", "async")
+	})
+}
+
 func TestPowerOffConfirmationEndsWhenHostReturns(t *testing.T) {
 	rehearse(t, false, []forestall.GroupSpec{movableDatabase("async", 0)}, func(t *testing.T, r *rehearsal) {
 		r.setPower("east-1", false)

@@ -206,7 +206,9 @@ func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Asked
 		usable := r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.Broken
 		if lastResort := m.down && can.HoldsData && fsm.Promotable(r); usable || lastResort {
 			toStandby = append(toStandby, a)
-			if a.AcceptDataLoss = true; m.down && m.job.AcceptDataLoss {
+			// The spec's consent covers only a standby that an automatic failover could promote.
+			accepted := usable && r.StaleSince.IsZero() && can.Sync.Standbys == 0 && m.g.Spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
+			if a.AcceptDataLoss = true; m.down && (m.job.AcceptDataLoss || accepted) {
 				lossy = append(lossy, a)
 			}
 		}
