@@ -29,6 +29,7 @@ func TestAsynchronousStandbyThatReturnsAlone(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, data := written(t)
 				spec := replicated(0, 1)
+				spec.Policy.HoldDown = forestall.Duration(5 * time.Minute) // the lost standby is not replaced
 				if tt.redis {
 					spec.Driver, spec.Postgres, spec.Redis = "redis", nil, &forestall.RedisSpec{PasswordFile: "/none"}
 				}
