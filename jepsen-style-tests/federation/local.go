@@ -108,5 +108,14 @@ func localFailover(ctx context.Context, w *world, owner *site) error {
 	if w.other(owner).cli("group failover ledger --accept-data-loss --reason test --powered-off "+owner.spareNode()) == nil {
 		return errors.New("a failover was accepted although the isolated datacenter may promote its own standby")
 	}
+	if err := retry(ctx, "the local spec to be in effect", func() error {
+		r, err := owner.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "ledger"})
+		if status := r.GetGroup().GetConfigStatus(); err == nil && status != "applied" {
+			err = fmt.Errorf("the configuration is %s", status)
+		}
+		return err
+	}); err != nil {
+		return err
+	}
 	return errors.Join(owner.cli("status"), owner.cli("group describe ledger"), owner.hosts[owner.spareNode()].LosePower())
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/server"
+	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 )
 
@@ -125,7 +127,7 @@ func TestIsolatedDatacenterFailsOverWithoutWitness(t *testing.T) {
 }
 
 // The WAN returns during a local failover, and fails again during the group's return.
-func TestWANChangesDuringLocalFailoverAndReturn(t *testing.T) {
+func TestFederationWANChangesDuringLocalFailoverAndReturn(t *testing.T) {
 	t.Parallel()
 	for seed := range max(*siteSeeds, 1) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -151,10 +153,8 @@ func TestDatacenterStaysDownAfterForcedTakeover(t *testing.T) {
 	for name, before := range map[string]func(*sites){"lost": func(*sites) {}, "isolated and then lost": (*sites).isolateEast} {
 		t.Run(name, func(t *testing.T) {
 			withSites(t, 1, func(t *testing.T, s *sites) {
+				s.snapshotOften(s.east)
 				s.withLocalStandby()
-				if _, err := Try(s.west, s.west.API.StartOperation, forcedFailover("datacenter:east")); !strings.Contains(fmt.Sprint(err), "is reporting") {
-					t.Errorf("a false confirmation returned %v", err)
-				}
 				before(s)
 				s.forceTakeover()
 				s.startIsolated(s.east)
@@ -168,6 +168,32 @@ func TestDatacenterStaysDownAfterForcedTakeover(t *testing.T) {
 			})
 		})
 	}
+}
+
+// snapshotOften restarts a datacenter's servers so that they keep a recent snapshot of the federation
+// log. Without one, a server that starts in isolation has an empty copy.
+func (s *sites) snapshotOften(c *Cluster) {
+	base := c.cfg.Parts
+	c.cfg.Parts = func(p *server.Parts) {
+		base(p)
+		raft := p.FederationRaft
+		p.FederationRaft = func(rc *consensus.Config) { raft(rc); rc.SnapshotInterval, rc.SnapshotThreshold = time.Second, 1 }
+	}
+	stopServers(c)
+	s.powerOn(c)
+	c.Until(time.Minute, "the agents", func() bool { return c.Connected() == len(c.Agents) })
+}
+
+func TestDatacenterWithReportingNodeIsNotPoweredOff(t *testing.T) {
+	withSites(t, 1, func(t *testing.T, s *sites) {
+		s.withLocalStandby()
+		Call(s.east, s.east.API.SetHold, &forestallpb.SetHoldRequest{Mode: "pause", Scope: "group", Name: "db", Reason: "test"})
+		s.crash(s.east.On("east-1"))
+		time.Sleep(10 * time.Second)
+		if _, err := Try(s.west, s.west.API.StartOperation, forcedFailover("datacenter:east")); !strings.Contains(fmt.Sprint(err), "is reporting") {
+			t.Errorf("a false confirmation returned %v", err)
+		}
+	})
 }
 
 func TestEnvironmentFailoverAcceptsPoweredOffDatacenter(t *testing.T) {
