@@ -61,7 +61,7 @@ func (l live) Servers() []rpc.Server {
 		}
 		if m.WriteError != "" {
 			sv.Healthy = new(false)
-		} else if leader == l.cfg.ID { // who answers the leader, nobody else measures
+		} else if leader == l.cfg.ID { // only the leader measures contact with the followers
 			sv.Healthy = new(alive && m.Contact >= 0 && m.Contact < healthyContact)
 		}
 		if m.ID == l.cfg.ID {

@@ -34,29 +34,21 @@ func (r run) queueVM() Step {
 
 // vmsAhead counts the VMs that are booting on the destination or will do so first.
 func (r run) vmsAhead() (n int) {
-	units := r.s.Units()
-	priority := func(id forestall.GroupID) int { // as in the planner, dependent groups share the highest
-		g, _ := r.s.Group(id)
-		p := g.Spec.Priority
-		for _, other := range units[id] {
-			linked, _ := r.s.Group(other)
-			p = max(p, linked.Spec.Priority)
-		}
-		return p
-	}
-	own := priority(r.op.Group)
+	priority := r.s.Priorities(r.s.Units())
+	own := priority(r.g)
 	for _, o := range r.s.RunningOperations() {
 		if o.Kind != forestall.Failover || !o.Relocates() || o.Node != r.op.Node || o.State != forestall.Running {
 			continue
 		}
 		var ahead bool
+		g, _ := r.s.Group(o.Group)
 		switch o.Step {
 		case stepStart:
 			ahead = r.now.Sub(o.StepSince).Abs() < bootCountsFor
 		case stepQueue:
-			ahead = cmp.Or(cmp.Compare(own, priority(o.Group)), cmp.Compare(o.Sequence, r.op.Sequence)) < 0
+			ahead = cmp.Or(cmp.Compare(own, priority(g)), cmp.Compare(o.Sequence, r.op.Sequence)) < 0
 		default:
-			ahead = priority(o.Group) > own && r.since() < reserveFor
+			ahead = priority(g) > own && r.since() < reserveFor
 		}
 		if ahead {
 			n++

@@ -12,18 +12,10 @@ import (
 // group that it depends on.
 const dependencyWait = time.Minute
 
-// byPriority returns the existing groups among ids, highest priority first. A group has at
-// least the priority of the groups that are linked to it by depends_on.
+// byPriority returns the existing groups among ids, highest priority first.
 func (c *census) byPriority(ids []forestall.GroupID) []forestall.Group {
 	groups := slices.Collect(c.state.GroupsIn(ids))
-	priority := func(g forestall.Group) int {
-		p := g.Spec.Priority
-		for _, id := range c.units[g.Spec.ID] {
-			linked, _ := c.state.Group(id)
-			p = max(p, linked.Spec.Priority)
-		}
-		return p
-	}
+	priority := c.state.Priorities(c.units)
 	if slices.ContainsFunc(groups, func(g forestall.Group) bool { return priority(g) != 0 }) {
 		slices.SortStableFunc(groups, func(a, b forestall.Group) int { return cmp.Compare(priority(b), priority(a)) })
 	}

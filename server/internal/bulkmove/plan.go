@@ -131,21 +131,11 @@ type planner struct {
 	transfers map[forestall.NodeID]int
 }
 
-// ordered sorts groups by priority and then by dependency. A group inherits the priority of
-// those that depend on it.
+// ordered sorts groups by priority and then by dependency.
 func (p *planner) ordered(groups []forestall.Group) []forestall.Group {
-	priority := map[forestall.GroupID]int{}
-	for _, g := range groups {
-		priority[g.Spec.ID] = g.Spec.Priority
-	}
+	priority := p.State.Priorities(p.units)
 	position := func(g forestall.Group) int { return max(0, slices.Index(p.units[g.Spec.ID], g.Spec.ID)) }
-	slices.SortStableFunc(groups, func(a, b forestall.Group) int { return position(a) - position(b) })
-	for _, g := range slices.Backward(groups) {
-		for _, on := range g.Spec.DependsOn {
-			priority[on] = max(priority[on], priority[g.Spec.ID])
-		}
-	}
-	slices.SortStableFunc(groups, func(a, b forestall.Group) int { return cmp.Compare(priority[b.Spec.ID], priority[a.Spec.ID]) })
+	slices.SortStableFunc(groups, func(a, b forestall.Group) int { return cmp.Or(priority(b)-priority(a), position(a)-position(b)) })
 	return groups
 }
 
