@@ -74,6 +74,8 @@ type Workload struct {
 	Writer     Instance
 	WaitsSince time.Time
 	Violations []string
+	// Destinations lists the locations that have received a VM and not started it yet.
+	Destinations []string
 }
 
 type workload struct {
@@ -221,6 +223,8 @@ func (w *World) Workload(id forestall.GroupID) Workload {
 	for _, i := range l.instances {
 		if w.addresses[i.Address] == i { // otherwise it is the definition of a VM that is elsewhere
 			s.Instances = append(s.Instances, i.Instance)
+		} else if i.incoming {
+			s.Destinations = append(s.Destinations, i.Location)
 		}
 	}
 	if l.writer != nil {

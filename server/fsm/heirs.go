@@ -24,7 +24,7 @@ func (s State) Successor(r forestall.Resource, flushing bool) bool {
 func (s State) asyncHeir(r forestall.Resource, flushing bool) bool {
 	g, _ := s.Group(r.Group)
 	can := g.Spec.Capabilities()
-	if !can.HoldsData || can.Sync.Standbys > 0 || can.Volatile || can.FixedMembers || g.Spec.Policy.AutonomyFor[forestall.Failover] != forestall.Auto {
+	if !can.HoldsData || can.Sync.Standbys > 0 || can.Volatile && !flushing || can.FixedMembers || g.Spec.Policy.AutonomyFor[forestall.Failover] != forestall.Auto {
 		return false
 	}
 	current := r.Phase == forestall.Steady || r.Phase == forestall.Provisioning && flushing

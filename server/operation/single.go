@@ -197,8 +197,18 @@ func (r run) singleFailover() Step {
 		return do(append(c, r.another("fence", "fencing %s", r.src.ID))...)
 	case verb != string(forestall.VerbFence): // it was being stopped when the move became a failover
 		return do(r.another("fence", "fencing %s without a clean shutdown", r.src.ID))
+	case r.outlivedFence():
+		return r.abort("%s works again, and could not be fenced", r.src.ID)
 	}
 	return r.proof(r.src, func(away fsm.Transition) Step { return r.succeed(&away, away.Proof, away.Reason) })
+}
+
+// outlivedFence reports whether the source of an automatic failover is an external endpoint that
+// its owner has repaired, while its host could not be powered off.
+func (r run) outlivedFence() bool {
+	ready, _ := r.serves(r.src)
+	return r.spec.Capabilities().Unmanaged && r.op.RequestedBy == fsm.ActorPlanner && ready && r.reachable(r.src) && r.v.PoweredOff[r.src.Node] == "" &&
+		r.now.Sub(r.src.PhaseSince) > agentStopsWithin
 }
 
 // proof waits for rule 1's proof about res, which is in phase fencing: its
@@ -284,13 +294,13 @@ func (r run) succeed(away *fsm.Transition, p fsm.Proof, said string) Step {
 	if held := r.g.Sync.Held; away != nil && fsm.Keeps(r.g, r.op) && held.Quorum() > 1 {
 		return do(*away, r.nextEpoch(p, forestall.Position{}), r.another("choose", "%s; every acknowledged write is on %s, so their positions are compared next", said, held))
 	}
-	best, unchecked, why := r.successor()
-	if best.ID == "" {
-		return r.awaitCandidate(why)
-	}
 	var c []fsm.Command
 	if away != nil {
 		c = append(c, *away)
+	}
+	best, unchecked, why := r.successor()
+	if best.ID == "" {
+		return r.awaitReplacement(c, why)
 	}
 	if unchecked {
 		return do(append(c, r.lastResort(p, said+"; data loss accepted")...)...)
@@ -313,6 +323,16 @@ func (r run) awaitCandidate(why string) Step {
 		return r.abort("no standby can be promoted: %s", why)
 	}
 	return wait("no standby can be promoted: %s; %s", why, r.forceHint())
+}
+
+// awaitReplacement is like awaitCandidate, for a group in which nothing can write once the commands
+// in fenced are committed. Only the planner can provision or repair a standby, so the operation
+// ends if that would help.
+func (r run) awaitReplacement(fenced []fsm.Command, why string) Step {
+	if r.s.Replaceable(r.g) && r.waited() > freshFor {
+		return do(append(fenced, fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: "no standby can be activated: " + why})...)
+	}
+	return r.awaitCandidate(why)
 }
 
 // candidate is the standby with most of the log on disk, of those that may take
@@ -462,7 +482,7 @@ func (r run) attempts() int { return r.op.Steps[len(r.op.Steps)-1].Attempts }
 // last: when the destination is stopped nobody is left who could take over.
 func (r run) last() bool {
 	best, _ := r.candidate()
-	return best.ID == "" && !r.reachable(r.src)
+	return best.ID == "" && !r.reachable(r.src) && !r.s.Replaceable(r.g)
 }
 
 // choose takes the next candidate, or, where no standby is fit, the holder that
@@ -496,7 +516,7 @@ func (r run) choose() Step {
 		next := r.numbered(forestall.VerbActivate, r.src, "falling back to the former primary: epoch %d granted to %s", r.g.NextEpoch(), r.src.ID)
 		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), again, next)
 	}
-	return r.awaitCandidate(why)
+	return r.awaitReplacement(nil, why)
 }
 
 // regrant undoes a stop: the next epoch is for the same holder, which is made

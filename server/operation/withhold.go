@@ -66,7 +66,7 @@ func (r run) withheld(writer forestall.Resource) forestall.ResourceID {
 // that nobody could replace is left alone.
 func (r run) withhold(writer forestall.Resource) []forestall.Task {
 	members := slices.DeleteFunc(r.s.Members(writer), func(m forestall.Resource) bool { return r.s.Withholds(writer, m.ID) != nil })
-	if best, _, _ := r.successor(); best.ID == "" || r.s.Withholds(writer, "") == nil {
+	if best, _, _ := r.successor(); best.ID == "" && !r.s.Replaceable(r.g) || r.s.Withholds(writer, "") == nil {
 		return nil
 	}
 	if s := r.v.Seen[writer.ID]; s.Running == "no" && r.now.Sub(s.At) <= freshFor {

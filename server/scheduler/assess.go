@@ -59,7 +59,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 		one.adrift, one.legacy, one.holdsData = !writing[r.Group], !s.Has(fsm.Availability), holdsData[r.Group]
 		if one.adrift && r.Role == forestall.RoleStandby {
 			claim, _ := s.Operation(r.Claim)
-			one.heir = s.Successor(r, v.Seen[r.ID].Flushing) && (r.Claim == "" || moves(claim.Kind)) || moves(claim.Kind) && r.Phase == forestall.Steady
+			one.heir = s.Successor(r, v.Seen[r.ID].Flushing || v.Seen[r.ID].CaughtUp) && (r.Claim == "" || moves(claim.Kind)) || moves(claim.Kind) && r.Phase == forestall.Steady
 		}
 		all = append(all, one)
 	}

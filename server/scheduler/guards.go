@@ -119,6 +119,9 @@ func (k *situation) guardsOf(p proposal) []check {
 		}
 	case forestall.Deprovision:
 		all = []check{operation, freshness, retry, hold, rested}
+		if k.source == nil {
+			all = []check{operation, retry, hold, rested}
+		}
 		if slices.Contains(k.standby, p.dest) && !k.failed() {
 			all = append(all, storm)
 		}
@@ -390,6 +393,9 @@ func writers(k *situation, p proposal) forestall.Guard {
 	if m := k.source; w == forestall.Single && p.kind == forestall.Failover && k.pol.OnControlLoss == forestall.KeepWriting && m != nil && k.powerFence(m) == "" &&
 		(m.Seen == nil || m.Seen.Running != "yes" && m.Seen.Running != "no" && (m.Seen.Silent || !k.site(m).Connected)) {
 		return guard("writer-policy", false, "on_control_loss is keep_writing and the agent of "+string(m.Resource.ID)+" is not reporting, so it may still accept writes", "a primary that its agent can stop", "restart the agent, or power off its host and run forestall group failover with --powered-off")
+	}
+	if k.source == nil && !k.in.Status.Budgeted && !k.in.Spec.Capabilities().HoldsData && !slices.ContainsFunc(k.in.Members, unfenced) {
+		return guard("writer-policy", true, "no resource can write", "", "")
 	}
 	by := ""
 	if k.source != nil {

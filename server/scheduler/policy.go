@@ -135,19 +135,6 @@ func (k *situation) placeFirst() proposal {
 	return proposal{act: true, kind: forestall.PreProvision, source: k.source, place: k.placeHome(), consented: true, why: why}
 }
 
-// reviveGroup gives the work to a ready standby when nobody carries it. Without
-// one, an operator must choose the data: an empty instance replaces only a stateless
-// one.
-func (k *situation) reviveGroup() proposal {
-	if len(k.standby) > 0 {
-		return proposal{act: true, kind: forestall.Failover, dest: k.best(forestall.Failover, nil), why: "the group has no active instance"}
-	}
-	if k.stateless() && k.in.Status.Routed && len(k.coming) == 0 {
-		return proposal{act: true, kind: forestall.PreProvision, place: k.placeReplacement(k.standbyRules()), why: "the group has no active instance and no standby"}
-	}
-	return proposal{why: "the group has no active instance and no standby; check the resources in quarantine, then restore from a backup or create the group again"}
-}
-
 // restartable: the source's process is gone, its agent is there to start it
 // again, and the policy wants that or there is nothing better. A restart that
 // failed, or that must ask where a move need not, is no better.

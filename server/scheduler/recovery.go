@@ -3,12 +3,11 @@ package scheduler
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
 )
 
 // This file recovers a failed group that has no usable standby. It provisions a replacement
@@ -30,14 +29,8 @@ const (
 	hangDelayMax   = 10 * time.Minute
 )
 
-// freshStart reports whether a new instance needs nothing from an existing one, so that it is
-// as good as a standby even after all others have failed.
-func freshStart(s forestall.GroupSpec) bool {
-	if p := s.Process; p != nil {
-		return !slices.ContainsFunc(slices.AppendSeq(slices.Clone(p.Command), maps.Values(p.Env)), func(arg string) bool { return strings.Contains(arg, "${source}") })
-	}
-	return s.Libvirt != nil && s.Libvirt.Adopt == nil && s.WriterPolicy == forestall.Multi
-}
+// freshStart is fsm.FreshStart.
+var freshStart = fsm.FreshStart
 
 // stateless reports whether a new instance may replace an active one without a standby rule.
 func (k *situation) stateless() bool {

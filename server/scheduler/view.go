@@ -126,6 +126,8 @@ type Seen struct {
 	// permille. Routers reduce it during slow start and when the resource performs worse
 	// than its peers.
 	Avoided int `json:"avoided,omitempty"`
+	// CaughtUp is true for a standby that is not ready, but has all that its primary last reported.
+	CaughtUp bool `json:"caught_up,omitempty"`
 	// StoppedByShutdown is true if the resource was active when its host shut down, and has
 	// not run since.
 	StoppedByShutdown bool `json:"stopped_by_shutdown,omitempty"`

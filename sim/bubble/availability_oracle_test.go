@@ -108,6 +108,9 @@ func (g groupTruth) remedy() string {
 	if g.holdsGuestMemory(g.Writer) && g.usable[g.Writer.Location] {
 		return ""
 	}
+	if slices.ContainsFunc(g.Destinations, func(p string) bool { return !g.truth.managed[p] && !g.mayPowerOff(p) }) {
+		return "" // it may have been told to start the VM
+	}
 	if w := g.Writer; g.canRun(w) && g.canAcknowledge(w) && slices.ContainsFunc(g.Instances, func(i fake.Instance) bool { return i.ID == w.ID }) {
 		return fmt.Sprintf("%s can run on %s", w.ID, w.Location)
 	}
@@ -143,11 +146,14 @@ func (g groupTruth) fence() string {
 	case can.Fenceable && (g.alone || slices.ContainsFunc(g.peers, func(p string) bool { return g.truth.managed[p] })):
 		// Under on_control_loss failsafe, peers that the servers cannot reach may extend the lease.
 		return fmt.Sprintf("%s stops when its lease expires", w.ID)
-	case !g.usable[w.Location] && g.canPowerOff(g.named[w.Location]): // a usable host may serve other groups
+	case g.mayPowerOff(w.Location):
 		return w.Location + " can be powered off"
 	}
 	return ""
 }
+
+// mayPowerOff excludes a usable host, which may serve other groups.
+func (t *truth) mayPowerOff(host string) bool { return !t.usable[host] && t.canPowerOff(t.named[host]) }
 
 // trackPeers updates what the writer can know about the other instances.
 func (g *groupTruth) trackPeers(downSince map[string]time.Time) {

@@ -38,10 +38,14 @@ func TestGeneratedFleets(t *testing.T) {
 // TestGeneratedFleetRegressions repeats scenarios that have found faults.
 func TestGeneratedFleetRegressions(t *testing.T) {
 	for name, seed := range map[string]uint64{
-		"hypervisor reboots while another is off": 30,
-		"two failed instances take turns":         39,
-		"standby is lost while commits wait":      111,
-		"hung instance on the only running node":  206,
+		"hypervisor reboots while another is off":        30,
+		"primary is lost as its standbys reconnect":      523,
+		"former primary is the only usable member":       112,
+		"host is lost during a drill":                    308,
+		"external writer is repaired while it is fenced": 543,
+		"two failed instances take turns":                39,
+		"standby is lost while commits wait":             111,
+		"hung instance on the only running node":         206,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

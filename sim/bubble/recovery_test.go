@@ -1,11 +1,13 @@
 package bubble
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers/fake"
 )
 
 // shop returns a stateless service in east, as modified by change.
@@ -32,6 +34,27 @@ func TestSingleWriterFailsOverAfterAllItsStandbysWereLost(t *testing.T) {
 			{kind: hostPower, lasts: 10 * time.Second, await: true},
 		})
 	})
+}
+
+func TestSingleWriterRecoversWhenItsDestinationIsLostDuringTheFailover(t *testing.T) {
+	for delay := 3600 * time.Millisecond; delay <= 6*time.Second; delay += checkInterval {
+		t.Run(delay.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := shop(func(g *groupPlan) {
+					g.WriterPolicy = forestall.Single
+					g.Standbys = []forestall.StandbyRule{{Environment: "west", Tier: forestall.Hot, Count: 2, When: forestall.StandbyWhen{Always: true}}}
+				})
+				c := newAvailabilityCheck(t, layout{environments: []string{"east", "west"}, hostsEach: 2, groups: []groupPlan{g}})
+				c.awaitProtection()
+				standbys := slices.DeleteFunc(slices.Clone(c.watched[0].Instances), func(i fake.Instance) bool { return i.Active })
+				c.hitLocations(faultStep{kind: hostPower}, c.named[c.watched[0].Writer.Location])
+				c.world.Break(standbys[1].Location, standbys[1].ID) // its agent still proves that the writer has stopped
+				c.pass(delay)
+				c.hitLocations(faultStep{kind: hostPower}, c.named[standbys[0].Location])
+				c.pass(recoveryBound + time.Second)
+			})
+		})
+	}
 }
 
 func TestHungStandbyIsRepairedBeforeItIsNeeded(t *testing.T) {

@@ -1,0 +1,25 @@
+package fsm
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+)
+
+// FreshStart reports whether a new instance needs nothing from an existing one, so that it is
+// as good as a standby even after all others have failed.
+func FreshStart(s forestall.GroupSpec) bool {
+	if p := s.Process; p != nil {
+		return !slices.ContainsFunc(slices.AppendSeq(slices.Clone(p.Command), maps.Values(p.Env)), func(arg string) bool { return strings.Contains(arg, "${source}") })
+	}
+	return s.Libvirt != nil && s.Libvirt.Adopt == nil && s.WriterPolicy == forestall.Multi
+}
+
+// Replaceable reports whether the planner can find a new writer for g after the former one has
+// been fenced. A failover that has no candidate left then ends, instead of waiting for one.
+func (s State) Replaceable(g forestall.Group) bool {
+	can := g.Spec.Capabilities()
+	return s.Has(ConcurrentRecovery) && !can.HoldsData && (can.FixedMembers || FreshStart(g.Spec) && len(g.Spec.Standbys) > 0)
+}
