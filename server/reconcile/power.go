@@ -1,10 +1,12 @@
 package reconcile
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/operation"
 )
@@ -28,6 +30,10 @@ func (l *Loop) next(s fsm.State, op forestall.Operation, seen operation.View, no
 	}
 	if other := l.stillServing(s, res, now); other != "" {
 		step.Waiting = fmt.Sprintf("not powering off %s, because %s is still serving there; %s", res.Node, other, step.Waiting)
+		return step
+	}
+	if other := l.unobserved(s, op, res, now); other != "" {
+		step.Waiting = fmt.Sprintf("not powering off %s yet, because %s may still be serving there; %s", res.Node, other, step.Waiting)
 		return step
 	}
 	since := res.PhaseSince
@@ -57,6 +63,24 @@ func (l *Loop) stillServing(s fsm.State, res forestall.Resource, now time.Time) 
 			continue
 		}
 		if r.Health == forestall.Healthy || l.cfg.Seen.Passing(r.ID, now) {
+			return r.ID
+		}
+	}
+	return ""
+}
+
+// unobserved returns an active resource of another group on the node of res about which nothing
+// is known, perhaps only because the servers have lost contact. It stops counting once the
+// destination of op has reported for long enough that running nodes would have probed it.
+func (l *Loop) unobserved(s fsm.State, op forestall.Operation, res forestall.Resource, now time.Time) forestall.ResourceID {
+	to, _ := s.Resource(op.Destination)
+	destination, _ := l.cfg.Seen.Node(cmp.Or(op.Node, to.Node), now)
+	for _, r := range s.ResourcesOn(res.Node) {
+		if r.Group == res.Group || !r.Carries() || r.Health == forestall.Broken || r.Phase == forestall.Fencing {
+			continue
+		}
+		settled := destination.Connected && min(now.Sub(destination.Since), now.Sub(r.HealthSince)) >= evidence.TTL
+		if !settled && len(l.cfg.Seen.ViewGroups([]forestall.GroupID{r.Group}, now).Seen[r.ID].FailingFrom) == 0 {
 			return r.ID
 		}
 	}

@@ -43,6 +43,7 @@ func TestGeneratedFleetRegressions(t *testing.T) {
 		"former primary is the only usable member":       112,
 		"host is lost during a drill":                    308,
 		"external writer is repaired while it is fenced": 543,
+		"contact is lost while a power-off waits":        564,
 		"two failed instances take turns":                39,
 		"standby is lost while commits wait":             111,
 		"hung instance on the only running node":         206,
