@@ -70,3 +70,10 @@ func (g *group) noteFlush(o forestall.Observed) {
 	}
 	g.progress[o.Resource] = p
 }
+
+// caughtUp reports whether a standby has received everything that the primary last reported.
+// That also holds after a gap in the standby's reports, during which the primary has failed.
+func (g *group) caughtUp(standby forestall.Observed) bool {
+	has := standby.Data.Received
+	return g.written.Known() && has.Timeline == g.written.Timeline && !has.Less(g.written)
+}

@@ -185,6 +185,7 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 	if g := s.groups[s.groupOf[r.observed.Resource]]; g != nil && !seen.Ready {
 		flush := g.progress[r.observed.Resource]
 		seen.Flushing = flush.Flushing && now.Sub(flush.At) <= TTL
+		seen.CaughtUp = seen.ReadOnly && g.caughtUp(r.observed)
 	}
 	refused := r.leaderHasPath() && r.dialedAt.After(r.connectedAt) && now.Sub(r.dialedAt) <= TTL
 	witnesses := 0

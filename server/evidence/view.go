@@ -313,7 +313,6 @@ func (s *Store) viewGroup(v *scheduler.View, group forestall.GroupID, now time.T
 			seen.Paused = r.observed.Paused
 		}
 		seen.ReadOnly = seen.Running == "yes" && r.observed.Data != nil && r.observed.Data.Role == forestall.RoleStandby
-		seen.CaughtUp = seen.ReadOnly && !seen.Ready && s.caughtUp(g.members, r)
 		s.observe(r, &seen, now)
 		if !seen.At.IsZero() {
 			v.Seen[id] = seen

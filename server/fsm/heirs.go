@@ -20,7 +20,7 @@ func (s State) Successor(r forestall.Resource, flushing bool) bool {
 
 // asyncHeir reports whether r is an asynchronous standby that worked until its primary
 // failed, in a group whose spec accepts the loss of unreplicated writes. That consent does
-// not cover a standby that failed earlier, or whose data was only in memory.
+// not cover a standby that failed earlier, or that has stopped and had its data only in memory.
 func (s State) asyncHeir(r forestall.Resource, flushing bool) bool {
 	g, _ := s.Group(r.Group)
 	can := g.Spec.Capabilities()

@@ -116,6 +116,8 @@ type Seen struct {
 	// Flushing is true if the resource is a standby that is not ready but keeps flushing the
 	// primary's log, as when its replay is paused or waits for a query.
 	Flushing bool `json:"flushing,omitempty"`
+	// CaughtUp is true if it is a standby that is not ready but has all that the primary last reported.
+	CaughtUp bool `json:"caught_up,omitempty"`
 	// ReadOnly is true if the resource's agent reports that it is running as a standby.
 	ReadOnly bool `json:"read_only,omitempty"`
 	// Probed is the number of probe results that this leader has received since the
@@ -126,8 +128,6 @@ type Seen struct {
 	// permille. Routers reduce it during slow start and when the resource performs worse
 	// than its peers.
 	Avoided int `json:"avoided,omitempty"`
-	// CaughtUp is true for a standby that is not ready, but has all that its primary last reported.
-	CaughtUp bool `json:"caught_up,omitempty"`
 	// StoppedByShutdown is true if the resource was active when its host shut down, and has
 	// not run since.
 	StoppedByShutdown bool `json:"stopped_by_shutdown,omitempty"`
