@@ -521,7 +521,7 @@ func (t *tx) mayEnd(g forestall.Group, o forestall.Operation, c EndOperation) er
 		return no("guard state: an operation in state %s can only end as one of %v", o.State, allowed)
 	case c.State == forestall.Cancelled && len(o.Steps) > 1:
 		return no("guard state: the operation has started and must be rolled back instead of cancelled")
-	case o.NoReturn && c.State == forestall.FailedOperation && t.automatic() && t.carriers(o.Group) == 0 && !(o.Kind == forestall.PreProvision && t.idle(o.Group)):
+	case o.NoReturn && c.State == forestall.FailedOperation && t.automatic() && t.carriers(o.Group) == 0 && !((o.Kind == forestall.PreProvision || t.Replaceable(g)) && t.idle(o.Group)):
 		return no("guard no-return: past the point of no return, the operation continues until %s has an active instance; only an operator can abandon it", o.Group)
 	}
 	for _, r := range t.ResourcesOf(o.Group) {
