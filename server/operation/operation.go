@@ -33,10 +33,7 @@ type View struct {
 	Tasks     map[forestall.TaskID]forestall.TaskResult
 	Seen      map[forestall.ResourceID]Sight
 	Routers   map[forestall.NodeID]forestall.RouterStatus // status of this group's route, by node
-	Connected map[forestall.NodeID]bool                   // whether the node's agent is connected to the leader
-	// Silent holds the members' nodes that have stopped reporting. The connection to a lost host
-	// stays open for much longer.
-	Silent map[forestall.NodeID]bool
+	Connected map[forestall.NodeID]bool                   // whether the node's agent is connected to the leader and reporting
 	// LeaseIdle is the minimum time since the lease of the group's epoch was last renewed,
 	// by this leader's clock. It is zero while the lease can still be renewed.
 	LeaseIdle time.Duration

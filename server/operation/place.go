@@ -134,10 +134,8 @@ func (r run) vanished() bool {
 	if r.down() {
 		patience = freshFor
 	}
-	return !r.op.NoReturn && r.absent(r.dst.Node) && min(r.waited(), r.now.Sub(r.v.Seen[r.dst.ID].At)) > patience
+	return !r.op.NoReturn && !r.v.Connected[r.dst.Node] && min(r.waited(), r.now.Sub(r.v.Seen[r.dst.ID].At)) > patience
 }
-
-func (r run) absent(n forestall.NodeID) bool { return !r.v.Connected[n] || r.v.Silent[n] }
 
 // down reports whether an active instance of the group has failed, or its commits are blocked.
 func (r run) down() bool {
@@ -156,7 +154,7 @@ func (r run) orphaned() bool {
 	if r.src.Health != forestall.Broken || !r.src.HealthSince.After(r.op.CreatedAt) || r.now.Sub(r.src.HealthSince) < freshFor {
 		return false
 	}
-	return r.v.Seen[r.src.ID].Running == "no" || r.absent(r.src.Node)
+	return r.v.Seen[r.src.ID].Running == "no" || !r.v.Connected[r.src.Node]
 }
 
 // prove makes a standby of what was provisioned, when it is seen ready.
@@ -249,7 +247,7 @@ func (r run) retire(why string, end fsm.EndOperation) Step {
 	}
 	res, done, bad := r.outcome(t)
 	switch {
-	case !done && r.down() && r.absent(r.dst.Node) && !r.g.Deleting && t.Verb == forestall.VerbDeprovision:
+	case !done && r.down() && !r.v.Connected[r.dst.Node] && !r.g.Deleting && t.Verb == forestall.VerbDeprovision:
 		return do(end) // see Clear, which removes it when its node returns
 	case !done:
 		return r.inFlight(t, res)

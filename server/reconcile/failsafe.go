@@ -33,11 +33,6 @@ func (l *Loop) failsafeChange(s fsm.State, g forestall.Group) fsm.Command {
 	return nil
 }
 
-func (l *Loop) reporting(id forestall.NodeID) bool {
-	n, _ := l.cfg.Seen.Node(id, l.clock)
-	return n.Connected
-}
-
 // down reports whether neither the servers nor, according to gossip, any other node reaches a node.
 func (l *Loop) down(id forestall.NodeID) bool {
 	n, _ := l.cfg.Seen.Node(id, l.clock)

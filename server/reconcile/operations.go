@@ -118,19 +118,17 @@ func (l *Loop) order(s fsm.State, tasks []forestall.Task, now time.Time) {
 // view is what the leader sees of one group, and of some tasks.
 func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.TaskID) operation.View {
 	v := l.sights(s, group, tasks...)
-	v.Routers, v.Connected, v.Silent = l.cfg.Seen.Routers(group), map[forestall.NodeID]bool{}, map[forestall.NodeID]bool{}
+	v.Routers, v.Connected = l.cfg.Seen.Routers(group), map[forestall.NodeID]bool{}
 	g, _ := s.Group(group)
 	v.SourceFails, v.ShuttingDown = l.sourceFails(s, g), map[forestall.NodeID]time.Time{}
 	if op, _ := s.Operation(g.Operation); op.Node != "" {
-		v.Connected[op.Node], v.ShuttingDown[op.Node] = l.cfg.Agents.Connected(op.Node), l.cfg.Seen.ShuttingDown(op.Node)
+		v.Connected[op.Node], v.ShuttingDown[op.Node] = l.reporting(op.Node), l.cfg.Seen.ShuttingDown(op.Node)
 	}
 	for n := range v.Routers {
-		v.Connected[n] = l.cfg.Agents.Connected(n)
+		v.Connected[n] = l.reporting(n)
 	}
 	for _, r := range s.ResourcesOf(group) {
-		v.Connected[r.Node], v.ShuttingDown[r.Node] = l.cfg.Agents.Connected(r.Node), l.cfg.Seen.ShuttingDown(r.Node)
-		node, known := l.cfg.Seen.Node(r.Node, l.clock)
-		v.Silent[r.Node] = known && !node.Connected
+		v.Connected[r.Node], v.ShuttingDown[r.Node] = l.reporting(r.Node), l.cfg.Seen.ShuttingDown(r.Node)
 		// What may still renew, such as a source that stops gracefully, has a lease
 		// whose end nobody may rely on.
 		if r.Phase == forestall.Fencing && s.MayRenew(r.ID, g.Epoch) != nil {
@@ -139,9 +137,16 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 		}
 	}
 	for n := range operation.Routers(s, g.Spec) {
-		v.Connected[n.ID] = l.cfg.Agents.Connected(n.ID)
+		v.Connected[n.ID] = l.reporting(n.ID)
 	}
 	return v
+}
+
+// reporting reports whether the agent of a node is connected and has not gone silent. The
+// connection to a lost host stays open until it times out.
+func (l *Loop) reporting(id forestall.NodeID) bool {
+	n, known := l.cfg.Seen.Node(id, l.clock)
+	return l.cfg.Agents.Connected(id) && (!known || n.Connected)
 }
 
 // sights are what is seen of the resources of a group, and of some tasks, and no more.
