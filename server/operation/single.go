@@ -490,6 +490,9 @@ func (r run) last() bool {
 func (r run) choose() Step {
 	// Each member gets one attempt without a delay.
 	n := r.steps("choose") - len(r.s.ResourcesOf(r.op.Group))
+	if n > 0 && r.s.Replaceable(r.g) {
+		return r.fail("no member could be activated")
+	}
 	if pause := min(retryAfter<<min(max(n, 0), 10), retryAtMost); n > 0 && r.since() < pause {
 		return wait("retrying after %s", pause)
 	}

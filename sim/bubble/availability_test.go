@@ -190,7 +190,9 @@ func (c *availabilityCheck) shownProtectedOn(host *location) (groups []*watchedG
 	}
 	shown := c.shownProtected()
 	for _, g := range c.watched {
-		if shown[g.spec.ID] && !g.failed && slices.ContainsFunc(g.serves, func(i fake.Instance) bool { return i.Location == host.name }) {
+		// Only a start reveals that a stopped standby has broken since its last drill.
+		hidden := slices.ContainsFunc(g.Instances, func(i fake.Instance) bool { return i.Resting && i.Broken })
+		if shown[g.spec.ID] && !g.failed && !hidden && slices.ContainsFunc(g.serves, func(i fake.Instance) bool { return i.Location == host.name }) {
 			groups = append(groups, g)
 		}
 	}
