@@ -268,7 +268,7 @@ func (p picture) floorLost(g forestall.Group) int {
 	floor := 0
 	for _, r := range g.Spec.Standbys {
 		if r.When.Always {
-			floor += max(1, r.Count)
+			floor = max(floor, 1, r.Count) // the rules are alternatives
 		}
 	}
 	// A new leader has heard of no readiness yet.

@@ -277,7 +277,7 @@ func (t *tx) setFenceable(c SetFenceable) error {
 	switch {
 	case !ok:
 		return unknown("resource", c.Resource)
-	case r.Role != forestall.RoleWriter:
+	case !t.HoldsLease(r):
 		return no("fenceable: %s has role %s, and only a writer has a lease", r.ID, r.Role)
 	}
 	r.Fenceable, r.Index = c.Fenceable, t.index

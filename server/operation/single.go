@@ -274,7 +274,7 @@ func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]S
 	var c []fsm.Command
 	for _, res := range s.ResourcesOf(g) {
 		at := seen[res.ID]
-		if res.Role != forestall.RoleWriter || now.Sub(at.At) > freshFor || at.Running != "yes" {
+		if !s.HoldsLease(res) || now.Sub(at.At) > freshFor || at.Running != "yes" {
 			continue
 		}
 		by := "the guardian on " + string(res.Node) + " stops it when the lease expires"

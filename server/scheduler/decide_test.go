@@ -145,7 +145,7 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 		return func(in *Snapshot) { in.Budgets.PredictiveIn[env] = 1 }
 	}
 	fleet := func(in *Snapshot) { in.Budgets.Predictive = 1 }
-	reactive := func(in *Snapshot) { in.Budgets.Reactive, in.Status.Budgeted = 5, true }
+	reactive := func(in *Snapshot) { in.Budgets.Reactive, in.Status.LegacyRecovery = 5, true }
 	const move, buy, flee, again, drop, home, drill = forestall.Switchover, forestall.PreProvision, forestall.Failover, forestall.Restart, forestall.Deprovision, forestall.Failback, forestall.Drill
 	for _, c := range []struct {
 		kind   forestall.OperationKind

@@ -24,7 +24,7 @@ func (k *situation) preempts(op *RunningOperation, p proposal) bool {
 	}
 	old := forestall.Operation{Kind: op.Kind, State: op.State, NoReturn: op.NoReturn}
 	return !k.in.Status.Legacy && !op.Deleting &&
-		(fsm.Preempts(k.in.Spec.WriterPolicy, old, next) || !k.in.Status.Budgeted && fsm.InterruptsUpkeep(old, next))
+		(fsm.Preempts(k.in.Spec.WriterPolicy, old, next) || !k.in.Status.LegacyRecovery && fsm.InterruptsUpkeep(old, next))
 }
 
 // interrupted returns the running move if it has fenced the primary and not yet promoted

@@ -104,7 +104,7 @@ func (k *situation) guardsOf(p proposal) []check {
 		all = []check{operation, retry, hold}
 		if p.predictive {
 			all = []check{prediction, suspicion, freshness, cause, operation, retry, hold, budgetDomain, budgetFleet, benefit}
-			if k.in.Status.Budgeted {
+			if k.in.Status.LegacyRecovery {
 				all = append(all, storm)
 			}
 		} else if k.failed() || k.source == nil {
@@ -394,7 +394,7 @@ func writers(k *situation, p proposal) forestall.Guard {
 		(m.Seen == nil || m.Seen.Running != "yes" && m.Seen.Running != "no" && (m.Seen.Silent || !k.site(m).Connected)) {
 		return guard("writer-policy", false, "on_control_loss is keep_writing and the agent of "+string(m.Resource.ID)+" is not reporting, so it may still accept writes", "a primary that its agent can stop", "restart the agent, or power off its host and run forestall group failover with --powered-off")
 	}
-	if k.source == nil && !k.in.Status.Budgeted && !k.in.Spec.Capabilities().HoldsData && !slices.ContainsFunc(k.in.Members, unfenced) {
+	if k.source == nil && !k.in.Status.LegacyRecovery && !k.in.Spec.Capabilities().HoldsData && !slices.ContainsFunc(k.in.Members, unfenced) {
 		return guard("writer-policy", true, "no resource can write", "", "")
 	}
 	by := ""

@@ -50,7 +50,7 @@ func afterDependencies(k *situation, p proposal) forestall.Guard {
 
 // inTurn returns the guards that decide when a failover may start.
 func (k *situation) inTurn() (all []check) {
-	if k.in.Status.Budgeted {
+	if k.in.Status.LegacyRecovery {
 		all = append(all, budgetReactive)
 	}
 	if k.in.Unit != nil && len(k.in.Spec.DependsOn) > 0 {

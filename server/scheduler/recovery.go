@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/server/fsm"
 )
 
 // This file recovers a failed group that has no usable standby. It provisions a replacement
@@ -28,9 +27,6 @@ const (
 	hangDelayFirst = 30 * time.Second
 	hangDelayMax   = 10 * time.Minute
 )
-
-// freshStart is fsm.FreshStart.
-var freshStart = fsm.FreshStart
 
 // stateless reports whether a new instance may replace an active one without a standby rule.
 func (k *situation) stateless() bool {
@@ -176,7 +172,7 @@ func (k *situation) placeReplacement(rules []forestall.StandbyRule) *placement {
 // there, and may be killed without losing data.
 func (k *situation) hung() bool {
 	m, can := k.source, k.in.Spec.Capabilities()
-	if k.in.Status.Budgeted || !k.failed() || can.Unmanaged || can.Volatile || k.virtual() || !k.reporting(m) || !k.seen(m) {
+	if k.in.Status.LegacyRecovery || !k.failed() || can.Unmanaged || can.Volatile || k.virtual() || !k.reporting(m) || !k.seen(m) {
 		return false
 	}
 	if s := m.Seen; s.Silent || s.Running == "no" || s.ReadOnly || s.Commits || len(s.PassingFrom) > 0 || len(s.FailingFrom) == 0 {

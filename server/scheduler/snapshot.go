@@ -40,12 +40,12 @@ type Snapshot struct {
 type Status struct {
 	// Legacy is true while the cluster feature version is below fsm.Availability.
 	Legacy bool `json:"legacy,omitempty"`
-	// Budgeted is true while it is below fsm.ConcurrentRecovery.
-	Budgeted bool `json:"budgeted,omitempty"`
+	// LegacyRecovery is true while the feature version is below fsm.ConcurrentRecovery.
+	LegacyRecovery bool `json:"legacy_recovery,omitempty"`
 
 	Epoch         uint64               `json:"epoch"`
 	Operation     *RunningOperation    `json:"operation,omitempty"`
-	FreshStart    bool                 `json:"fresh_start,omitempty"` // see freshStart
+	FreshStart    bool                 `json:"fresh_start,omitempty"` // see fsm.FreshStart
 	Routed        bool                 `json:"routed"`                // the group has had an active instance
 	MovedAt       time.Time            `json:"moved_at,omitzero"`
 	CoolDownUntil time.Time            `json:"cool_down_until,omitzero"`
@@ -256,7 +256,7 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 	in := Snapshot{
 		Planner: Version, Now: c.now, Spec: spec, Federation: federationOf(c.state, g),
 		Status: Status{
-			Epoch: g.Epoch, Routed: len(g.Route.Endpoints) > 0, Legacy: !c.state.Has(fsm.Availability), Budgeted: !c.state.Has(fsm.ConcurrentRecovery),
+			Epoch: g.Epoch, Routed: len(g.Route.Endpoints) > 0, Legacy: !c.state.Has(fsm.Availability), LegacyRecovery: !c.state.Has(fsm.ConcurrentRecovery),
 			MovedAt: g.MovedAt, CoolDownUntil: g.CoolDownUntil, DrilledAt: g.DrilledAt, Held: g.Sync.Held,
 		},
 		Budgets: c.budgets,
@@ -264,7 +264,7 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 	if g.Spec.Process != nil {
 		in.Status.Artifact = g.Spec.Process.Artifact
 	}
-	in.Status.FreshStart = freshStart(g.Spec)
+	in.Status.FreshStart = fsm.FreshStart(g.Spec)
 	if g.Recovery != nil {
 		in.Status.Recovery = g.Recovery.Cause
 	}

@@ -23,3 +23,13 @@ func (s State) Replaceable(g forestall.Group) bool {
 	can := g.Spec.Capabilities()
 	return s.Has(ConcurrentRecovery) && !can.HoldsData && (can.FixedMembers || FreshStart(g.Spec) && len(g.Spec.Standbys) > 0)
 }
+
+// HoldsLease reports whether r may have a lease, and what its agent reports about fencing it applies
+// to that lease. A service reports the same as a standby, but a database only once it is promoted.
+func (s State) HoldsLease(r forestall.Resource) bool {
+	if r.Role == forestall.RoleWriter {
+		return true
+	}
+	g, _ := s.Group(r.Group)
+	return r.Phase == forestall.Activating && g.Spec.Process != nil && s.Has(ConcurrentRecovery)
+}
