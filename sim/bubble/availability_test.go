@@ -321,10 +321,12 @@ func (c *availabilityCheck) check(g *watchedGroup) {
 		violate("unsafe", "%s", v)
 	}
 	g.serves = g.serving()
-	for _, was := range g.pinned {
-		if !slices.ContainsFunc(g.serves, func(i fake.Instance) bool { return i.PID == was.PID }) {
-			violate("moved", "%s on %s stopped serving, although only the servers lost contact", was.ID, was.Location)
-		}
+	stopped := slices.DeleteFunc(slices.Clone(g.pinned), func(was fake.Instance) bool {
+		return slices.ContainsFunc(g.serves, func(i fake.Instance) bool { return i.PID == was.PID })
+	})
+	// An earlier failover may have left a surplus instance, which it could not deactivate.
+	if surplus := max(0, len(g.pinned)-g.spec.Instances); len(stopped) > surplus {
+		violate("moved", "%s on %s stopped serving, although only the servers lost contact", stopped[0].ID, stopped[0].Location)
 	}
 	if !g.pinnedUntil.IsZero() && g.now.After(g.pinnedUntil) {
 		g.pinned, g.pinnedUntil = nil, time.Time{}
