@@ -31,5 +31,5 @@ func (s State) HoldsLease(r forestall.Resource) bool {
 		return true
 	}
 	g, _ := s.Group(r.Group)
-	return r.Phase == forestall.Activating && g.Spec.Process != nil && s.Has(ConcurrentRecovery)
+	return r.Phase == forestall.Activating && g.Spec.Process != nil && !g.Spec.Capabilities().HoldsData && s.Has(ConcurrentRecovery)
 }

@@ -222,6 +222,7 @@ func cost(m Mutant) int {
 // within says which other suites run a package.
 var within = map[string][]string{
 	".":                        {"server/fsm", "server/operation", "server/scheduler", "sim"},
+	"agent":                    {"sim/bubble"},
 	"agent/act":                {"sim/bubble"},
 	"api/rpc":                  {"sim/bubble"},
 	"probes":                   {"cmd/agent"},
