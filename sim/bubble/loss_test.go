@@ -142,15 +142,21 @@ func (l *losses) mend(lost *Server, healed chan struct{}) {
 	}
 }
 
-// settle waits until nothing is lost and all servers say the same.
+// settle waits until nothing is lost and all servers say the same. A running operation can
+// lose a leader at each of its steps, so the time limits apply to each loss.
 func (l *losses) settle() {
 	l.c.t.Helper()
-	l.c.Until(2*time.Minute, "the lost leader to be back", func() bool {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return l.whole()
-	})
-	l.c.Until(30*time.Second, "all to be connected and to agree", func() bool { return l.c.Connected() == 4 && l.c.Agreed() })
+	for seen := -1; seen != len(l.were()); {
+		seen = len(l.were())
+		l.c.Until(2*time.Minute, "the lost leader to be back", func() bool {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			return l.whole()
+		})
+		l.c.Until(30*time.Second, "all to be connected and to agree", func() bool {
+			return seen != len(l.were()) || l.c.Connected() == 4 && l.c.Agreed()
+		})
+	}
 }
 
 // run has a person order an operation, asking again with the same request id as
