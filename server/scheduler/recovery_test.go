@@ -163,3 +163,19 @@ func TestQuarantineMakesRoomForAPermanentStandby(t *testing.T) {
 		}
 	}
 }
+
+func TestFormerSingleWriterIsNotRemovedToMakeRoom(t *testing.T) {
+	for policy, want := range map[forestall.WriterPolicy]forestall.OperationKind{forestall.Multi: forestall.Deprovision, forestall.Single: ""} {
+		in := base()
+		in.Spec.WriterPolicy, in.Status.FreshStart, in.Status.Routed, in.Members = policy, true, true, in.Members[:1]
+		in.Members[0].Role, in.Members[0].Phase, in.Members[0].Health = forestall.RoleNone, forestall.Quarantine, forestall.Broken
+		for _, p := range in.Places {
+			for i := range p.Nodes {
+				p.Nodes[i].Used = p.Nodes[i].Slots
+			}
+		}
+		if d := Decide(in); d.Operation != want {
+			t.Errorf("%s: got %q: %s", policy, d.Operation, d.Reason)
+		}
+	}
+}

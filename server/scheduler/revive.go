@@ -20,7 +20,11 @@ func (k *situation) reviveGroup() proposal {
 		return proposal{why: why + " and no standby; check the resources in quarantine, then restore from a backup or create the group again"}
 	}
 	p := proposal{act: true, kind: forestall.PreProvision, place: k.placeReplacement(rules), why: why + " and no usable standby"}
-	useless := slices.DeleteFunc(slices.Concat(k.standby, k.lost, k.broken, k.quar), func(m *Member) bool { return !k.reporting(m) || m.Claim != "" || k.held(m) != nil })
+	useless := slices.Concat(k.standby, k.lost, k.broken)
+	if k.stateless() { // a former single writer may have the only copy of its files
+		useless = append(useless, k.quar...)
+	}
+	useless = slices.DeleteFunc(useless, func(m *Member) bool { return !k.reporting(m) || m.Claim != "" || k.held(m) != nil })
 	if len(useless) > 0 && (p.place.node == "" && p.place.size == "" || len(useless) > k.floor()+k.quarantineLimit()) {
 		oldest := slices.MinFunc(useless, func(a, b *Member) int { return a.PhaseSince.Compare(b.PhaseSince) })
 		return proposal{act: true, kind: forestall.Deprovision, dest: oldest, why: fmt.Sprintf("%s, and %s must make room for a replacement", p.why, oldest.ID)}
