@@ -364,17 +364,17 @@ func TestCrossSiteGroupsOfLostEnvironmentFailOverConcurrently(t *testing.T) {
 		}
 		crashes.Wait()
 		s.untilIn("west.apps", groups...)
-		var starts []time.Time
+		// Failures are detected up to a few seconds apart, depending on which probing nodes were lost.
+		var delays []time.Duration
 		for _, id := range groups {
 			for op := range s.state().History(id) {
-				if op.Kind == forestall.Failover {
-					starts = append(starts, op.CreatedAt)
+				if source, _ := s.state().Resource(op.Source); op.Kind == forestall.Failover {
+					delays = append(delays, op.CreatedAt.Sub(source.HealthSince))
 				}
 			}
 		}
-		slices.SortFunc(starts, time.Time.Compare)
-		if len(starts) != len(groups) || starts[len(starts)-1].Sub(starts[0]) > 2*time.Second {
-			t.Errorf("the failovers of %d groups started at %v", len(groups), starts)
+		if len(delays) != len(groups) || slices.Max(delays) > time.Second {
+			t.Errorf("the failovers of %d groups started %v after their failures were detected", len(groups), delays)
 		}
 		if took := s.untilAvailable(time.Minute).Sub(began); took > 20*time.Second {
 			t.Errorf("all groups served after %s", took)
