@@ -45,6 +45,9 @@ type groupTruth struct {
 	// alone is true if all of those had been down for peerLossTime.
 	peers []string
 	alone bool
+	// startable holds when the servers last reached each destination of a VM. The time is zero if
+	// they cannot have told that destination to start the VM.
+	startable map[string]time.Time
 }
 
 func (g groupTruth) single() bool     { return g.spec.WriterPolicy != forestall.Multi }
@@ -108,8 +111,10 @@ func (g groupTruth) remedy() string {
 	if g.holdsGuestMemory(g.Writer) && g.usable[g.Writer.Location] {
 		return ""
 	}
-	if slices.ContainsFunc(g.Destinations, func(p string) bool { return !g.truth.managed[p] && !g.mayPowerOff(p) }) {
-		return "" // it may have been told to start the VM
+	for p, reached := range g.startable {
+		if !reached.IsZero() && !g.truth.managed[p] && !g.mayPowerOff(p) {
+			return ""
+		}
 	}
 	if w := g.Writer; g.canRun(w) && g.canAcknowledge(w) && slices.ContainsFunc(g.Instances, func(i fake.Instance) bool { return i.ID == w.ID }) {
 		return fmt.Sprintf("%s can run on %s", w.ID, w.Location)
@@ -166,6 +171,22 @@ func (g *groupTruth) trackPeers(downSince map[string]time.Time) {
 			since, down := downSince[i.Location]
 			g.peers, g.alone = append(g.peers, i.Location), g.alone && down && g.now.Sub(since) >= peerLossTime
 		}
+	}
+}
+
+// trackDestinations updates startable. A destination is told to start a VM only after the VM has
+// stopped, and only while the servers believe that they reach the destination.
+func (g *groupTruth) trackDestinations() {
+	previous := g.startable
+	g.startable = map[string]time.Time{}
+	for _, p := range g.Destinations {
+		reached, known := previous[p]
+		if g.truth.managed[p] || !known {
+			reached = g.now
+		} else if g.now.Sub(reached) >= settleTime && g.works(g.Writer) {
+			reached = time.Time{}
+		}
+		g.startable[p] = reached
 	}
 }
 

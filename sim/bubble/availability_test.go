@@ -252,6 +252,7 @@ func (c *availabilityCheck) tick() {
 	for _, g := range c.watched {
 		g.truth, g.Workload = now, c.world.Workload(g.spec.ID)
 		g.trackPeers(c.downSince)
+		g.trackDestinations()
 		for _, i := range g.Instances {
 			now.used[i.Location]++
 		}

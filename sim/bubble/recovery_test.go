@@ -70,7 +70,7 @@ func TestHungStandbyIsRepairedBeforeItIsNeeded(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newAvailabilityCheck(t, layout{environments: []string{"east", "west"}, hostsEach: 1, groups: []groupPlan{shop(change)}})
 				protected := c.awaitProtection()
-				c.perform(faultStep{kind: instanceHang, standby: true, lasts: 10 * time.Second}) // nobody repairs it
+				c.perform(faultStep{kind: instanceHang, standby: true, lasts: 10 * time.Second}) // the fault is never repaired
 				c.restore("not restored", protected)
 			})
 		})

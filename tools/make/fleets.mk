@@ -7,7 +7,7 @@ sim-fleets: ## Check availability in SCENARIOS (1000) generated fleets, starting
 	@go test -c -o bin/bubble.test ./sim/bubble
 	@echo "$(SCENARIOS) scenarios from seed $(SEED)"
 	@cd sim/bubble && seq $(SEED) $$(($(SEED) + $(SCENARIOS) - 1)) | \
-		GOMAXPROCS=1 xargs -P $(JOBS) -I{} sh -c 'out=$$(../../bin/bubble.test -test.run "^TestGeneratedFleets$$" -fleet.seed {} -fleet.scenarios 1 2>&1) && echo "seed {} passed" || printf "%s\nseed {} failed\n" "$$out"' | \
+		GOMAXPROCS=1 GOGC=400 xargs -P $(JOBS) -I{} sh -c 'out=$$(../../bin/bubble.test -test.run "^TestGeneratedFleets$$" -fleet.seed {} -fleet.scenarios 1 2>&1) && echo "seed {} passed" || printf "%s\nseed {} failed\n" "$$out"' | \
 		awk -v total=$(SCENARIOS) '!/^seed [0-9]+ passed$$/ { print } /^seed [0-9]+ (passed|failed)$$/ { passed += $$3 == "passed"; if (++n % 20 == 0 || n == total) { printf "%d of %d scenarios run, %d failed\n", n, total, n - passed; fflush() } } END { exit passed != total }'
 
 .PHONY: bench-recovery
