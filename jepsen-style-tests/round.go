@@ -88,11 +88,15 @@ func (s *suite) begin(ctx context.Context, r *round) (load, error) {
 			ID: i, API: api.Client, Server: api.server, Timeout: apiTimeout, Every: 150 * time.Millisecond,
 			Read: "linearizable", Dice: rand.New(rand.NewPCG(s.seed, uint64(r.Number)<<8+uint64(i))), To: l.ops,
 		}
-		if r.Nemesis == control {
-			c.Read = "stale"
-		}
 		for i := range records {
 			c.Records = append(c.Records, fmt.Sprintf("%s-%d", l.name, i))
+		}
+		if r.Nemesis == control {
+			// A client that writes can spend the whole fault waiting for the isolated server.
+			reader := c
+			reader.ID, reader.Read, reader.OnlyReads = len(s.apis)+i, "stale", true
+			reader.Dice = rand.New(rand.NewPCG(s.seed, c.Dice.Uint64()))
+			clients.Go(func() { reader.Run(ctx) })
 		}
 		clients.Go(func() { c.Run(ctx) })
 	}

@@ -59,6 +59,8 @@ type Client struct {
 	Every   time.Duration // minimum interval between operations
 	Dice    *rand.Rand    // must not be shared with another client
 	To      *Recorder
+	// OnlyReads keeps the client from writing, and so from waiting for a leader.
+	OnlyReads bool
 }
 
 // Run issues operations until ctx is done, and returns when the last one has
@@ -75,6 +77,8 @@ func (c *Client) Run(ctx context.Context) {
 		}
 		o := Operation{Client: c.ID, Server: c.Server, Record: c.Records[c.Dice.IntN(len(c.Records))]}
 		switch n := c.Dice.IntN(4); {
+		case c.OnlyReads:
+			o.Kind = Get
 		case n == 0:
 			o.Kind = Put
 		case n == 1 && seen[o.Record] > 0:
