@@ -1,10 +1,14 @@
 package redis
 
 import (
+	"math"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/forestall/forestall/drivers/conformance"
+	"github.com/forestall/forestall/internal/resp"
 )
 
 func TestSwitchoverDoesNotWaitForLostReplica(t *testing.T) {
@@ -16,8 +20,11 @@ func TestSwitchoverDoesNotWaitForLostReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer crash(t, lost)
-	time.Sleep((silentAfter + 1) * time.Second)
 	must(t, at.Address, "SET", "k", "v")
+	conformance.Until(t, "the primary lists a silent replica", func() bool {
+		_, _, silent := countReplicas(resp.Info(mustAdmin(t, writer, "INFO", "replication").(string)), math.MaxUint64)
+		return silent == 1
+	})
 	writer.Epoch, standby.Epoch = 2, 2
 	began := time.Now()
 	standby.MinPosition = b.Do(t, (*Driver).Fence, writer).Position

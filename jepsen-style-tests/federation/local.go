@@ -50,10 +50,16 @@ func (w *world) addLocalStandby(ctx context.Context) error {
 	return err
 }
 
+// retry repeats try until it succeeds. It pauses after a failure, because commands print their output.
 func retry(ctx context.Context, what string, try func() error) error {
-	return local.Until(ctx, patience, what, func(context.Context) (bool, error) {
-		time.Sleep(2 * time.Second)
+	return local.Until(ctx, patience, what, func(ctx context.Context) (bool, error) {
 		err := try()
+		if err != nil {
+			select {
+			case <-ctx.Done():
+			case <-time.After(2 * time.Second):
+			}
+		}
 		return err == nil, err
 	})
 }
@@ -70,7 +76,6 @@ func resourceOn(g *forestallpb.Group, node string) string {
 // untilSynchronous waits until the site reports a current, idle database with n synchronous standbys.
 func (s *site) untilSynchronous(ctx context.Context, n int) (g *forestallpb.Group, err error) {
 	err = local.Until(ctx, patience, fmt.Sprint(n, " synchronous standbys"), func(ctx context.Context) (bool, error) {
-		time.Sleep(time.Second)
 		r, err := s.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "ledger"})
 		g = r.GetGroup()
 		return !g.GetStale() && g.GetOperation() == "" && g.GetSync().GetSettled() && len(g.GetSync().GetHeld().GetMembers()) == n, err

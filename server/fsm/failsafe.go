@@ -34,20 +34,26 @@ func wantedOnControlLoss(g forestall.Group) (want string, since uint64) {
 	return want, g.Index
 }
 
-func (t *tx) suspendFailsafe(c SuspendFailsafe) error {
-	g, ok := t.Group(c.Group)
+// grantedWriter returns a group and its steady writer of the given epoch, which must use peer
+// lease grants. An error begins with setting, the subject of the command.
+func (t *tx) grantedWriter(setting string, id forestall.GroupID, epoch uint64) (g forestall.Group, writer forestall.Resource, err error) {
+	g, ok := t.Group(id)
 	if !ok {
-		return unknown("group", c.Group)
+		return g, writer, unknown("group", id)
 	}
-	if err := checkEpoch(g, c.Epoch); err != nil {
-		return fmt.Errorf("on_control_loss of %s: %w", c.Group, err)
+	if err := checkEpoch(g, epoch); err != nil {
+		return g, writer, fmt.Errorf("%s of %s: %w", setting, id, err)
 	}
-	writer, ok := t.SteadyWriter(c.Group)
-	switch {
-	case !ok || g.ControlLoss.Epoch != g.Epoch:
-		return no("on_control_loss of %s: the group has no steady writer that uses peer lease grants", c.Group)
-	case FailsafeSuspended(g) == c.Suspend:
-		return nil
+	if writer, ok = t.SteadyWriter(id); !ok || g.ControlLoss.Epoch != g.Epoch {
+		return g, writer, no("%s of %s: the group has no steady writer that uses peer lease grants", setting, id)
+	}
+	return g, writer, nil
+}
+
+func (t *tx) suspendFailsafe(c SuspendFailsafe) error {
+	g, writer, err := t.grantedWriter("on_control_loss", c.Group, c.Epoch)
+	if err != nil || FailsafeSuspended(g) == c.Suspend {
+		return err
 	}
 	message := "%s will stop if it loses the servers, because the other members are down and cannot extend its lease"
 	if c.Suspend {

@@ -9,6 +9,12 @@ import (
 func failsafePair(t *testing.T) *replica {
 	r := newReplica(t)
 	r.world()
+	return r.withLeasedPair()
+}
+
+// withLeasedPair adds group db, whose writer db-1 stops when its lease expires and has confirmed
+// its standby db-2.
+func (r *replica) withLeasedPair() *replica {
 	r.setSpec(spec("db", forestall.Single))
 	r.carrier("db", "db-1", "e1")
 	r.standby("db", "db-2", "w1")

@@ -40,19 +40,9 @@ func (s State) sameSite(a, b forestall.Resource) bool {
 }
 
 func (t *tx) setLeaseScope(c SetLeaseScope) error {
-	g, ok := t.Group(c.Group)
-	if !ok {
-		return unknown("group", c.Group)
-	}
-	if err := checkEpoch(g, c.Epoch); err != nil {
-		return fmt.Errorf("lease scope of %s: %w", c.Group, err)
-	}
-	writer, ok := t.SteadyWriter(c.Group)
-	switch {
-	case !ok || g.ControlLoss.Epoch != g.Epoch:
-		return no("lease scope of %s: the group has no steady writer that uses peer lease grants", c.Group)
-	case g.ControlLoss.SiteOnly == c.SiteOnly:
-		return nil
+	g, writer, err := t.grantedWriter("lease scope", c.Group, c.Epoch)
+	if err != nil || g.ControlLoss.SiteOnly == c.SiteOnly {
+		return err
 	}
 	if err := t.undelegated(g.Spec.ID); err != nil {
 		return fmt.Errorf("lease scope of %s: %w", c.Group, err)

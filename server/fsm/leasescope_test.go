@@ -16,12 +16,7 @@ func crossSitePair(t *testing.T) *replica {
 		r.must(PutEnvironment{Environment: e})
 	}
 	r.changeFederation(func(f *Federation) { f.Log, f.Automatic = true, true })
-	r.setSpec(spec("db", forestall.Single))
-	r.carrier("db", "db-1", "e1")
-	r.standby("db", "db-2", "w1")
-	r.must(SetFenceable{Resource: "db-1", Fenceable: "its guardian"})
-	r.confirm(0)
-	return r
+	return r.withLeasedPair()
 }
 
 func (r *replica) scope(siteOnly bool) SetLeaseScope {
