@@ -19,6 +19,8 @@ const (
 	slowCommandTime = time.Minute
 	// peerLossTime is how long the servers may take to learn that a node is down for all others too.
 	peerLossTime = 30 * time.Second
+	// electionTime is how much later a failure may be detected if the leader fails with it.
+	electionTime = 6 * time.Second
 	// restoreBound is the time from the last repair to full protection.
 	restoreBound = 5 * time.Minute
 	// settleTime is how long a change may take to reach the routers, the displayed protection
@@ -255,7 +257,11 @@ func (g groupTruth) promotable() string {
 	lossless := w.Waits.K > 0 && confirmed > len(w.Waits.Members)-w.Waits.K && best.Has == g.Acknowledged && g.AcknowledgedAt.Sub(g.WaitsSince) >= settleTime
 	// The consent to data loss covers recent writes, not all that a stopped standby has missed.
 	// Without persistence, a standby that has stopped has nothing left.
-	current := !best.Resting && g.Acknowledged-best.Has <= uint64(settleTime/checkInterval) && (best.PID != 0 || !g.spec.Capabilities().Volatile)
+	recent := settleTime
+	if best.PID == 0 { // the documented limit applies to the detections of the two failures
+		recent -= electionTime
+	}
+	current := !best.Resting && g.Acknowledged-best.Has <= uint64(recent/checkInterval) && (best.PID != 0 || !g.spec.Capabilities().Volatile)
 	accepted := current && g.spec.Capabilities().Sync.Standbys == 0 && g.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
 	if best.ID == "" || !lossless && !accepted || !g.canAcknowledge(best) {
 		return ""
