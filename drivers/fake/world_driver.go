@@ -175,6 +175,8 @@ func (t *task) provision(ctx context.Context) error {
 		return nil
 	case spec.Systemd != nil && spec.WriterPolicy != forestall.Multi && t.PID == 0:
 		return fmt.Errorf("the unit is stopped, and the writer may be on another node: %w", forestall.ErrRefused)
+	case spec.Systemd != nil && t.Hung && t.ref.How == forestall.AtOnce:
+		t.stop(t.instance)
 	}
 	if t.workload.replicated() {
 		if err := t.copyData(ctx); err != nil {
@@ -227,7 +229,12 @@ func (t *task) copyData(ctx context.Context) error {
 		t.stop(t.instance)
 	}
 	source := t.addresses[t.ref.Source]
-	t.Source, t.Position, t.Has, t.Active = source.Address, source.Position, source.Has, false
+	t.Source, t.Active = source.Address, false
+	if t.Broken && t.Position.Known() { // it would receive the newer writes only after its start
+		t.Has = min(t.Has, source.Has)
+		return nil
+	}
+	t.Position, t.Has = source.Position, source.Has
 	return nil
 }
 

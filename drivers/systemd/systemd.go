@@ -117,6 +117,8 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	case err != nil:
 	case ref.Tier == forestall.Warm:
 		result.Message, err = "stopped and ready to start", d.standBy(ctx, ref, &r, u)
+	case u.active() && ref.How == forestall.AtOnce && !needsGate(ref.Spec) && d.ready.Check(ctx, ref, result.Address) != nil:
+		result.Message, err = "restarted, because it did not respond", d.killAndStart(ctx, ref, &r)
 	case u.active():
 		result.Message, err = "adopted without a restart", d.adopt(ctx, ref, &r, u)
 	case ref.Spec.WriterPolicy == forestall.Single || ref.Spec.Policy.Autonomy == forestall.Observe:
@@ -132,6 +134,17 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		}
 	}
 	return result, err
+}
+
+func (d *Driver) killAndStart(ctx context.Context, ref drivers.Ref, r *record) error {
+	if err := d.stop(ctx, ref, r); err != nil {
+		return err
+	}
+	u, err := d.status(ctx, *r)
+	if err != nil {
+		return err
+	}
+	return d.start(ctx, ref, r, u)
 }
 
 func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, r *record, u unit) error {

@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"slices"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -9,6 +10,16 @@ import (
 // stalledAfter is how long a standby and its primary must both report without the
 // standby making progress before it counts as stalled.
 const stalledAfter = 2 * time.Second
+
+// recentWrites is how much of a primary's latest writes an unready standby may lack, and still
+// count as caught up.
+const recentWrites = 10 * time.Second
+
+// primaryReport is a position that a primary has reported.
+type primaryReport struct {
+	position forestall.Position
+	at       time.Time
+}
 
 // Flush describes whether a standby flushes the log of the current primary. If neither
 // Flushing nor Stalled is true, that is unknown.
@@ -42,6 +53,7 @@ func (g *group) noteFlush(o forestall.Observed) {
 	if o.Resource == g.primary {
 		if d != nil && d.Role == forestall.RoleWriter {
 			g.written, g.writtenAt = d.Received, o.At
+			g.recent = slices.DeleteFunc(append(g.recent, primaryReport{d.Received, o.At}), func(r primaryReport) bool { return o.At.Sub(r.at) > recentWrites })
 		}
 		return
 	}
@@ -71,9 +83,11 @@ func (g *group) noteFlush(o forestall.Observed) {
 	g.progress[o.Resource] = p
 }
 
-// caughtUp reports whether a standby has received everything that the primary last reported.
+// caughtUp reports whether a standby lacks at most the recentWrites before the primary's last report.
 // That also holds after a gap in the standby's reports, during which the primary has failed.
 func (g *group) caughtUp(standby forestall.Observed) bool {
 	has := standby.Data.Received
-	return g.written.Known() && has.Timeline == g.written.Timeline && !has.Less(g.written)
+	return slices.ContainsFunc(g.recent, func(r primaryReport) bool {
+		return r.position.Known() && has.Timeline == r.position.Timeline && !has.Less(r.position)
+	})
 }

@@ -82,3 +82,25 @@ func TestFlushProgress(t *testing.T) {
 		})
 	}
 }
+
+func TestUnreadyStandbyIsCaughtUpIfItLacksOnlyRecentWrites(t *testing.T) {
+	fleet := state{resources: []forestall.Resource{
+		{ID: "shop-1", Group: "shop", Node: "east-1", Role: forestall.RoleWriter},
+		{ID: "shop-2", Group: "shop", Node: "west-1", Role: forestall.RoleStandby},
+	}}
+	observed := func(id forestall.ResourceID, role forestall.Role, second, written int) []forestall.Observed {
+		data := &forestall.DataState{Role: role, Received: forestall.Position{Timeline: 1, Offset: uint64(1 + written)}}
+		return []forestall.Observed{{Resource: id, At: at(second), Running: "yes", Data: data}}
+	}
+	for missed, want := range map[int]bool{0: true, 10: true, 11: false} {
+		s := newStore(t)
+		s.Tick(fleet, noon)
+		for n := range 31 {
+			s.Report("east-1", at(n), nil, observed("shop-1", forestall.RoleWriter, n, n), nil)
+		}
+		s.Report("west-1", at(60), nil, observed("shop-2", forestall.RoleStandby, 60, 30-missed), nil)
+		if got := s.View(fleet, at(60)).Seen["shop-2"].CaughtUp; got != want {
+			t.Errorf("it missed %d s of writes: caught up: %t", missed, got)
+		}
+	}
+}

@@ -18,8 +18,12 @@ type group struct {
 	former  map[string]forestall.ResourceID // members that no standby should replicate from, by address
 	shadows []string                        // models with a shadow score gauge
 
+	// probesWork is true once the probes of a member have passed on its own node.
+	probesWork bool
+
 	written   forestall.Position // as last reported by the primary
 	writtenAt time.Time
+	recent    []primaryReport // of the last recentWrites before writtenAt, oldest first
 	progress  map[forestall.ResourceID]progress // of the standbys, under this primary
 }
 
@@ -122,7 +126,7 @@ func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 		primary = members[i]
 	}
 	if g.primary != primary.ID {
-		g.primary, g.writtenAt, g.progress = primary.ID, time.Time{}, nil
+		g.primary, g.writtenAt, g.recent, g.progress = primary.ID, time.Time{}, nil, nil
 	}
 	for _, m := range members {
 		g.members, s.groupOf[m.ID] = append(g.members, m.ID), id

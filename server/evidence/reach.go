@@ -167,8 +167,12 @@ func (r *reach) leaderHasPath() bool { return !r.connectedAt.IsZero() && !r.fire
 // observe adds the leader's and the clients' observations to seen, which holds the probe
 // results, and derives whether the resource is unreachable or isolated.
 func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
+	g := s.groups[s.groupOf[r.observed.Resource]]
 	for _, n := range seen.PassingFrom {
 		r.setPath(n, true)
+	}
+	if g != nil && r.path[r.owner] {
+		g.probesWork = true
 	}
 	r.failingFrom = seen.FailingFrom
 	grace := max(r.policy.Grace.D(), muteAfter)
@@ -182,7 +186,7 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 	}
 	// Busy outlasts the command, because the agent may get a response before the probes do.
 	seen.Busy = r.serial && seen.Running == "yes" && now.Sub(r.busyAt) <= TTL && !s.node(r.owner).mute(now)
-	if g := s.groups[s.groupOf[r.observed.Resource]]; g != nil && !seen.Ready {
+	if g != nil && !seen.Ready {
 		flush := g.progress[r.observed.Resource]
 		seen.Flushing = flush.Flushing && now.Sub(flush.At) <= TTL
 		seen.CaughtUp = seen.ReadOnly && g.caughtUp(r.observed)
@@ -205,7 +209,7 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 		seen.Confirmed = append(seen.Confirmed, leaderObserver)
 	}
 	// It is frozen, or it has stopped responding for a while.
-	hangs := seen.Running == "unknown" || seen.Running == "yes" && r.path[r.owner] && len(seen.PassingFrom) == 0 && now.Sub(r.failingSince) >= grace+aloneFor
+	hangs := seen.Running == "unknown" || seen.Running == "yes" && g != nil && g.probesWork && len(seen.PassingFrom) == 0 && now.Sub(r.failingSince) >= grace+aloneFor
 	if r.address != "" && hangs && now.Sub(r.observed.At) <= muteAfter && slices.Equal(seen.FailingFrom, []forestall.NodeID{r.owner}) {
 		seen.Confirmed = append(seen.Confirmed, agentObserver) // no other node is left to probe it
 	}

@@ -54,6 +54,9 @@ func (r run) rejoins() bool {
 func (r run) rejoining() Step {
 	t := r.task(forestall.VerbProvision, r.dst, provisionWithin)
 	t.Source, t.From, t.Sync = r.src.Address, r.from(), r.preset()
+	if r.fixed() && r.dst.Health == forestall.Broken {
+		t.How = forestall.AtOnce // kill it if it does not respond
+	}
 	res, done, bad := r.outcome(t)
 	switch {
 	case r.fixed() && bad != "":

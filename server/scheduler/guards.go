@@ -292,8 +292,8 @@ func retry(k *situation, p proposal) forestall.Guard {
 		full = outageDelayMax
 	}
 	wait = min(wait<<min(a.Failures-1, 10), max(full, wait))
-	if p.kind == forestall.PreProvision && k.commitsBlocked() { // the delay grows only when a new copy has failed too
-		wait = min(retryAfter<<min(max(a.Failures-rejoinTries, 0), 10), outageDelayMax)
+	if p.kind == forestall.PreProvision && k.commitsBlocked() { // the delay grows only when a new copy on that node has failed too
+		wait = min(retryAfter<<min(max(k.failuresOnNodeOf(p)-rejoinTries, 0), 10), outageDelayMax)
 	}
 	return guard("retry", ago >= wait, fmt.Sprintf("consecutive failed attempts: %d, the last %s ago", a.Failures, ago.Round(time.Second)), wait.String()+" since the last attempt", "wait for the next retry, or fix the last error"+because(a.Why))
 }

@@ -10,6 +10,7 @@ import (
 // those that still count as ready but replicated from the former primary. Rejoins run one
 // at a time, and synchronous commits are blocked until the first one ends. A running standby
 // only needs a new source, whereas a failed copy may need a base backup or have a hung disk.
+// The others take turns, so that one that cannot start does not delay the rest.
 func (k *situation) rejoinOrder(waiting []*Member) []*Member {
 	if !k.in.Spec.Capabilities().HoldsData {
 		return waiting
@@ -24,6 +25,7 @@ func (k *situation) rejoinOrder(waiting []*Member) []*Member {
 			rest = append(rest, m)
 		}
 	}
+	slices.SortStableFunc(rest, func(a, b *Member) int { return k.failedRejoins(a) - k.failedRejoins(b) })
 	return append(first, rest...)
 }
 

@@ -23,11 +23,35 @@ func (k *situation) failedRejoins(m *Member) int {
 	return failures
 }
 
+// failuresOnNodeOf counts the consecutive failed attempts to make a standby on the node that p uses.
+func (k *situation) failuresOnNodeOf(p proposal) int {
+	var node forestall.NodeID
+	switch {
+	case p.dest != nil:
+		node = p.dest.Node
+	case p.place != nil:
+		node = p.place.node
+	}
+	a := k.attempt(forestall.PreProvision)
+	failures := a.Failures
+	for _, n := range a.Nodes {
+		if node != "" && n != node {
+			failures--
+		}
+	}
+	return failures
+}
+
 // repairable reports whether m should be restarted on its own data instead of replaced. A rejoin
 // does not restart a service that is running, so it cannot repair one that fails its probes.
 func (k *situation) repairable(m *Member) bool {
-	hung := !k.in.Spec.Capabilities().HoldsData && m.Health == forestall.Broken && k.running(m) && slices.Contains(m.Seen.FailingFrom, m.Node)
-	return k.in.Spec.WriterPolicy != forestall.Multi && k.failedRejoins(m) < rejoinTries && !hung
+	return k.in.Spec.WriterPolicy != forestall.Multi && k.failedRejoins(m) < rejoinTries && !k.hungStandby(m)
+}
+
+// hungStandby reports whether m is a failed instance of a service that runs, but fails its probes
+// on its own node.
+func (k *situation) hungStandby(m *Member) bool {
+	return !k.in.Spec.Capabilities().HoldsData && m.Health == forestall.Broken && k.running(m) && slices.Contains(m.Seen.FailingFrom, m.Node)
 }
 
 // partitioned reports whether a rejoin of m should wait because its node cannot reach the

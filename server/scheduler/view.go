@@ -116,7 +116,7 @@ type Seen struct {
 	// Flushing is true if the resource is a standby that is not ready but keeps flushing the
 	// primary's log, as when its replay is paused or waits for a query.
 	Flushing bool `json:"flushing,omitempty"`
-	// CaughtUp is true if it is a standby that is not ready but has all that the primary last reported.
+	// CaughtUp is true if it is a standby that is not ready but lacks at most the primary's last 10 s of writes.
 	CaughtUp bool `json:"caught_up,omitempty"`
 	// ReadOnly is true if the resource's agent reports that it is running as a standby.
 	ReadOnly bool `json:"read_only,omitempty"`

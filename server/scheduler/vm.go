@@ -43,7 +43,8 @@ func (k *situation) stranded() bool {
 		return false
 	}
 	if !k.site(m).Connected || m.Seen != nil && (m.Seen.Silent || m.Seen.Isolated) {
-		return true
+		// A new instance of an interchangeable VM does not depend on a power-off.
+		return !k.stateless() || k.placeReplacement(k.standbyRules()).node == ""
 	}
 	return k.gone(m) && (f.Action == "move" || m.Restarts >= f.Restarts || k.attempt(forestall.Restart).Failures > 0 ||
 		slices.Contains(k.attempt(forestall.Failover).Nodes, m.Node)) // it did not start after its failover

@@ -21,6 +21,8 @@ const (
 	peerLossTime = 30 * time.Second
 	// electionTime is how much later a failure may be detected if the leader fails with it.
 	electionTime = 6 * time.Second
+	// reportTime is the longest time between two reports of an agent.
+	reportTime = 2 * time.Second
 	// restoreBound is the time from the last repair to full protection.
 	restoreBound = 5 * time.Minute
 	// settleTime is how long a change may take to reach the routers, the displayed protection
@@ -171,7 +173,10 @@ func (g *groupTruth) trackPeers(downSince map[string]time.Time) {
 	for _, i := range g.Instances {
 		if i.Location != g.Writer.Location {
 			since, down := downSince[i.Location]
-			g.peers, g.alone = append(g.peers, i.Location), g.alone && down && g.now.Sub(since) >= peerLossTime
+			g.alone = g.alone && down && g.now.Sub(since) >= peerLossTime
+			if !down || g.now.Sub(since) < g.spec.Policy.HoldDown.D() { // otherwise it may have been removed from the group
+				g.peers = append(g.peers, i.Location)
+			}
 		}
 	}
 }
@@ -257,9 +262,11 @@ func (g groupTruth) promotable() string {
 	lossless := w.Waits.K > 0 && confirmed > len(w.Waits.Members)-w.Waits.K && best.Has == g.Acknowledged && g.AcknowledgedAt.Sub(g.WaitsSince) >= settleTime
 	// The consent to data loss covers recent writes, not all that a stopped standby has missed.
 	// Without persistence, a standby that has stopped has nothing left.
-	recent := settleTime
-	if best.PID == 0 { // the documented limit applies to the detections of the two failures
-		recent -= electionTime
+	// The documented limit of 10 s applies to the primary's reports, or for a stopped standby, to
+	// the detections of the two failures.
+	recent := settleTime - reportTime
+	if best.PID == 0 {
+		recent = settleTime - electionTime
 	}
 	current := !best.Resting && g.Acknowledged-best.Has <= uint64(recent/checkInterval) && (best.PID != 0 || !g.spec.Capabilities().Volatile)
 	accepted := current && g.spec.Capabilities().Sync.Standbys == 0 && g.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto

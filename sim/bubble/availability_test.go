@@ -47,6 +47,10 @@ func TestGeneratedFleetRegressions(t *testing.T) {
 		"two failed instances take turns":                39,
 		"standby is lost while commits wait":             111,
 		"hung instance on the only running node":         206,
+		"frozen standby has hung before its activation":  1250,
+		"listed standby hangs":                           1306,
+		"standby VMs are off, and so is a fence device":  1539,
+		"one of the missing standbys cannot start":       1585,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

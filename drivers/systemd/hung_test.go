@@ -1,0 +1,36 @@
+package systemd
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers/conformance"
+)
+
+func TestRejoinRestartsOnlyAStandbyThatFailsItsProbes(t *testing.T) {
+	if delegated(t) {
+		return
+	}
+	d, ref := newDriver(t), install(t, "standby", forestall.Multi, "Type=exec")
+	ref.Tier, ref.How = forestall.Hot, forestall.AtOnce
+	rejoin := func() int {
+		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		_, err := d.Provision(ctx, ref)
+		check(t, err)
+		untilRunning(t, d, ref, "yes")
+		return d.Processes(ref)[0]
+	}
+	if first := rejoin(); rejoin() != first {
+		t.Error("a working standby was restarted")
+	}
+
+	// The running process keeps the port from before the change, so only a restart helps.
+	moved := install(t, "standby", forestall.Multi, "Type=exec")
+	ref.Spec, ref.Dir = moved.Spec, moved.Dir
+	rejoin()
+	conformance.Until(t, "one instance", func() bool { return instances(t, ref) == 1 })
+}
