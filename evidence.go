@@ -138,4 +138,7 @@ type Observed struct {
 	VM VMInfo `json:"vm,omitzero"`
 	// Paused is why a virtual machine is paused. It is empty if it is not.
 	Paused PauseCause `json:"paused,omitempty"`
+	// Unreplayed is true if a standby may have more log on disk than it reports, because it is
+	// stopped, does not respond, or is replaying the log that it had when it started.
+	Unreplayed bool `json:"unreplayed,omitempty"`
 }

@@ -5225,14 +5225,15 @@ type Observed struct {
 	ReadyWhy      string                 `protobuf:"bytes,7,opt,name=ready_why,json=readyWhy,proto3" json:"ready_why,omitempty"`
 	Version       string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=at,proto3" json:"at,omitempty"`
-	Data          *DataState             `protobuf:"bytes,10,opt,name=data,proto3" json:"data,omitempty"`        // replication state, if the resource holds data
-	Glass         *BrokenGlass           `protobuf:"bytes,11,opt,name=glass,proto3" json:"glass,omitempty"`      // set after a break-glass promotion
-	Commits       bool                   `protobuf:"varint,12,opt,name=commits,proto3" json:"commits,omitempty"` // the agent committed a write during this status check
-	Cpu           float64                `protobuf:"fixed64,40,opt,name=cpu,proto3" json:"cpu,omitempty"`        // cores in use
-	Cpus          float64                `protobuf:"fixed64,41,opt,name=cpus,proto3" json:"cpus,omitempty"`      // cores available; 0 if unknown
-	Config        *ConfigState           `protobuf:"bytes,90,opt,name=config,proto3" json:"config,omitempty"`    // How the running resource differs from its group spec.
-	Vm            *VMInfo                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`           // set if it differs from that of the resource
-	Paused        string                 `protobuf:"bytes,181,opt,name=paused,proto3" json:"paused,omitempty"`   // why a VM is paused: io-error or request; empty if it is not
+	Data          *DataState             `protobuf:"bytes,10,opt,name=data,proto3" json:"data,omitempty"`               // replication state, if the resource holds data
+	Glass         *BrokenGlass           `protobuf:"bytes,11,opt,name=glass,proto3" json:"glass,omitempty"`             // set after a break-glass promotion
+	Commits       bool                   `protobuf:"varint,12,opt,name=commits,proto3" json:"commits,omitempty"`        // the agent committed a write during this status check
+	Cpu           float64                `protobuf:"fixed64,40,opt,name=cpu,proto3" json:"cpu,omitempty"`               // cores in use
+	Cpus          float64                `protobuf:"fixed64,41,opt,name=cpus,proto3" json:"cpus,omitempty"`             // cores available; 0 if unknown
+	Config        *ConfigState           `protobuf:"bytes,90,opt,name=config,proto3" json:"config,omitempty"`           // How the running resource differs from its group spec.
+	Vm            *VMInfo                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`                  // set if it differs from that of the resource
+	Paused        string                 `protobuf:"bytes,181,opt,name=paused,proto3" json:"paused,omitempty"`          // why a VM is paused: io-error or request; empty if it is not
+	Unreplayed    bool                   `protobuf:"varint,182,opt,name=unreplayed,proto3" json:"unreplayed,omitempty"` // a standby may have more log on disk than it reports
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5384,6 +5385,13 @@ func (x *Observed) GetPaused() string {
 		return x.Paused
 	}
 	return ""
+}
+
+func (x *Observed) GetUnreplayed() bool {
+	if x != nil {
+		return x.Unreplayed
+	}
+	return false
 }
 
 // BrokenGlass records a break-glass promotion, which an operator made without servers.
@@ -10099,7 +10107,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x8e\x04\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xaf\x04\n" +
 	"\bObserved\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\tR\arunning\x12\x12\n" +
@@ -10118,7 +10126,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x04cpus\x18) \x01(\x01R\x04cpus\x121\n" +
 	"\x06config\x18Z \x01(\v2\x19.forestall.v1.ConfigStateR\x06config\x12%\n" +
 	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMInfoR\x02vm\x12\x17\n" +
-	"\x06paused\x18\xb5\x01 \x01(\tR\x06paused\"\xa3\x01\n" +
+	"\x06paused\x18\xb5\x01 \x01(\tR\x06paused\x12\x1f\n" +
+	"\n" +
+	"unreplayed\x18\xb6\x01 \x01(\bR\n" +
+	"unreplayed\"\xa3\x01\n" +
 	"\vBrokenGlass\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bresource\x18\x02 \x01(\tR\bresource\x12\x14\n" +

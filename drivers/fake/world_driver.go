@@ -16,7 +16,7 @@ const (
 	BootTime  = 10 * time.Second // of a VM
 	startTime = time.Second      // of any other workload
 	copyTime  = 3 * time.Second  // of a database
-	hungTime  = 11 * time.Second // until a rejoin kills a standby that does not respond
+	hungTime  = 11 * time.Second // until a standby that does not respond is killed
 	stepTime  = 100 * time.Millisecond
 	// monitorTimeout is how long a status check waits for a workload that does not respond.
 	monitorTimeout = 900 * time.Millisecond
@@ -255,6 +255,12 @@ func (d nodeDriver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Resul
 		if ref.Spec.Capabilities().Unmanaged {
 			return fmt.Errorf("an external endpoint must be restarted outside Forestall: %w", forestall.ErrRefused)
 		}
+		if t.Hung && !t.Active && ref.Spec.Postgres != nil {
+			if err := t.sleep(ctx, hungTime); err != nil {
+				return err
+			}
+			t.stop(t.instance)
+		}
 		return t.up(ctx, t.Active || ref.Spec.Systemd != nil || ref.Spec.Libvirt != nil && ref.Role != forestall.RoleStandby)
 	})
 }
@@ -369,7 +375,7 @@ func (d nodeDriver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Obs
 	case t.workload.replicated() && t.Responds():
 		t.observeData(t.instance, &o)
 	}
-	o.Ready = o.ReadyWhy == ""
+	o.Ready, o.Unreplayed = o.ReadyWhy == "", ref.Spec.Postgres != nil && !t.Active && t.Source != "" && o.Data == nil
 	return o, nil
 }
 

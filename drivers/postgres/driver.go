@@ -210,7 +210,9 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 		return res, ref.Wrap("restart", err)
 	}
 	p := placeOf(ref)
-	err = d.start(ctx, ref, p, &r)
+	if err = d.killHungStandby(ctx, ref, p, &r); err == nil {
+		err = d.start(ctx, ref, p, &r)
+	}
 	res := drivers.Result{Address: r.Address(ref.Host), Message: "running as a standby"}
 	if s, lerr := look(ctx, ref, p, r.Port); err == nil && lerr == nil {
 		res.Position = s.data.Replayed

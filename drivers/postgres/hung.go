@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-// hungAfter is how long a standby may ignore every connection before a rejoin kills it.
+// hungAfter is how long a standby may ignore every connection before a rejoin or a restart kills it.
 const hungAfter = 10 * time.Second
 
 // killHungStandby stops a standby that does not respond at all, so that it can be started again.

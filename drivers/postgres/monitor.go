@@ -36,6 +36,7 @@ type seen struct {
 	again       bool   // it receives once more a segment that it has replayed
 	holed       string // the file in which its last record should be, and is not; empty: none
 	paused      bool   // replay is paused
+	unreplayed  bool   // it has not reached the end of the WAL that it had when it started
 	archives    bool   // archive_mode is always
 	segmentSize uint64
 	data        forestall.DataState
@@ -104,6 +105,7 @@ func lookBy(ctx context.Context, c *pgx.Conn, p place) (seen, error) {
 		}
 	}
 	received := max(lsn[0], lsn[1])
+	s.unreplayed = lsn[1] == 0 && !s.idle // it asks for a stream only at the end of its own WAL
 	wal, err := os.Open(filepath.Join(p.Data(), "pg_wal"))
 	if err != nil {
 		return s, err
@@ -179,7 +181,7 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	if err != nil {
 		return o, ref.Wrap("monitor", err)
 	}
-	o.PIDs, o.Running = len(pids), "yes"
+	o.PIDs, o.Running, o.Unreplayed = len(pids), "yes", !r.Writer && r.Source != "" && r.RestedAt.IsZero()
 	switch {
 	case len(pids) == 0 && !r.RestedAt.IsZero():
 		o.Running, o.Ready = "no", true
@@ -212,7 +214,7 @@ func judge(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p place, r record,
 	if err != nil {
 		return err
 	}
-	o.Version, o.Data = s.version, &s.data
+	o.Version, o.Data, o.Unreplayed = s.version, &s.data, s.unreplayed
 	if s.data.Role == forestall.RoleWriter {
 		// The smallest that is on disk when it returns: a commit of nothing is not. The
 		// two are one transaction.

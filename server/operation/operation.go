@@ -86,6 +86,7 @@ type Sight struct {
 	Replayed    forestall.Position
 	Unfenceable string
 	Received    forestall.Position   // position stored on disk
+	Unreplayed  bool                 // Received may be less than what is on disk
 	Waits       *forestall.Synchrony // a primary's synchronous standby set; nil if unknown
 	Glass       time.Time            // time of a break-glass promotion; zero if there was none
 }

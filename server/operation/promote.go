@@ -115,19 +115,20 @@ func (r run) fenceHint(res forestall.Resource) string {
 	return fmt.Sprintf("restart its agent, or power off %s and run forestall group failover %s --powered-off %s", res.Node, r.op.Group, res.Node)
 }
 
-// startHeirs returns the tasks that start the stopped standbys of a group whose primary is
-// down, so that a failover can promote one. With synchronous replication, it applies only if
-// each of them has every acknowledged write: a standby that is still recovering understates
-// its position, so it must not take part in a comparison.
+// startHeirs returns the tasks that start the stopped or hung standbys of a group whose primary
+// is down, so that a failover can promote one. A standby understates its position while it
+// recovers. If positions must be compared, it is started only if its agent reports that state.
 func startHeirs(s fsm.State, g forestall.Group, v View, now time.Time) []forestall.Task {
-	if g.Sync.Held.K > 0 && g.Sync.Held.Quorum() != 1 || g.Deleting || g.Spec.Policy.Autonomy == forestall.Observe {
+	if g.Deleting || g.Spec.Policy.Autonomy == forestall.Observe {
 		return nil
 	}
 	op, _ := s.Operation(g.Operation)
+	compares := g.Sync.Held.K > 0 && g.Sync.Held.Quorum() != 1
 	var tasks []forestall.Task
 	for _, m := range s.ResourcesOf(g.Spec.ID) {
 		id, seen := m.ID, v.Seen[m.ID]
-		if seen.Running != "no" || !s.Successor(m, false) {
+		hung := m.Health == forestall.Broken && seen.Unreplayed && !seen.Received.Known()
+		if seen.Running != "no" && !hung || compares && !seen.Unreplayed || !s.Successor(m, false) {
 			continue
 		}
 		held := slices.ContainsFunc(fsm.Modes(), func(e fsm.ModeEffect) bool {

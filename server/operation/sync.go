@@ -199,7 +199,7 @@ func (r run) compared() (list []fsm.Reached, short string) {
 		s := r.v.Seen[m]
 		// With one to compare, what it had before the writer stopped is enough: it is
 		// among those that have each.
-		if r.now.Sub(s.At) <= freshFor && s.Received.Known() && (held.Quorum() == 1 || s.At.Sub(r.src.PhaseSince) >= ClockSlack) {
+		if r.now.Sub(s.At) <= freshFor && s.Received.Known() && (held.Quorum() == 1 || !s.Unreplayed && s.At.Sub(r.src.PhaseSince) >= ClockSlack) {
 			list = append(list, fsm.Reached{Resource: m, Position: s.Received})
 		}
 	}

@@ -3,6 +3,7 @@ package operation
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -240,22 +241,7 @@ func TestAWriterThatIsHandedBackWaitsForNobodyBeforeAStandbyGoes(t *testing.T) {
 func TestAFailoverThatCannotCompareWaitsForWhoeverReturns(t *testing.T) {
 	for name, back := range map[string]forestall.NodeID{"the writer before": "e1", "the other standby": "w2"} {
 		t.Run(name, func(t *testing.T) {
-			w := database(t)
-			w.place("shop-3", "w2", "west", "shop-1")
-			spec := w.group().Spec
-			spec.Driver, spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1}
-			w.setSpec(spec)
-			both := forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2", "shop-3"}}
-			w.must(fsm.OrderSync{Group: shop, Epoch: w.group().Epoch, Next: both})
-			at := forestall.Position{Timeline: 1, Offset: 1}
-			w.must(fsm.SettleSync{Group: shop, Order: w.group().Sync.Index, From: at, Have: []fsm.Reached{{Resource: "shop-2", Position: at}}})
-			w.must(fsm.SetFenceable{Resource: "shop-1", Fenceable: "its guardian"})
-			w.agents["e1"].down, w.procs["shop-1"].running, w.procs["shop-1"].writes = true, false, false
-			w.agents["w2"].silent = true
-			w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true, Reason: "its host is lost"})
-			if err := w.start(forestall.Failover, fsm.ActorPlanner, func(op *forestall.Operation) { op.Source, op.Destination = "shop-1", "shop-2" }); err != nil {
-				t.Fatal(err)
-			}
+			w := failoverWithSilentStandby(t)
 			for range 300 {
 				w.step()
 			}
@@ -274,5 +260,56 @@ func TestAFailoverThatCannotCompareWaitsForWhoeverReturns(t *testing.T) {
 				t.Errorf("%d write%s", writers, w.out.String())
 			}
 		})
+	}
+}
+
+// failoverWithSilentStandby starts a failover of a database whose commits wait for shop-2 or shop-3.
+// The agent of shop-3 does not report.
+func failoverWithSilentStandby(t *testing.T) *world {
+	w := database(t)
+	w.place("shop-3", "w2", "west", "shop-1")
+	spec := w.group().Spec
+	spec.Driver, spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1}
+	w.setSpec(spec)
+	both := forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2", "shop-3"}}
+	w.must(fsm.OrderSync{Group: shop, Epoch: w.group().Epoch, Next: both})
+	at := forestall.Position{Timeline: 1, Offset: 1}
+	w.must(fsm.SettleSync{Group: shop, Order: w.group().Sync.Index, From: at, Have: []fsm.Reached{{Resource: "shop-2", Position: at}}})
+	w.must(fsm.SetFenceable{Resource: "shop-1", Fenceable: "its guardian"})
+	w.agents["e1"].down, w.procs["shop-1"].running, w.procs["shop-1"].writes = true, false, false
+	w.agents["w2"].silent = true
+	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true, Reason: "its host is lost"})
+	if err := w.start(forestall.Failover, fsm.ActorPlanner, func(op *forestall.Operation) { op.Source, op.Destination = "shop-1", "shop-2" }); err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+func TestStandbyThatIsStillReplayingIsNotCompared(t *testing.T) {
+	w := failoverWithSilentStandby(t)
+	for range 300 {
+		w.step()
+	}
+	for _, unreplayed := range []bool{true, false} {
+		at := func(offset uint64) Sight {
+			position := forestall.Position{Timeline: 1, Offset: offset}
+			return Sight{Running: "yes", At: w.now, Received: position, Replayed: position}
+		}
+		behind := at(1)
+		behind.Unreplayed = unreplayed
+		step := Next(w.s, w.newest().ID, View{Seen: map[forestall.ResourceID]Sight{"shop-2": at(2), "shop-3": behind}}, w.now)
+		if waits := strings.Contains(step.Waiting, "1 of them reported a position"); waits != unreplayed || waits != (len(step.Commands) == 0) {
+			t.Errorf("shop-3 is replaying: %t; the next step is %+v", unreplayed, step)
+		}
+	}
+}
+
+func TestStandbyIsStartedForAComparisonOnlyIfItsAgentReportsItsReplay(t *testing.T) {
+	w := failoverWithSilentStandby(t)
+	for reports, want := range map[bool]int{true: 1, false: 0} {
+		v := View{Seen: map[forestall.ResourceID]Sight{"shop-3": {Running: "no", At: w.now, Unreplayed: reports}}}
+		if tasks := Synchronize(w.s, shop, v, w.now).Tasks; len(tasks) != want {
+			t.Errorf("its agent reports the replay: %t; tasks: %v", reports, tasks)
+		}
 	}
 }

@@ -180,7 +180,7 @@ func (l *Loop) sights(s fsm.State, group forestall.GroupID, tasks ...forestall.T
 // sight is what an agent said of a resource. A driver that says nothing of data
 // has not said either that the end of a lease stops its resource.
 func sight(o forestall.Observed) operation.Sight {
-	s := operation.Sight{Running: o.Running, Ready: o.Ready, At: o.At, Why: o.ReadyWhy, Address: o.Address, CPU: o.CPU, CPUs: o.CPUs, Config: o.Config}
+	s := operation.Sight{Running: o.Running, Ready: o.Ready, At: o.At, Why: o.ReadyWhy, Address: o.Address, CPU: o.CPU, CPUs: o.CPUs, Config: o.Config, Unreplayed: o.Unreplayed}
 	if o.Glass != nil {
 		s.Glass = o.Glass.At
 	}

@@ -109,3 +109,22 @@ func TestRecoveryWithoutAHotStandby(t *testing.T) {
 		})
 	}
 }
+
+// With any one of two standbys confirming a commit, a failover must compare both.
+func TestFailoverStartsTheStandbysThatItMustCompare(t *testing.T) {
+	db := shop(func(g *groupPlan) {
+		g.Kind, g.Driver, g.WriterPolicy, g.Process, g.Probes = forestall.Database, "postgres", "", nil, nil
+		g.Postgres = &forestall.PostgresSpec{PasswordFile: missingFile, Sync: 1}
+		g.Standbys = []forestall.StandbyRule{{Environment: "west", Tier: forestall.Hot, Count: 2, When: forestall.StandbyWhen{Always: true}}}
+	})
+	for _, fault := range []faultKind{environmentPower, instanceCrash, instanceHang} {
+		t.Run(string(fault), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				newAvailabilityCheck(t, layout{environments: []string{"east", "west"}, hostsEach: 2, groups: []groupPlan{db}}).run([]faultStep{
+					{kind: hostPower, lasts: time.Second, stays: true},
+					{kind: fault, standby: true, lasts: 8 * time.Second, stays: fault == instanceHang, pause: recoveryBound + 2*fake.BootTime},
+				})
+			})
+		})
+	}
+}
