@@ -202,7 +202,13 @@ func (u *uplink) session(ctx context.Context, address string) (reported bool, er
 func (u *uplink) open(ctx context.Context, cancel context.CancelFunc, conn *grpc.ClientConn) (forestallpb.AgentLink_ConnectClient, error) {
 	timer := time.AfterFunc(silentFor, cancel)
 	defer timer.Stop()
-	return forestallpb.NewAgentLinkClient(conn).Connect(ctx)
+	stream, err := forestallpb.NewAgentLinkClient(conn).Connect(ctx)
+	if err == nil {
+		// This disables gRPC's transparent retry, which blocks Send while it waits for a new
+		// connection to the same server.
+		stream.Context()
+	}
+	return stream, err
 }
 
 type session struct {

@@ -104,6 +104,7 @@ func (f *federation) relayTo(ctx context.Context, leader wan.Member) error {
 	if slow.Stop(); err != nil {
 		return err
 	}
+	stream.Context() // disables gRPC's transparent retry, which would block Send until it has reconnected
 	out := make(chan *forestallpb.RelayRequest, relayQueue)
 	f.relay.use(func(m *forestallpb.RelayRequest) {
 		select {
