@@ -47,10 +47,21 @@ func (rt *route) deafen() {
 	}
 }
 
-// underway reports whether connections are open that may end by themselves. Sessions of
-// PostgreSQL are told to, between two transactions.
+// closeIdleListener closes the listener unless connections wait in its accept queue, which the
+// kernel would reset.
+func (rt *route) closeIdleListener() {
+	rt.mu.Lock()
+	l := rt.listener
+	rt.mu.Unlock()
+	if !hasQueuedConnection(l) {
+		rt.deafen()
+	}
+}
+
+// underway reports whether connections are being accepted, or are open and may end by
+// themselves. PostgreSQL sessions are ended between two transactions instead.
 func (rt *route) underway() bool {
-	return rt.spec().Listen.Protocol != forestall.ProtocolPostgres && (rt.carried.Load() > 0 || len(rt.links()) > 0)
+	return rt.acceptors.Load() > 0 || rt.spec().Listen.Protocol != forestall.ProtocolPostgres && (rt.carried.Load() > 0 || len(rt.links()) > 0)
 }
 
 func (rt *route) shut() {

@@ -104,6 +104,8 @@ func (rt *route) swap(ctx context.Context, l net.Listener, want string) net.List
 
 // accept takes connections until its listener is closed.
 func (rt *route) accept(ctx context.Context, l net.Listener) {
+	rt.acceptors.Add(1)
+	defer rt.acceptors.Add(-1)
 	for wait := time.Duration(0); ; {
 		c, err := l.Accept()
 		switch {

@@ -210,11 +210,13 @@ func (p *Proxy) shut(end func()) {
 	p.mu.Lock()
 	routes := slices.Collect(maps.Values(p.routes))
 	p.mu.Unlock()
-	for _, r := range routes {
-		r.deafen()
-	}
-	for until := time.Now().Add(lastWords); time.Now().Before(until) && slices.ContainsFunc(routes, (*route).underway); {
-		time.Sleep(5 * time.Millisecond)
+	for until := time.Now().Add(lastWords); time.Now().Before(until); time.Sleep(5 * time.Millisecond) {
+		for _, r := range routes {
+			r.closeIdleListener()
+		}
+		if !slices.ContainsFunc(routes, (*route).underway) {
+			break
+		}
 	}
 	close(p.closed)
 	end()

@@ -25,6 +25,7 @@ type route struct {
 	poll      chan struct{} // holds one: the right to try endpoints while connections are held
 	weighed   atomic.Int64  // when the balance was asked last, unix nanoseconds
 	adapts    atomic.Bool   // who does worse gets less than the route says
+	acceptors atomic.Int64  // running accept loops
 	carried   atomic.Int64  // open non-HTTP clients, including those without an endpoint yet
 	asked     atomic.Uint64 // connections of clients, or requests by HTTP
 	warnedTLS atomic.Uint64 // route version of the last TLS warning

@@ -52,3 +52,37 @@ func TestShutdownWaitsForConnectionThatIsStillDialling(t *testing.T) {
 		}
 	})
 }
+
+// slowListener leaves each connection in the kernel's accept queue for a moment.
+type slowListener struct{ *net.TCPListener }
+
+func (l slowListener) Accept() (net.Conn, error) {
+	time.Sleep(lastWords / 10)
+	return l.TCPListener.Accept()
+}
+
+func TestShutdownServesConnectionThatIsNotAcceptedYet(t *testing.T) {
+	p, err := New(Config{Log: slog.New(slog.DiscardHandler), Listen: func(address string) (net.Listener, error) {
+		l, err := listenTCP(address)
+		if err != nil {
+			return nil, err
+		}
+		return slowListener{l.(*net.TCPListener)}, nil
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	done := make(chan error, 1)
+	go func() { done <- p.Run(ctx) }()
+	client, response := dialRouter(t, apply(t, p, routeOf(1, 0, end("a", serve(t, "a", nil).address(), 100))))
+	stop()
+	if got, err := response.ReadString('\n'); got != "a\n" {
+		t.Errorf("got %q, %v; want the backend's response", got, err)
+	}
+	client.Close()
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
+}

@@ -31,6 +31,23 @@ func listenTCP(address string) (net.Listener, error) {
 	return config.Listen(context.Background(), "tcp", address)
 }
 
+// hasQueuedConnection reports whether l is a socket with a connection that was not accepted yet.
+func hasQueuedConnection(l net.Listener) bool {
+	socket, ok := l.(syscall.Conn)
+	if !ok {
+		return false
+	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return false
+	}
+	ready := 0
+	err = raw.Control(func(fd uintptr) {
+		ready, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) // -1 after an error
+	})
+	return err == nil && ready > 0
+}
+
 // maxIdleWorkers bounds the goroutines that wait for another connection.
 const maxIdleWorkers = 64
 
