@@ -23,7 +23,7 @@ type group struct {
 
 	written   forestall.Position // as last reported by the primary
 	writtenAt time.Time
-	recent    []primaryReport // of the last recentWrites before writtenAt, oldest first
+	recent    []primaryReport                   // of the last recentWrites before writtenAt, oldest first
 	progress  map[forestall.ResourceID]progress // of the standbys, under this primary
 }
 
