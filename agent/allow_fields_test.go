@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -179,7 +180,9 @@ func refusal(t *testing.T, cfg Config, spec forestall.GroupSpec) error {
 		if newErr != nil {
 			t.Fatal(newErr)
 		}
-		go router.Run(t.Context())
+		var running sync.WaitGroup
+		t.Cleanup(running.Wait)
+		running.Go(func() { _ = router.Run(t.Context()) })
 		synctest.Wait()
 		err = errors.Join(err, router.Apply(t.Context(), forestall.Route{Group: "shop", Version: 1, Listen: *spec.Listen}))
 	})

@@ -32,7 +32,8 @@ func TestInterruptedActivationKeepsRecovering(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
 	b.Do(t, (*Driver).Activate, ref)
-	must(t, ref, "CREATE TABLE t AS SELECT 0 AS n; INSERT INTO t SELECT generate_series(1, 600000)")
+	// The replay must take much longer than the 15 ticks of CPU time after which it is paused.
+	must(t, ref, "CREATE TABLE t AS SELECT 0 AS n; INSERT INTO t SELECT generate_series(1, 2000000)")
 	crash(t, ref)
 	ref.Epoch, ref.MinPosition = 2, forestall.Position{}
 	p := placeOf(ref)
@@ -71,7 +72,7 @@ func TestInterruptedActivationKeepsRecovering(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.Do(t, (*Driver).Activate, ref)
-	if now, _ := p.server(); now.PID != server.PID || must(t, ref, "SELECT max(n)::text FROM t") != "600000" {
+	if now, _ := p.server(); now.PID != server.PID || must(t, ref, "SELECT max(n)::text FROM t") != "2000000" {
 		t.Error("the server was started again or lost rows")
 	}
 }
