@@ -8,7 +8,10 @@ sim-fleets: ## Check availability in SCENARIOS (1000) generated fleets, starting
 	@echo "$(SCENARIOS) scenarios from seed $(SEED)"
 	@cd sim/bubble && seq $(SEED) $$(($(SEED) + $(SCENARIOS) - 1)) | \
 		GOMAXPROCS=1 GOGC=400 xargs -P $(JOBS) -I{} sh -c 'out=$$(../../bin/bubble.test -test.run "^TestGeneratedFleets$$" -fleet.seed {} -fleet.scenarios 1 2>&1) && echo "seed {} passed" || printf "%s\nseed {} failed\n" "$$out"' | \
-		awk -v total=$(SCENARIOS) '!/^seed [0-9]+ passed$$/ { print } /^seed [0-9]+ (passed|failed)$$/ { passed += $$3 == "passed"; if (++n % 20 == 0 || n == total) { printf "%d of %d scenarios run, %d failed\n", n, total, n - passed; fflush() } } END { exit passed != total }'
+		{ n=0 passed=0; while IFS= read -r line; do \
+			case $$line in "seed "*" passed") passed=$$((passed + 1));; "seed "*" failed") echo "$$line";; *) printf '%s\n' "$$line"; continue;; esac; \
+			n=$$((n + 1)); if [ $$((n % 20)) = 0 ] || [ $$n = $(SCENARIOS) ]; then echo "$$n of $(SCENARIOS) scenarios run, $$((n - passed)) failed"; fi; \
+		done; [ $$passed = $(SCENARIOS) ]; }
 
 .PHONY: bench-recovery
 bench-recovery: ## Measure the simulated time until GROUP_COUNT (200) groups serve after the loss of their environment
