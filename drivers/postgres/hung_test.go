@@ -10,15 +10,19 @@ import (
 )
 
 func TestHungStandbyIsRestarted(t *testing.T) {
-	for name, task := range map[string]func(*Driver, context.Context, drivers.Ref) (drivers.Result, error){"rejoin": (*Driver).Provision, "restart": (*Driver).Restart} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			testHungStandby(t, task)
-		})
-	}
+	t.Run("rejoin", func(t *testing.T) {
+		if replicates := afterHang(t, (*Driver).Provision); !replicates() {
+			t.Error("the rejoin ended before the standby replicated")
+		}
+	})
+	t.Run("restart", func(t *testing.T) { // it does not wait for the primary, which may be down
+		conformance.Until(t, "the standby replicates", afterHang(t, (*Driver).Restart))
+	})
 }
 
-func testHungStandby(t *testing.T, task func(*Driver, context.Context, drivers.Ref) (drivers.Result, error)) {
+// afterHang suspends a standby and runs task on it. The result reports whether it replicates.
+func afterHang(t *testing.T, task func(*Driver, context.Context, drivers.Ref) (drivers.Result, error)) func() bool {
+	t.Parallel()
 	b := newBench(t)
 	_, standby, primary := b.Pair(t, "pg-1", "pg-2")
 	all, err := placeOf(standby).members()
@@ -34,8 +38,8 @@ func testHungStandby(t *testing.T, task func(*Driver, context.Context, drivers.R
 	if _, err := task(b.Driver, ctx, standby); err != nil {
 		t.Fatal(err)
 	}
-	conformance.Until(t, "the standby replicates", func() bool {
+	return func() bool {
 		o := b.Observe(t, standby)
 		return o.Ready && o.Data.Source == primary.Address
-	})
+	}
 }
