@@ -31,5 +31,6 @@ func (s State) HoldsLease(r forestall.Resource) bool {
 		return true
 	}
 	g, _ := s.Group(r.Group)
-	return r.Phase == forestall.Activating && g.Spec.Process != nil && !g.Spec.Capabilities().HoldsData && s.Has(ConcurrentRecovery)
+	can := g.Spec.Capabilities()
+	return r.Phase == forestall.Activating && can.Fenceable && !can.HoldsData && s.Has(ConcurrentRecovery)
 }

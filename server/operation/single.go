@@ -274,7 +274,9 @@ func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]S
 	var c []fsm.Command
 	for _, res := range s.ResourcesOf(g) {
 		at := seen[res.ID]
-		if !s.HoldsLease(res) || now.Sub(at.At) > freshFor || at.Running != "yes" {
+		// A standby obtains its lease before it starts.
+		known := at.Running == "yes" || at.Running == "no" && res.Role != forestall.RoleWriter
+		if !s.HoldsLease(res) || now.Sub(at.At) > freshFor || !known {
 			continue
 		}
 		by := "the guardian on " + string(res.Node) + " stops it when the lease expires"

@@ -51,6 +51,7 @@ func TestGeneratedFleetRegressions(t *testing.T) {
 		"listed standby hangs":                           1306,
 		"standby VMs are off, and so is a fence device":  1539,
 		"one of the missing standbys cannot start":       1585,
+		"destination is lost before it starts":           2186,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

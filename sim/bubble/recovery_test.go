@@ -57,6 +57,41 @@ func TestSingleWriterRecoversWhenItsDestinationIsLostDuringTheFailover(t *testin
 	}
 }
 
+func TestSingleWriterRecoversWhenItsDestinationIsLostBeforeItStarts(t *testing.T) {
+	for name, change := range map[string]func(*groupPlan){
+		"process": func(g *groupPlan) {
+			g.Standbys = []forestall.StandbyRule{{Environment: "west", Tier: forestall.Cold, Count: 2, When: forestall.StandbyWhen{Always: true}}}
+		},
+		"systemd": func(g *groupPlan) {
+			g.Driver, g.Process, g.locations = "systemd", nil, []string{"east-1", "west-1", "west-2"}
+			g.Systemd = &forestall.SystemdSpec{}
+			for i, host := range g.locations {
+				g.Systemd.Units = append(g.Systemd.Units, forestall.SystemdUnit{Name: "shop", Node: forestall.NodeID(host), Port: 10000, Standby: i > 0})
+			}
+		},
+	} {
+		for delay := 4 * time.Second; delay <= 8*time.Second; delay += 2 * checkInterval {
+			t.Run(name+" "+delay.String(), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					g := shop(change)
+					g.WriterPolicy = forestall.Single
+					c := newAvailabilityCheck(t, layout{environments: []string{"east", "west"}, hostsEach: 2, groups: []groupPlan{g}})
+					c.awaitProtection()
+					destination := c.watched[0].Instances[1]
+					c.world.Break(destination.Location, destination.ID) // it obtains the lease, but never runs
+					c.hitLocations(faultStep{kind: hostPower}, c.named["east-1"])
+					c.pass(delay)
+					c.hitLocations(faultStep{kind: hostPower}, c.named[destination.Location])
+					c.pass(recoveryBound + time.Second)
+					if len(c.watched[0].serves) == 0 {
+						t.Error("the other standby did not take over")
+					}
+				})
+			})
+		}
+	}
+}
+
 func TestHungStandbyIsRepairedBeforeItIsNeeded(t *testing.T) {
 	hot := []forestall.StandbyRule{{Environment: "west", Tier: forestall.Hot, Count: 1, When: forestall.StandbyWhen{Always: true}}}
 	for name, change := range map[string]func(*groupPlan){
