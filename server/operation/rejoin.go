@@ -54,7 +54,7 @@ func (r run) rejoins() bool {
 func (r run) rejoining() Step {
 	t := r.task(forestall.VerbProvision, r.dst, provisionWithin)
 	t.Source, t.From, t.Sync = r.src.Address, r.from(), r.preset()
-	if r.fixed() && r.dst.Health == forestall.Broken {
+	if r.fixed() && (r.dst.Health == forestall.Broken || r.dst.Tier == forestall.Hot) {
 		t.How = forestall.AtOnce // kill it if it does not respond
 	}
 	res, done, bad := r.outcome(t)

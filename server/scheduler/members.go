@@ -150,10 +150,17 @@ func (k *situation) rejoinReason(m *Member, listed forestall.ListedMember) strin
 		return fmt.Sprintf("it is a %s standby, and the spec asks for %s", m.Tier, listed.Tier)
 	case resets && (!m.Seen.Ready || m.Health == forestall.Broken) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL:
 		return "it is not ready" + because(m.Seen.Why)
-	case !can.Unmanaged && !k.in.Status.LegacyRecovery && k.hungStandby(m) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= hungFor && (k.source == nil || !k.failsAlike(m)):
+	case !can.Unmanaged && !k.in.Status.LegacyRecovery && k.unresponsive(m) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= hungFor && (k.source == nil || !k.failsAlike(m)):
 		return fmt.Sprintf("it has not responded for %s", k.age(m.HealthSince))
 	}
 	return ""
+}
+
+// unresponsive reports whether a listed standby runs but does not respond. One that lost its
+// readiness first is never marked as failed.
+func (k *situation) unresponsive(m *Member) bool {
+	unready := m.Phase == forestall.Provisioning && k.running(m) && !m.Seen.Ready
+	return k.hungStandby(m) || unready && !k.in.Spec.Capabilities().HoldsData
 }
 
 // placeAdoptee selects the node that watches a. Without a named node, it spreads the

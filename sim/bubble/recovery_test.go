@@ -100,6 +100,13 @@ func TestHungStandbyIsRepairedBeforeItIsNeeded(t *testing.T) {
 			g.Kind, g.Driver, g.WriterPolicy, g.Process, g.Probes, g.Standbys = forestall.Database, "postgres", "", nil, nil, hot
 			g.Postgres = &forestall.PostgresSpec{PasswordFile: missingFile, Sync: 1}
 		},
+		"unit that loses its readiness before it counts as failed": func(g *groupPlan) {
+			g.Driver, g.Process, g.locations = "systemd", nil, []string{"east-1", "west-1"}
+			g.Systemd = &forestall.SystemdSpec{StandbyTier: forestall.Hot, Units: []forestall.SystemdUnit{
+				{Name: "shop", Node: "east-1", Port: 10000}, {Name: "shop", Node: "west-1", Port: 10000, Standby: true},
+			}}
+			g.Policy.OnFailure.Grace = forestall.Duration(8 * time.Second)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
