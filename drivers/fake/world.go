@@ -107,7 +107,9 @@ func (w *World) Install(spec forestall.GroupSpec, m forestall.ListedMember, loca
 	if !m.Standby || m.Tier == forestall.Hot {
 		w.start(i)
 	}
-	i.Active = !m.Standby
+	if i.Active = !m.Standby; i.Active && spec.WriterPolicy != forestall.Multi {
+		w.promote(i)
+	}
 }
 
 func (w *World) create(spec forestall.GroupSpec, id forestall.ResourceID, location, address string) *instance {
