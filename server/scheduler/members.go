@@ -157,10 +157,11 @@ func (k *situation) rejoinReason(m *Member, listed forestall.ListedMember) strin
 }
 
 // unresponsive reports whether a listed standby runs but does not respond. One that lost its
-// readiness first is never marked as failed.
+// readiness first is never marked as failed. After a restart that timed out, it may still be starting.
 func (k *situation) unresponsive(m *Member) bool {
 	unready := m.Phase == forestall.Provisioning && k.running(m) && !m.Seen.Ready
-	return k.hungStandby(m) || unready && !k.in.Spec.Capabilities().HoldsData
+	starting := k.failedRejoins(m) > 0 && k.in.Now.Sub(k.attempt(forestall.PreProvision).EndedAt) < hangDelayMax
+	return k.hungStandby(m) || unready && !starting && !k.in.Spec.Capabilities().HoldsData
 }
 
 // placeAdoptee selects the node that watches a. Without a named node, it spreads the

@@ -76,3 +76,24 @@ func TestUnitWithStorageNeedsItsAgentOrAFenceDevice(t *testing.T) {
 		t.Errorf("with a fence device: %+v", p)
 	}
 }
+
+func TestSlowStandbyUnitGetsTimeToStartAfterItsRestart(t *testing.T) {
+	for ago, want := range map[time.Duration]forestall.OperationKind{0: forestall.PreProvision, 2 * time.Minute: "", hangDelayMax: forestall.PreProvision} {
+		in := base()
+		in.Spec.Driver, in.Spec.Standbys = "systemd", nil
+		in.Members[0] = carrier("shop-1", "east", 20)
+		active, standby := &in.Members[0], &in.Members[1]
+		active.Address, standby.Address, standby.Tier = "a:80", "b:80", forestall.Hot
+		standby.Phase, standby.PhaseSince, standby.Seen.Ready = forestall.Provisioning, in.Now.Add(-time.Hour), false
+		in.Spec.Systemd = &forestall.SystemdSpec{StandbyTier: forestall.Hot, Units: []forestall.SystemdUnit{
+			{Name: "1", Node: active.Node, Port: 80}, {Name: "2", Node: standby.Node, Port: 80, Standby: true},
+		}}
+		active.ID, standby.ID = in.Spec.Members()[0].ID, in.Spec.Members()[1].ID
+		if ago > 0 {
+			in.Attempts = []Attempt{{Kind: forestall.PreProvision, Failures: 1, Destinations: []forestall.ResourceID{standby.ID}, EndedAt: in.Now.Add(-ago)}}
+		}
+		if d := Decide(in); d.Operation != want {
+			t.Errorf("restart failed %s ago: %q: %s", ago, d.Operation, d.Reason)
+		}
+	}
+}
