@@ -518,6 +518,8 @@ func ready(k *situation, p proposal) forestall.Guard {
 		value = fmt.Sprintf("%s has not passed a probe yet", m.Resource.ID)
 	case len(failingProbes(p)) > 0:
 		value = fmt.Sprintf("probes of %s fail from %s", m.Resource.ID, names(m.Seen.FailingFrom))
+	case k.behind(m, p) && p.source == nil:
+		value = fmt.Sprintf("%s has not replicated from the last primary", m.Resource.ID)
 	case k.behind(m, p):
 		value = fmt.Sprintf("%s has not replicated from %s since that primary was promoted", m.Resource.ID, p.source.Resource.ID)
 	case k.needed(m, p):

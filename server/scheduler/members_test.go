@@ -77,6 +77,16 @@ func TestUnitWithStorageNeedsItsAgentOrAFenceDevice(t *testing.T) {
 	}
 }
 
+func TestStaleStandbyIsNotReadyInAGroupWithoutAPrimary(t *testing.T) {
+	in := base()
+	in.Members = in.Members[1:]
+	standby := &in.Members[0]
+	standby.StaleSince, standby.Tier = in.Now.Add(-time.Minute), forestall.Hot
+	if g := ready(look(in), proposal{kind: forestall.Failover, dest: standby}); g.OK || !strings.Contains(g.Value, "has not replicated") {
+		t.Errorf("%+v", g)
+	}
+}
+
 func TestSlowStandbyUnitGetsTimeToStartAfterItsRestart(t *testing.T) {
 	for ago, want := range map[time.Duration]forestall.OperationKind{0: forestall.PreProvision, 2 * time.Minute: "", hangDelayMax: forestall.PreProvision} {
 		in := base()
