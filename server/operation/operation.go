@@ -100,6 +100,9 @@ type Step struct {
 	Waiting  string
 	// PowerOff is a resource that can be fenced only by powering off its host.
 	PowerOff forestall.ResourceID
+	// Successor is the node that takes over from PowerOff. It is empty if the planner must
+	// first provision or repair a standby.
+	Successor forestall.NodeID
 }
 
 // undoes reports that the step turns back.

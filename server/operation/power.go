@@ -11,8 +11,9 @@ import (
 const agentStopsWithin = 30 * time.Second
 
 // needsPowerOff reports whether powering off its host is the only remaining way to fence
-// res. That is pointless unless another resource can take over.
-func (r run) needsPowerOff(res forestall.Resource) bool {
+// res. That is pointless unless a successor on another node can take over, or the planner can
+// replace the writer.
+func (r run) needsPowerOff(res forestall.Resource) (successor forestall.NodeID, needed bool) {
 	wait := forestall.Outlasting(r.s.Cluster().LeaseTTL)
 	if res.Fenceable != "" && r.spec.Policy.OnControlLoss != forestall.KeepWriting {
 		wait *= 3 // lease expiry is proof once the peers' grants have expired too
@@ -21,5 +22,5 @@ func (r run) needsPowerOff(res forestall.Resource) bool {
 		wait += agentStopsWithin
 	}
 	next, _, _ := r.successor()
-	return r.v.LeaseIdle > wait && next.ID != "" && next.Node != res.Node
+	return next.Node, r.v.LeaseIdle > wait && next.Node != res.Node && (next.ID != "" || r.s.Replaceable(r.g))
 }

@@ -176,7 +176,7 @@ func (r run) fenceVM() Step {
 		}
 	}
 	if min(r.now.Sub(Since(r.op)), r.now.Sub(r.v.Since)) > patience {
-		step.PowerOff = r.src.ID
+		step.PowerOff, step.Successor = r.src.ID, r.op.Node
 	}
 	return step
 }

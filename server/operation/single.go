@@ -244,8 +244,8 @@ func (r run) proof(res forestall.Resource, with func(fsm.Transition) Step) Step 
 		s.Waiting += ": " + bad
 	}
 	s.Waiting += "; " + missing
-	if r.needsPowerOff(res) {
-		s.PowerOff = res.ID
+	if successor, needed := r.needsPowerOff(res); needed {
+		s.PowerOff, s.Successor = res.ID, successor
 	}
 	return s
 }

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"slices"
+	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/evidence"
@@ -31,6 +32,22 @@ func (l *Loop) failsafeChange(s fsm.State, g forestall.Group) fsm.Command {
 		return fsm.SuspendFailsafe{Group: g.Spec.ID, Epoch: g.Epoch, Suspend: true}
 	}
 	return nil
+}
+
+// lossConfirmedWithin is how long gossip may take to declare a lost node dead.
+const lossConfirmedWithin = 30 * time.Second
+
+// failsafeDeferred reports whether a new writer must still run without failsafe, because all other
+// members are lost or may be. If it failed too, none of them could prove that it has stopped.
+func (l *Loop) failsafeDeferred(s fsm.State, g forestall.Group, writer forestall.Resource) bool {
+	if g.ControlLoss.Epoch == g.Epoch || g.Spec.WithDefaults().Policy.OnControlLoss != forestall.Failsafe || !s.Has(fsm.FailsafeSuspension) || s.Federation().Log {
+		return false
+	}
+	members := s.Members(writer)
+	lost := func(m forestall.Resource) bool {
+		return l.down(m.Node) || m.Health == forestall.Broken && l.clock.Sub(m.HealthSince) < lossConfirmedWithin
+	}
+	return !slices.ContainsFunc(members, func(m forestall.Resource) bool { return l.reporting(m.Node) }) && slices.ContainsFunc(members, lost)
 }
 
 // down reports whether neither the servers nor, according to gossip, any other node reaches a node.

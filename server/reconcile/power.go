@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
@@ -9,6 +8,7 @@ import (
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/operation"
+	"github.com/forestall/forestall/server/scheduler"
 )
 
 // Power powers off hosts.
@@ -28,11 +28,20 @@ func (l *Loop) next(s fsm.State, op forestall.Operation, seen operation.View, no
 	if n, _ := l.cfg.Seen.Node(res.Node, now); n.FenceAgent == "" {
 		return step
 	}
+	successor := step.Successor
+	if successor == "" {
+		g, _ := s.Group(op.Group)
+		successor = scheduler.ReplacementNode(s, l.cfg.Seen.ViewOf(s, op.Group, now), g, res.Node, now)
+	}
+	if successor == "" {
+		step.Waiting = fmt.Sprintf("not powering off %s, because no other node could take over; %s", res.Node, step.Waiting)
+		return step
+	}
 	if other := l.stillServing(s, res, now); other != "" {
 		step.Waiting = fmt.Sprintf("not powering off %s, because %s is still serving there; %s", res.Node, other, step.Waiting)
 		return step
 	}
-	if other := l.unobserved(s, op, res, now); other != "" {
+	if other := l.unobserved(s, successor, res, now); other != "" {
 		step.Waiting = fmt.Sprintf("not powering off %s yet, because %s may still be serving there; %s", res.Node, other, step.Waiting)
 		return step
 	}
@@ -71,10 +80,9 @@ func (l *Loop) stillServing(s fsm.State, res forestall.Resource, now time.Time) 
 
 // unobserved returns an active resource of another group on the node of res about which nothing
 // is known, perhaps only because the servers have lost contact. It stops counting once the
-// destination of op has reported for long enough that running nodes would have probed it.
-func (l *Loop) unobserved(s fsm.State, op forestall.Operation, res forestall.Resource, now time.Time) forestall.ResourceID {
-	to, _ := s.Resource(op.Destination)
-	destination, _ := l.cfg.Seen.Node(cmp.Or(op.Node, to.Node), now)
+// successor has reported for long enough that running nodes would have probed it.
+func (l *Loop) unobserved(s fsm.State, successor forestall.NodeID, res forestall.Resource, now time.Time) forestall.ResourceID {
+	destination, _ := l.cfg.Seen.Node(successor, now)
 	for _, r := range s.ResourcesOn(res.Node) {
 		if r.Group == res.Group || !r.Carries() || r.Health == forestall.Broken || r.Phase == forestall.Fencing {
 			continue

@@ -80,7 +80,7 @@ func (l *Loop) told(ctx context.Context, groups []forestall.GroupID) {
 			continue
 		}
 		if g, ok := s.Group(r.Group); ok {
-			if next := s.Unconfirmed(r, l.cfg.Leases.Known(r.Group, g.Epoch)); next != nil {
+			if next := s.Unconfirmed(r, l.cfg.Leases.Known(r.Group, g.Epoch)); next != nil && !l.failsafeDeferred(s, g, r) {
 				c = append(c, next)
 			} else if next := l.failsafeChange(s, g); next != nil {
 				c = append(c, next)

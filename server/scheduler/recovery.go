@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
 )
 
 // This file recovers a failed group that has no usable standby. It provisions a replacement
@@ -117,6 +118,23 @@ func (k *situation) replace() proposal {
 		return proposal{act: old, kind: forestall.Deprovision, dest: oldest, why: fmt.Sprintf("%s, and %s must make room for a replacement", p.why, oldest.ID)}
 	}
 	return p
+}
+
+// ReplacementNode returns a node other than lost on which the planner could provision or repair
+// a successor for the failed writer of g, or "".
+func ReplacementNode(s fsm.State, v View, g forestall.Group, lost forestall.NodeID, now time.Time) forestall.NodeID {
+	k := look(Snap(s, v, g, now))
+	if !k.fixed() {
+		if p := k.placeReplacement(k.standbyRules()); p.node != "" && p.node != lost && !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK }) {
+			return p.node
+		}
+	}
+	for i := range k.in.Members {
+		if m := &k.in.Members[i]; m.Node != lost && k.reporting(m) {
+			return m.Node
+		}
+	}
+	return ""
 }
 
 // databaseRemedy explains how to recover a database that has no standby left.

@@ -2,6 +2,7 @@ package bubble
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -90,6 +91,51 @@ func TestSingleWriterRecoversWhenItsDestinationIsLostBeforeItStarts(t *testing.T
 			})
 		}
 	}
+}
+
+// With its only peer lost, nothing but a power-off proves that the writer has stopped.
+func TestSingleWriterIsPoweredOffAndReplacedWhenItsOnlyStandbyIsLostToo(t *testing.T) {
+	for delay := time.Duration(0); delay <= 6*time.Second; delay += time.Second {
+		t.Run(delay.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := shop(func(g *groupPlan) {
+					g.WriterPolicy = forestall.Single
+					g.Standbys = []forestall.StandbyRule{{Environment: "west", Tier: forestall.Cold, Count: 1, When: forestall.StandbyWhen{Always: true}}}
+				})
+				fenced := map[string]bool{"east-1": true, "east-2": true}
+				c := newAvailabilityCheck(t, layout{environments: []string{"east", "west"}, hostsEach: 2, fenced: fenced, groups: []groupPlan{g}})
+				c.awaitProtection()
+				c.hitLocations(faultStep{kind: hostPower}, c.named[c.watched[0].Writer.Location])
+				c.pass(delay)
+				c.hitLocations(faultStep{kind: hostPower}, c.named[c.watched[0].Instances[1].Location])
+				c.pass(2 * recoveryBound)
+				if len(c.watched[0].serves) == 0 {
+					t.Error("no new instance took over")
+				}
+			})
+		})
+	}
+}
+
+// A host that is powered off stays off, so the power-off would only prevent the writer's return.
+func TestHostIsNotPoweredOffWhileNoOtherNodeCanTakeOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := shop(func(g *groupPlan) {
+			g.WriterPolicy = forestall.Single
+			g.Standbys = []forestall.StandbyRule{{Environment: "west", Tier: forestall.Cold, Count: 1, When: forestall.StandbyWhen{Always: true}}}
+		})
+		fenced := map[string]bool{"east-1": true}
+		c := newAvailabilityCheck(t, layout{environments: []string{"east", "west", "north"}, hostsEach: 1, fenced: fenced, groups: []groupPlan{g}})
+		c.awaitProtection()
+		c.hitLocations(faultStep{kind: hostPower}, c.named["east-1"])
+		c.pass(3 * time.Second)
+		c.hitLocations(faultStep{kind: hostPower}, c.named["west-1"])
+		c.pass(recoveryBound)
+		var why strings.Builder
+		if c.explain(&why, "shop"); !strings.Contains(why.String(), "not powering off east-1, because no other node could take over") {
+			t.Error(why.String())
+		}
+	})
 }
 
 func TestHungStandbyIsRepairedBeforeItIsNeeded(t *testing.T) {
