@@ -41,8 +41,8 @@ for package in "$@"; do
 
 	echo "== testing $package"
 	case $package in
-	postgresql=*) FORESTALL_TEST_POSTGRES_BIN=$prefix/bin go test -count=1 -timeout=30m ./drivers/postgres ./probes/postgres ./internal/dbstats ./agent/evidence ;;
-	*) FORESTALL_TEST_REDIS_SERVER=$prefix/bin/${package%=*} go test -count=1 ./drivers/redis ./internal/dbstats ;;
+	postgresql=*) FORESTALL_TEST_POSTGRES_BIN=$prefix/bin go test -count=1 -timeout=30m ./drivers/postgres ./probes/postgres ./internal/db/dbstats ./agent/evidence ;;
+	*) FORESTALL_TEST_REDIS_SERVER=$prefix/bin/${package%=*} go test -count=1 ./drivers/redis ./internal/db/dbstats ;;
 	esac || failed+=("$package")
 done
 if [ ${#failed[@]} -gt 0 ]; then

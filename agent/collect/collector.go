@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/dbstats"
+	"github.com/forestall/forestall/internal/db/dbstats"
 )
 
 // Config configures a Collector. The zero value samples the local host.

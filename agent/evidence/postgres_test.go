@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
-	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/db/pglogin"
 	"github.com/forestall/forestall/internal/pgtest"
 	"github.com/forestall/forestall/scoring/consolidate"
 )

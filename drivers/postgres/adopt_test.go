@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
-	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
 func TestOurLinesComeAndGoAndAllElseStays(t *testing.T) {

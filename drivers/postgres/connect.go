@@ -13,7 +13,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
 // askFor is how long one look may take, connecting included.

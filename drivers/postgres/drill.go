@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
 // errNewTablespace means that the copy would replay a CREATE TABLESPACE. The record

@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
 // hexPosition makes a position of the timeline in a WAL file's name and an LSN.

@@ -21,7 +21,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
 // Provision implements drivers.Driver. It makes the resource a standby of ref.Source

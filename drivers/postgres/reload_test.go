@@ -18,7 +18,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
 func (b *bench) tryReload(t *testing.T, ref drivers.Ref) ([]forestall.PendingChange, error) {

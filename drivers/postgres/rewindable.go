@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
 // checkpointNewTimeline makes a recently promoted source complete a checkpoint, which

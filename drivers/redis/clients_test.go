@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/internal/db/resp"
 )
 
 func TestPrimaryAtMaxclientsCountsAsServing(t *testing.T) {

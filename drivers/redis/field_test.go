@@ -11,8 +11,8 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/procset"
-	"github.com/forestall/forestall/internal/resp"
 )
 
 func mustAdmin(t *testing.T, ref drivers.Ref, args ...string) any {

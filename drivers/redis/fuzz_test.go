@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/internal/db/resp"
 )
 
 // FuzzWhatAServerSays: a server that is not whole, or another's, answers as it likes.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/internal/db/resp"
 )
 
 // A replication id is 40 random digits: it can be compared and not ordered. So

@@ -19,8 +19,8 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
 	"github.com/forestall/forestall/internal/bitrot"
+	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/procset"
-	"github.com/forestall/forestall/internal/resp"
 )
 
 const (

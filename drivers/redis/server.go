@@ -23,9 +23,9 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/durable"
 	"github.com/forestall/forestall/internal/procset"
-	"github.com/forestall/forestall/internal/resp"
 )
 
 const (

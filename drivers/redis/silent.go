@@ -8,7 +8,7 @@ import (
 
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/internal/db/resp"
 )
 
 // silentAfter is the number of seconds without an acknowledgement after which a replica's link

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/drivers/conformance"
-	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/internal/db/resp"
 )
 
 func TestSwitchoverDoesNotWaitForLostReplica(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/internal/db/resp"
 )
 
 // agentUser is the account with which the local agent installs a changed

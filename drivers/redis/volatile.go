@@ -8,7 +8,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/internal/db/resp"
 )
 
 // quickSave is the amount of data, in bytes, that Redis saves in about a second.

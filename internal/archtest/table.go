@@ -302,7 +302,7 @@ var table = []row{
 		why:  "runs the disk model on the host, because SMART history stays there",
 	},
 	{
-		from:  "internal/dbstats",
+		from:  "internal/db/dbstats",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},
 		why:   "database-specific telemetry, kept out of the agent",

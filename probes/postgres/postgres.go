@@ -17,8 +17,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forestall/forestall/internal/db/pglogin"
 	"github.com/forestall/forestall/internal/netallow"
-	"github.com/forestall/forestall/internal/pglogin"
 	"github.com/forestall/forestall/probes"
 )
 

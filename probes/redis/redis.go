@@ -19,8 +19,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/netallow"
-	"github.com/forestall/forestall/internal/resp"
 	"github.com/forestall/forestall/probes"
 )
 

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/local"
-	"github.com/forestall/forestall/internal/resp"
 	"github.com/forestall/forestall/probes"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )

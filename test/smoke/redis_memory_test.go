@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/local"
-	"github.com/forestall/forestall/internal/resp"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/internal/db/resp"
 	httpprobe "github.com/forestall/forestall/probes/http"
 	pgprobe "github.com/forestall/forestall/probes/postgres"
 	redisprobe "github.com/forestall/forestall/probes/redis"

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/pglogin"
+	"github.com/forestall/forestall/internal/db/pglogin"
 	"github.com/forestall/forestall/internal/pgtest"
 )
 

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/local"
-	"github.com/forestall/forestall/internal/resp"
 )
 
 func check(t testing.TB, err error) {

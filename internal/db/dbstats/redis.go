@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/resp"
+	"github.com/forestall/forestall/internal/db/resp"
 )
 
 const (
