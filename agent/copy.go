@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/procset"
 	"github.com/forestall/forestall/internal/version"
 )

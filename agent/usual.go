@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 )
 
 // usualFile has what each resource usually measures. It takes hours to learn and is

@@ -19,7 +19,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/gossip"
 	"github.com/forestall/forestall/internal/tlsx"
 	"github.com/forestall/forestall/server/consensus"

@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 )
 
 // journal keeps the results of tasks on disk, so that an order that comes

@@ -14,7 +14,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 )
 
 // verbReload marks a resource's queue while Reload runs. Servers never send it.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 )
 
 // stopFor bounds one try to stop a resource: each begins with a kill, so one

@@ -26,7 +26,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/resp"
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 )
 
 // Config configures a Driver.

@@ -17,7 +17,7 @@ import (
 	"github.com/goccy/go-yaml/parser"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/textfile"
+	"github.com/forestall/forestall/internal/file/textfile"
 )
 
 // MaxSize is the maximum file size in bytes.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/httpauth"
 	"github.com/forestall/forestall/internal/tlsx"
 )

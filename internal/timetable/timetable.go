@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forestall/forestall/internal/textfile"
+	"github.com/forestall/forestall/internal/file/textfile"
 )
 
 // Options resolves what a file leaves open. All fields are optional.

@@ -18,7 +18,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 )
 
 // Default certificate lifetimes. Renewal starts after two thirds of the lifetime.

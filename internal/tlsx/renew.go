@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/backoff"
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 )
 
 // renewAgain is the pace at which a renewal is tried again: the last third of a

@@ -20,7 +20,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/durable"
+	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/gossip"
 	"github.com/forestall/forestall/internal/tlsx"
 )
