@@ -12,7 +12,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/hardware"
+	"github.com/forestall/forestall/internal/host/hardware"
 )
 
 const (

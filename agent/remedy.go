@@ -5,7 +5,7 @@ import (
 	"os"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/command"
+	"github.com/forestall/forestall/internal/host/command"
 )
 
 // maxRemedyOutput is how much of the end of a command's output its result includes, in bytes.

@@ -16,7 +16,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 // cost is what one program takes from its host while it watches it.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 func TestJournalBlocksWritersUntilResumed(t *testing.T) {

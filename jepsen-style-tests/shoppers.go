@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/test/history"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )

@@ -20,8 +20,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/local"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // The parts of a node, each a process of its own: this very program, by its

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/test/history"
 )
 

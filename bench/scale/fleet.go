@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 // TestMain lets the test binary be the program, for the processes that it

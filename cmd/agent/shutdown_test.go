@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/agent"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 func TestShutdownCommand(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"os/user"
 
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/command"
+	"github.com/forestall/forestall/internal/host/command"
 )
 
 // useWorkloadUser makes exec probes and password commands run as the named user.

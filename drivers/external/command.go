@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/ready"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/command"
+	"github.com/forestall/forestall/internal/host/command"
 )
 
 func account(name string) (owned.Account, error) {

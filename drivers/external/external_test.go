@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/probes"
 	"github.com/forestall/forestall/probes/tcp"
 )

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forestall/forestall/internal/host/virt"
 	"github.com/forestall/forestall/internal/netallow"
-	"github.com/forestall/forestall/internal/virt"
 )
 
 // forbid refuses every value that contains its text.

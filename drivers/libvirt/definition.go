@@ -14,7 +14,7 @@ import (
 	"libvirt.org/go/libvirtxml"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/virt"
+	"github.com/forestall/forestall/internal/host/virt"
 )
 
 // definition is the content of forestall.VMInfo.Definition, which the servers store.

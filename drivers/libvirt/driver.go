@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/virt"
+	"github.com/forestall/forestall/internal/host/virt"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/virt"
+	"github.com/forestall/forestall/internal/host/virt"
 )
 
 // respondWithin is how long another hypervisor may take to respond before it counts as lost.

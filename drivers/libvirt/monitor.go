@@ -15,8 +15,8 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/procset"
-	"github.com/forestall/forestall/internal/virt"
+	"github.com/forestall/forestall/internal/host/procset"
+	"github.com/forestall/forestall/internal/host/virt"
 )
 
 // readWithin is the deadline of a status check or a telemetry reading.

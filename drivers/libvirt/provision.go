@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/virt"
+	"github.com/forestall/forestall/internal/host/virt"
 )
 
 // adoptWithin is how long the guest of an adopted domain may take to accept a connection.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // Killer kills the processes of a resource without accessing a disk. Its success does

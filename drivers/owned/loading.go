@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // Loading tracks whether the process that loads a server's data makes progress. It measures

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 func TestLoadingRequiresProgressOfOneProcess(t *testing.T) {

@@ -22,7 +22,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/bitrot"
 	"github.com/forestall/forestall/internal/file/durable"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // note is the record of a driver that knows one thing of its own.

@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/portlock"
+	"github.com/forestall/forestall/internal/host/portlock"
 )
 
 // Address returns host:port, or "" if port is 0.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // archiverPatience is how long the archiver may take for one file before a shutdown

@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/file/durable"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // originalSuffix is appended to the name under which the operator's version of a file

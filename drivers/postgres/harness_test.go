@@ -19,8 +19,8 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
 	"github.com/forestall/forestall/internal/db/pglogin"
+	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/pgtest"
-	"github.com/forestall/forestall/internal/procset"
 )
 
 var binDir = pgtest.BinDir()

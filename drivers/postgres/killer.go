@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // Locate reads dir and returns a Killer for its server. The data directory of an adopted

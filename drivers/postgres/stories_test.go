@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall/drivers/conformance"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/pglogin"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // refusesWrites fails the test when anybody can write, the superuser too.

@@ -17,7 +17,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/db/pglogin"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // Rights returns the SQL that creates role with the privileges that Forestall needs. A

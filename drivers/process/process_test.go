@@ -27,7 +27,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 	probehttp "github.com/forestall/forestall/probes/http"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // first is the recorded process, whether it is there or not.

@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/probes"
 	probeexec "github.com/forestall/forestall/probes/exec"
 	probehttp "github.com/forestall/forestall/probes/http"

@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/db/resp"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 func mustAdmin(t *testing.T, ref drivers.Ref, args ...string) any {

@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall/drivers/conformance"
 	"github.com/forestall/forestall/internal/bitrot"
 	"github.com/forestall/forestall/internal/db/resp"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 const (

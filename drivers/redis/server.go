@@ -25,7 +25,7 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/file/durable"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 const (

@@ -3,7 +3,7 @@ package redis
 import (
 	"time"
 
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // stalledAfter is how long a server must be blocked in the kernel before its storage counts

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 func TestStallDistinguishesHungStorageFromSlowWork(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/command"
+	"github.com/forestall/forestall/internal/host/command"
 )
 
 var errUnsupported = errors.New("supported versions are Redis 7 and 8, and Valkey 7 to 9")

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/command"
+	"github.com/forestall/forestall/internal/host/command"
 )
 
 // follower copies a unit's new journal entries to the resource's log. It uses

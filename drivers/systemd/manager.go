@@ -19,7 +19,7 @@ import (
 	"github.com/coreos/go-systemd/v22/dbus"
 
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 const (

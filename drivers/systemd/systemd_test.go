@@ -19,7 +19,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/probes"
 	"github.com/forestall/forestall/probes/tcp"
 	lab "github.com/forestall/forestall/test/lab/systemd"

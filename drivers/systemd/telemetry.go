@@ -8,7 +8,7 @@ import (
 
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/procset"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // Sample implements drivers.Sampler. It reports usage against the unit's limits, and

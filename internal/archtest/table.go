@@ -297,7 +297,7 @@ var table = []row{
 		why:   "drives the built programs from outside",
 	},
 	{
-		from: "internal/hardware",
+		from: "internal/host/hardware",
 		may:  []string{".", "scoring/consolidate", "internal/..."},
 		why:  "runs the disk model on the host, because SMART history stays there",
 	},

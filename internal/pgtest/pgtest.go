@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 // BinDir returns the directory of the PostgreSQL programs under test:

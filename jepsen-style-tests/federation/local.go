@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 // localRound needs a second node in the primary's datacenter, which is added before its clients start.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
 )
 

@@ -22,7 +22,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/command"
+	"github.com/forestall/forestall/internal/host/command"
 	"github.com/forestall/forestall/internal/netallow"
 	"github.com/forestall/forestall/probes"
 )

@@ -4,7 +4,7 @@ import (
 	"net"
 	"testing"
 
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/probes"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 func end(name, address string, weight int) forestall.Endpoint {

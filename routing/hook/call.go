@@ -12,7 +12,7 @@ import (
 	"os/exec"
 	"strings"
 
-	"github.com/forestall/forestall/internal/command"
+	"github.com/forestall/forestall/internal/host/command"
 	"github.com/forestall/forestall/routing/follow"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 // bind is a BIND that serves example.com, and lets who has its key change it.

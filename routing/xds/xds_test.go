@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc/xds"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 func end(name, address string, weight int) forestall.Endpoint {

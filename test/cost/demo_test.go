@@ -13,7 +13,7 @@ import (
 	"time"
 
 	pb "github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 var leak = flag.Duration("leak", 5*time.Minute, "time until a leaking service dies; raise it if guests boot slowly")

@@ -21,7 +21,7 @@ import (
 	"testing"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/provider"
 	"github.com/forestall/forestall/internal/provider/libvirt"
 	lab "github.com/forestall/forestall/test/lab/libvirt"

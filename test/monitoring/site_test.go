@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/testdir"
 )
 

@@ -32,7 +32,7 @@ const limit = 15 * time.Minute
 // suites are those that may see what goes wrong, the cheapest first.
 var suites = []suite{
 	{pkg: "server/lease"},
-	{pkg: "internal/virt"},
+	{pkg: "internal/host/virt"},
 	{pkg: "internal/snmp"},
 	{pkg: "internal/netallow"},
 	{pkg: "server/internal/power"},

@@ -21,7 +21,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	pb "github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/pgtest"
 	"github.com/forestall/forestall/internal/testdir"
 	"github.com/forestall/forestall/test/smoke/cluster"

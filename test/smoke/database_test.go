@@ -22,7 +22,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/test/history"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )

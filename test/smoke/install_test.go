@@ -25,7 +25,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 // TestInstall follows docs/install-manual.md to the letter, then asks of what stands

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 // TestReadme does with a first group what README.md tells a newcomer to do, line

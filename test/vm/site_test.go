@@ -22,9 +22,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/host/virt"
 	"github.com/forestall/forestall/internal/testdir"
-	"github.com/forestall/forestall/internal/virt"
 	"github.com/forestall/forestall/test/lab/libvirt"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )

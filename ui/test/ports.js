@@ -1,4 +1,4 @@
-// Allocates ports with the same reservations as internal/portlock and the same range as internal/local.
+// Allocates ports with the same reservations as internal/host/portlock and the same range as internal/host/local.
 import { randomInt } from "node:crypto";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";

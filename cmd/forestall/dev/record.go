@@ -20,7 +20,7 @@ import (
 
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/local"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/sim/backtest"
 )
 

@@ -13,8 +13,8 @@ import (
 	"libvirt.org/go/libvirtxml"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/host/virt"
 	"github.com/forestall/forestall/internal/provider"
-	"github.com/forestall/forestall/internal/virt"
 )
 
 const namespace = "urn:forestall:host"

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forestall/forestall/internal/command"
+	"github.com/forestall/forestall/internal/host/command"
 )
 
 // Device is one fence agent with the options that select a host.

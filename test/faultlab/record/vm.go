@@ -12,7 +12,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/virt"
+	"github.com/forestall/forestall/internal/host/virt"
 	"github.com/forestall/forestall/test/lab/libvirt"
 )
 

@@ -21,8 +21,8 @@ import (
 
 	"libvirt.org/go/libvirtxml"
 
-	"github.com/forestall/forestall/internal/local"
-	"github.com/forestall/forestall/internal/virt"
+	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/host/virt"
 )
 
 // Address is the program's own address on the lab's network.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/forestall/forestall/internal/local"
-	"github.com/forestall/forestall/internal/virt"
+	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/host/virt"
 )
 
 func TestMain(m *testing.M) {

@@ -6,7 +6,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/forestall/forestall/internal/portlock"
+	"github.com/forestall/forestall/internal/host/portlock"
 )
 
 // This range is below the ports that agents give to workloads (from 20000) and the

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forestall/forestall/internal/command"
+	"github.com/forestall/forestall/internal/host/command"
 )
 
 // sshDialer tunnels through the ssh program, as virsh does, so that the same keys, host
