@@ -9,7 +9,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent"
-	"github.com/forestall/forestall/internal/setup"
+	"github.com/forestall/forestall/internal/install/setup"
 )
 
 // joinCluster implements the join subcommand.

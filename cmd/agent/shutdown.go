@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/agent"
-	"github.com/forestall/forestall/internal/setup"
+	"github.com/forestall/forestall/internal/install/setup"
 )
 
 // The shutdown subcommand talks to the agent through a Unix socket in the data directory. It

@@ -13,8 +13,8 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/diagnose"
-	"github.com/forestall/forestall/internal/setup"
+	"github.com/forestall/forestall/internal/install/diagnose"
+	"github.com/forestall/forestall/internal/install/setup"
 )
 
 func (a *app) doctor() *cobra.Command {

@@ -23,7 +23,7 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/conf"
 	"github.com/forestall/forestall/internal/file/durable"
-	"github.com/forestall/forestall/internal/setup"
+	"github.com/forestall/forestall/internal/install/setup"
 	"github.com/forestall/forestall/internal/tlsx"
 	"github.com/forestall/forestall/server"
 )

@@ -21,7 +21,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 
-	"github.com/forestall/forestall/internal/setup"
+	"github.com/forestall/forestall/internal/install/setup"
 	"github.com/forestall/forestall/internal/tlsx"
 )
 
