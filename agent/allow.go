@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/internal/specref"
 )
 

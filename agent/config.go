@@ -11,7 +11,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/conf"
-	"github.com/forestall/forestall/internal/gossip"
+	"github.com/forestall/forestall/internal/net/gossip"
 )
 
 // SchemaConfig is the version of the agent's configuration file.

@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/file/durable"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // An agent talks only to the servers of its own datacenter. Their assignment lists the

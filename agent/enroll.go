@@ -7,7 +7,7 @@ import (
 	"os"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // Enroll joins the cluster with cfg's token, without starting the agent. For a node that

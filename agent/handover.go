@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/agent/lease"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // An agent that is asked to stop hands its leases to a lease holder process

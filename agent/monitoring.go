@@ -9,7 +9,7 @@ import (
 
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/internal/backoff"
-	"github.com/forestall/forestall/internal/httpauth"
+	"github.com/forestall/forestall/internal/net/httpauth"
 )
 
 // Prometheus holds the credentials for one Prometheus server. The files are read for

@@ -20,8 +20,8 @@ import (
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/netlimit"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/netlimit"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // peerPort is where agents ask each other, unless the configuration says else.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/forestall/forestall/internal/netlimit"
+	"github.com/forestall/forestall/internal/net/netlimit"
 )
 
 // fresh is how old the newest sample may be while the agent counts as well.

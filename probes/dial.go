@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 // MaxAnswer is the maximum number of bytes that one probe reads from a connection.

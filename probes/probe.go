@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 // Verdict is the outcome of a probe.

@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	apihttp "github.com/forestall/forestall/api/http"
 	"github.com/forestall/forestall/api/rpc"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/internal/wan"
 	"github.com/forestall/forestall/server/port"
 )

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"net"
 
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // certifyAddresses adds the server's addresses to its certificate, so that standard TLS

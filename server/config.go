@@ -12,7 +12,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/file/durable"
-	"github.com/forestall/forestall/internal/gossip"
+	"github.com/forestall/forestall/internal/net/gossip"
 )
 
 // SchemaConfig is the version of the server's configuration file.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/rpc"
-	"github.com/forestall/forestall/internal/gossip"
+	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forestall/forestall/internal/gossip"
+	"github.com/forestall/forestall/internal/net/gossip"
 )
 
 // withSeeds fills an empty join list with the other servers in gossip's member cache.

@@ -20,8 +20,8 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/backoff"
-	"github.com/forestall/forestall/internal/gossip"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/gossip"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // A server with a doubtful log or vote never votes again under its id (rule 12).

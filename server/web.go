@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/forestall/forestall/internal/netlimit"
+	"github.com/forestall/forestall/internal/net/netlimit"
 )
 
 // maxWebConnections bounds the web listener. Further connections are closed.

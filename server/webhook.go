@@ -22,7 +22,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/backoff"
-	"github.com/forestall/forestall/internal/httpauth"
+	"github.com/forestall/forestall/internal/net/httpauth"
 	"github.com/forestall/forestall/server/fsm"
 )
 

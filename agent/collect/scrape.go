@@ -20,7 +20,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 // The bounds of one scrape.

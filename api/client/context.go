@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/internal/conf"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // Context holds a cluster's addresses and the credentials for it.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent"
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/probes"
 	"github.com/forestall/forestall/probes/http"
 )

@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/drivers/process"
 	"github.com/forestall/forestall/drivers/redis"
 	"github.com/forestall/forestall/drivers/systemd"
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/probes/http"
 )
 

@@ -32,7 +32,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/process"
 	"github.com/forestall/forestall/internal/conf"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/probes/http"
 	"github.com/forestall/forestall/routing"

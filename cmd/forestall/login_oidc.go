@@ -15,7 +15,7 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/netlimit"
+	"github.com/forestall/forestall/internal/net/netlimit"
 )
 
 // signInTimeout is how long login waits for the user to sign in at the issuer.

@@ -24,7 +24,7 @@ import (
 	"github.com/forestall/forestall/internal/conf"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/install/setup"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/snmp"
+	"github.com/forestall/forestall/internal/net/snmp"
 )
 
 // newPoller returns the poller of a network device, or nil for another kind of endpoint.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/forestall/forestall/internal/host/virt"
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 // forbid refuses every value that contains its text.

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // issuedPair is the server's copy of the node's certificate and key.

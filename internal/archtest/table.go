@@ -343,7 +343,7 @@ var table = []row{
 	},
 	{
 		from:  "server/internal/wan",
-		may:   []string{".", "internal/tlsx"},
+		may:   []string{".", "internal/net/tlsx"},
 		third: []string{anyone},
 		why:   "transports between datacenters know nothing about groups",
 	},
@@ -359,7 +359,7 @@ var table = []row{
 	},
 	{
 		from: "internal/specref",
-		may:  []string{".", "internal/netallow"},
+		may:  []string{".", "internal/net/netallow"},
 		why:  "finds the programs, files, addresses and secrets in group specs, for the API and the agent",
 	},
 	{

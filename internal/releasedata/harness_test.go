@@ -25,9 +25,9 @@ import (
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/internal/conf"
-	"github.com/forestall/forestall/internal/gossip"
 	"github.com/forestall/forestall/internal/memnet"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/gossip"
+	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server"
 	"github.com/forestall/forestall/server/port"
 )

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 // addressRefs lists the addresses on which a spec makes a workload listen on the node at

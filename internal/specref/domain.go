@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 // sharedDevices give a guest no access to the host's data.

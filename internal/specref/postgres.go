@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 // Patterns for the names of settings, including those of extensions and future versions.

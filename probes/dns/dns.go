@@ -16,7 +16,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/probes"
 )
 

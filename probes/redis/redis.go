@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/db/resp"
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/probes"
 )
 

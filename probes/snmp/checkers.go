@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/snmp"
+	"github.com/forestall/forestall/internal/net/snmp"
 )
 
 // keepChecker is how long the interface rows of a device that is no longer probed are kept.

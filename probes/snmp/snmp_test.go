@@ -12,7 +12,7 @@ import (
 	"github.com/gosnmp/gosnmp"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/snmp"
+	"github.com/forestall/forestall/internal/net/snmp"
 	"github.com/forestall/forestall/probes"
 )
 

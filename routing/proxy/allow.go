@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 // restriction is a route as it was received, and what the node forbids in it.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 func issuedFiles(t *testing.T) (tlsx.Workload, *tls.Config) {

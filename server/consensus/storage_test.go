@@ -25,7 +25,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/bitrot"
 	"github.com/forestall/forestall/internal/memnet"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/port"
 )
 

@@ -25,8 +25,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/forestall/forestall/internal/netlimit"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/netlimit"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // RaftProtocol is the ALPN name of the connections between servers.

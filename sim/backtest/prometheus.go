@@ -23,7 +23,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"github.com/forestall/forestall/internal/httpauth"
+	"github.com/forestall/forestall/internal/net/httpauth"
 )
 
 // Recording selects the Prometheus data to import as a [Set].

@@ -24,7 +24,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	pb "github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 var updateAccess = flag.Bool("update-access", false, "rewrite the table in docs/reference/access.md")

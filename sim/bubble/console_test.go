@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	pb "github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 type bearer string

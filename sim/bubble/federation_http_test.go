@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 func TestFederationForwardsHTTPRequests(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server"
 )
 

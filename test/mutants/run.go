@@ -33,8 +33,8 @@ const limit = 15 * time.Minute
 var suites = []suite{
 	{pkg: "server/lease"},
 	{pkg: "internal/host/virt"},
-	{pkg: "internal/snmp"},
-	{pkg: "internal/netallow"},
+	{pkg: "internal/net/snmp"},
+	{pkg: "internal/net/netallow"},
 	{pkg: "server/internal/power"},
 	{pkg: "server/internal/sites"},
 	{pkg: "server/internal/wan"},

@@ -13,7 +13,7 @@ soak: bin/bench-scale ## Run 12 agents with churn for an hour; fail unless the r
 	$(ISOLATED) bin/bench-scale -agents 12 -soak 1h -lease-ttl 4s -interval 1s $(BENCH)
 
 bench-gossip: ## Measure serf with MEMBERS (1000) members on an in-memory network
-	GOGC=200 go test -count=1 -cpu 1 -v -timeout 0 -run '^TestLargePool$$' ./internal/gossip -members $(or $(MEMBERS),1000)
+	GOGC=200 go test -count=1 -cpu 1 -v -timeout 0 -run '^TestLargePool$$' ./internal/net/gossip -members $(or $(MEMBERS),1000)
 
 bench-pass: ## Measure a reconcile pass after one change, with up to 10,000 nodes
 	go test -run '^$$' -bench PassAfterOneChange -benchtime 200x ./server

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 func TestQueriesGoOnlyToAllowedAddresses(t *testing.T) {

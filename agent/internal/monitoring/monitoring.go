@@ -18,8 +18,8 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/httpauth"
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/httpauth"
+	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 // Config configures Sources.

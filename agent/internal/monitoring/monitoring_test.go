@@ -24,7 +24,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
-	"github.com/forestall/forestall/internal/httpauth"
+	"github.com/forestall/forestall/internal/net/httpauth"
 )
 
 func must[T any](v T, err error) T {

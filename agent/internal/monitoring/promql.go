@@ -18,7 +18,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/netallow"
+	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/internal/specref"
 )
 

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/forestall/forestall/internal/netlimit"
+	"github.com/forestall/forestall/internal/net/netlimit"
 )
 
 // Limits of the OTLP receiver.

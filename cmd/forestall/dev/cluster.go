@@ -22,7 +22,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // Cluster is three servers and four agents on loopback, with all their state

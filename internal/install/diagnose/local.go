@@ -22,7 +22,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/forestall/forestall/internal/install/setup"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // ThisHost is the subject of results about the local host.

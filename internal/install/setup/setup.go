@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/file/durable"
-	"github.com/forestall/forestall/internal/httpauth"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/httpauth"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // ConfigDir is where the systemd units expect the configuration files.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/provider"
-	"github.com/forestall/forestall/internal/tlsx"
 	"github.com/forestall/forestall/server/fsm"
 )
 

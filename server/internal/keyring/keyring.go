@@ -15,8 +15,8 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/file/durable"
-	"github.com/forestall/forestall/internal/gossip"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/gossip"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // The steps of a rotation. Members that are one step apart can communicate.

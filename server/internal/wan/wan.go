@@ -21,7 +21,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // The ALPN names of the protocols.

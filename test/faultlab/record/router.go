@@ -8,7 +8,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/snmp"
+	"github.com/forestall/forestall/internal/net/snmp"
 	"github.com/forestall/forestall/probes"
 	snmpprobe "github.com/forestall/forestall/probes/snmp"
 	"github.com/forestall/forestall/test/lab/network"

@@ -26,7 +26,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/conf"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/internal/tlsx"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // Config describes the cluster that [Up] starts.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/forestall/forestall/internal/netlimit"
+	"github.com/forestall/forestall/internal/net/netlimit"
 )
 
 // What is encrypted begins with the version of the encryption, and has a nonce and

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/bitrot"
-	"github.com/forestall/forestall/internal/gossip/forge"
 	"github.com/forestall/forestall/internal/memnet"
+	"github.com/forestall/forestall/internal/net/gossip/forge"
 )
 
 var key = bytes.Repeat([]byte{7}, KeySize)
