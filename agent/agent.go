@@ -38,7 +38,7 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/internal/net/tlsx"
-	"github.com/forestall/forestall/internal/recording"
+	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/probes"
 	"github.com/forestall/forestall/routing"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/recording"
+	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/probes"
 )
 

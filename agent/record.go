@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/recording"
+	"github.com/forestall/forestall/internal/series/recording"
 )
 
 // resetDetectors discards what the detectors know about a resource.

@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
-	"github.com/forestall/forestall/internal/outlook"
+	"github.com/forestall/forestall/internal/series/outlook"
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 

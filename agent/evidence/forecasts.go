@@ -9,8 +9,8 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/history"
-	"github.com/forestall/forestall/internal/outlook"
+	"github.com/forestall/forestall/internal/series/history"
+	"github.com/forestall/forestall/internal/series/outlook"
 )
 
 // Forecast is the state of a series that has a limit.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/outlook"
+	"github.com/forestall/forestall/internal/series/outlook"
 )
 
 // listedAs feeds the host's memory for each second, and returns whether it was listed as running out.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/history"
+	"github.com/forestall/forestall/internal/series/history"
 )
 
 // savedHistories is the stored form of the histories of one resource, or of the host.

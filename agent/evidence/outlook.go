@@ -6,8 +6,8 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/history"
-	"github.com/forestall/forestall/internal/outlook"
+	"github.com/forestall/forestall/internal/series/history"
+	"github.com/forestall/forestall/internal/series/outlook"
 	"github.com/forestall/forestall/scoring/detect"
 )
 

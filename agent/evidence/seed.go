@@ -5,7 +5,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/history"
+	"github.com/forestall/forestall/internal/series/history"
 )
 
 // Recorded is the latest sample of a series that is forecast from its history.

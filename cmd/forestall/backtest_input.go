@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/recording"
-	"github.com/forestall/forestall/internal/timetable"
+	"github.com/forestall/forestall/internal/series/recording"
+	"github.com/forestall/forestall/internal/series/timetable"
 	"github.com/forestall/forestall/sim/backtest"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/outlook"
+	"github.com/forestall/forestall/internal/series/outlook"
 )
 
 const (

@@ -269,12 +269,12 @@ var table = []row{
 	},
 	{
 		from:  "internal/playback",
-		may:   []string{".", "agent/collect", "agent/evidence", "server/evidence", "server/scheduler", "scoring/consolidate", "internal/recording"},
+		may:   []string{".", "agent/collect", "agent/evidence", "server/evidence", "server/scheduler", "scoring/consolidate", "internal/series/recording"},
 		third: []string{anyone},
 		why:   "replays recordings through the same code that agents and the leader run",
 	},
 	{
-		from: "internal/recording",
+		from: "internal/series/recording",
 		may:  []string{".", "agent/collect", "probes"},
 		why:  "the file format that agents write and backtests read",
 	},

@@ -6,7 +6,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/recording"
+	"github.com/forestall/forestall/internal/series/recording"
 )
 
 func TestReplayKeepsTheHistoryAcrossARestartAndAppliesTheDeadlines(t *testing.T) {

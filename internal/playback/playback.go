@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	agent "github.com/forestall/forestall/agent/evidence"
-	"github.com/forestall/forestall/internal/recording"
+	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/scoring/consolidate"
 	leader "github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/scheduler"

@@ -21,7 +21,7 @@ import (
 	"github.com/forestall/forestall/drivers/postgres"
 	"github.com/forestall/forestall/drivers/process"
 	"github.com/forestall/forestall/drivers/redis"
-	"github.com/forestall/forestall/internal/recording"
+	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/routing/proxy"
 	"github.com/forestall/forestall/scoring/consolidate"
 )

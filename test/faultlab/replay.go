@@ -11,7 +11,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/playback"
-	"github.com/forestall/forestall/internal/recording"
+	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/scoring/consolidate"
 	"github.com/forestall/forestall/scoring/detect"
 )

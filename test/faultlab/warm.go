@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forestall/forestall/internal/recording"
+	"github.com/forestall/forestall/internal/series/recording"
 )
 
 const (

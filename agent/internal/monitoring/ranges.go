@@ -11,7 +11,7 @@ import (
 
 	"github.com/prometheus/common/model"
 
-	"github.com/forestall/forestall/internal/history"
+	"github.com/forestall/forestall/internal/series/history"
 )
 
 const rangeTimeout = time.Minute

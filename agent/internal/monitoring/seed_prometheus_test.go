@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/internal/outlook"
+	"github.com/forestall/forestall/internal/series/outlook"
 )
 
 // storedSeries has a value for each age, in days.

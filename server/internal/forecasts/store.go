@@ -17,7 +17,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/outlook"
+	"github.com/forestall/forestall/internal/series/outlook"
 )
 
 const (

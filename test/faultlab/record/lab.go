@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/recording"
+	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/probes"
 	"github.com/forestall/forestall/test/faultlab"
 	"github.com/forestall/forestall/test/lab/libvirt"

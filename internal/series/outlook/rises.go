@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/forestall/forestall/internal/history"
+	"github.com/forestall/forestall/internal/series/history"
 )
 
 const (

@@ -3,7 +3,7 @@ package outlook
 import (
 	"time"
 
-	"github.com/forestall/forestall/internal/history"
+	"github.com/forestall/forestall/internal/series/history"
 )
 
 // Statuses of a series in the API.

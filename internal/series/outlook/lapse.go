@@ -1,6 +1,6 @@
 package outlook
 
-import "github.com/forestall/forestall/internal/history"
+import "github.com/forestall/forestall/internal/series/history"
 
 const (
 	// briefLapse is how long a distant forecast keeps its confidence without a trend.

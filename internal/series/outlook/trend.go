@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/forestall/forestall/internal/history"
+	"github.com/forestall/forestall/internal/series/history"
 )
 
 // scales lists the block sizes at which trends are sought. Noise, garbage collection and rotation

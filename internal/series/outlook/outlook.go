@@ -11,7 +11,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/forestall/forestall/internal/history"
+	"github.com/forestall/forestall/internal/series/history"
 )
 
 const (

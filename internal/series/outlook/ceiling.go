@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/forestall/forestall/internal/history"
+	"github.com/forestall/forestall/internal/series/history"
 )
 
 // cleanUpWithin is the longest time in which a clean-up lowers a series.

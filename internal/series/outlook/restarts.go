@@ -1,6 +1,6 @@
 package outlook
 
-import "github.com/forestall/forestall/internal/history"
+import "github.com/forestall/forestall/internal/series/history"
 
 const (
 	// lifetimesJudged is how many of the latest lifetimes of a process are considered.
