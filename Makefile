@@ -218,10 +218,10 @@ generate-check: ## Fail if the code generated from the .proto files is out of da
 
 .PHONY: docs docs-check
 docs: build ## Generate the configuration, CLI and metrics references and the schema descriptions
-	go run ./internal/docgen
+	go run ./internal/spec/docgen
 
 docs-check: build ## Fail if the generated references are out of date
-	go run ./internal/docgen -check
+	go run ./internal/spec/docgen -check
 
 smoke: ## Run the built programs end to end (needs build)
 	go test -tags grpcnotrace,smoke -count=1 -timeout 20m ./test/smoke/...

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/internal/spec/conf"
 )
 
 func TestListedMembersAreValidated(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/net/netallow"
-	"github.com/forestall/forestall/internal/specref"
+	"github.com/forestall/forestall/internal/spec/specref"
 )
 
 // Allow restricts what group specs may name on a node. An absent list allows everything,

@@ -16,7 +16,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/memnet"
-	"github.com/forestall/forestall/internal/specref"
+	"github.com/forestall/forestall/internal/spec/specref"
 	"github.com/forestall/forestall/routing/proxy"
 )
 

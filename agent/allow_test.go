@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/internal/spec/conf"
 )
 
 func TestAgentConfigurationRestrictsSpecs(t *testing.T) {

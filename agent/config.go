@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/conf"
 	"github.com/forestall/forestall/internal/net/gossip"
+	"github.com/forestall/forestall/internal/spec/conf"
 )
 
 // SchemaConfig is the version of the agent's configuration file.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/internal/spec/conf"
 )
 
 func FuzzConfig(f *testing.F) {

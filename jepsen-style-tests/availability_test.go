@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/test/history"
 )
 

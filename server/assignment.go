@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/specref"
+	"github.com/forestall/forestall/internal/spec/specref"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/reconcile"

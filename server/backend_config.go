@@ -6,7 +6,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/rpc"
-	"github.com/forestall/forestall/internal/specdiff"
+	"github.com/forestall/forestall/internal/spec/specdiff"
 	"github.com/forestall/forestall/server/fsm"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/rpc"
-	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/scheduler"

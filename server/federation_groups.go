@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
-	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/sites"
 	"github.com/forestall/forestall/server/internal/wan"

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/forestall/forestall/internal/conf"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/internal/spec/conf"
 )
 
 // Context holds a cluster's addresses and the credentials for it.

@@ -11,8 +11,8 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/conf"
-	"github.com/forestall/forestall/internal/specref"
+	"github.com/forestall/forestall/internal/spec/conf"
+	"github.com/forestall/forestall/internal/spec/specref"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/specref"
+	"github.com/forestall/forestall/internal/spec/specref"
 )
 
 // view is what one caller may see. It works on message types, not on methods, so it

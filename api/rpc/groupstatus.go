@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/specdiff"
+	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
 // ProtectionReporter is a Backend that can tell whether groups would survive the loss

@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/specdiff"
+	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
 func (a *app) group() *cobra.Command {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/specdiff"
+	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
 // protection returns a group's protection state and its reason on one line.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/conf"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server"
 	"github.com/forestall/forestall/ui"

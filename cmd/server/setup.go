@@ -21,10 +21,10 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/backoff"
-	"github.com/forestall/forestall/internal/conf"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/install/setup"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/server"
 )
 

@@ -65,7 +65,7 @@ func TestRowsAllowWhatTheySayAndNothingElse(t *testing.T) {
 		ok           bool
 	}{
 		{".", "strings", true},
-		{".", module + "/internal/conf", false},
+		{".", module + "/internal/spec/conf", false},
 		{".", "github.com/google/go-cmp/cmp", false},
 		{"scoring/detect", "gonum.org/v1/gonum/stat", true},
 		{"scoring/detect", module, true},
@@ -139,9 +139,9 @@ func TestRowsAllowWhatTheySayAndNothingElse(t *testing.T) {
 		{"test/smoke", module + "/server", false},
 		{"jepsen-style-tests/nemesis", module + "/internal/backoff", true},
 		{"jepsen-style-tests/nemesis", module + "/agent", false},
-		{"internal/conf", module + "/internal/backoff", true},
-		{"internal/conf", module, true},
-		{"internal/conf", module + "/agent", false},
+		{"internal/spec/conf", module + "/internal/backoff", true},
+		{"internal/spec/conf", module, true},
+		{"internal/spec/conf", module + "/agent", false},
 		{"internal/backoff", module, false},
 		{"wherever", "strings", false},
 	} {

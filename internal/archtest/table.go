@@ -280,7 +280,7 @@ var table = []row{
 	},
 	{
 		from:  "test/fakeapi",
-		may:   []string{".", "api/...", "internal/conf", "server/fsm", "server/fsm/wire", "server/operation"},
+		may:   []string{".", "api/...", "internal/spec/conf", "server/fsm", "server/fsm/wire", "server/operation"},
 		third: []string{anyone},
 		why:   "serves the real API from the real state machine, without Raft or agents",
 	},
@@ -358,22 +358,22 @@ var table = []row{
 		why: "reads a cluster's records through the API, for the compatibility tests",
 	},
 	{
-		from: "internal/specref",
+		from: "internal/spec/specref",
 		may:  []string{".", "internal/net/netallow"},
 		why:  "finds the programs, files, addresses and secrets in group specs, for the API and the agent",
 	},
 	{
-		from: "internal/specdiff",
+		from: "internal/spec/specdiff",
 		may:  []string{"."},
 		why:  "compares group specs for the API and the server",
 	},
 	{
-		from: "internal/docgen",
+		from: "internal/spec/docgen",
 		may:  []string{".", "agent", "server"},
 		why:  "a command that documents the configuration types and their defaults",
 	},
 	{
-		from:  "internal/conf",
+		from:  "internal/spec/conf",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},
 		why:   "decodes users' files into the root package's types",

@@ -19,7 +19,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/internal/net/netallow"
-	"github.com/forestall/forestall/internal/specref"
+	"github.com/forestall/forestall/internal/spec/specref"
 )
 
 const (

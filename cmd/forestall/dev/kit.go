@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/conf"
+	"github.com/forestall/forestall/internal/spec/conf"
 )
 
 // SchemaKit is the version of kit.yaml.

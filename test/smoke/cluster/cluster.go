@@ -24,9 +24,9 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/conf"
 	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/internal/spec/conf"
 )
 
 // Config describes the cluster that [Up] starts.

@@ -21,7 +21,7 @@ func main() {
 		generate func() (string, error)
 	}{
 		{"docs/reference/config.md", configPage},
-		{"internal/conf/keys.json", schemaAnnotations},
+		{"internal/spec/conf/keys.json", schemaAnnotations},
 		{"docs/reference/metrics.md", metricsPage},
 		{"docs/reference/cli.md", cliPage},
 	} {
