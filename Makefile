@@ -93,12 +93,12 @@ race: ## Run every test under the race detector
 
 .PHONY: bitrot
 bitrot: ## Flip FLIPS (2000) bits in each kind of stored file and check that corruption is detected
-	@FORESTALL_FLIPS=$(FLIPS) go test -count=1 -v -timeout 0 -run FlippedBit $$(git grep -l --untracked '/internal/bitrot"' -- '*_test.go' | xargs -n1 dirname | sort -u | sed 's,^,./,') | \
+	@FORESTALL_FLIPS=$(FLIPS) go test -count=1 -v -timeout 0 -run FlippedBit $$(git grep -l --untracked '/internal/testkit/bitrot"' -- '*_test.go' | xargs -n1 dirname | sort -u | sed 's,^,./,') | \
 		awk '{ print } /[0-9] found +[0-9]+ without effect/ { found += $$(NF-4); none += $$(NF-2) } END { print found + none " bits flipped: " found " found, " none " without effect" }'
 
 # The race detector recompiles all dependencies, so CI uses it only on small, highly
 # concurrent packages. Run `make race` after changing locking and before a release.
-WATCHED := ./agent/act ./agent/guardian ./agent/lease ./internal/memnet ./routing/... ./server/evidence ./server/lease
+WATCHED := ./agent/act ./agent/guardian ./agent/lease ./internal/testkit/memnet ./routing/... ./server/evidence ./server/lease
 check-tests: ## Run every test, some of them under the race detector
 	CGO_ENABLED=1 go test -race -vet=off $(WATCHED)
 	go test -vet=off -p 3 -timeout 20m $$(go list ./... | grep -vxFf <(go list $(WATCHED)))
@@ -131,7 +131,7 @@ compat: build tools/node_modules/.stamp ## Check that the APIs, names and stored
 	done
 
 release-data: build ## Record the files that release FROM stores, as test data
-	FORESTALL_ARCHIVE=$(CURDIR)/internal/releasedata/testdata/$(FROM).tar.gz \
+	FORESTALL_ARCHIVE=$(CURDIR)/internal/testkit/releasedata/testdata/$(FROM).tar.gz \
 		tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -run '^TestRecordReleaseData$$' ./test/smoke
 
 upgrade-test: build ## Test a rolling upgrade from release FROM (the latest), and a rollback, under load

@@ -15,8 +15,8 @@ import (
 	"testing/synctest"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/memnet"
 	"github.com/forestall/forestall/internal/spec/specref"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/routing/proxy"
 )
 

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/bitrot"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
 func TestNoFlippedBitGoesUnnoticed(t *testing.T) {

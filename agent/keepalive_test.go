@@ -15,8 +15,8 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/memnet"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
 // stalledGuardian does not respond before the caller gives up.

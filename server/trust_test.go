@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/forestall/forestall/internal/bitrot"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
 	"github.com/forestall/forestall/server/consensus"
 )
 

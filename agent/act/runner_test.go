@@ -22,7 +22,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/fake"
-	"github.com/forestall/forestall/internal/bitrot"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
 // epochs is a guardian that only compares.

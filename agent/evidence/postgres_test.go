@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/internal/db/pglogin"
-	"github.com/forestall/forestall/internal/pgtest"
+	"github.com/forestall/forestall/internal/testkit/pgtest"
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 

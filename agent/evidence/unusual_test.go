@@ -12,8 +12,8 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/bitrot"
 	"github.com/forestall/forestall/internal/file/durable"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
 	"github.com/forestall/forestall/scoring/detect"
 )
 

@@ -19,7 +19,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/bitrot"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
 var epoch0 = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) // where a bubble's time begins

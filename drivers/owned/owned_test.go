@@ -20,9 +20,9 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/internal/bitrot"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/host/procset"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
 // note is the record of a driver that knows one thing of its own.

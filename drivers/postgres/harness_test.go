@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall/drivers/conformance"
 	"github.com/forestall/forestall/internal/db/pglogin"
 	"github.com/forestall/forestall/internal/host/procset"
-	"github.com/forestall/forestall/internal/pgtest"
+	"github.com/forestall/forestall/internal/testkit/pgtest"
 )
 
 var binDir = pgtest.BinDir()

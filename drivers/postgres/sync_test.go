@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
-	"github.com/forestall/forestall/internal/bitrot"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
 func TestWhatAWriterWaitsForIsReadAsItWasWritten(t *testing.T) {

@@ -18,9 +18,9 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
-	"github.com/forestall/forestall/internal/bitrot"
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/host/procset"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
 const (

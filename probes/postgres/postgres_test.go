@@ -16,7 +16,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/db/pglogin"
-	"github.com/forestall/forestall/internal/pgtest"
+	"github.com/forestall/forestall/internal/testkit/pgtest"
 	"github.com/forestall/forestall/probes"
 )
 

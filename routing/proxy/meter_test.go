@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/memnet"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/routing"
 )
 

@@ -23,8 +23,8 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/bitrot"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
 // backend is a real TCP endpoint: it says its name, then echoes until the

@@ -20,7 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/memnet"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
 // town is a network with a router, a client and PostgreSQL servers that are

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/memnet"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/server/fsm"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/memnet"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
 // bare is a server of the unwrapped library on the same network and disk: the

@@ -23,9 +23,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/bitrot"
-	"github.com/forestall/forestall/internal/memnet"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/server/port"
 )
 

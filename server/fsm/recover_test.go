@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/bitrot"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
 // database is a writer db-1 on e1 with a standby db-2 on w1.

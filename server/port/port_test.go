@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"github.com/forestall/forestall/internal/memnet"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
 // cluster is a CA, a network and one served port on host s1, port 1.

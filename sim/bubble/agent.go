@@ -19,8 +19,8 @@ import (
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/fake"
-	"github.com/forestall/forestall/internal/memnet"
 	"github.com/forestall/forestall/internal/net/gossip"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/probes"
 	"github.com/forestall/forestall/routing"
 )

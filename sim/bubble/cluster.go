@@ -1,6 +1,6 @@
 // Package bubble runs a whole cluster inside a testing/synctest bubble. It uses real
 // servers (Raft, serf, gRPC, REST and TLS) and real agents with the fake driver,
-// connected through internal/memnet. Time is virtual and no real socket is opened;
+// connected through internal/testkit/memnet. Time is virtual and no real socket is opened;
 // only goroutine scheduling is nondeterministic.
 //
 // Most tests run one fixed scenario. TestStorm generates faults from a seed.
@@ -28,10 +28,10 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers/fake"
-	"github.com/forestall/forestall/internal/memdisk"
-	"github.com/forestall/forestall/internal/memnet"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/internal/testkit/memdisk"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/server"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"

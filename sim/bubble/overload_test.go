@@ -8,7 +8,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers/fake"
-	"github.com/forestall/forestall/internal/memnet"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
 // defaultLeasePair returns a cluster with a primary and a standby. Its function waits, and

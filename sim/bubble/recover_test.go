@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers/fake"
-	"github.com/forestall/forestall/internal/memdisk"
+	"github.com/forestall/forestall/internal/testkit/memdisk"
 	"github.com/forestall/forestall/server/fsm"
 )
 

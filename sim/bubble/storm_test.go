@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers/fake"
-	"github.com/forestall/forestall/internal/memnet"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/server"
 	"github.com/forestall/forestall/server/consensus"
 )

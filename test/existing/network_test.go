@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/internal/testdir"
+	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/lab/network"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/internal/testdir"
+	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/lab/network"
 	"github.com/forestall/forestall/test/lab/systemd"
 	"github.com/forestall/forestall/test/smoke/cluster"

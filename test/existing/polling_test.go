@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/forestall/forestall/internal/net/snmp"
-	"github.com/forestall/forestall/internal/testdir"
+	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/lab/network"
 	"github.com/forestall/forestall/test/lab/systemd"
 	"github.com/forestall/forestall/test/smoke/cluster"

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/internal/testdir"
+	"github.com/forestall/forestall/internal/testkit/testdir"
 )
 
 // site is a cluster with a Prometheus and an Alertmanager.

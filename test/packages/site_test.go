@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/internal/testdir"
+	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/lab/systemd"
 )
 

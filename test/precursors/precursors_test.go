@@ -20,7 +20,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/internal/testdir"
+	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 

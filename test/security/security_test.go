@@ -22,8 +22,8 @@ import (
 
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/internal/pgtest"
-	"github.com/forestall/forestall/internal/testdir"
+	"github.com/forestall/forestall/internal/testkit/pgtest"
+	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/testdir"
+	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 

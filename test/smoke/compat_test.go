@@ -19,7 +19,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/internal/releasedata"
+	"github.com/forestall/forestall/internal/testkit/releasedata"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 

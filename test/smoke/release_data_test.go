@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/internal/releasedata"
+	"github.com/forestall/forestall/internal/testkit/releasedata"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 

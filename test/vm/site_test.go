@@ -24,7 +24,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/host/virt"
-	"github.com/forestall/forestall/internal/testdir"
+	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/lab/libvirt"
 	"github.com/forestall/forestall/test/smoke/cluster"
 )

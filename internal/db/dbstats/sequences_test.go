@@ -12,7 +12,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/db/pglogin"
-	"github.com/forestall/forestall/internal/pgtest"
+	"github.com/forestall/forestall/internal/testkit/pgtest"
 )
 
 // scanner drives a source on a clock of its own.

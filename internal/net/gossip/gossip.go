@@ -57,7 +57,7 @@ type Config struct {
 	Log       *slog.Logger
 	OnEvent   func(Event) // called in order by Run; must not block
 
-	Transport memberlist.NodeAwareTransport // in tests: internal/memnet; nil: UDP and TCP
+	Transport memberlist.NodeAwareTransport // in tests: internal/testkit/memnet; nil: UDP and TCP
 }
 
 // Status is a member's liveness according to gossip.

@@ -15,9 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/forestall/forestall/internal/bitrot"
-	"github.com/forestall/forestall/internal/memnet"
 	"github.com/forestall/forestall/internal/net/gossip/forge"
+	"github.com/forestall/forestall/internal/testkit/bitrot"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
 var key = bytes.Repeat([]byte{7}, KeySize)

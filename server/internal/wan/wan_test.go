@@ -10,8 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/forestall/forestall/internal/memnet"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
 func must[T any](v T, err error) T {

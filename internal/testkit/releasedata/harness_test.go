@@ -24,10 +24,10 @@ import (
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/api/client"
-	"github.com/forestall/forestall/internal/memnet"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/spec/conf"
+	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/server"
 	"github.com/forestall/forestall/server/port"
 )

@@ -19,7 +19,7 @@ import (
 	"testing"
 )
 
-const root = "../.."
+const root = "../../.."
 
 func TestTheModuleKeepsItsTable(t *testing.T) {
 	noticeNewFiles(t)

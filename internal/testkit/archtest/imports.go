@@ -19,7 +19,7 @@ const module = "github.com/forestall/forestall"
 func checkImports(table []row, pkg string, imports []string) []string {
 	i := slices.IndexFunc(table, func(r row) bool { return matches(r.from, pkg) })
 	if i < 0 {
-		return []string{fmt.Sprintf("%s: no row of internal/archtest/table.go matches it: add a row that says what it may import, and why", pkg)}
+		return []string{fmt.Sprintf("%s: no row of internal/testkit/archtest/table.go matches it: add a row that says what it may import, and why", pkg)}
 	}
 	var faults []string
 	for _, imp := range imports {

@@ -354,7 +354,7 @@ var table = []row{
 		why:   "parts of the server that do not depend on Raft or the planner",
 	},
 	{
-		from: "internal/releasedata", may: []string{".", "api/..."}, third: []string{anyone},
+		from: "internal/testkit/releasedata", may: []string{".", "api/..."}, third: []string{anyone},
 		why: "reads a cluster's records through the API, for the compatibility tests",
 	},
 	{
