@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/playback"
+	"github.com/forestall/forestall/internal/analysis/playback"
 	"github.com/forestall/forestall/scoring/calibrate"
 	"github.com/forestall/forestall/scoring/consolidate"
 	leader "github.com/forestall/forestall/server/evidence"

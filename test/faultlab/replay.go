@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/internal/playback"
+	"github.com/forestall/forestall/internal/analysis/playback"
 	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/scoring/consolidate"
 	"github.com/forestall/forestall/scoring/detect"

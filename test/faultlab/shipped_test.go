@@ -6,7 +6,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/internal/playback"
+	"github.com/forestall/forestall/internal/analysis/playback"
 	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/scoring/consolidate"
 	"github.com/forestall/forestall/sim/backtest"

@@ -49,7 +49,7 @@ var suites = []suite{
 	{pkg: "routing/proxy"},
 	{pkg: "server/evidence"},
 	{pkg: "agent/collect"},
-	{pkg: "internal/playback"},
+	{pkg: "internal/analysis/playback"},
 	{pkg: "server/scheduler", drawn: true},
 	{pkg: "server/fsm", drawn: true},
 	{pkg: "agent/guardian", drawn: true, skip: "BrokenRule|WhoeverIsKilledOrStopped|GoOnUnderTheLease"},

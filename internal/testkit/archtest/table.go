@@ -268,7 +268,7 @@ var table = []row{
 		why:   "records with the agent's collectors and probes, and replays with the product's scoring",
 	},
 	{
-		from:  "internal/playback",
+		from:  "internal/analysis/playback",
 		may:   []string{".", "agent/collect", "agent/evidence", "server/evidence", "server/scheduler", "scoring/consolidate", "internal/series/recording"},
 		third: []string{anyone},
 		why:   "replays recordings through the same code that agents and the leader run",
