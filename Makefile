@@ -183,10 +183,10 @@ train: need-DATA build ## Train the shipped anomaly and wear models on the label
 eval: need-DATA build ## Score the data sets in DATA and evaluate the scores
 	bin/forestall backtest --data $(DATA) --out bin/scores
 	go run ./test/eval -data $(DATA) -scores bin/scores -out bin/eval.json
-eval-floor: eval ## Run eval and fail if a result is below sim/backtest/testdata/floor.json
-	EVAL=$(CURDIR)/bin/eval.json go test -count=1 -v -run Floor ./sim/backtest
+eval-floor: eval ## Run eval and fail if a result is below internal/analysis/backtest/testdata/floor.json
+	EVAL=$(CURDIR)/bin/eval.json go test -count=1 -v -run Floor ./internal/analysis/backtest
 eval-carried: need-DATA ## After eval, cross-validate the alarm thresholds on DATA
-	EVAL=$(CURDIR)/bin/eval.json DATA=$(abspath $(DATA)) go test -count=1 -v -run CarriedOver ./sim/backtest
+	EVAL=$(CURDIR)/bin/eval.json DATA=$(abspath $(DATA)) go test -count=1 -v -run CarriedOver ./internal/analysis/backtest
 .PHONY: ablation
 ablation: need-DATA build ## Measure the contribution of each model feature on DATA
 	bin/forestall backtest ablation --data $(DATA)

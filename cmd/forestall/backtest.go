@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/scoring/consolidate"
-	"github.com/forestall/forestall/sim/backtest"
 )
 
 // tested is what a backtest says of one set.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forestall/forestall/sim/backtest"
+	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
 // backtestAblation says what each part of the model is good for.

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/sim/backtest"
+	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
 // backtestImport makes a set of what a Prometheus has seen.

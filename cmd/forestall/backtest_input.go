@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/internal/series/timetable"
-	"github.com/forestall/forestall/sim/backtest"
 )
 
 // backtestInput lets backtest read CSV exports and Prometheus. It imports them into a

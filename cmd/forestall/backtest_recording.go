@@ -6,8 +6,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/scoring/consolidate"
-	"github.com/forestall/forestall/sim/backtest"
 )
 
 // scorer returns the scoring model that the --scorer flag names.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/scoring/consolidate"
-	"github.com/forestall/forestall/sim/backtest"
 )
 
 // backtestSignals writes what a model of others may learn from.

@@ -5,12 +5,12 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/internal/analysis/playback"
 	"github.com/forestall/forestall/scoring/calibrate"
 	"github.com/forestall/forestall/scoring/consolidate"
 	leader "github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/scheduler"
-	"github.com/forestall/forestall/sim/backtest"
 )
 
 // Assumptions about operations, which a replay does not execute.

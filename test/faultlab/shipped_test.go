@@ -6,10 +6,10 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
+	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/internal/analysis/playback"
 	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/scoring/consolidate"
-	"github.com/forestall/forestall/sim/backtest"
 )
 
 // startUp replays a process whose open files grow from its start, at a rate that reaches

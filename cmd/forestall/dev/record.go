@@ -20,8 +20,8 @@ import (
 
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/sim/backtest"
 )
 
 // A recorded second stands for a minute: faults that take hours in real life are

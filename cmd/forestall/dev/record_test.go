@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/forestall/forestall/agent/collect"
-	"github.com/forestall/forestall/sim/backtest"
+	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
 func TestARecordingEndsWithTheFailureAndASecondIsAMinute(t *testing.T) {

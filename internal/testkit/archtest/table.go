@@ -263,7 +263,7 @@ var table = []row{
 	},
 	{
 		from:  "test/faultlab/...",
-		may:   []string{".", "agent/...", "drivers/...", "probes/...", "scoring/...", "server/evidence", "server/scheduler", "sim/backtest", "test/...", "internal/..."},
+		may:   []string{".", "agent/...", "drivers/...", "probes/...", "scoring/...", "server/evidence", "server/scheduler", "internal/analysis/backtest", "test/...", "internal/..."},
 		third: []string{anyone},
 		why:   "records with the agent's collectors and probes, and replays with the product's scoring",
 	},

@@ -9,8 +9,8 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
+	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/scoring/consolidate"
-	"github.com/forestall/forestall/sim/backtest"
 )
 
 // origin is a Monday.

@@ -3,7 +3,7 @@ package longrun
 import (
 	"slices"
 
-	"github.com/forestall/forestall/sim/backtest"
+	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
 // moveTakes is a minute.
