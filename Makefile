@@ -142,16 +142,16 @@ test-versions: deps ## Test PostgreSQL 16 to 18, Redis 8 and Valkey from conda-f
 	tools/versions.sh $(VERSIONS)
 
 # Prints coverage. A failing scenario is minimized and printed as a file for
-# sim/testdata. SEED sets the first seed.
+# internal/analysis/simulator/testdata. SEED sets the first seed.
 SIM ?= 5m
 SEED ?= $(shell date +%s)
 sim: ## Simulate random failures for SIM (5m) and check the invariants
-	GOGC=800 go test ./sim -count=1 -v -timeout 0 -run NothingThatMustNeverBe -sim.for $(SIM) -sim.seed $(SEED)
+	GOGC=800 go test ./internal/analysis/simulator -count=1 -v -timeout 0 -run NothingThatMustNeverBe -sim.for $(SIM) -sim.seed $(SEED)
 
 SCENARIOS ?= 1000
 .PHONY: sim-availability
 sim-availability: ## Check availability in SCENARIOS (1000) generated installations, starting at SEED
-	GOGC=800 go test ./sim -count=1 -v -timeout 0 -run GeneratedInstallations -sim.generated $(SCENARIOS) -sim.seed $(SEED)
+	GOGC=800 go test ./internal/analysis/simulator -count=1 -v -timeout 0 -run GeneratedInstallations -sim.generated $(SCENARIOS) -sim.seed $(SEED)
 
 # Prints coverage, and the command that repeats a failing seed.
 STORM ?= 2m
@@ -170,7 +170,7 @@ replay: ## Replay real servers deterministically with fault seed SEED and schedu
 	@bin/replay -runtime $(RUNTIME) -search $(SEARCH) bin/replay.wasm -test.run TestStory -seed $(SEED) $(STORY)
 
 sim-tell: ## Print the trace of the simulation scenario SEED
-	@go test ./sim -count=1 -v -run NothingThatMustNeverBe -sim.tell -sim.seed $(SEED)
+	@go test ./internal/analysis/simulator -count=1 -v -run NothingThatMustNeverBe -sim.tell -sim.seed $(SEED)
 
 # The repository includes neither of these arguments. DATA is a directory of labelled
 # data sets; docs/benchmarks.md lists their sources.

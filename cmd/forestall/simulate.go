@@ -12,15 +12,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/sim"
+	"github.com/forestall/forestall/internal/analysis/simulator"
 )
 
 // simulated is the answer for one group.
 type simulated struct {
-	Group   forestall.GroupID `json:"group"`
-	Places  []sim.Place       `json:"places"`
-	Answers []sim.Answer      `json:"answers,omitempty"`
-	Life    *sim.Life         `json:"life,omitempty"` // with --years
+	Group   forestall.GroupID  `json:"group"`
+	Places  []simulator.Place  `json:"places"`
+	Answers []simulator.Answer `json:"answers,omitempty"`
+	Life    *simulator.Life    `json:"life,omitempty"` // with --years
 }
 
 func (a *app) simulate() *cobra.Command {
@@ -31,7 +31,7 @@ func (a *app) simulate() *cobra.Command {
 	var seed uint64
 	var ttl time.Duration
 	var kinds []string
-	for _, x := range sim.Alone() {
+	for _, x := range simulator.Alone() {
 		kinds = append(kinds, fmt.Sprintf("  %-17s %s", x.Kind, x.Means))
 	}
 	c := &cobra.Command{
@@ -83,7 +83,7 @@ func (a *app) simulate() *cobra.Command {
 				fmt.Fprintf(a.err, "skipping %s: driver %s cannot be simulated yet\n", doc.Group.ID, doc.Group.Driver)
 				continue
 			}
-			s, err := a.simulateOne(cmd.Context(), *doc.Group, sim.Question{Runs: runs, Seed: seed, LeaseTTL: ttl, Kinds: faults(inject)}, hosts, years)
+			s, err := a.simulateOne(cmd.Context(), *doc.Group, simulator.Question{Runs: runs, Seed: seed, LeaseTTL: ttl, Kinds: faults(inject)}, hosts, years)
 			if err != nil {
 				return err
 			}
@@ -99,7 +99,7 @@ func (a *app) simulate() *cobra.Command {
 			if s.Life != nil && s.Life.Helped > 0 {
 				return notAlone(fmt.Sprintf("%s needed an operator after %d of %d faults: %s", s.Group, s.Life.Helped, s.Life.Faults, s.Life.Why))
 			}
-			if i := slices.IndexFunc(s.Answers, func(x sim.Answer) bool { return !x.ByItself() }); i >= 0 {
+			if i := slices.IndexFunc(s.Answers, func(x simulator.Answer) bool { return !x.ByItself() }); i >= 0 {
 				return notAlone(fmt.Sprintf("%s does not recover automatically from this fault: %s", s.Group, s.Answers[i].Means))
 			}
 		}
@@ -114,14 +114,14 @@ type notAlone string
 func (e notAlone) Error() string { return string(e) }
 func (notAlone) Unwrap() error   { return forestall.ErrRefused }
 
-func faults(names []string) (all []sim.Kind) {
+func faults(names []string) (all []simulator.Kind) {
 	for _, n := range names {
-		all = append(all, sim.Kind(strings.TrimSpace(n)))
+		all = append(all, simulator.Kind(strings.TrimSpace(n)))
 	}
 	return all
 }
 
-func (a *app) simulateOne(ctx context.Context, spec forestall.GroupSpec, q sim.Question, hosts topology, years int) (simulated, error) {
+func (a *app) simulateOne(ctx context.Context, spec forestall.GroupSpec, q simulator.Question, hosts topology, years int) (simulated, error) {
 	// Simulated nodes have other names than real ones, and start empty.
 	spec.DependsOn, spec.Postgres.Adopt, spec.Postgres.AdoptReplicas, spec.Postgres.AdoptAsync = nil, nil, nil, false
 	if spec.Listen != nil {
@@ -136,11 +136,11 @@ func (a *app) simulateOne(ctx context.Context, spec forestall.GroupSpec, q sim.Q
 	out := simulated{Group: spec.ID, Places: q.Places}
 	var err error
 	if years > 0 {
-		var life sim.Life
-		life, err = sim.Years(ctx, q, years, progress)
+		var life simulator.Life
+		life, err = simulator.Years(ctx, q, years, progress)
 		out.Life = &life
 	} else {
-		out.Answers, err = sim.WhatIf(ctx, q, progress)
+		out.Answers, err = simulator.WhatIf(ctx, q, progress)
 	}
 	if a.draws {
 		fmt.Fprint(a.err, "\r\033[K")

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/sim"
+	"github.com/forestall/forestall/internal/analysis/simulator"
 )
 
 // topology is the cluster that `simulate` assumes.
@@ -32,7 +32,7 @@ func (t topology) check() error {
 
 // places returns the environments and node counts for a group. By default there
 // is one node per declared instance, since spare nodes would hide problems.
-func (t topology) places(spec forestall.GroupSpec) []sim.Place {
+func (t topology) places(spec forestall.GroupSpec) []simulator.Place {
 	nodes := map[forestall.EnvironmentID]int{spec.Home: 1}
 	for _, r := range spec.Standbys {
 		nodes[r.Environment] += max(r.Count, 1)
@@ -43,16 +43,16 @@ func (t topology) places(spec forestall.GroupSpec) []sim.Place {
 	for name, n := range t.stated {
 		nodes[forestall.EnvironmentID(name)] = n
 	}
-	var all []sim.Place
+	var all []simulator.Place
 	for _, id := range slices.Sorted(maps.Keys(nodes)) {
 		e := t.environments[id]
-		all = append(all, sim.Place{Environment: id, Nodes: nodes[id], FailureDomain: e.FailureDomain, Capacity: e.Capacity, HourlyCost: e.HourlyCost})
+		all = append(all, simulator.Place{Environment: id, Nodes: nodes[id], FailureDomain: e.FailureDomain, Capacity: e.Capacity, HourlyCost: e.HourlyCost})
 	}
 	return all
 }
 
 // topologyFlag formats places as a value of --topology.
-func topologyFlag(places []sim.Place) string {
+func topologyFlag(places []simulator.Place) string {
 	var parts []string
 	for _, p := range places {
 		parts = append(parts, fmt.Sprintf("%s=%d", p.Environment, p.Nodes))

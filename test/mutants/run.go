@@ -59,7 +59,7 @@ var suites = []suite{
 	{pkg: "server/consensus"},
 	{pkg: "server", drawn: true},
 	{pkg: "server/operation", drawn: true, skip: "BrokenRule"},
-	{pkg: "sim"},
+	{pkg: "internal/analysis/simulator"},
 	{pkg: "sim/bubble"},
 }
 
@@ -225,25 +225,25 @@ func cost(m Mutant) int {
 
 // within says which other suites run a package.
 var within = map[string][]string{
-	".":                        {"server/fsm", "server/operation", "server/scheduler", "sim"},
+	".":                        {"server/fsm", "server/operation", "server/scheduler", "internal/analysis/simulator"},
 	"agent":                    {"sim/bubble"},
 	"agent/act":                {"sim/bubble"},
 	"api/rpc":                  {"sim/bubble"},
 	"probes":                   {"cmd/agent"},
 	"server/internal/sites":    {"sim/bubble"},
 	"server/internal/bulkmove": {"sim/bubble"},
-	"agent/guardian":           {"agent/lease", "sim", "sim/bubble"},
+	"agent/guardian":           {"agent/lease", "internal/analysis/simulator", "sim/bubble"},
 	"agent/lease":              {"sim/bubble"},
 	"scoring/calibrate":        {"server/reconcile", "server"},
 	"scoring/consolidate":      {"server/evidence", "sim/bubble"},
 	"server":                   {"sim/bubble"},
 	"server/consensus":         {"sim/bubble"},
-	"server/evidence":          {"sim", "sim/bubble"},
-	"server/fsm":               {"server/scheduler", "server/operation", "sim", "sim/bubble"},
-	"server/lease":             {"sim", "sim/bubble"},
-	"server/operation":         {"sim", "sim/bubble"},
-	"server/reconcile":         {"sim", "sim/bubble"},
-	"server/scheduler":         {"sim", "sim/bubble"},
+	"server/evidence":          {"internal/analysis/simulator", "sim/bubble"},
+	"server/fsm":               {"server/scheduler", "server/operation", "internal/analysis/simulator", "sim/bubble"},
+	"server/lease":             {"internal/analysis/simulator", "sim/bubble"},
+	"server/operation":         {"internal/analysis/simulator", "sim/bubble"},
+	"server/reconcile":         {"internal/analysis/simulator", "sim/bubble"},
+	"server/scheduler":         {"internal/analysis/simulator", "sim/bubble"},
 }
 
 // try has the suite at place next run with one mutant awake, unless that is known.

@@ -1,4 +1,4 @@
-package sim
+package simulator
 
 // Rule names a safety mechanism that a simulation can disable, to show that the
 // invariant checks notice.

@@ -1,4 +1,4 @@
-// Package sim is a deterministic simulator of a whole cluster.
+// Package simulator is a deterministic simulator of a whole cluster.
 //
 // It runs the production state machine, reconcile loop, planner, operations,
 // assignments, lease clock and guardian state machine, and the agent's lease, task and
@@ -13,4 +13,4 @@
 //
 // Package sim/bubble complements this with real servers and agents on an in-memory
 // network. Only tests and the CLI import either package.
-package sim
+package simulator
