@@ -54,8 +54,8 @@ func (b RoleBinding) String() string {
 // Check returns the first validation error, or nil.
 func (b RoleBinding) Check() *FieldError {
 	switch {
-	case !slices.Contains(Accesses, b.Role):
-		return &FieldError{Field: "role", Value: b.Role, Remedy: "use one of " + strings.Join(Accesses, ", ")}
+	case !slices.Contains(UserRoles, b.Role):
+		return &FieldError{Field: "role", Value: b.Role, Remedy: "use one of " + strings.Join(UserRoles, ", ")}
 	case b.Role == "admin" && b.Limited():
 		return &FieldError{Field: "role", Value: b.Role, Remedy: "use approver or lower; an admin can create users, so the role cannot be limited"}
 	case len(b.Groups)+len(b.Environments) > maxScopeEntries:

@@ -43,8 +43,8 @@ type Decision struct {
 	Snapshot json.RawMessage `json:"snapshot,omitempty"`
 }
 
-// ClassByHand is the class of decisions about manual operations.
-const ClassByHand = "by-hand"
+// ClassManual is the class of decisions about manual operations.
+const ClassManual = "by-hand"
 
 // Guard is the result of checking one precondition of a decision. Value is what was
 // observed, and Limit is what is required.
@@ -192,11 +192,11 @@ type EndpointStatus struct {
 	Why  string  `json:"why,omitempty"`
 	// Copies describes mirrored requests, which the other counters exclude. It is nil if
 	// there were none.
-	Copies *Copies `json:"copies,omitempty"`
+	Copies *MirrorStats `json:"copies,omitempty"`
 }
 
-// Copies compares mirrored requests with their originals.
-type Copies struct {
+// MirrorStats compares mirrored requests with their originals.
+type MirrorStats struct {
 	Total   uint64 `json:"total"`             // mirrored requests since the router started
 	Failed  uint64 `json:"failed,omitempty"`  // mirrored requests with no response or a 5xx status
 	Without uint64 `json:"without,omitempty"` // original requests with no response or a 5xx status
@@ -223,9 +223,9 @@ type Event struct {
 	Object   json.RawMessage `json:"object,omitempty"` // the record after the change
 }
 
-// Accesses lists the user roles in order of increasing privilege. Each includes the
+// UserRoles lists the user roles in order of increasing privilege. Each includes the
 // earlier ones.
-var Accesses = []string{"viewer", "operator", "approver", "admin"}
+var UserRoles = []string{"viewer", "operator", "approver", "admin"}
 
 const (
 	// FirstAdmin is the name of the built-in administrator, the only user without a token.

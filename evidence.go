@@ -88,10 +88,10 @@ type ShadowScore struct {
 	Promoted bool `json:"promoted,omitempty"`
 }
 
-// NeedlessMoves counts how often a group's score called for a switchover and no
+// FalsePositiveMoves counts how often a group's score called for a switchover and no
 // failure followed. At is sorted by threshold, and is empty if the group has not been
 // observed.
-type NeedlessMoves struct {
+type FalsePositiveMoves struct {
 	Watched Duration         `json:"watched"`
 	At      []ThresholdMoves `json:"at,omitempty"`
 }
@@ -130,7 +130,7 @@ type Observed struct {
 	CPU  float64 `json:"cpu,omitempty"`
 	CPUs float64 `json:"cpus,omitempty"`
 	// Glass is set if the resource is the writer because of a break-glass promotion.
-	Glass *BrokenGlass `json:"glass,omitempty"`
+	Glass *BreakGlassPromotion `json:"glass,omitempty"`
 	// Config reports whether the group spec is in effect. It is nil until the agent has checked.
 	Config *ConfigState `json:"config,omitempty"`
 	At     time.Time    `json:"at"`

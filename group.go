@@ -597,9 +597,9 @@ const (
 // those from break-glass promotions and lost cluster states (safety rule 12).
 func (g Group) NextEpoch() uint64 { return max(g.Epoch, g.Taken) + 1 }
 
-// Outlasting returns how long another host must wait to be sure that a lease of length
+// LeaseExpiryWait returns how long another host must wait to be sure that a lease of length
 // ttl has expired. It allows for 5% clock drift.
-func Outlasting(ttl time.Duration) time.Duration { return ttl + ttl/20 }
+func LeaseExpiryWait(ttl time.Duration) time.Duration { return ttl + ttl/20 }
 
 // ControlLoss records what the writer of Epoch may do without servers, based on the
 // renewals that it may have received (docs/adr/0090). For any other epoch, the policy

@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// Standing is a model's role in computing the Failure Score.
-type Standing string
+// ModelRole is a model's role in computing the Failure Score.
+type ModelRole string
 
 // Values of Standing.
 const (
-	Acts     Standing = "acts"     // computes the score
-	InShadow Standing = "shadow"   // is shown but affects no decision
-	Promoted Standing = "promoted" // contributes to the score
+	ModelActive ModelRole = "acts"     // computes the score
+	ModelShadow ModelRole = "shadow"   // is shown but affects no decision
+	Promoted    ModelRole = "promoted" // contributes to the score
 )
 
 // Model is a failure prediction model that is registered in the cluster.
 type Model struct {
 	Version  string    `json:"version"` // includes a content hash for a learned model
-	Standing Standing  `json:"standing"`
+	Standing ModelRole `json:"standing"`
 	Trained  string    `json:"trained,omitempty"` // description of the training data; empty if not learned
 	Origin   string    `json:"origin"`            // where the model came from, such as a release
 	Since    time.Time `json:"since"`             // time of registration
@@ -32,8 +32,8 @@ type Model struct {
 	Index      uint64 `json:"index"`
 }
 
-// Called reports whether name is m's version or the part of it after the slash.
-func (m Model) Called(name string) bool {
+// HasName reports whether name is m's version or the part of it after the slash.
+func (m Model) HasName(name string) bool {
 	_, hash, _ := strings.Cut(m.Version, "/")
 	return name == m.Version || name == hash && name != ""
 }

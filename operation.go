@@ -137,9 +137,11 @@ type Verdict struct {
 	Why       string
 }
 
-// Foretold reports whether o started because its own source was predicted to fail. It
+// SourceWasPredicted reports whether o started because its own source was predicted to fail. It
 // stays true if the operation later became a failover.
-func (o Operation) Foretold() bool { return (o.Predictive || o.Escalated) && o.ForGroup == "" }
+func (o Operation) SourceWasPredicted() bool {
+	return (o.Predictive || o.Escalated) && o.ForGroup == ""
+}
 
 // StepRecord is the history of one step of an operation, including its retries.
 type StepRecord struct {
@@ -212,12 +214,12 @@ type Task struct {
 	Source   string          `json:"source,omitempty"` // address to copy and replicate from
 	From     string          `json:"from,omitempty"`   // address of a standby to copy from, to spare the source
 	Role     Role            `json:"role,omitempty"`   // the resource's role after the task
-	How      How             `json:"how,omitempty"`    // fencing method; graceful by default
+	How      FenceMethod     `json:"how,omitempty"`    // fencing method; graceful by default
 	// MinPosition must have been replayed before an activation (safety rule 3).
 	MinPosition Position `json:"min_position,omitzero"`
 	// Sync is the synchronous standby set for a writer (VerbSynchronize), or for a standby
 	// to use once promoted (VerbProvision). Nil leaves it unchanged.
-	Sync *Synchrony `json:"sync,omitempty"`
+	Sync *SyncSet `json:"sync,omitempty"`
 	// Glass is the ID of the break-glass promotion that this task resolves.
 	Glass   string   `json:"glass,omitempty"`
 	Ask     string   `json:"ask,omitempty"` // URL for VerbAsk

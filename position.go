@@ -45,7 +45,7 @@ type DataState struct {
 	// Waits is the synchronous standby set in effect on a writer. It is nil on a standby
 	// or if unknown. Synchronous lists its members that are connected and report a flush
 	// position.
-	Waits       *Synchrony   `json:"waits,omitempty"`
+	Waits       *SyncSet     `json:"waits,omitempty"`
 	Synchronous []ResourceID `json:"synchronous,omitempty"`
 	// Unsynchronous describes the roles, databases or server settings that weaken
 	// synchronous_commit. Per-session settings cannot be detected.
@@ -55,11 +55,11 @@ type DataState struct {
 	Unfenceable string `json:"unfenceable,omitempty"`
 }
 
-// How is a method of fencing a resource.
-type How string
+// FenceMethod is a method of fencing a resource.
+type FenceMethod string
 
 // Fencing methods. Both finish only when all processes are confirmed stopped.
 const (
-	Gracefully How = "graceful"  // shut down cleanly and report the final position; falls back to AtOnce on timeout
-	AtOnce     How = "immediate" // kill the processes; the final position is unknown
+	FenceGraceful  FenceMethod = "graceful"  // shut down cleanly and report the final position; falls back to AtOnce on timeout
+	FenceImmediate FenceMethod = "immediate" // kill the processes; the final position is unknown
 )

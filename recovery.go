@@ -7,13 +7,13 @@ import "time"
 // issued until every node has reported its inventory and an operator has accepted the
 // group.
 type Recovery struct {
-	Cause string    `json:"cause"` // which state was restored, and by whom
-	Since time.Time `json:"since"`
-	Found []Found   `json:"found,omitempty"` // sorted by resource ID
+	Cause string          `json:"cause"` // which state was restored, and by whom
+	Since time.Time       `json:"since"`
+	Found []InventoryItem `json:"found,omitempty"` // sorted by resource ID
 }
 
-// Found is a resource as reported in its node's inventory.
-type Found struct {
+// InventoryItem is a resource as reported in its node's inventory.
+type InventoryItem struct {
 	Resource Resource `json:"resource"` // as last assigned to the agent
 	// Writes is the epoch for which the resource held a lease at the time of the report,
 	// or 0.
@@ -28,8 +28,8 @@ type NodeRecovery string
 
 // Statuses of a node that has not reported.
 const (
-	Awaited NodeRecovery = "awaited" // recovery is waiting for the node
-	Waived  NodeRecovery = "waived"  // an operator excluded the node from recovery
+	NodeAwaited  NodeRecovery = "awaited" // recovery is waiting for the node
+	NodeExcluded NodeRecovery = "waived"  // an operator excluded the node from recovery
 )
 
 // Snapshot summarizes the contents and origin of a snapshot file.

@@ -31,10 +31,10 @@ type Health string
 
 // Values of Health.
 const (
-	Healthy Health = "healthy"
-	Unwell  Health = "degraded" // shown as the State Degraded
-	Broken  Health = "failed"   // shown as the State Failed
-	Unknown Health = "unknown"
+	Healthy        Health = "healthy"
+	HealthDegraded Health = "degraded" // shown as the State Degraded
+	HealthFailed   Health = "failed"   // shown as the State Failed
+	Unknown        Health = "unknown"
 )
 
 // Phase is the lifecycle stage of a resource.
@@ -81,11 +81,11 @@ const (
 // resource is never Active.
 func Project(role Role, health Health, phase Phase) State {
 	switch {
-	case health == Broken:
+	case health == HealthFailed:
 		return Failed
 	case phase != Steady:
 		return State(phase)
-	case health == Unwell, health == Unknown && role != RoleNone:
+	case health == HealthDegraded, health == Unknown && role != RoleNone:
 		return Degraded
 	case role == RoleServing, role == RoleWriter:
 		return Active
@@ -139,8 +139,8 @@ type Resource struct {
 // State returns the display state of r.
 func (r Resource) State() State { return Project(r.Role, r.Health, r.Phase) }
 
-// Carries reports whether r is active: serving or the writer.
-func (r Resource) Carries() bool { return r.Role == RoleServing || r.Role == RoleWriter }
+// IsActive reports whether r is active: serving or the writer.
+func (r Resource) IsActive() bool { return r.Role == RoleServing || r.Role == RoleWriter }
 
 // ShouldRun reports whether r's processes are expected to be running: r is active, a
 // hot standby or a rollout baseline, and is not being started or stopped.
@@ -149,7 +149,7 @@ func (r Resource) ShouldRun() bool {
 	case Provisioning, Activating, Fencing, Retiring:
 		return false
 	}
-	return r.Carries() || r.Role == RoleStandby && r.Tier == Hot || r.Phase == Baseline
+	return r.IsActive() || r.Role == RoleStandby && r.Tier == Hot || r.Phase == Baseline
 }
 
 // Environment is a place where resources run.

@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// Synchrony is a synchronous standby set: any K of Members must flush a commit before
+// SyncSet is a synchronous standby set: any K of Members must flush a commit before
 // it is acknowledged. It also expresses the resulting guarantee, that K of Members
 // have each acknowledged commit. The zero value means asynchronous replication.
-type Synchrony struct {
+type SyncSet struct {
 	K       int          `json:"k,omitempty"`
 	Members []ResourceID `json:"members,omitempty"` // sorted
 }
 
 // String returns a description such as "any 1 of a, b".
-func (s Synchrony) String() string {
+func (s SyncSet) String() string {
 	if s.K == 0 {
 		return "nobody"
 	}
@@ -28,11 +28,11 @@ func (s Synchrony) String() string {
 }
 
 // Equal reports whether s and o have the same K and members.
-func (s Synchrony) Equal(o Synchrony) bool { return s.K == o.K && slices.Equal(s.Members, o.Members) }
+func (s SyncSet) Equal(o SyncSet) bool { return s.K == o.K && slices.Equal(s.Members, o.Members) }
 
 // Quorum returns how many members must be compared to guarantee that the most advanced
 // one has every acknowledged commit. It returns 0 if s guarantees nothing.
-func (s Synchrony) Quorum() int {
+func (s SyncSet) Quorum() int {
 	if s.K == 0 {
 		return 0
 	}
@@ -42,7 +42,7 @@ func (s Synchrony) Quorum() int {
 // Either returns a guarantee that holds for commits acknowledged under either s or o.
 // It applies while the writer changes from one set to the other. Of the possible
 // results, it returns the one with the smallest quorum.
-func (s Synchrony) Either(o Synchrony) Synchrony {
+func (s SyncSet) Either(o SyncSet) SyncSet {
 	var both, all []ResourceID
 	for _, m := range s.Members {
 		if slices.Contains(o.Members, m) {
@@ -50,9 +50,9 @@ func (s Synchrony) Either(o Synchrony) Synchrony {
 		}
 	}
 	all = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.Members, o.Members))))
-	var best Synchrony
+	var best SyncSet
 	for _, among := range [][]ResourceID{both, s.Members, o.Members, all} {
-		c := Synchrony{K: min(s.surely(among), o.surely(among)), Members: among}
+		c := SyncSet{K: min(s.surely(among), o.surely(among)), Members: among}
 		if c.K > 0 && (best.K == 0 || c.Quorum() < best.Quorum()) {
 			best = c
 		}
@@ -61,7 +61,7 @@ func (s Synchrony) Either(o Synchrony) Synchrony {
 }
 
 // surely is how many of among have a commit of which s is true, at least.
-func (s Synchrony) surely(among []ResourceID) int {
+func (s SyncSet) surely(among []ResourceID) int {
 	n := s.K
 	for _, m := range s.Members {
 		if !slices.Contains(among, m) {
@@ -78,10 +78,10 @@ type SyncState struct {
 	// Held is the guarantee that covers every commit that Writer has acknowledged. The
 	// most advanced of Held.Quorum() members can be promoted without data loss (safety
 	// rule 3).
-	Held Synchrony `json:"held,omitzero"`
+	Held SyncSet `json:"held,omitzero"`
 	// Ordered is the set most recently sent to the writer. Until Settled is true, the
 	// writer may still be using the previous set.
-	Ordered Synchrony `json:"ordered,omitzero"`
+	Ordered SyncSet   `json:"ordered,omitzero"`
 	Settled bool      `json:"settled,omitempty"`
 	Since   time.Time `json:"since,omitzero"`  // when Ordered was set
 	Index   uint64    `json:"index,omitempty"` // Raft index at which Ordered was set, or 0

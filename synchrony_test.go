@@ -10,12 +10,12 @@ import (
 
 func TestWhatIsTrueOfEitherIsTrueOfBothAndAQuorumHasIt(t *testing.T) {
 	all := []ResourceID{"a", "b", "c", "d"}
-	list := func(t *rapid.T, name string) Synchrony {
+	list := func(t *rapid.T, name string) SyncSet {
 		members := slices.DeleteFunc(slices.Clone(all), func(ResourceID) bool { return rapid.Bool().Draw(t, name) })
 		if len(members) == 0 {
-			return Synchrony{}
+			return SyncSet{}
 		}
-		return Synchrony{K: rapid.IntRange(1, len(members)).Draw(t, name+" k"), Members: members}
+		return SyncSet{K: rapid.IntRange(1, len(members)).Draw(t, name+" k"), Members: members}
 	}
 	among := func(have, of []ResourceID) (n int) {
 		for _, m := range have {
@@ -45,10 +45,10 @@ func TestWhatIsTrueOfEitherIsTrueOfBothAndAQuorumHasIt(t *testing.T) {
 }
 
 func ExampleSynchrony_Either() {
-	one := Synchrony{K: 1, Members: []ResourceID{"a"}}
-	fmt.Println(one.Either(Synchrony{K: 1, Members: []ResourceID{"a", "b"}})) // b joins
-	fmt.Println(one.Either(Synchrony{K: 2, Members: []ResourceID{"a", "b"}})) // and is waited for too
-	fmt.Println(one.Either(Synchrony{}))
+	one := SyncSet{K: 1, Members: []ResourceID{"a"}}
+	fmt.Println(one.Either(SyncSet{K: 1, Members: []ResourceID{"a", "b"}})) // b joins
+	fmt.Println(one.Either(SyncSet{K: 2, Members: []ResourceID{"a", "b"}})) // and is waited for too
+	fmt.Println(one.Either(SyncSet{}))
 	// Output:
 	// any 1 of a, b
 	// any 1 of a

@@ -13,7 +13,7 @@ import (
 
 func TestEveryResourceHasOneStateAndTroubleIsNeverHidden(t *testing.T) {
 	roles := []Role{RoleNone, RoleStandby, RoleServing, RoleWriter}
-	healths := []Health{Healthy, Unwell, Broken, Unknown}
+	healths := []Health{Healthy, HealthDegraded, HealthFailed, Unknown}
 	phases := []Phase{Steady, Provisioning, Activating, Draining, Fencing, Quarantine, Retiring, Baseline}
 	known := []State{Active, Standby, Degraded, Failed, Idle}
 	for _, p := range phases[1:] {
@@ -27,10 +27,10 @@ func TestEveryResourceHasOneStateAndTroubleIsNeverHidden(t *testing.T) {
 				if !slices.Contains(known, s) {
 					t.Errorf("%s/%s/%s is shown as %q, which is no state", role, health, phase, s)
 				}
-				if (health == Broken) != (s == Failed) {
+				if (health == HealthFailed) != (s == Failed) {
 					t.Errorf("%s/%s/%s is shown as %s", role, health, phase, s)
 				}
-				if s == Active && !(phase == Steady && health == Healthy && r.Carries()) {
+				if s == Active && !(phase == Steady && health == Healthy && r.IsActive()) {
 					t.Errorf("%s/%s/%s is shown as Active", role, health, phase)
 				}
 				if s == Standby && !(phase == Steady && health == Healthy && role == RoleStandby) {

@@ -62,8 +62,8 @@ type Guardian interface {
 	act.Admitter
 	lease.Guardian
 	Epochs(ctx context.Context) (map[forestall.GroupID]uint64, error)
-	Break(ctx context.Context, group forestall.GroupID, b forestall.BrokenGlass) error
-	Glass(ctx context.Context) (map[forestall.GroupID]forestall.BrokenGlass, error)
+	Break(ctx context.Context, group forestall.GroupID, b forestall.BreakGlassPromotion) error
+	Glass(ctx context.Context) (map[forestall.GroupID]forestall.BreakGlassPromotion, error)
 	Promise(ctx context.Context, group forestall.GroupID, epoch uint64, ttl time.Duration, round uint64) error
 	Acquit(ctx context.Context, group forestall.GroupID, round uint64) error
 }
@@ -119,7 +119,7 @@ type Agent struct {
 	gossip   *gossip.Gossip // nil: none
 	router   Router         // nil: none
 	runner   *act.Runner
-	standing *lease.Standing
+	standing *lease.ValidEpochs
 	evidence *evidence.Pipeline
 	unusual  *evidence.Unusual // only sample uses it
 	recorder *recording.Directory
@@ -241,10 +241,10 @@ func (a *Agent) run(ctx context.Context) error {
 	if clock == nil {
 		clock = guardian.Now
 	}
-	a.standing = lease.NewStanding(renews.check, others.stands, clock, a.log)
+	a.standing = lease.NewValidEpochs(renews.check, others.stands, clock, a.log)
 	a.standing.Set(a.current.Load().leases())
 	if a.parts.Router != nil {
-		if a.router, err = a.parts.Router(a.home.path("routes.json"), a.standing.Stands, a.advise); err != nil {
+		if a.router, err = a.parts.Router(a.home.path("routes.json"), a.standing.Valid, a.advise); err != nil {
 			return err
 		}
 	}
@@ -604,7 +604,7 @@ func (a *Agent) sample(ctx context.Context) error {
 				spec = targets[i-1].Spec
 			}
 			b.At = b.At.UTC()
-			standby := i > 0 && !watchers[i-1].assigned().Resource.Carries()
+			standby := i > 0 && !watchers[i-1].assigned().Resource.IsActive()
 			b.Standby = standby
 			a.recorder.Add(recording.Entry{At: b.At, Resource: b.Resource, Subject: recording.SubjectOf(spec), Standby: standby, Remote: b.Remote, Samples: b.Samples})
 			a.outbox.evidence(a.evidence.Observe(b, spec)...)

@@ -20,7 +20,7 @@ func (w *watcher) measureData(ctx context.Context) {
 		case <-time.After(pause):
 		}
 		began, size := time.Now(), int64(0)
-		if as := w.assigned(); as.Resource.Carries() && as.Spec.Capabilities().HoldsData {
+		if as := w.assigned(); as.Resource.IsActive() && as.Spec.Capabilities().HoldsData {
 			dir, log := w.a.parts.Layout(w.a.home.resource(w.id), as.Spec)
 			size = dataSize(ctx, dir, log)
 		}

@@ -28,7 +28,7 @@ type epochs struct {
 
 	mu     sync.Mutex // guards what follows
 	known  map[forestall.GroupID]uint64
-	broken map[forestall.GroupID]forestall.BrokenGlass
+	broken map[forestall.GroupID]forestall.BreakGlassPromotion
 }
 
 // admitFor is how long an order waits for a guardian that is being started.
@@ -88,7 +88,7 @@ func (e *epochs) look(ctx context.Context) {
 
 // glass is what was broken for resource r of group g; nil: nothing. While there is
 // any the guardian is asked each time, since orders may end it.
-func (e *epochs) glass(ctx context.Context, g forestall.GroupID, r forestall.ResourceID) *forestall.BrokenGlass {
+func (e *epochs) glass(ctx context.Context, g forestall.GroupID, r forestall.ResourceID) *forestall.BreakGlassPromotion {
 	e.mu.Lock()
 	broken := len(e.broken) > 0
 	e.mu.Unlock()
@@ -153,7 +153,7 @@ func keepGuardian(ctx context.Context, client *guardian.Client, dir string, argv
 	var started []int
 	for {
 		if answers(ctx, client) {
-			client.Outlast(ctx)
+			client.WaitForExit(ctx)
 		} else if ctx.Err() == nil {
 			next, err := startGuardian(dir, argv)
 			if err != nil {

@@ -60,7 +60,7 @@ func (p *peers) breakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest
 	if err := p.around(ctx, as, epoch, answer); err != nil || !r.GetDo() {
 		return answer, err
 	}
-	b := forestall.BrokenGlass{ID: rand.Text(), Resource: as.Resource.ID, Epoch: epoch + 1, By: r.GetBy(), Reason: r.GetReason(), At: time.Now().UTC()}
+	b := forestall.BreakGlassPromotion{ID: rand.Text(), Resource: as.Resource.ID, Epoch: epoch + 1, By: r.GetBy(), Reason: r.GetReason(), At: time.Now().UTC()}
 	if before := p.a.epochs.glass(ctx, group, as.Resource.ID); before != nil {
 		b = *before // once more, as after the host was started again
 	}
@@ -189,14 +189,14 @@ func (p *peers) letGo(ctx context.Context, group forestall.GroupID, epoch uint64
 }
 
 // write has the resource wait for nobody, and become the writer.
-func (p *peers) write(ctx context.Context, as Assigned, b forestall.BrokenGlass) (forestall.TaskResult, error) {
+func (p *peers) write(ctx context.Context, as Assigned, b forestall.BreakGlassPromotion) (forestall.TaskResult, error) {
 	spec, err := json.Marshal(as.Spec)
 	if err != nil {
 		return forestall.TaskResult{}, err
 	}
 	t := forestall.Task{
 		Node: p.a.cfg.Node, Group: as.Resource.Group, Resource: b.Resource, Epoch: b.Epoch, Spec: spec, Tier: as.Resource.Tier,
-		Role: forestall.RoleWriter, Sync: &forestall.Synchrony{}, Glass: b.ID, Timeout: forestall.Duration(activateFor),
+		Role: forestall.RoleWriter, Sync: &forestall.SyncSet{}, Glass: b.ID, Timeout: forestall.Duration(activateFor),
 	}
 	verbs := []forestall.TaskVerb{forestall.VerbBreakGlass}
 	if as.Spec.Capabilities().Synchronous { // the other standbys may be lost permanently

@@ -80,7 +80,7 @@ func (w *watcher) keepConfigured(ctx context.Context) {
 		if last.covers(check, as.encoded) {
 			continue
 		}
-		state := w.a.runner.Reload(ctx, w.driver, as.ref(w.a), check.ready && check.tasks == w.a.runner.Standing(w.id).Ended)
+		state := w.a.runner.Reload(ctx, w.driver, as.ref(w.a), check.ready && check.tasks == w.a.runner.Effect(w.id).Ended)
 		if state == nil {
 			continue
 		}

@@ -161,7 +161,7 @@ func (a *Agent) stopResources(ctx context.Context, deadline time.Time, progress 
 	s.mu.Lock()
 	s.stopping = true
 	for _, as := range own { // a resource that has already failed is left to the failure policy
-		if as.Resource.Carries() && as.Resource.Health != forestall.Broken && !slices.Contains(s.stopped, as.Resource.ID) {
+		if as.Resource.IsActive() && as.Resource.Health != forestall.HealthFailed && !slices.Contains(s.stopped, as.Resource.ID) {
 			s.stopped = append(s.stopped, as.Resource.ID)
 		}
 	}
@@ -200,7 +200,7 @@ func (a *Agent) stopResource(ctx context.Context, as Assigned, deadline time.Tim
 	}
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	if seen, err := driver.Monitor(ctx, a.usable(as).ref(a)); err == nil && seen.Running == "no" && !a.runner.Standing(r.ID).Busy {
+	if seen, err := driver.Monitor(ctx, a.usable(as).ref(a)); err == nil && seen.Running == "no" && !a.runner.Effect(r.ID).Busy {
 		return nil
 	}
 	spec, err := json.Marshal(as.Spec)

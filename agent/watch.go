@@ -133,7 +133,7 @@ func (w *watcher) run(ctx context.Context) {
 
 // look observes the resource, and tells the leader.
 func (w *watcher) look(ctx context.Context) {
-	as, before := w.assigned(), w.a.runner.Standing(w.id)
+	as, before := w.assigned(), w.a.runner.Effect(w.id)
 	ref := as.ref(w.a)
 	at := time.Now().UTC() // of all that is seen, some may be as old
 	seen, err := w.observe(ctx, ref)
@@ -155,7 +155,7 @@ func (w *watcher) look(ctx context.Context) {
 	}
 	w.search(ref, seen)
 	w.a.outbox.observed(seen)
-	after := w.a.runner.Standing(w.id)
+	after := w.a.runner.Effect(w.id)
 	w.tellGone(as, seen, as.Resource.ShouldRun() && before == after && !after.Busy && !after.Down)
 }
 

@@ -26,9 +26,9 @@ type Ref struct {
 	Dir      string // the resource's directory on this node, which the driver owns
 	Host     string // address at which this node is reached
 	Tier     forestall.Tier
-	Source   string        // address to copy and replicate from, if any
-	From     string        // address of a standby of Source to copy from instead, if any
-	How      forestall.How // how Fence stops the resource; see README.md for Prepare and Drain
+	Source   string                // address to copy and replicate from, if any
+	From     string                // address of a standby of Source to copy from instead, if any
+	How      forestall.FenceMethod // how Fence stops the resource; see README.md for Prepare and Drain
 	// MinPosition, if set, is the position that must be replayed before activation.
 	MinPosition forestall.Position
 	// MayWrite, if not nil, is called immediately before a promotion. It returns an error
@@ -155,7 +155,7 @@ type Preparer interface {
 // in want. If it is interrupted, commits wait for the old set, the new set or more. On
 // a standby, want applies from its first commit after promotion.
 type Synchronizer interface {
-	Synchronize(ctx context.Context, ref Ref, want forestall.Synchrony) (Result, error)
+	Synchronize(ctx context.Context, ref Ref, want forestall.SyncSet) (Result, error)
 }
 
 // Releaser is a Driver that must undo changes to a server when Forestall stops

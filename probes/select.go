@@ -23,5 +23,5 @@ func probed(r forestall.Resource) bool {
 	case forestall.Provisioning, forestall.Fencing, forestall.Retiring:
 		return false
 	}
-	return r.Carries() || r.Role == forestall.RoleStandby && r.Tier == forestall.Hot || r.Phase == forestall.Quarantine || r.Phase == forestall.Baseline
+	return r.IsActive() || r.Role == forestall.RoleStandby && r.Tier == forestall.Hot || r.Phase == forestall.Quarantine || r.Phase == forestall.Baseline
 }

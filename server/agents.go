@@ -285,7 +285,7 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 			a.confirmEpochs(stream.Context(), me, s(), r.GetSeq(), routers)
 			news := before.hear(s(), r.GetAssignment(), obs, routers)
 			if news {
-				a.seen.Hurry(operating(s(), me.node, routers)...)
+				a.seen.MarkUrgent(operating(s(), me.node, routers)...)
 			}
 			if news || !routine {
 				a.wake()
@@ -295,7 +295,7 @@ func (a *agents) receive(me *session, s func() fsm.State, stream forestallpb.Age
 			group := a.heard(me, res.ID)
 			a.seen.TaskResult(me.node, res)
 			if res.Done {
-				a.seen.Hurry(group)
+				a.seen.MarkUrgent(group)
 				a.wake()
 			}
 		default:

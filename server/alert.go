@@ -77,19 +77,19 @@ func (p picture) alerts() []forestall.Alert {
 		}
 	}
 	for _, op := range p.state.RunningOperations() {
-		about, until := forestall.Alert{Group: op.Group, Subject: string(op.ID)}, operation.Until(p.state, op)
+		about, until := forestall.Alert{Group: op.Group, Subject: string(op.ID)}, operation.StepDeadline(p.state, op)
 		switch {
-		case operation.Wanted(op, p.now):
+		case operation.AwaitsOperator(op, p.now):
 			add("ApprovalWanted", warning, about, "%s of %s is waiting for approval: %s", op.Kind, op.Group, op.Reason)
-		case !until.IsZero() && p.now.Sub(operation.Since(op)) > stuckAfter && p.now.After(until):
-			add("OperationStuck", critical, about, "%s has been in step %s since %s; run forestall operation show %[1]s", op.ID, op.Step, operation.Since(op).UTC().Format(time.RFC3339))
+		case !until.IsZero() && p.now.Sub(operation.StepStart(op)) > stuckAfter && p.now.After(until):
+			add("OperationStuck", critical, about, "%s has been in step %s since %s; run forestall operation show %[1]s", op.ID, op.Step, operation.StepStart(op).UTC().Format(time.RFC3339))
 		}
 	}
 	if groups := p.state.Recovering(); len(groups) > 0 {
 		g, _ := p.state.Group(groups[0])
 		next := "run forestall group accept " + string(groups[0])
 		if left := p.state.Awaited(); len(left) > 0 {
-			next = fsm.Silent(left)
+			next = fsm.MissingInventories(left)
 		}
 		add("StateRecovered", critical, forestall.Alert{}, "%s: automation is suspended for %d groups, including %s; %s", g.Recovery.Cause, len(groups), groups[0], next)
 	}
@@ -109,7 +109,7 @@ func (p picture) alerts() []forestall.Alert {
 		if n := operation.Blocking(p.state, g, p.progress); n > 0 {
 			add(writesWait, critical, about, "commits on %s are blocked: %s is waiting for synchronous standbys (%d missing)", g.Spec.ID, g.Sync.Writer, n)
 		}
-		if m := g.UnitMove; m != nil && p.state.Apart(g.Spec.ID, m.To) {
+		if m := g.UnitMove; m != nil && p.state.ActiveOutside(g.Spec.ID, m.To) {
 			add(unitApart, warning, about, "%s has not moved to %s with its dependent groups: %s", g.Spec.ID, m.To, m.Reason)
 		}
 	}
@@ -219,7 +219,7 @@ func (p picture) down(g forestall.Group) string {
 	}
 	var bad []string
 	for _, r := range p.state.ResourcesOf(g.Spec.ID) {
-		if !r.Carries() {
+		if !r.IsActive() {
 			continue
 		}
 		seen := p.view.Seen[r.ID]
@@ -227,7 +227,7 @@ func (p picture) down(g forestall.Group) string {
 		switch {
 		case held:
 			return ""
-		case r.Health == forestall.Broken:
+		case r.Health == forestall.HealthFailed:
 			bad = append(bad, fmt.Sprintf("%s failed: %s", r.ID, r.Reason))
 		case seen.Unreachable && seen.Commits && slices.Contains(seen.FailingFrom, r.Node):
 			bad = append(bad, fmt.Sprintf("%s can commit, but its probes fail on its own host too; check its connection limit and load", r.ID))

@@ -45,7 +45,7 @@ func (p picture) predictionAlerts() (out []forestall.Alert) {
 				continue
 			}
 			// A standby may be frozen, or may not have created its counters yet.
-			if r, ok := p.state.Resource(w.Resource); ok && r.Node == n.ID && r.Carries() && r.Health != forestall.Broken && !warned[r.Group] {
+			if r, ok := p.state.Resource(w.Resource); ok && r.Node == n.ID && r.IsActive() && r.Health != forestall.HealthFailed && !warned[r.Group] {
 				warned[r.Group] = true
 				out = append(out, forestall.Alert{
 					Name: seriesMissing, Severity: "warning", Group: r.Group,
@@ -78,7 +78,7 @@ func (p picture) notAverted(d forestall.Decision) string {
 		_, maintained := p.state.HoldAt(p.now, forestall.Maintenance, d.Group, r.ID)
 		predicted := s.Permille >= 10*threshold && !s.Hard && p.now.Sub(s.At) <= evidence.TTL &&
 			slices.Contains([]forestall.CauseClass{forestall.CauseHost, forestall.CauseWorkload}, s.Cause)
-		if !predicted || policy.Prediction == "off" || maintained || !r.Carries() || r.Health == forestall.Broken {
+		if !predicted || policy.Prediction == "off" || maintained || !r.IsActive() || r.Health == forestall.HealthFailed {
 			continue
 		}
 		when := "within " + policy.Horizon.Short()

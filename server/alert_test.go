@@ -67,15 +67,15 @@ func serving(more ...fsm.Command) []fsm.Command {
 			ReadyAt: noon, Operation: "op1", Epoch: epoch, Proof: fsm.ProofMulti,
 		}
 	}
-	activating := order(fsm.T11, "", forestall.Activating, 2)
+	activating := order(fsm.TriggerActivate, "", forestall.Activating, 2)
 	activating.Health = ""
 	all := append(base(),
 		provisioning(forestall.Running, noon),
 		fsm.AddResource{Claim: "op1", Resource: forestall.Resource{ID: "shop-1", Group: "shop", Node: "n1", Tier: forestall.Hot}},
-		order(fsm.T2, forestall.RoleStandby, forestall.Steady, 1),
+		order(fsm.TriggerReady, forestall.RoleStandby, forestall.Steady, 1),
 		fsm.CommitEpoch{Operation: "op1", Epoch: 2, Proof: fsm.ProofMulti},
 		activating,
-		order(fsm.T11, forestall.RoleServing, forestall.Steady, 2),
+		order(fsm.TriggerActivate, forestall.RoleServing, forestall.Steady, 2),
 		fsm.PutRoute{Operation: "op1", Route: forestall.Route{Group: "shop", Version: 1, Epoch: 2, Endpoints: []forestall.Endpoint{{Resource: "shop-1", Address: "10.0.0.1:80", Weight: 100}}}},
 		fsm.EndOperation{ID: "op1", State: forestall.Succeeded},
 	)
@@ -84,7 +84,7 @@ func serving(more ...fsm.Command) []fsm.Command {
 
 // failed is shop-1 seen to be gone.
 func failed() fsm.Command {
-	return fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Health: forestall.Broken, Hard: true, Observers: []forestall.NodeID{"n1"}, Reason: "its process set is gone"}
+	return fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Health: forestall.HealthFailed, Hard: true, Observers: []forestall.NodeID{"n1"}, Reason: "its process set is gone"}
 }
 
 // repairing is an operation of kind that was begun on shop-1.
@@ -140,9 +140,9 @@ func leftBehind() []fsm.Command {
 		web,
 		op("op2", forestall.PreProvision, "web", ""),
 		fsm.AddResource{Claim: "op2", Resource: forestall.Resource{ID: "web-1", Group: "web", Node: "n2", Tier: forestall.Hot}},
-		order(fsm.T2, 3),
+		order(fsm.TriggerReady, 3),
 		fsm.CommitEpoch{Operation: "op2", Epoch: 4, Proof: fsm.ProofMulti},
-		order(fsm.T11, 4), order(fsm.T11, 4),
+		order(fsm.TriggerActivate, 4), order(fsm.TriggerActivate, 4),
 		fsm.EndOperation{ID: "op2", State: forestall.Succeeded},
 		op("op3", forestall.Rollout, "shop", "shop-1"),
 		fsm.EndOperation{ID: "op3", State: forestall.Succeeded, Moved: true},
@@ -151,15 +151,15 @@ func leftBehind() []fsm.Command {
 
 func TestAHumanIsToldWhatOnlyAHumanCanMend(t *testing.T) {
 	here := func(since time.Time) scheduler.View {
-		return scheduler.View{Since: since, Nodes: map[forestall.NodeID]scheduler.NodeSeen{"n1": {Alive: true, Connected: true, Since: since}}}
+		return scheduler.View{Since: since, Nodes: map[forestall.NodeID]scheduler.NodeObservation{"n1": {Alive: true, Connected: true, Since: since}}}
 	}
 	gone := func(since, lost time.Time) scheduler.View {
-		return scheduler.View{Since: since, Nodes: map[forestall.NodeID]scheduler.NodeSeen{"n1": {Since: lost}}}
+		return scheduler.View{Since: since, Nodes: map[forestall.NodeID]scheduler.NodeObservation{"n1": {Since: lost}}}
 	}
 	long := noon.Add(-time.Hour)
 	probed := func(failing, passing []forestall.NodeID) scheduler.View {
 		v := here(noon)
-		v.Seen = map[forestall.ResourceID]scheduler.Seen{"shop-1": {Running: "yes", FailingFrom: failing, PassingFrom: passing, At: noon}}
+		v.Seen = map[forestall.ResourceID]scheduler.Observation{"shop-1": {Running: "yes", FailingFrom: failing, PassingFrom: passing, At: noon}}
 		return v
 	}
 	observed := base()
@@ -534,8 +534,8 @@ func TestGroupDownBlamesTheNetworkOnlyIfLocalProbesPass(t *testing.T) {
 	s := built(t, serving()...)
 	g, _ := s.Group("shop")
 	for want, failing := range map[string][]forestall.NodeID{"firewall": {"n2"}, "connection limit": {"n1", "n2"}} {
-		seen := scheduler.Seen{Running: "yes", Commits: true, Unreachable: true, FailingFrom: failing, At: noon}
-		p := picture{state: s, view: scheduler.View{Seen: map[forestall.ResourceID]scheduler.Seen{"shop-1": seen}}, now: noon}
+		seen := scheduler.Observation{Running: "yes", Commits: true, Unreachable: true, FailingFrom: failing, At: noon}
+		p := picture{state: s, view: scheduler.View{Seen: map[forestall.ResourceID]scheduler.Observation{"shop-1": seen}}, now: noon}
 		if got := p.down(g); !strings.Contains(got, want) {
 			t.Errorf("failing from %v: %s", failing, got)
 		}

@@ -52,12 +52,12 @@ func newAssignedFleet(tb testing.TB, n int) *assignedFleet {
 				fsm.StartOperation{Operation: op},
 				fsm.AddResource{Claim: op.ID, Resource: forestall.Resource{ID: op.Destination, Group: spec.ID, Node: node.ID, Tier: forestall.Hot}},
 				fsm.Transition{
-					Resource: op.Destination, Trigger: fsm.T2, Role: forestall.RoleStandby, Phase: forestall.Steady, Health: forestall.Healthy,
+					Resource: op.Destination, Trigger: fsm.TriggerReady, Role: forestall.RoleStandby, Phase: forestall.Steady, Health: forestall.Healthy,
 					Tier: forestall.Hot, Address: "10.0.0.1:80", ReadyAt: noon, Operation: op.ID, Epoch: g.Epoch,
 				},
 			)
 			if k == 0 {
-				activate := fsm.Transition{Resource: op.Destination, Trigger: fsm.T11, Phase: forestall.Activating, ReadyAt: noon, Operation: op.ID, Epoch: g.Epoch + 1, Proof: fsm.ProofMulti}
+				activate := fsm.Transition{Resource: op.Destination, Trigger: fsm.TriggerActivate, Phase: forestall.Activating, ReadyAt: noon, Operation: op.ID, Epoch: g.Epoch + 1, Proof: fsm.ProofMulti}
 				serve := activate
 				serve.Role, serve.Phase = forestall.RoleServing, forestall.Steady
 				f.commit(fsm.CommitEpoch{Operation: op.ID, Epoch: g.Epoch + 1, Proof: fsm.ProofMulti}, activate, serve, fsm.EndOperation{ID: op.ID, State: forestall.Succeeded})
@@ -92,9 +92,9 @@ func (f *assignedFleet) reroute(id forestall.GroupID) {
 
 // flap changes the health of resource g0-1.
 func (f *assignedFleet) flap() {
-	t := fsm.Transition{Resource: "g0-1", Trigger: fsm.T6, Health: forestall.Unknown, Reason: "test"}
+	t := fsm.Transition{Resource: "g0-1", Trigger: fsm.TriggerExpire, Health: forestall.Unknown, Reason: "test"}
 	if r, _ := f.state.Resource(t.Resource); r.Health == forestall.Unknown {
-		t.Trigger, t.Health, t.HoldDown = fsm.T17, forestall.Healthy, noon
+		t.Trigger, t.Health, t.HoldDown = fsm.TriggerRecover, forestall.Healthy, noon
 	}
 	f.commit(t)
 }
@@ -149,7 +149,7 @@ func TestAssignSendsExactlyWhatChanged(t *testing.T) {
 					return slices.ContainsFunc(f.state.ResourcesOf(r.Group), func(m forestall.Resource) bool { return m.Node == id })
 				}
 				// The group's other node probes r, and so does the first unrelated node.
-				if g, _ := f.state.Group(r.Group); member(n.ID) || slices.DeleteFunc(reconcile.Vantage(r, nodes), member)[0] == n.ID {
+				if g, _ := f.state.Group(r.Group); member(n.ID) || slices.DeleteFunc(reconcile.ProbingNodes(r, nodes), member)[0] == n.ID {
 					want = append(want, fmt.Sprintln(r.ID, r.Node == n.ID, string(specJSON(g.Spec))))
 				}
 			}

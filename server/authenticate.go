@@ -85,7 +85,7 @@ func (s *Server) proved(cs tls.ConnectionState) (rpc.Caller, bool) {
 // server may not have heard yet that a newer one was made, or that c has used it.
 func (s *Server) revoked(c rpc.Caller) bool {
 	if c.Datacenter != "" { // its own datacenter checks the credentials
-		return !s.crossSite && !slices.Contains(forestall.Accesses, s.federation.record().Access[c.Datacenter])
+		return !s.crossSite && !slices.Contains(forestall.UserRoles, s.federation.record().Access[c.Datacenter])
 	}
 	if _, removed := s.removedServer(c); removed || s.grantEnded(c) {
 		return true

@@ -27,7 +27,7 @@ func checkSpecChange(s fsm.State, spec forestall.GroupSpec) error {
 // there is one, and is a rolling restart otherwise.
 func restartKind(s fsm.State, ask rpc.Ask) forestall.OperationKind {
 	failed := func(r forestall.Resource) bool {
-		return r.Carries() && r.Health == forestall.Broken && (ask.Source == "" || ask.Source == r.ID)
+		return r.IsActive() && r.Health == forestall.HealthFailed && (ask.Source == "" || ask.Source == r.ID)
 	}
 	if ask.Kind == forestall.Restart && !slices.ContainsFunc(s.ResourcesOf(ask.Group), failed) {
 		return forestall.RollingRestart

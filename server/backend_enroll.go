@@ -58,7 +58,7 @@ func (b backend) Enroll(ctx context.Context, from string, req *forestallpb.Enrol
 		return nil, fmt.Errorf("join token: %w: the token is mistyped, revoked or from another cluster; create a new one: forestall token create", forestall.ErrPermissionDenied)
 	}
 	id := tlsx.Identity{Role: j.Role, Name: req.GetName()}
-	if person := slices.Contains(forestall.Accesses, j.Role); person {
+	if person := slices.Contains(forestall.UserRoles, j.Role); person {
 		id = tlsx.Identity{Role: tlsx.RoleOperator, Access: j.Role, Name: j.ID}
 	} else if err := forestall.CheckName("name", req.GetName()); err != nil {
 		return nil, err

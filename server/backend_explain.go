@@ -61,7 +61,7 @@ func (b backend) Explain(ctx context.Context, subject string) (rpc.Explanation, 
 		}
 	}
 	out.Decision = d
-	out.Decision.Waited = max(d.Waited, b.seen.Looks(d.Group, d.ID))
+	out.Decision.Waited = max(d.Waited, b.seen.Repeats(d.Group, d.ID))
 	for _, op := range s.OperationsOf(d.Group) {
 		if op.Decision == d.ID || !ok && !op.State.Final() {
 			out.Operation = &op

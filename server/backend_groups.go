@@ -45,7 +45,7 @@ func (b backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.Gro
 	g, _ := s.Group(spec.ID)
 	out := rpc.Applied{Group: g, Departures: conf.Departures(spec)}
 	now := time.Now().UTC()
-	out.Plan = scheduler.Decide(scheduler.Snap(s, b.seen.ViewOf(s, spec.ID, now), g, now))
+	out.Plan = scheduler.Decide(scheduler.NewSnapshot(s, b.seen.ViewOf(s, spec.ID, now), g, now))
 	return out, nil
 }
 

@@ -23,8 +23,8 @@ func (l live) Score(id forestall.ResourceID) (forestall.FailureScore, bool) {
 	return l.seen.Score(id, time.Now())
 }
 
-func (l live) Needless(id forestall.GroupID) forestall.NeedlessMoves {
-	return l.seen.Needless(id, time.Now())
+func (l live) Needless(id forestall.GroupID) forestall.FalsePositiveMoves {
+	return l.seen.FalsePositiveMoves(id, time.Now())
 }
 
 func (l live) RouteFaults() []forestall.RouteFault { return l.seen.RouteFaults(time.Now()) }

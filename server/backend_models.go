@@ -44,7 +44,7 @@ func (b backend) MarkOutcome(ctx context.Context, w rpc.Write, subject string, l
 	switch {
 	case !ok && !decided:
 		return "", out, fmt.Errorf("operation or decision %q: %w", subject, forestall.ErrUnknown)
-	case ok && !op.Foretold(), !ok && (!d.Predictive || !strings.HasPrefix(d.Class, "recommend-")):
+	case ok && !op.SourceWasPredicted(), !ok && (!d.Predictive || !strings.HasPrefix(d.Class, "recommend-")):
 		return "", out, fmt.Errorf("mark %s: %w: it did not predict a failure; specify a predictive operation, or a decision that recommends one", subject, forestall.ErrRefused)
 	case ok:
 		_, err = b.change(ctx, w, append(behind(s, op.Source, op.CreatedAt, out), fsm.LabelOperation{ID: op.ID, Outcome: out})...)
@@ -90,7 +90,7 @@ func (b backend) judged(s fsm.State, m forestall.Model) rpc.JudgedModel {
 		return other.Version == m.Version && other.Standing == forestall.Promoted
 	}))
 	out := rpc.JudgedModel{Model: m, Tally: calibrate.Judge(m.Version, alarms), Acting: calibrate.Judge(acting, alarms)}
-	if _, err := b.merit(s, m); m.Standing == forestall.InShadow && err != nil {
+	if _, err := b.merit(s, m); m.Standing == forestall.ModelShadow && err != nil {
 		out.Lacks = err.Error()
 	}
 	return out
@@ -111,7 +111,7 @@ func (b backend) merit(s fsm.State, m forestall.Model) (forestall.Promotion, err
 func (b backend) PromoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
 	return b.stand(ctx, w, version, func(s fsm.State, m *forestall.Model) error {
 		was := m.Standing
-		if m.Standing = forestall.Promoted; was != forestall.InShadow { // nothing to do, or nothing to promote
+		if m.Standing = forestall.Promoted; was != forestall.ModelShadow { // nothing to do, or nothing to promote
 			return nil
 		}
 		p, err := b.merit(s, *m)
@@ -163,7 +163,7 @@ func (b backend) register(ctx context.Context, w rpc.Write, m forestall.Model) (
 // DemoteModel returns a model to shadow mode immediately.
 func (b backend) DemoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
 	return b.stand(ctx, w, version, func(_ fsm.State, m *forestall.Model) error {
-		m.Standing = forestall.InShadow
+		m.Standing = forestall.ModelShadow
 		return nil
 	})
 }
@@ -174,7 +174,7 @@ func (b backend) stand(ctx context.Context, w rpc.Write, version string, change 
 		return rpc.JudgedModel{}, err
 	}
 	known := s.Models()
-	i := slices.IndexFunc(known, func(m forestall.Model) bool { return m.Called(version) })
+	i := slices.IndexFunc(known, func(m forestall.Model) bool { return m.HasName(version) })
 	if i < 0 {
 		return rpc.JudgedModel{}, fmt.Errorf("model %q: %w", version, forestall.ErrUnknown)
 	}

@@ -50,20 +50,20 @@ func (b backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 	case again && ask.Undo:
 		ask.Destination, ask.Rollout = op.Destination, op.Rollout
 	case ask.Undo:
-		kept, err := operation.Before(g.Spec.ID, ask.Destination, s.ResourcesOf(g.Spec.ID), s.OperationsOf(g.Spec.ID))
+		kept, err := operation.RollbackTarget(g.Spec.ID, ask.Destination, s.ResourcesOf(g.Spec.ID), s.OperationsOf(g.Spec.ID))
 		if err != nil {
 			return forestall.Operation{}, forestall.Decision{}, b.refuse(ctx, w, err)
 		}
 		ask.Destination, ask.Rollout = kept.ID, &forestall.RolloutSpec{Artifact: kept.Artifact, Steps: []int{100}, Soak: forestall.Duration(time.Second)}
 	}
-	asked := scheduler.Asked{
+	asked := scheduler.Request{
 		By: w.Caller.Name, Reason: w.Reason, Kind: ask.Kind, Source: ask.Source, Destination: ask.Destination, Environment: ask.Environment, Alone: ask.Alone,
 		AcceptDataLoss: ask.AcceptDataLoss, PoweredOff: ask.PoweredOff, Node: ask.Node, Signal: ask.Signal,
 	}
 	if ask.Rollout != nil {
 		asked.Artifact, asked.Baseline = ask.Rollout.Artifact, ask.Rollout.Baseline
 	}
-	d := scheduler.Decide(scheduler.Ask(s, b.seen.ViewOf(s, g.Spec.ID, now), g, now, asked))
+	d := scheduler.Decide(scheduler.NewRequestSnapshot(s, b.seen.ViewOf(s, g.Spec.ID, now), g, now, asked))
 	if again { // what it needed then need not be there any more
 		return op, d, nil
 	}
@@ -78,7 +78,7 @@ func (b backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 		b.recordRefused(ctx, w, s, d)
 		return forestall.Operation{}, d, b.refuse(ctx, w, fmt.Errorf("%s of %s: %w: guard %s: %s (required: %s); to unblock: %s", ask.Kind, ask.Group, is, veto.Name, veto.Value, veto.Limit, veto.Lifts))
 	}
-	op = scheduler.StartAsked(d, asked, id, s)
+	op = scheduler.StartRequested(d, asked, id, s)
 	op.Step, op.StepSince, op.Weights, op.Rollout = operation.FirstStep(ask.Kind), now, ask.Weights, ask.Rollout
 	op.Restore = operation.RouteBeforeRestart(s, g)
 	after, err := b.change(ctx, w, fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})

@@ -69,7 +69,7 @@ func (b backend) UseModel(ctx context.Context, w rpc.Write, version string) (rpc
 		if err := consolidate.Runnable(*m); err != nil {
 			return fmt.Errorf("use %s: %w: %w", m.Version, forestall.ErrRefused, err)
 		}
-		m.Standing = forestall.Acts
+		m.Standing = forestall.ModelActive
 		return scoringEnabled(s)
 	})
 }

@@ -12,7 +12,7 @@ import (
 
 func TestAHostWithASilentAgentIsThereWhileOthersSeeItsResources(t *testing.T) {
 	seen := func(at time.Time, passing ...forestall.NodeID) scheduler.View {
-		return scheduler.View{Seen: map[forestall.ResourceID]scheduler.Seen{"shop-1": {Running: "unknown", PassingFrom: passing, At: at}}}
+		return scheduler.View{Seen: map[forestall.ResourceID]scheduler.Observation{"shop-1": {Running: "unknown", PassingFrom: passing, At: at}}}
 	}
 	weight := "shop-1 receives 100% of the traffic of shop"
 	for _, tt := range []struct {

@@ -29,7 +29,7 @@ func (w *endpointWatch) failed(s fsm.State, routers []forestall.RouterStatus, no
 		}
 		for _, e := range st.Endpoints {
 			r, _ := s.Resource(e.Resource)
-			closes := r.Health == forestall.Broken && w.abandons(s, g, r, now)
+			closes := r.Health == forestall.HealthFailed && w.abandons(s, g, r, now)
 			if !slices.ContainsFunc(g.Route.Endpoints, func(in forestall.Endpoint) bool { return in.Resource == e.Resource }) {
 				since, known := before[e.Resource]
 				if !known {
@@ -60,7 +60,7 @@ func (w *endpointWatch) abandons(s fsm.State, g forestall.Group, r forestall.Res
 	}
 	alternative := slices.ContainsFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool {
 		other, _ := s.Resource(e.Resource)
-		return e.Weight > 0 && other.Health != forestall.Broken
+		return e.Weight > 0 && other.Health != forestall.HealthFailed
 	})
 	return alternative || r.Phase != forestall.Steady || now.Sub(r.HealthSince) >= g.Spec.WithDefaults().Policy.DrainTimeout.D()
 }

@@ -26,7 +26,7 @@ func TestWhenRoutersCloseAnEndpoint(t *testing.T) {
 	} {
 		s := newTown(t).state
 		for _, id := range c.failed {
-			fail := fsm.Transition{Resource: forestall.ResourceID(id), Trigger: fsm.T7, Health: forestall.Broken, Hard: true}
+			fail := fsm.Transition{Resource: forestall.ResourceID(id), Trigger: fsm.TriggerFail, Health: forestall.HealthFailed, Hard: true}
 			next, results, _ := s.Apply(s.Index()+1, fsm.Entry{At: noon, Requests: []fsm.Request{{Actor: fsm.ActorLeader, Commands: []fsm.Command{fail}}}})
 			if s = next; results[0].Err != nil {
 				t.Fatal(results[0].Err)

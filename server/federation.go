@@ -146,7 +146,7 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 		return err
 	}
 	defer func() {
-		if errors.Is(err, consensus.ErrDoubtful) {
+		if errors.Is(err, consensus.ErrPossiblyCorrupt) {
 			err = errors.Join(err, f.setAside())
 		}
 	}()

@@ -106,7 +106,7 @@ func (f *federation) mayHaveAssumed(local, log fsm.State, d fsm.Delegation) bool
 	state := log.StateOf(d)
 	awaited := func(r forestall.Resource) bool {
 		n, known := local.Node(r.Node)
-		return n.Recovery == forestall.Awaited || !known && !local.Cluster().Known.IsZero()
+		return n.Recovery == forestall.NodeAwaited || !known && !local.Cluster().Known.IsZero()
 	}
 	promoted := f.reports.epoch(d.Group) > state.Group.Epoch
 	return state.Group.Spec.Leased() && (promoted || slices.ContainsFunc(state.Resources, awaited))

@@ -78,7 +78,7 @@ func (f *federation) downHere(log fsm.State, g forestall.Group) string {
 	for _, r := range log.ResourcesOf(g.Spec.ID) {
 		_, maintained := log.HoldAt(time.Now(), forestall.Maintenance, r.Group, r.ID)
 		switch {
-		case !r.Carries():
+		case !r.IsActive():
 		case g.Deleting || maintained || log.DatacenterOf(r.Environment) != f.name:
 			return ""
 		case f.reports.stopped(r):

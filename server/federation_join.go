@@ -56,8 +56,8 @@ func checkDatacenterName(name string, taken ...fsm.Datacenter) error {
 // checkGrant validates the rights in a request.
 func (f *federation) checkGrant(access string, share []string) error {
 	s := f.local.node.State()
-	if access != "" && access != "none" && !slices.Contains(forestall.Accesses, access) {
-		return &forestall.FieldError{Field: "access", Value: access, Remedy: "use none, " + strings.Join(forestall.Accesses, ", ")}
+	if access != "" && access != "none" && !slices.Contains(forestall.UserRoles, access) {
+		return &forestall.FieldError{Field: "access", Value: access, Remedy: "use none, " + strings.Join(forestall.UserRoles, ", ")}
 	}
 	for _, e := range retype[forestall.EnvironmentID](share) {
 		if _, ok := s.Environment(e); !ok {
@@ -202,7 +202,7 @@ func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.Admit
 	}
 	add := func(record *fsm.Federation) error {
 		// Raising the log's version changes the record, so this check is then repeated.
-		if need := max(a.state().Cluster().Rules, fsm.Federated); fsm.Rules(r.GetRules()) < need {
+		if need := max(a.state().Cluster().Rules, fsm.Federated); fsm.FeatureVersion(r.GetRules()) < need {
 			return fmt.Errorf("%w: incompatible version: the federation requires cluster feature version %d, but %s has %d; upgrade its servers", forestall.ErrRefused, need, d.Name, r.GetRules())
 		}
 		if old := record.Datacenter(d.Name); old != nil && old.CA == d.CA {

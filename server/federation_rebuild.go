@@ -125,7 +125,7 @@ func (f *federation) missingInventory() string {
 		x := f.inventoryOf(n.ID)
 		published, _ := log.Node(n.ID)
 		switch {
-		case x == nil && n.Recovery == forestall.Waived:
+		case x == nil && n.Recovery == forestall.NodeExcluded:
 		case x == nil:
 			return fmt.Sprintf("node %s has not reported its inventory; start its agent, or waive or remove the node once its resources can no longer run", n.ID)
 		case !x.hello.GetComplete() && x.hello.GetFederates():

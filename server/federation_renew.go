@@ -85,7 +85,7 @@ type epochCheck struct {
 
 // left returns how long the epoch is certain to remain valid.
 func (c epochCheck) left() time.Duration {
-	return c.response.GetTtl().AsDuration() - forestall.Outlasting(time.Since(c.sent))
+	return c.response.GetTtl().AsDuration() - forestall.LeaseExpiryWait(time.Since(c.sent))
 }
 
 // renewals forwards lease requests to the federation log. A writer's own are never cached.

@@ -11,8 +11,8 @@ import (
 )
 
 // memberVersions returns the feature version of each reachable member's own cluster.
-func (f *federation) memberVersions(ctx context.Context) map[string]fsm.Rules {
-	versions := map[string]fsm.Rules{}
+func (f *federation) memberVersions(ctx context.Context) map[string]fsm.FeatureVersion {
+	versions := map[string]fsm.FeatureVersion{}
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	for _, m := range f.alive() {
@@ -24,7 +24,7 @@ func (f *federation) memberVersions(ctx context.Context) map[string]fsm.Rules {
 			mu.Lock()
 			defer mu.Unlock()
 			// A follower may lag, and release 0f86fe7 reports no version.
-			versions[m.Datacenter] = max(versions[m.Datacenter], fsm.Rules(r.GetClusterRules()), fsm.Federated)
+			versions[m.Datacenter] = max(versions[m.Datacenter], fsm.FeatureVersion(r.GetClusterRules()), fsm.Federated)
 		})
 	}
 	asking.Wait()

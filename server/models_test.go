@@ -112,7 +112,7 @@ func TestAPersonPromotesAModelOnceItWasRightMoreOften(t *testing.T) {
 		if _, err := b.PromoteModel(t.Context(), ann, acting); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "base scoring model") {
 			t.Errorf("the one that acts: %v", err)
 		}
-		if m, err := b.DemoteModel(t.Context(), ann, learned); err != nil || m.Standing != forestall.InShadow || m.Merit != nil {
+		if m, err := b.DemoteModel(t.Context(), ann, learned); err != nil || m.Standing != forestall.ModelShadow || m.Merit != nil {
 			t.Errorf("demoted it is %+v: %v", m, err)
 		}
 		if _, err := b.DemoteModel(t.Context(), ann, "x"); !errors.Is(err, forestall.ErrUnknown) {
@@ -140,7 +140,7 @@ func TestAModelThatSomebodyBringsRunsInShadow(t *testing.T) {
 			t.Errorf("a part of it: %v", err)
 		}
 		m, err := b.AddModel(t.Context(), ann, file.Bytes())
-		if err != nil || m.Version != l.Version || m.Standing != forestall.InShadow || m.Origin != "ann: learned from last year" || !strings.Contains(m.Lacks, "promotion requires 20") {
+		if err != nil || m.Version != l.Version || m.Standing != forestall.ModelShadow || m.Origin != "ann: learned from last year" || !strings.Contains(m.Lacks, "promotion requires 20") {
 			t.Errorf("it is %+v: %v", m, err)
 		}
 		if _, err := b.AddModel(t.Context(), ann, file.Bytes()); !errors.Is(err, forestall.ErrExists) {

@@ -49,10 +49,10 @@ func newTown(t *testing.T) *town {
 		start.Operation.Environment = map[forestall.NodeID]forestall.EnvironmentID{"e": "east", "w": "west"}[node]
 		commands = append(commands, start,
 			fsm.AddResource{Claim: op, Resource: forestall.Resource{ID: id, Group: "shop", Node: node, Tier: forestall.Hot}},
-			order(fsm.T2, forestall.RoleStandby, forestall.Steady, forestall.Healthy, epoch-1),
+			order(fsm.TriggerReady, forestall.RoleStandby, forestall.Steady, forestall.Healthy, epoch-1),
 			fsm.CommitEpoch{Operation: op, Epoch: epoch, Proof: fsm.ProofMulti},
-			order(fsm.T11, "", forestall.Activating, "", epoch),
-			order(fsm.T11, forestall.RoleServing, forestall.Steady, forestall.Healthy, epoch),
+			order(fsm.TriggerActivate, "", forestall.Activating, "", epoch),
+			order(fsm.TriggerActivate, forestall.RoleServing, forestall.Steady, forestall.Healthy, epoch),
 			fsm.PutRoute{Operation: op, Route: route},
 			fsm.EndOperation{ID: op, State: forestall.Succeeded})
 	}

@@ -69,7 +69,7 @@ func TestLargeFleetWaitsForLateReportsBeforePlanning(t *testing.T) {
 	loop := f.loop(noon.Add(-time.Hour))
 	loop.Step(t.Context(), noon)
 	f.pass() // empties the agents' queues
-	f.commit(fsm.Transition{Resource: "g0-1", Trigger: fsm.T4, Health: forestall.Unwell, Reason: "test"})
+	f.commit(fsm.Transition{Resource: "g0-1", Trigger: fsm.TriggerDegrade, Health: forestall.HealthDegraded, Reason: "test"})
 	loop.Step(t.Context(), noon.Add(time.Second))
 	var planned []forestall.GroupID
 	for _, id := range f.state.GroupIDs() {

@@ -124,8 +124,8 @@ func unheardOf(s fsm.State, c rpc.Caller) bool {
 	return true
 }
 
-func holdings(node forestall.NodeID, key string, h *forestallpb.Hello) (fsm.Holdings, error) {
-	out := fsm.Holdings{Epochs: map[forestall.GroupID]uint64{}, CrossSite: crossSiteGroups(h), Node: forestall.Node{
+func holdings(node forestall.NodeID, key string, h *forestallpb.Hello) (fsm.Inventory, error) {
+	out := fsm.Inventory{Epochs: map[forestall.GroupID]uint64{}, CrossSite: crossSiteGroups(h), Node: forestall.Node{
 		ID: node, Environment: forestall.EnvironmentID(h.GetEnvironment()), Address: h.GetAddress(), Slots: int(h.GetSlots()),
 		InstanceID: h.GetInstanceId(), Version: h.GetVersion(), Key: key,
 	}}
@@ -141,7 +141,7 @@ func holdings(node forestall.NodeID, key string, h *forestallpb.Hello) (fsm.Hold
 			return out, fmt.Errorf("spec of %s on %s: %w: %w", x.GetResource().GetId(), node, forestall.ErrInvalid, err)
 		}
 		r := convert.FromResource(x.GetResource())
-		out.Found = append(out.Found, forestall.Found{Resource: r, Writes: x.GetWrites(), OnControlLoss: spec.WithDefaults().Policy.OnControlLoss})
+		out.Found = append(out.Found, forestall.InventoryItem{Resource: r, Writes: x.GetWrites(), OnControlLoss: spec.WithDefaults().Policy.OnControlLoss})
 		if spec.ID == r.Group && !slices.ContainsFunc(out.Specs, func(s forestall.GroupSpec) bool { return s.ID == spec.ID }) {
 			out.Specs = append(out.Specs, spec)
 		}

@@ -127,7 +127,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger, parts Parts) error {
 		switch {
 		case errors.Is(err, consensus.ErrReopen):
 			log.Warn("reopening the Raft log", "node", now.ID, "reason", err)
-		case errors.Is(err, consensus.ErrDoubtful):
+		case errors.Is(err, consensus.ErrPossiblyCorrupt):
 			log.Error("Raft state may be corrupt; this server will rejoin under a new ID", "node", now.ID, "err", err)
 			if err := succeed(ctx, cfg.withSeeds(), now, log, parts, err); err != nil || ctx.Err() != nil {
 				return err

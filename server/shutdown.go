@@ -24,7 +24,7 @@ func (a *agents) handOvers(s fsm.State, node forestall.NodeID, r *forestallpb.Re
 	}
 	slices.Sort(groups)
 	groups = slices.Compact(groups)
-	a.seen.Hurry(groups...)
+	a.seen.MarkUrgent(groups...)
 	a.wake()
 	view := a.seen.ViewGroups(groups, now)
 	view.Nodes = a.seen.ViewNodes(now)

@@ -75,7 +75,7 @@ func (c *skews) sure() map[forestall.ServerID]time.Duration {
 // and the rules of the cluster rise when all know newer ones.
 func (s *Server) watchServers(ctx context.Context) error {
 	defer s.skews.set(nil)
-	rules := upgrade{known: map[forestall.ServerID]fsm.Rules{s.cfg.ID: fsm.Newest}}
+	rules := upgrade{known: map[forestall.ServerID]fsm.FeatureVersion{s.cfg.ID: fsm.Newest}}
 	tick := time.NewTicker(skewEvery)
 	defer tick.Stop()
 	for {
@@ -91,7 +91,7 @@ func (s *Server) watchServers(ctx context.Context) error {
 				mu.Lock()
 				defer mu.Unlock()
 				if err == nil {
-					rules.known[m.ID] = max(fsm.Rules(r.GetRulesKnown()), 1)
+					rules.known[m.ID] = max(fsm.FeatureVersion(r.GetRulesKnown()), 1)
 				}
 				if err == nil && r.GetAt() != nil { // an older release does not tell its time
 					found[m.ID] = o

@@ -19,15 +19,15 @@ const wayBack = 24 * time.Hour
 // upgrade is what a leader knows of the rules that servers know. It is forgotten with
 // the leadership: the day begins anew then.
 type upgrade struct {
-	known map[forestall.ServerID]fsm.Rules // as each said last
-	next  fsm.Rules                        // that all know and the cluster does not go by yet; 0: none
-	since time.Time                        // that is so
+	known map[forestall.ServerID]fsm.FeatureVersion // as each said last
+	next  fsm.FeatureVersion                        // that all know and the cluster does not go by yet; 0: none
+	since time.Time                                 // that is so
 }
 
 // due returns the rules that the cluster is to go by from now on; 0: as it does. A
 // server that has not said what it knows, or said less since, holds them up; one that
 // is silent now does not take back what it said.
-func (u *upgrade) due(members []consensus.Server, current fsm.Rules, now time.Time, log *slog.Logger) fsm.Rules {
+func (u *upgrade) due(members []consensus.Server, current fsm.FeatureVersion, now time.Time, log *slog.Logger) fsm.FeatureVersion {
 	all := fsm.Newest
 	for _, m := range members {
 		all = min(all, u.known[m.ID])
@@ -46,7 +46,7 @@ func (u *upgrade) due(members []consensus.Server, current fsm.Rules, now time.Ti
 }
 
 // raise has the cluster go by newer rules.
-func (s *Server) raise(ctx context.Context, rules fsm.Rules) {
+func (s *Server) raise(ctx context.Context, rules fsm.FeatureVersion) {
 	c := s.node.State().Cluster()
 	res, err := s.node.Propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.InitCluster{ID: c.ID, LeaseTTL: c.LeaseTTL, Rules: rules}}})
 	if err := errors.Join(err, res.Err); err != nil && ctx.Err() == nil {

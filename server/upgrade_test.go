@@ -14,12 +14,12 @@ import (
 // put back on each of them.
 func TestTheRulesRiseADayAfterTheLastServerKnowsThem(t *testing.T) {
 	members := []consensus.Server{{ID: "s1"}, {ID: "s2"}, {ID: "s3"}}
-	u := upgrade{known: map[forestall.ServerID]fsm.Rules{"s1": fsm.Newest}}
+	u := upgrade{known: map[forestall.ServerID]fsm.FeatureVersion{"s1": fsm.Newest}}
 	for _, c := range []struct {
 		hour  int
 		says  forestall.ServerID
-		rules fsm.Rules
-		want  fsm.Rules
+		rules fsm.FeatureVersion
+		want  fsm.FeatureVersion
 	}{
 		{0, "s2", 1, 0},
 		{48, "s3", fsm.Newest, 0}, // s2 holds them up

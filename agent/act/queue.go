@@ -38,7 +38,7 @@ func (q *Queue) Add(t forestall.Task) (cancel bool) {
 	} else {
 		q.Waiting = append(q.Waiting, t)
 	}
-	return q.Running != nil && q.Running.Epoch <= t.Epoch && Gives(q.Running.Verb, t.Verb)
+	return q.Running != nil && q.Running.Epoch <= t.Epoch && YieldsTo(q.Running.Verb, t.Verb)
 }
 
 // Start makes the first waiting task the running one. It returns false if a task
@@ -52,11 +52,11 @@ func (q *Queue) Start() bool {
 	return true
 }
 
-// Gives reports whether a running task is cancelled in favour of the next one. A
+// YieldsTo reports whether a running task is cancelled in favour of the next one. A
 // fence cancels everything but a fence. A failover, restart or removal does not wait for a
 // provision, which may hang on a lost source. Background tasks yield to any other
 // kind of task, except a change of the synchronous standby set.
-func Gives(running, next forestall.TaskVerb) bool {
+func YieldsTo(running, next forestall.TaskVerb) bool {
 	switch {
 	case running == forestall.VerbRemedy:
 		return next == forestall.VerbStopRemedy
@@ -76,15 +76,15 @@ func acts(t forestall.Task) bool {
 	return t.Verb != forestall.VerbAsk && t.Verb != verbReload && !isRemedy(t)
 }
 
-// Standing summarizes the effect of tasks on a resource since the agent started.
-type Standing struct {
+// TaskEffect summarizes the effect of tasks on a resource since the agent started.
+type TaskEffect struct {
 	Ended int  // number of tasks that have ended
 	Busy  bool // a task is running or waiting
 	Down  bool // a task stopped or released the resource, and none has started it since
 }
 
 // After returns s after task t has ended, successfully if ok.
-func (s Standing) After(t forestall.Task, ok bool) Standing {
+func (s TaskEffect) After(t forestall.Task, ok bool) TaskEffect {
 	if acts(t) {
 		s.Ended++
 	}

@@ -136,7 +136,7 @@ func (r *Runner) reconfigure(d drivers.Driver, t forestall.Task) Verb {
 // stopAndStart restarts a resource in its role. It calls the driver's Fence directly,
 // so that a writer keeps its lease and epoch.
 func stopAndStart(ctx context.Context, d drivers.Driver, ref drivers.Ref, role forestall.Role) (drivers.Result, error) {
-	ref.How, ref.Restarting = forestall.Gracefully, true
+	ref.How, ref.Restarting = forestall.FenceGraceful, true
 	if _, err := d.Fence(ctx, ref); err != nil {
 		return drivers.Result{}, err
 	}

@@ -101,7 +101,7 @@ func TestRemedyDelaysNoOtherTaskAndStopsOnRequest(t *testing.T) {
 	story(t, func(t *testing.T, b *bench) {
 		b.submit(t, remedyTask("5s"))
 		time.Sleep(time.Second)
-		if b.Standing("r1").Busy {
+		if b.Effect("r1").Busy {
 			t.Error("a crash during a command would not be reported")
 		}
 		b.submit(t, order("restart", forestall.VerbRestart, "r1", 1), order("fence", forestall.VerbFence, "r1", 2))

@@ -93,7 +93,7 @@ type Runner struct {
 	mu       sync.Mutex // guards what follows
 	queues   map[forestall.ResourceID]*queue
 	queued   int
-	standing map[forestall.ResourceID]Standing // Busy is not kept
+	standing map[forestall.ResourceID]TaskEffect // Busy is not kept
 
 	fallbacks sync.Map // digest of the saved spec, by resource
 	digests   sync.Map // *digested, by resource
@@ -113,7 +113,7 @@ func New(cfg Config) (*Runner, error) {
 		return nil, fmt.Errorf("act: %w", err)
 	}
 	r := &Runner{
-		cfg: cfg, journal: j, kick: make(chan struct{}, 1), queues: map[forestall.ResourceID]*queue{}, standing: map[forestall.ResourceID]Standing{},
+		cfg: cfg, journal: j, kick: make(chan struct{}, 1), queues: map[forestall.ResourceID]*queue{}, standing: map[forestall.ResourceID]TaskEffect{},
 		took: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "forestall_task_duration_seconds", Help: "Duration of tasks on this node, by verb and outcome (ok, failed).",
 			Buckets: []float64{0.01, 0.1, 0.5, 1, 5, 15, 60, 300},
@@ -193,10 +193,10 @@ func (r *Runner) Ack(ids ...forestall.TaskID) error {
 	return nil
 }
 
-// Standing returns the effect of tasks on resource. If two calls return equal values
+// Effect returns the effect of tasks on resource. If two calls return equal values
 // that are neither Busy nor Down, no task caused a state that was observed between
 // them.
-func (r *Runner) Standing(resource forestall.ResourceID) Standing {
+func (r *Runner) Effect(resource forestall.ResourceID) TaskEffect {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s, q := r.standing[resource], r.queues[resource]

@@ -273,7 +273,7 @@ func TestTasksOfOneResourceComeOneAfterAnotherAndOthersDoNotWait(t *testing.T) {
 		if diff := cmp.Diff([]string{"activate r2", "provision r1"}, slices.Sorted(slices.Values(b.verbs()))); diff != "" {
 			t.Error(diff)
 		}
-		if diff := cmp.Diff([]Standing{{Busy: true}, {Ended: 1}}, []Standing{b.Standing("r1"), b.Standing("r2")}); diff != "" {
+		if diff := cmp.Diff([]TaskEffect{{Busy: true}, {Ended: 1}}, []TaskEffect{b.Effect("r1"), b.Effect("r2")}); diff != "" {
 			t.Error(diff)
 		}
 		time.Sleep(5 * time.Second)
@@ -288,22 +288,22 @@ func TestWhatAnOrderStoppedIsDownUntilAnotherStartsIt(t *testing.T) {
 		for i, test := range []struct {
 			verb  forestall.TaskVerb
 			epoch uint64
-			want  Standing
+			want  TaskEffect
 		}{
-			{forestall.VerbActivate, 2, Standing{Ended: 1}},
-			{forestall.VerbFence, 1, Standing{Ended: 2}}, // refused: of an epoch that is over
-			{forestall.VerbFence, 2, Standing{Ended: 3, Down: true}},
-			{forestall.VerbDrill, 2, Standing{Ended: 4, Down: true}},
-			{forestall.VerbRestart, 2, Standing{Ended: 5}},
+			{forestall.VerbActivate, 2, TaskEffect{Ended: 1}},
+			{forestall.VerbFence, 1, TaskEffect{Ended: 2}}, // refused: of an epoch that is over
+			{forestall.VerbFence, 2, TaskEffect{Ended: 3, Down: true}},
+			{forestall.VerbDrill, 2, TaskEffect{Ended: 4, Down: true}},
+			{forestall.VerbRestart, 2, TaskEffect{Ended: 5}},
 		} {
 			b.submit(t, order(fmt.Sprint(i), test.verb, "r1", test.epoch))
 			synctest.Wait()
-			if diff := cmp.Diff(test.want, b.Standing("r1")); diff != "" {
+			if diff := cmp.Diff(test.want, b.Effect("r1")); diff != "" {
 				t.Errorf("after %s of epoch %d: %s", test.verb, test.epoch, diff)
 			}
 		}
 		b.Forget("r1")
-		if diff := cmp.Diff(Standing{}, b.Standing("r1")); diff != "" {
+		if diff := cmp.Diff(TaskEffect{}, b.Effect("r1")); diff != "" {
 			t.Error(diff)
 		}
 	})
@@ -363,7 +363,7 @@ func TestAQuestionDoesNothingToItsResourceAndNoOrderWaitsForIt(t *testing.T) {
 			t.Errorf("answered: %+v", got)
 		}
 		ask("2", "http://silent")
-		if s := b.Standing("r1"); s != (Standing{}) {
+		if s := b.Effect("r1"); s != (TaskEffect{}) {
 			t.Errorf("a question counts as an order that does something: %+v", s)
 		}
 		b.submit(t, order("3", forestall.VerbActivate, "r1", 1))
@@ -394,7 +394,7 @@ func TestWhatIsAskedBeforeAMoveIsAnsweredBeforeSynchronyChanges(t *testing.T) {
 		{forestall.VerbProvision, forestall.VerbDrill, false},
 		{forestall.VerbActivate, forestall.VerbProvision, false},
 	} {
-		if Gives(c.running, c.next) != c.gives {
+		if YieldsTo(c.running, c.next) != c.gives {
 			t.Errorf("%s gives way to %s: %t", c.running, c.next, !c.gives)
 		}
 	}

@@ -91,7 +91,7 @@ func (s SingleWriter) writeWhile(ctx, held context.Context, ref drivers.Ref, do 
 		return got, err
 	}
 	err = fmt.Errorf("the lease of epoch %d was lost while %s was being promoted: %w", ref.Epoch, ref.Resource, cmp.Or(err, errLate))
-	ref.How = forestall.AtOnce
+	ref.How = forestall.FenceImmediate
 	fenced, bad := s.fence(ctx, ref, s.Fence)
 	return drivers.Result{Empty: fenced.Empty}, errors.Join(err, bad)
 }
@@ -103,7 +103,7 @@ func (s SingleWriter) writeWhile(ctx, held context.Context, ref drivers.Ref, do 
 // that another resource of this node holds is not the fenced one's, and stays.
 func (s SingleWriter) fence(ctx context.Context, ref drivers.Ref, do Verb) (drivers.Result, error) {
 	got, err := do(ctx, ref)
-	if err != nil && ref.How != forestall.AtOnce {
+	if err != nil && ref.How != forestall.FenceImmediate {
 		return got, err
 	}
 	if dropped := s.Leases.Drop(ctx, ref.Group, ref.Resource, ref.Epoch); dropped != nil {

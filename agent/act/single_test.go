@@ -15,7 +15,7 @@ import (
 )
 
 // single is order in a group with one writer.
-func single(id string, verb forestall.TaskVerb, how forestall.How) forestall.Task {
+func single(id string, verb forestall.TaskVerb, how forestall.FenceMethod) forestall.Task {
 	t := order(id, verb, "r1", 4)
 	spec, err := json.Marshal(forestall.GroupSpec{ID: "shop", Driver: "fake", WriterPolicy: forestall.Single})
 	if err != nil {
@@ -72,21 +72,21 @@ func TestAWriterIsMadeOnlyUnderALeaseAndFencedBeforeItIsSaidToBe(t *testing.T) {
 			asked:  []string{"hold r1 4", "may write"}, verbs: []string{"activate r1"}, message: "down",
 		},
 		"graceful fence": {
-			task:  single("t", forestall.VerbFence, forestall.Gracefully),
+			task:  single("t", forestall.VerbFence, forestall.FenceGraceful),
 			asked: []string{"drop 4"}, verbs: []string{"fence r1"}, ok: true, empty: true,
 		},
 		"graceful fence that fails burns nothing": {
-			task:   single("t", forestall.VerbFence, forestall.Gracefully),
+			task:   single("t", forestall.VerbFence, forestall.FenceGraceful),
 			script: map[forestall.TaskVerb][]fake.Outcome{forestall.VerbFence: {{Err: down}}},
 			verbs:  []string{"fence r1"}, message: "down",
 		},
 		"fence at once that the driver cannot do is done by the guardian, and looked at": {
-			task:   single("t", forestall.VerbFence, forestall.AtOnce),
+			task:   single("t", forestall.VerbFence, forestall.FenceImmediate),
 			script: map[forestall.TaskVerb][]fake.Outcome{forestall.VerbFence: {{Err: down}}},
 			asked:  []string{"drop 4"}, verbs: []string{"fence r1", "fence r1"}, ok: true, empty: true,
 		},
 		"fence whose epoch is not burned proves nothing": {
-			task: single("t", forestall.VerbFence, forestall.Gracefully), mind: mind{stuck: down},
+			task: single("t", forestall.VerbFence, forestall.FenceGraceful), mind: mind{stuck: down},
 			asked: []string{"drop 4"}, verbs: []string{"fence r1"}, message: "down",
 		},
 		"release": {
@@ -162,7 +162,7 @@ func TestAFenceThatSupersedesAnActivationTakesItsTurnAndTheLeaseWithIt(t *testin
 		b.d.Next(forestall.VerbActivate, fake.Outcome{Delay: time.Hour})
 		b.submit(t, single("a", forestall.VerbActivate, ""))
 		synctest.Wait()
-		b.submit(t, single("f", forestall.VerbFence, forestall.AtOnce))
+		b.submit(t, single("f", forestall.VerbFence, forestall.FenceImmediate))
 		synctest.Wait()
 		if got := b.result("a"); len(got) != 1 || got[0].OK || !strings.HasPrefix(got[0].Message, "superseded by fence f") {
 			t.Errorf("activation: %+v", got)

@@ -22,8 +22,8 @@ func TestTheGuardFileOfEveryReleaseIsRead(t *testing.T) {
 	const dir = "testdata/corpus"
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	full := kept{
-		Epoch: 7, Burned: 6, Holder: "db-1", Stopping: "db-2", Blind: true, Promised: Promise{Epoch: 5, For: 4 * time.Second, Round: 9}, Withheld: 4,
-		Glass: forestall.BrokenGlass{ID: "x", Resource: "db-1", Epoch: 7, By: "ann", Reason: "no server answers", At: at},
+		Epoch: 7, Burned: 6, Holder: "db-1", Stopping: "db-2", Blind: true, Promised: PeerGrant{Epoch: 5, For: 4 * time.Second, Round: 9}, Withheld: 4,
+		Glass: forestall.BreakGlassPromotion{ID: "x", Resource: "db-1", Epoch: 7, By: "ann", Reason: "no server answers", At: at},
 	}
 	b, err := encode(file{Blind: true, Groups: map[forestall.GroupID]kept{"pg": full, "new": {Epoch: 1}}})
 	if err != nil {

@@ -84,7 +84,7 @@ func TestBackupStopsAllWritersOnceOnAFailedDisk(t *testing.T) {
 		t.Cleanup(func() { page.f.Close() })
 		groups := map[forestall.GroupID]Group{}
 		for _, r := range threeWriters {
-			g := Group{}.Born(1).Look(bubbleClock())
+			g := Group{}.Init(1).Advance(bubbleClock())
 			if groups[forestall.GroupID(r)], err = g.Grant(g.Ticket(), r, 1, ttl); err != nil {
 				t.Fatal(err)
 			}

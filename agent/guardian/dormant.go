@@ -24,7 +24,7 @@ func (d dormantGroup) group() Group {
 func (g *Guardian) use(id forestall.GroupID) {
 	if d, ok := g.dormant[id]; ok {
 		delete(g.dormant, id)
-		g.groups[id] = d.group().Born(rand.Uint64())
+		g.groups[id] = d.group().Init(rand.Uint64())
 	}
 	delete(g.idleSince, id)
 }
@@ -35,7 +35,7 @@ func (g *Guardian) retireIdle() {
 	for id, s := range g.groups {
 		d := dormantGroup{s.Epoch, s.Burned, s.Withheld}
 		switch since, idle := g.idleSince[id]; {
-		case s.forgot || s.later != "" || differs(s.Look(now), d.group()):
+		case s.forgot || s.later != "" || differs(s.Advance(now), d.group()):
 		case !idle:
 			g.idleSince[id] = now.Mono
 		case now.Mono-since > dormantAfter:

@@ -54,7 +54,7 @@ func TestDormantGroupKeepsItsEpochs(t *testing.T) {
 			}
 			expect("old ticket", g.Grant(ctx, "pg", old, "db-1", 8, 4*time.Second), forestall.ErrRefused)
 			expect("stale task", g.Admit(ctx, "pg", 6, ""), forestall.ErrStaleEpoch)
-			expect("revoked epoch", g.Grant(ctx, "pg", old, "db-1", 7, 4*time.Second), ErrBurned)
+			expect("revoked epoch", g.Grant(ctx, "pg", old, "db-1", 7, 4*time.Second), ErrRevoked)
 			expect("stopped peer grants", g.Promise(ctx, "pg", 8, time.Second, 1), forestall.ErrRefused)
 			if grant(t, g, "db-1", 9, 4*time.Second); !g.MayWrite(ctx, "pg", "db-1", 9) {
 				t.Error("a new epoch cannot write")

@@ -6,11 +6,11 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Break records a break-glass promotion: the resource may write without a lease and is
+// BreakGlass records a break-glass promotion: the resource may write without a lease and is
 // not stopped by lease expiry (docs/adr/0115). Afterwards the node gives no peer
 // grants to earlier epochs, and admits only tasks that carry b.ID. The caller must
 // call Look first.
-func (g Group) Break(b forestall.BrokenGlass) (Group, error) {
+func (g Group) BreakGlass(b forestall.BreakGlassPromotion) (Group, error) {
 	no := func(format string, args ...any) (Group, error) {
 		return g, fmt.Errorf("break-glass promotion of %s: %s: %w", b.Resource, fmt.Sprintf(format, args...), forestall.ErrRefused)
 	}
@@ -29,8 +29,8 @@ func (g Group) Break(b forestall.BrokenGlass) (Group, error) {
 		return no("%s holds the lease of epoch %d", g.Holder, g.Epoch)
 	case g.Stopping != "":
 		return no("%s is still being stopped", g.Stopping)
-	case g.Bound() > 0:
-		return no("the writer of epoch %d holds a peer lease grant from this node for another %v", g.Promised.Epoch, g.Bound())
+	case g.PeerGrantLeft() > 0:
+		return no("the writer of epoch %d holds a peer lease grant from this node for another %v", g.Promised.Epoch, g.PeerGrantLeft())
 	}
 	g.Withheld, g.Glass = max(g.Withheld, b.Epoch-1), b // only servers raise the epoch of a group
 	return g, nil
@@ -43,6 +43,6 @@ func (g Group) broken(epoch uint64, glass string) bool {
 
 // mend ends the glass: its writer has a lease from now on, or is nobody's care.
 func (g Group) mend() Group {
-	g.Glass = forestall.BrokenGlass{}
+	g.Glass = forestall.BreakGlassPromotion{}
 	return g
 }

@@ -10,29 +10,29 @@ import (
 )
 
 func TestGlassIsBrokenOnlyWhereNothingIsKnownToSpeakAgainstIt(t *testing.T) {
-	glass := forestall.BrokenGlass{ID: "x", Resource: "db-2", Epoch: 8, By: "ann"}
-	start := Group{Epoch: 7}.Born(1).Look(after(time.Second))
+	glass := forestall.BreakGlassPromotion{ID: "x", Resource: "db-2", Epoch: 8, By: "ann"}
+	start := Group{Epoch: 7}.Init(1).Advance(after(time.Second))
 	for name, c := range map[string]struct {
 		from Group
 		is   error
 	}{
 		"nobody has anything":           {start, nil},
-		"an epoch that a server issued": {Group{Epoch: 8}.Born(1), forestall.ErrStaleEpoch},
-		"an unreadable guard file":      {Group{Blind: true}.Born(1), forestall.ErrRefused},
-		"a writer under a lease":        {Group{Epoch: 7, Holder: "db-1"}.Born(1), forestall.ErrRefused},
-		"one that is being stopped":     {Group{Epoch: 7, Stopping: "db-1"}.Born(1), forestall.ErrRefused},
-		"a promise that binds":          {func() Group { g, _ := start.Promise(7, ttl, 1); return g }(), forestall.ErrRefused},
-		"another glass":                 {Group{Epoch: 7, Glass: forestall.BrokenGlass{ID: "y", Resource: "db-3", Epoch: 8}}.Born(1), forestall.ErrRefused},
-		"the same once more":            {Group{Epoch: 7, Glass: glass}.Born(1), nil},
+		"an epoch that a server issued": {Group{Epoch: 8}.Init(1), forestall.ErrStaleEpoch},
+		"an unreadable guard file":      {Group{Blind: true}.Init(1), forestall.ErrRefused},
+		"a writer under a lease":        {Group{Epoch: 7, Holder: "db-1"}.Init(1), forestall.ErrRefused},
+		"one that is being stopped":     {Group{Epoch: 7, Stopping: "db-1"}.Init(1), forestall.ErrRefused},
+		"a promise that binds":          {func() Group { g, _ := start.GrantToPeer(7, ttl, 1); return g }(), forestall.ErrRefused},
+		"another glass":                 {Group{Epoch: 7, Glass: forestall.BreakGlassPromotion{ID: "y", Resource: "db-3", Epoch: 8}}.Init(1), forestall.ErrRefused},
+		"the same once more":            {Group{Epoch: 7, Glass: glass}.Init(1), nil},
 	} {
-		if _, err := c.from.Break(glass); !errors.Is(err, c.is) || (err == nil) != (c.is == nil) {
+		if _, err := c.from.BreakGlass(glass); !errors.Is(err, c.is) || (err == nil) != (c.is == nil) {
 			t.Errorf("%s: %v, want %v", name, err, c.is)
 		}
 	}
 }
 
 func TestOnlyWhoKnowsOfABrokenGlassEndsIt(t *testing.T) {
-	g, err := Group{Epoch: 7}.Born(1).Look(after(time.Second)).Break(forestall.BrokenGlass{ID: "x", Resource: "db-2", Epoch: 8})
+	g, err := Group{Epoch: 7}.Init(1).Advance(after(time.Second)).BreakGlass(forestall.BreakGlassPromotion{ID: "x", Resource: "db-2", Epoch: 8})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func TestOnlyWhoKnowsOfABrokenGlassEndsIt(t *testing.T) {
 	if err := json.Unmarshal(text, &again); err != nil {
 		t.Fatal(err)
 	}
-	g = again.Born(2).Look(after(time.Hour))
+	g = again.Init(2).Advance(after(time.Hour))
 	writes := func() bool { return g.MayWrite(after(time.Hour), "db-2", 8) }
 	if !writes() || g.MayWrite(after(time.Hour), "db-2", 7) {
 		t.Fatal("it may write as epoch 8, and only so")
@@ -54,7 +54,7 @@ func TestOnlyWhoKnowsOfABrokenGlassEndsIt(t *testing.T) {
 		"an order of a later one":     func() (Group, error) { return g.Admit(12, "y") },
 		"a late answer to a renewal":  func() (Group, error) { return g.Grant(g.Ticket(), "db-2", 7, ttl) },
 		"a lease for another":         func() (Group, error) { return g.Grant(g.Ticket(), "db-3", 9, ttl) },
-		"a promise to another writer": func() (Group, error) { return g.Promise(9, ttl, 1) },
+		"a promise to another writer": func() (Group, error) { return g.GrantToPeer(9, ttl, 1) },
 	} {
 		if _, err := ends(); !errors.Is(err, forestall.ErrRefused) {
 			t.Errorf("%s: %v", name, err)

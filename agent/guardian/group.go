@@ -39,9 +39,9 @@ const (
 	stopLeast = 250 * time.Millisecond
 )
 
-// ErrBurned is returned for an epoch that can never be granted again, because it was
+// ErrRevoked is returned for an epoch that can never be granted again, because it was
 // revoked or its lease expired. It wraps forestall.ErrRefused.
-var ErrBurned = fmt.Errorf("permanently revoked: %w", forestall.ErrRefused)
+var ErrRevoked = fmt.Errorf("permanently revoked: %w", forestall.ErrRefused)
 
 // Group is the guardian's state for one group. Only the exported fields are stored on
 // disk. After they are loaded, the lease of Holder therefore counts as expired, and
@@ -52,11 +52,11 @@ type Group struct {
 	Holder   forestall.ResourceID `json:"holder,omitempty"`   // the writer of Epoch; empty if there is none on this node
 	Stopping forestall.ResourceID `json:"stopping,omitempty"` // a former writer that is not yet confirmed to have stopped
 	Blind    bool                 `json:"blind,omitempty"`    // the guard file was unreadable, so Epoch may be too low
-	Promised Promise              `json:"promised,omitzero"`  // the outstanding peer grant to a writer on another node
+	Promised PeerGrant            `json:"promised,omitzero"`  // the outstanding peer grant to a writer on another node
 	Withheld uint64               `json:"withheld,omitempty"` // epochs up to this one get no more peer grants
 	// Glass is the break-glass promotion on this node, if any. Its resource writes without
 	// a lease and is not the Holder.
-	Glass forestall.BrokenGlass `json:"glass,omitzero"`
+	Glass forestall.BreakGlassPromotion `json:"glass,omitzero"`
 
 	age    time.Duration // time passed since the guardian began, by whichever clock saw most of it
 	slow   time.Duration // the same, by whichever saw least
@@ -73,10 +73,10 @@ type Group struct {
 	later  string        // JSON of what a later release wrote of it in the guard file
 }
 
-// Born initializes g in a new guardian process, which the random number n identifies.
+// Init initializes g in a new guardian process, which the random number n identifies.
 // A stored peer grant restarts at its full duration, because its start time is
 // unknown.
-func (g Group) Born(n uint64) Group {
+func (g Group) Init(n uint64) Group {
 	g.gaps, g.bound, g.forgot = n, g.slow+g.Promised.For, g.Blind
 	return g
 }
@@ -103,11 +103,11 @@ func differs(a, b Group) bool {
 		a.Promised != b.Promised || a.Withheld != b.Withheld || a.Glass.ID != b.Glass.ID
 }
 
-// Look advances g to now, detects clock gaps, and ends an expired lease. The lease
+// Advance advances g to now, detects clock gaps, and ends an expired lease. The lease
 // ages by the largest advance of any clock, so that short pauses cannot accumulate
 // unnoticed. Setting the wall clock forward therefore shortens the lease, which is
 // safe.
-func (g Group) Look(now Clock) Group {
+func (g Group) Advance(now Clock) Group {
 	if g.last != (Clock{}) {
 		mono, boot, wall := now.Mono-g.last.Mono, now.Boot-g.last.Boot, now.Wall-g.last.Wall
 		if boot-mono > Gap || (wall-boot).Abs() > Gap || g.Holder != "" && boot > Tick+Gap {
@@ -117,8 +117,8 @@ func (g Group) Look(now Clock) Group {
 		g.slow += max(min(mono, boot, wall), 0)
 	}
 	g.last = now
-	if g.Bound() == 0 {
-		g.Promised = Promise{}
+	if g.PeerGrantLeft() == 0 {
+		g.Promised = PeerGrant{}
 	}
 	if g.Holder != "" && g.age >= g.until {
 		g = g.over()
@@ -187,7 +187,7 @@ func (g Group) Grant(t Ticket, holder forestall.ResourceID, epoch uint64, ttl ti
 	until := end - max(ttl/stopShare, stopLeast)
 	switch {
 	case epoch <= g.Burned:
-		return g, fmt.Errorf("grant of epoch %d to %s: epochs up to %d are %w", epoch, holder, g.Burned, ErrBurned)
+		return g, fmt.Errorf("grant of epoch %d to %s: epochs up to %d are %w", epoch, holder, g.Burned, ErrRevoked)
 	case t.Gaps != g.gaps:
 		return no("the host was paused or its clock jumped after the request was sent")
 	case g.age >= until:
@@ -198,10 +198,10 @@ func (g Group) Grant(t Ticket, holder forestall.ResourceID, epoch uint64, ttl ti
 		return no("%s holds epoch %d", g.Holder, g.Epoch)
 	case g.Glass.ID != "" && (epoch < g.Glass.Epoch || holder != g.Glass.Resource):
 		return no("%s", g.Glass)
-	case g.Bound() > 0:
-		return no("the writer of epoch %d holds a peer lease grant from this node for another %v", g.Promised.Epoch, g.Bound())
-	case g.forgot && g.slow < forestall.Outlasting(ttl):
-		return no("the guard file was unreadable, so another writer may hold a peer lease grant from this node for %v", forestall.Outlasting(ttl)-g.slow)
+	case g.PeerGrantLeft() > 0:
+		return no("the writer of epoch %d holds a peer lease grant from this node for another %v", g.Promised.Epoch, g.PeerGrantLeft())
+	case g.forgot && g.slow < forestall.LeaseExpiryWait(ttl):
+		return no("the guard file was unreadable, so another writer may hold a peer lease grant from this node for %v", forestall.LeaseExpiryWait(ttl)-g.slow)
 	}
 	if epoch > g.Epoch || g.Holder == "" {
 		g.stored, g.until, g.end = false, 0, 0 // nothing of a lease before it counts
@@ -268,7 +268,7 @@ type Held struct {
 // held is the lease of the holder at now.
 func (g Group) held(now Clock) Held {
 	h := Held{Resource: g.Holder, Epoch: g.Epoch, TTL: g.ttl}
-	if g = g.Look(now); !g.void {
+	if g = g.Advance(now); !g.void {
 		h.Left = g.Left()
 	}
 	return h
@@ -290,7 +290,7 @@ func (g Group) Overdue(now Clock) (r forestall.ResourceID, late bool, wait time.
 	if g.Holder != "" {
 		r = g.Holder
 	}
-	age := g.Look(now).age
+	age := g.Advance(now).age
 	if wait = g.until + (g.end-g.until)/2 - age; r == "" || wait > 0 {
 		return "", false, max(wait, 0)
 	}
@@ -303,6 +303,6 @@ func (g Group) MayWrite(now Clock, holder forestall.ResourceID, epoch uint64) bo
 	if g.Glass.ID != "" {
 		return g.Glass.Resource == holder && g.Glass.Epoch == epoch
 	}
-	g = g.Look(now)
+	g = g.Advance(now)
 	return g.Holder == holder && g.Epoch == epoch && g.stored && !g.void && !g.Blind
 }

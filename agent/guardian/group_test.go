@@ -11,7 +11,7 @@ import (
 // writing is a writer db-1 whose lease of epoch 7 was asked for at after(0).
 func writing(t *testing.T) Group {
 	t.Helper()
-	g := Group{}.Born(1).Look(after(0))
+	g := Group{}.Init(1).Advance(after(0))
 	g, err := g.Grant(g.Ticket(), "db-1", 7, ttl)
 	if err != nil {
 		t.Fatal(err)
@@ -34,7 +34,7 @@ func TestAWriterWhoseHostWasPausedAsksAnewBeforeItWrites(t *testing.T) {
 			if g.MayWrite(now, "db-1", 7) {
 				t.Error("it writes on, and nobody has looked yet")
 			}
-			g = g.Look(now)
+			g = g.Advance(now)
 			if g.MayWrite(now, "db-1", 7) {
 				t.Error("it writes on")
 			}
@@ -56,7 +56,7 @@ func TestPausesTooShortToBeSeenAddUp(t *testing.T) {
 			for passed := time.Duration(0); passed < ttl; passed += 4 * Tick {
 				now = pause(now, 3*Tick)
 				now.Mono, now.Boot, now.Wall = now.Mono+Tick, now.Boot+Tick, now.Wall+Tick
-				g = g.Look(now)
+				g = g.Advance(now)
 			}
 			if g.Holder != "" || g.Stopping != "db-1" {
 				t.Errorf("%s later its lease goes on: %+v", ttl, g)
@@ -66,7 +66,7 @@ func TestPausesTooShortToBeSeenAddUp(t *testing.T) {
 }
 
 func TestNobodyWritesBeforeTheirEpochIsOnDisk(t *testing.T) {
-	start := Group{}.Born(1).Look(after(0))
+	start := Group{}.Init(1).Advance(after(0))
 	g, err := start.Grant(start.Ticket(), "db-1", 7, ttl)
 	if err != nil {
 		t.Fatal(err)

@@ -101,7 +101,7 @@ func New(cfg Config) (*Guardian, error) {
 	}
 	g.blind, g.groups = f.Blind, map[forestall.GroupID]Group{}
 	for id, s := range f.Groups {
-		g.groups[id] = Group(s).Born(g.born)
+		g.groups[id] = Group(s).Init(g.born)
 	}
 	if cfg.Page == nil {
 		return g, nil
@@ -131,7 +131,7 @@ func (g *Guardian) group(id forestall.GroupID) Group {
 	g.use(id)
 	s, ok := g.groups[id]
 	if !ok {
-		s = Group{Blind: g.blind}.Born(g.born)
+		s = Group{Blind: g.blind}.Init(g.born)
 	}
 	return s
 }
@@ -172,7 +172,7 @@ func signal(c chan<- struct{}) {
 // that was decided so far is on disk.
 func (g *Guardian) step(ctx context.Context, id forestall.GroupID, f func(s Group) (Group, error)) error {
 	g.mu.Lock()
-	s := g.group(id).Look(g.cfg.Clock())
+	s := g.group(id).Advance(g.cfg.Clock())
 	next, err := f(s)
 	if err == nil {
 		s = next
@@ -251,7 +251,7 @@ func (g *Guardian) look() (halt []forestall.ResourceID, again time.Duration) {
 	defer g.mu.Unlock()
 	now := g.cfg.Clock()
 	for id, s := range maps.Clone(g.groups) {
-		next := s.Look(now)
+		next := s.Advance(now)
 		if s.Holder != next.Holder {
 			g.cfg.Log.Warn("lease expired; stopping the writer", "group", id, "resource", s.Holder, "epoch", s.Epoch)
 		}
@@ -356,15 +356,15 @@ func (g *Guardian) Admit(ctx context.Context, id forestall.GroupID, epoch uint64
 }
 
 // Break stores a break-glass promotion. See Group.Break.
-func (g *Guardian) Break(ctx context.Context, id forestall.GroupID, b forestall.BrokenGlass) error {
-	return g.step(ctx, id, func(s Group) (Group, error) { return s.Break(b) })
+func (g *Guardian) Break(ctx context.Context, id forestall.GroupID, b forestall.BreakGlassPromotion) error {
+	return g.step(ctx, id, func(s Group) (Group, error) { return s.BreakGlass(b) })
 }
 
 // Glass returns the break-glass promotions on this node, by group.
-func (g *Guardian) Glass(context.Context) (map[forestall.GroupID]forestall.BrokenGlass, error) {
+func (g *Guardian) Glass(context.Context) (map[forestall.GroupID]forestall.BreakGlassPromotion, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	out := map[forestall.GroupID]forestall.BrokenGlass{}
+	out := map[forestall.GroupID]forestall.BreakGlassPromotion{}
 	for id, s := range g.groups {
 		if s.Glass.ID != "" {
 			out[id] = s.Glass
@@ -387,7 +387,7 @@ func (g *Guardian) Floor(_ context.Context, id forestall.GroupID, issued uint64)
 func (g *Guardian) Ticket(_ context.Context, id forestall.GroupID) (Ticket, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	s := g.group(id).Look(g.cfg.Clock())
+	s := g.group(id).Advance(g.cfg.Clock())
 	if _, known := g.groups[id]; !known {
 		g.groups[id] = s // nothing to store, but its age must run from here
 	}
@@ -422,20 +422,20 @@ func (g *Guardian) Release(ctx context.Context, id forestall.GroupID, holder for
 // Promise gives a peer grant to a writer on another node, and returns when it is on
 // disk. See Group.Promise.
 func (g *Guardian) Promise(ctx context.Context, id forestall.GroupID, epoch uint64, ttl time.Duration, round uint64) error {
-	return g.step(ctx, id, func(s Group) (Group, error) { return s.Promise(epoch, ttl, round) })
+	return g.step(ctx, id, func(s Group) (Group, error) { return s.GrantToPeer(epoch, ttl, round) })
 }
 
 // Acquit releases a peer grant. See Group.Acquit.
 func (g *Guardian) Acquit(ctx context.Context, id forestall.GroupID, round uint64) error {
-	return g.step(ctx, id, func(s Group) (Group, error) { return s.Acquit(round), nil })
+	return g.step(ctx, id, func(s Group) (Group, error) { return s.ReleasePeerGrant(round), nil })
 }
 
 // Withhold durably stops peer grants for epochs up to epoch, and returns the remaining
 // duration of the last grant. See Group.Withhold.
 func (g *Guardian) Withhold(ctx context.Context, id forestall.GroupID, epoch uint64) (left time.Duration, err error) {
 	err = g.step(ctx, id, func(s Group) (Group, error) {
-		next, err := s.Withhold(epoch)
-		left = next.Bound()
+		next, err := s.StopPeerGrants(epoch)
+		left = next.PeerGrantLeft()
 		return next, err
 	})
 	return left, err

@@ -383,7 +383,7 @@ func TestTheSocketCarriesEveryAnswerAndOneGuardianHoldsADirectory(t *testing.T) 
 		t.Error("two guardians hold one directory")
 	}
 	ended := make(chan struct{})
-	go func() { c.Outlast(t.Context()); close(ended) }()
+	go func() { c.WaitForExit(t.Context()); close(ended) }()
 	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)
@@ -404,7 +404,7 @@ func TestTheRealClocksAgreeWhileNothingHappens(t *testing.T) {
 
 // FuzzGuardFile makes the checksum fit, so that what is behind it is reached.
 func FuzzGuardFile(f *testing.F) {
-	whole, err := encode(file{Groups: map[forestall.GroupID]kept{"g": {Epoch: 3, Burned: 2, Holder: "r", Promised: Promise{Epoch: 3, For: time.Second, Round: 9}, Glass: forestall.BrokenGlass{ID: "x"}}}})
+	whole, err := encode(file{Groups: map[forestall.GroupID]kept{"g": {Epoch: 3, Burned: 2, Holder: "r", Promised: PeerGrant{Epoch: 3, For: time.Second, Round: 9}, Glass: forestall.BreakGlassPromotion{ID: "x"}}}})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -491,7 +491,7 @@ func TestAnyFlippedBitMakesTheGuardFileUnreadable(t *testing.T) {
 }
 
 func TestWhatIsReleasedIsGuardedNoMoreAndNotStopped(t *testing.T) {
-	g := Group{}.Born(1)
+	g := Group{}.Init(1)
 	g, err := g.Grant(g.Ticket(), "db-1", 7, 4*time.Second)
 	if err != nil {
 		t.Fatal(err)
@@ -503,7 +503,7 @@ func TestWhatIsReleasedIsGuardedNoMoreAndNotStopped(t *testing.T) {
 	if g.Holder != "" || g.Stopping != "" || g.Burned != 7 {
 		t.Errorf("%+v", g)
 	}
-	if _, err := g.Grant(g.Ticket(), "db-1", 7, 4*time.Second); !errors.Is(err, ErrBurned) {
+	if _, err := g.Grant(g.Ticket(), "db-1", 7, 4*time.Second); !errors.Is(err, ErrRevoked) {
 		t.Errorf("a late answer makes it a lease again: %v", err)
 	}
 }

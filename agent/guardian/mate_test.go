@@ -16,7 +16,7 @@ import (
 )
 
 func TestTheMateStopsWhatItsGuardianShouldHaveStoppedBeforeTheLeaseIsOver(t *testing.T) {
-	start := Group{}.Born(1).Look(after(0))
+	start := Group{}.Init(1).Advance(after(0))
 	held, err := start.Grant(start.Ticket(), "db-1", 7, ttl)
 	if err != nil {
 		t.Fatal(err)

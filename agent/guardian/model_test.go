@@ -149,7 +149,7 @@ func (w *world) look(h *host) {
 		if w.m == ignoresGaps {
 			h.g.last = clock
 		}
-		g := h.g.Look(clock)
+		g := h.g.Advance(clock)
 		h.g = g.Stopped(g.Stopping)
 		h.disk = h.g
 	}
@@ -160,7 +160,7 @@ func (w *world) look(h *host) {
 func (w *world) ask(i int) {
 	h := w.hosts[i]
 	if w.now >= h.pausedUntil {
-		h.g = h.g.Look(h.clock(w.now))
+		h.g = h.g.Advance(h.clock(w.now))
 		h.g = h.g.Stopped(h.g.Stopping)
 		t, blind, sent := h.g.Ticket(), h.g.Blind, w.now
 		if w.now >= h.cutUntil {
@@ -178,7 +178,7 @@ func (w *world) on(i int, do func(g Group) Group) {
 	if w.now < h.pausedUntil || w.now < h.frozenUntil {
 		return
 	}
-	g := h.g.Look(h.clock(w.now))
+	g := h.g.Advance(h.clock(w.now))
 	h.g = do(g.Stopped(g.Stopping))
 	h.disk = h.g
 }
@@ -210,12 +210,12 @@ func (w *world) goOn(i int) {
 				if w.m == promisesOn {
 					g.Withheld = 0
 				}
-				next, err := g.Promise(epoch, ttl, id)
+				next, err := g.GrantToPeer(epoch, ttl, id)
 				if err != nil {
 					return g
 				}
 				if w.m == notBinding {
-					next.Promised, next.bound = Promise{}, 0
+					next.Promised, next.bound = PeerGrant{}, 0
 				}
 				w.send(func(w *world) {
 					if yes[j] = true; len(yes) == len(members) {
@@ -244,7 +244,7 @@ func (w *world) acquit(i int, sent time.Duration) {
 	for _, r := range h.rounds {
 		for j := range w.hosts {
 			if j != i && r.sent <= sent {
-				w.send(func(w *world) { w.on(j, func(g Group) Group { return g.Acquit(r.id) }) })
+				w.send(func(w *world) { w.on(j, func(g Group) Group { return g.ReleasePeerGrant(r.id) }) })
 			}
 		}
 	}
@@ -259,8 +259,8 @@ func (w *world) withhold(epoch uint64) {
 	for _, j := range w.members(w.holder) {
 		w.send(func(w *world) {
 			w.on(j, func(g Group) Group {
-				next, err := g.Withhold(epoch)
-				if err == nil && next.Bound() == 0 {
+				next, err := g.StopPeerGrants(epoch)
+				if err == nil && next.PeerGrantLeft() == 0 {
 					w.send(func(w *world) { w.over = max(w.over, epoch) })
 				}
 				return next
@@ -344,7 +344,7 @@ func (w *world) born(g Group) Group {
 	if w.m == ticketsLast {
 		return g
 	}
-	return g.Born(uint64(w.seq) * 1000)
+	return g.Init(uint64(w.seq) * 1000)
 }
 
 // trouble does something to a host.

@@ -294,7 +294,7 @@ func TestNothingIsWrittenAfterTheLeaseWhoeverIsKilledOrStopped(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if err := c.Grant(t.Context(), "pg", ticket, "db-1", 1, leaseOfProcesses); !errors.Is(err, ErrBurned) {
+				if err := c.Grant(t.Context(), "pg", ticket, "db-1", 1, leaseOfProcesses); !errors.Is(err, ErrRevoked) {
 					t.Errorf("the epoch lives again: %v", err)
 				}
 			}

@@ -7,20 +7,20 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Promise is a peer lease grant. With it, this node guarantees to a writer on another
+// PeerGrant is a peer lease grant. With it, this node guarantees to a writer on another
 // node that it will not acquire the group's lease for some time. The writer can then
 // keep running without the servers (safety rule 9, docs/adr/0090). The zero value
 // means no grant.
-type Promise struct {
+type PeerGrant struct {
 	Epoch uint64        `json:"epoch"` // the writer's epoch
 	For   time.Duration `json:"for"`   // duration, from when the grant was given
 	Round uint64        `json:"round"` // random ID, used to release the grant
 }
 
-// Promise blocks this node from acquiring the lease for ttl plus clock drift. The
+// GrantToPeer blocks this node from acquiring the lease for ttl plus clock drift. The
 // caller must store the result before it responds. The writer counts its lease from
 // before its request.
-func (g Group) Promise(epoch uint64, ttl time.Duration, round uint64) (Group, error) {
+func (g Group) GrantToPeer(epoch uint64, ttl time.Duration, round uint64) (Group, error) {
 	no := func(format string, args ...any) (Group, error) {
 		return g, fmt.Errorf("peer lease grant for epoch %d: %s: %w", epoch, fmt.Sprintf(format, args...), forestall.ErrRefused)
 	}
@@ -34,23 +34,23 @@ func (g Group) Promise(epoch uint64, ttl time.Duration, round uint64) (Group, er
 	case g.Holder != "" || g.Stopping != "" || g.Glass.ID != "":
 		return no("a writer of the group is running or stopping on this node")
 	}
-	g.Promised = Promise{Epoch: epoch, For: forestall.Outlasting(ttl), Round: round}
+	g.Promised = PeerGrant{Epoch: epoch, For: forestall.LeaseExpiryWait(ttl), Round: round}
 	g.bound = max(g.bound, g.slow+g.Promised.For)
 	return g, nil
 }
 
-// Acquit releases the peer grant of round, after its writer has stopped or has renewed
+// ReleasePeerGrant releases the peer grant of round, after its writer has stopped or has renewed
 // with a server. A grant of a later round is not affected.
-func (g Group) Acquit(round uint64) Group {
+func (g Group) ReleasePeerGrant(round uint64) Group {
 	if g.Promised.Round == round {
-		g.Promised, g.bound = Promise{}, 0
+		g.Promised, g.bound = PeerGrant{}, 0
 	}
 	return g
 }
 
-// Withhold permanently stops peer grants for epochs up to epoch. Once Bound returns 0,
+// StopPeerGrants permanently stops peer grants for epochs up to epoch. Once Bound returns 0,
 // no writer can be relying on a grant from this node.
-func (g Group) Withhold(epoch uint64) (Group, error) {
+func (g Group) StopPeerGrants(epoch uint64) (Group, error) {
 	if g.Blind {
 		return g, fmt.Errorf("stop peer lease grants for epoch %d: the guard file is unreadable, so earlier grants are unknown: %w", epoch, forestall.ErrRefused)
 	}
@@ -58,6 +58,6 @@ func (g Group) Withhold(epoch uint64) (Group, error) {
 	return g, nil
 }
 
-// Bound returns the remaining duration of the last peer grant, measured by the slowest
+// PeerGrantLeft returns the remaining duration of the last peer grant, measured by the slowest
 // clock.
-func (g Group) Bound() time.Duration { return max(0, g.bound-g.slow) }
+func (g Group) PeerGrantLeft() time.Duration { return max(0, g.bound-g.slow) }

@@ -17,7 +17,7 @@ func after(d time.Duration) Clock {
 // promised is a node whose word a writer of epoch 7 has for a lease of ttl.
 func promised(t *testing.T) Group {
 	t.Helper()
-	g, err := Group{}.Born(1).Look(after(0)).Promise(7, ttl, 99)
+	g, err := Group{}.Init(1).Advance(after(0)).GrantToPeer(7, ttl, 99)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,22 +31,22 @@ func TestAPromiseBindsForALeaseAndTheDriftWhateverHappensToItsNode(t *testing.T)
 		over time.Duration // when it binds no more
 	}{
 		"nothing":              {func(g Group) Group { return g }, binds},
-		"no more are given":    {func(g Group) Group { g, _ = g.Withhold(7); return g }, binds},
+		"no more are given":    {func(g Group) Group { g, _ = g.StopPeerGrants(7); return g }, binds},
 		"a later epoch":        {func(g Group) Group { g, _ = g.Admit(8, ""); return g }, binds},
-		"another's given back": {func(g Group) Group { return g.Acquit(98) }, binds},
-		"it is given back":     {func(g Group) Group { return g.Acquit(99) }, 0},
+		"another's given back": {func(g Group) Group { return g.ReleasePeerGrant(98) }, binds},
+		"it is given back":     {func(g Group) Group { return g.ReleasePeerGrant(99) }, 0},
 		"the guardian restarts after a second": {func(g Group) Group {
-			return Group{Epoch: g.Epoch, Promised: g.Promised, Withheld: g.Withheld}.Born(2).Look(after(time.Second))
+			return Group{Epoch: g.Epoch, Promised: g.Promised, Withheld: g.Withheld}.Init(2).Advance(after(time.Second))
 		}, time.Second + binds},
 		"the guard file is lost after a second": {func(Group) Group {
-			g, err := Group{Blind: true}.Born(2).Look(after(time.Second)).Floor(7).Admit(8, "")
+			g, err := Group{Blind: true}.Init(2).Advance(after(time.Second)).Floor(7).Admit(8, "")
 			if err != nil {
 				t.Fatal(err)
 			}
 			return g
 		}, time.Second + binds},
 		"the wall clock is set an hour forward": {func(g Group) Group {
-			g = g.Look(Clock{Mono: time.Hour, Boot: time.Hour, Wall: 3 * time.Hour})
+			g = g.Advance(Clock{Mono: time.Hour, Boot: time.Hour, Wall: 3 * time.Hour})
 			g.last.Wall -= time.Hour // so that the rest of this test can use one clock
 			return g
 		}, binds},
@@ -54,7 +54,7 @@ func TestAPromiseBindsForALeaseAndTheDriftWhateverHappensToItsNode(t *testing.T)
 		t.Run(name, func(t *testing.T) {
 			g := c.then(promised(t))
 			for at, want := range map[time.Duration]bool{c.over - time.Millisecond: false, c.over: true} {
-				now := g.Look(after(at))
+				now := g.Advance(after(at))
 				if _, err := now.Grant(now.Ticket(), "db-2", 8, ttl); (err == nil) != want && at >= 0 {
 					t.Errorf("%s after the promise another is granted the lease: %t (%v)", at, err == nil, err)
 				}
@@ -67,16 +67,16 @@ func TestNobodyIsPromisedAnythingThatCouldMakeASecondWriter(t *testing.T) {
 	for name, g := range map[string]Group{
 		"a server was told that there are no more": {Withheld: 7},
 		"a later epoch was seen":                   {Epoch: 8},
-		"the writer of a later epoch was promised": {Promised: Promise{Epoch: 8, For: ttl, Round: 1}},
+		"the writer of a later epoch was promised": {Promised: PeerGrant{Epoch: 8, For: ttl, Round: 1}},
 		"the writer is here":                       {Epoch: 7, Holder: "db-2"},
 		"it is being stopped here":                 {Epoch: 6, Stopping: "db-2"},
 		"what was withheld may be forgotten":       {Blind: true},
 	} {
-		if _, err := g.Promise(7, ttl, 1); !errors.Is(err, forestall.ErrRefused) && !errors.Is(err, forestall.ErrStaleEpoch) {
+		if _, err := g.GrantToPeer(7, ttl, 1); !errors.Is(err, forestall.ErrRefused) && !errors.Is(err, forestall.ErrStaleEpoch) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, err := (Group{Blind: true}).Withhold(7); !errors.Is(err, forestall.ErrRefused) {
+	if _, err := (Group{Blind: true}).StopPeerGrants(7); !errors.Is(err, forestall.ErrRefused) {
 		t.Errorf("what was promised may be forgotten, and no more is: %v", err)
 	}
 }

@@ -21,26 +21,26 @@ import (
 // call is one question to the guardian and reply its answer: one line of JSON
 // each, one pair a connection.
 type call struct {
-	Op     string                 `json:"op"` // admit, floor, ticket, grant, revoke, release, may_write, epochs, leases, promise, acquit, withhold, break, glass
-	Group  forestall.GroupID      `json:"group,omitempty"`
-	Holder forestall.ResourceID   `json:"holder,omitempty"`
-	Epoch  uint64                 `json:"epoch,omitempty"`
-	Ticket Ticket                 `json:"ticket,omitzero"`
-	TTL    time.Duration          `json:"ttl,omitempty"`
-	Round  uint64                 `json:"round,omitempty"`
-	Glass  string                 `json:"glass,omitempty"` // ID of the break-glass promotion that a task carries
-	Break  *forestall.BrokenGlass `json:"break,omitempty"`
+	Op     string                         `json:"op"` // admit, floor, ticket, grant, revoke, release, may_write, epochs, leases, promise, acquit, withhold, break, glass
+	Group  forestall.GroupID              `json:"group,omitempty"`
+	Holder forestall.ResourceID           `json:"holder,omitempty"`
+	Epoch  uint64                         `json:"epoch,omitempty"`
+	Ticket Ticket                         `json:"ticket,omitzero"`
+	TTL    time.Duration                  `json:"ttl,omitempty"`
+	Round  uint64                         `json:"round,omitempty"`
+	Glass  string                         `json:"glass,omitempty"` // ID of the break-glass promotion that a task carries
+	Break  *forestall.BreakGlassPromotion `json:"break,omitempty"`
 }
 
 type reply struct {
-	Error  string                                      `json:"error,omitempty"`
-	Kind   string                                      `json:"kind,omitempty"` // of the error: stale, burned, refused or empty
-	Ticket Ticket                                      `json:"ticket,omitzero"`
-	Yes    bool                                        `json:"yes,omitempty"`
-	Epochs map[forestall.GroupID]uint64                `json:"epochs,omitempty"`
-	Leases map[forestall.GroupID]Held                  `json:"leases,omitempty"`
-	Left   time.Duration                               `json:"left,omitempty"`
-	Glass  map[forestall.GroupID]forestall.BrokenGlass `json:"glass,omitempty"`
+	Error  string                                              `json:"error,omitempty"`
+	Kind   string                                              `json:"kind,omitempty"` // of the error: stale, burned, refused or empty
+	Ticket Ticket                                              `json:"ticket,omitzero"`
+	Yes    bool                                                `json:"yes,omitempty"`
+	Epochs map[forestall.GroupID]uint64                        `json:"epochs,omitempty"`
+	Leases map[forestall.GroupID]Held                          `json:"leases,omitempty"`
+	Left   time.Duration                                       `json:"left,omitempty"`
+	Glass  map[forestall.GroupID]forestall.BreakGlassPromotion `json:"glass,omitempty"`
 }
 
 // callTimeout bounds one question, except a revocation, which waits for the
@@ -148,7 +148,7 @@ func (g *Guardian) answer(ctx context.Context, c net.Conn) {
 		switch {
 		case errors.Is(err, forestall.ErrStaleEpoch):
 			r.Kind = "stale"
-		case errors.Is(err, ErrBurned):
+		case errors.Is(err, ErrRevoked):
 			r.Kind = "burned"
 		case errors.Is(err, forestall.ErrRefused):
 			r.Kind = "refused"
@@ -232,16 +232,16 @@ func (c *Client) ask(ctx context.Context, q call) (r reply, err error) {
 	case r.Kind == "stale":
 		return r, told{r.Error, forestall.ErrStaleEpoch}
 	case r.Kind == "burned":
-		return r, told{r.Error, ErrBurned}
+		return r, told{r.Error, ErrRevoked}
 	case r.Kind == "refused":
 		return r, told{r.Error, forestall.ErrRefused}
 	}
 	return r, errors.New(r.Error)
 }
 
-// Outlast blocks until the guardian exits, ctx ends, or the call timeout of two
+// WaitForExit blocks until the guardian exits, ctx ends, or the call timeout of two
 // seconds passes.
-func (c *Client) Outlast(ctx context.Context) {
+func (c *Client) WaitForExit(ctx context.Context) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unix", c.path)
 	if err != nil {
@@ -269,13 +269,13 @@ func (c *Client) Admit(ctx context.Context, id forestall.GroupID, epoch uint64, 
 }
 
 // Break calls Guardian.Break.
-func (c *Client) Break(ctx context.Context, id forestall.GroupID, b forestall.BrokenGlass) error {
+func (c *Client) Break(ctx context.Context, id forestall.GroupID, b forestall.BreakGlassPromotion) error {
 	_, err := c.ask(ctx, call{Op: "break", Group: id, Break: &b})
 	return err
 }
 
 // Glass calls Guardian.Glass.
-func (c *Client) Glass(ctx context.Context) (map[forestall.GroupID]forestall.BrokenGlass, error) {
+func (c *Client) Glass(ctx context.Context) (map[forestall.GroupID]forestall.BreakGlassPromotion, error) {
 	r, err := c.ask(ctx, call{Op: "glass"})
 	return r.Glass, err
 }

@@ -121,7 +121,7 @@ func TestAPageGivesTheNextGuardianAllThatTheLastOneKnew(t *testing.T) {
 		t.Errorf("an empty one: %v, %v", got, err)
 	}
 	long := Group{Epoch: 9, Holder: forestall.ResourceID(strings.Repeat("x", 5000))}
-	g := Group{Epoch: 3, Burned: 2, Holder: "db-1", Stopping: "db-0"}.Born(17).Look(Clock{5, 6, 7})
+	g := Group{Epoch: 3, Burned: 2, Holder: "db-1", Stopping: "db-0"}.Init(17).Advance(Clock{5, 6, 7})
 	g.until, g.end, g.ttl, g.stored, g.void, g.floor, g.age = 1, 2, 3, true, true, 4, 5
 	for _, groups := range []map[forestall.GroupID]Group{{"pg": long}, {"pg": g}, {}} {
 		if err := page.write(groups); err != nil {
@@ -164,7 +164,7 @@ func FuzzPage(f *testing.F) {
 		head = binary.LittleEndian.AppendUint32(head, crc32.Checksum(data, castagnoli))
 		if groups, err = decodePage(append(head, data...)); err == nil {
 			for _, g := range groups {
-				g.Look(Now())
+				g.Advance(Now())
 			}
 		}
 	})

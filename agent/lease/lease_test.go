@@ -184,7 +184,7 @@ func TestALeaseThatIsNotRenewedEndsByTheGuardianAndIsNotAskedForAnyMore(t *testi
 		if n := h.l.count() - before; n > 0 {
 			t.Errorf("%d requests for a lease that is over: a leader would wait for it", n)
 		}
-		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); !errors.Is(err, guardian.ErrBurned) {
+		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); !errors.Is(err, guardian.ErrRevoked) {
 			t.Errorf("the same epoch again: %v", err)
 		}
 	})
@@ -293,7 +293,7 @@ func TestAWriterThatIsHandedBackIsGuardedAndAskedForNoMore(t *testing.T) {
 		if n := h.seen(); n > 0 || h.l.count() > asked+1 {
 			t.Errorf("stopped %d times, asked for %d times more", n, h.l.count()-asked)
 		}
-		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); !errors.Is(err, guardian.ErrBurned) {
+		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); !errors.Is(err, guardian.ErrRevoked) {
 			t.Errorf("held again: %v", err)
 		}
 	})

@@ -15,11 +15,11 @@ import (
 // valid for TTL from when the query was sent.
 type Ask func(ctx context.Context, group forestall.GroupID, epoch uint64) (Answer, error)
 
-// Standing tracks which writer epochs are valid. The node's routers use it to withhold
+// ValidEpochs tracks which writer epochs are valid. The node's routers use it to withhold
 // responses from a writer whose lease may have expired (docs/adr/0043). Local and
 // remote writers are treated alike. It is safe for concurrent use. Run must be called
 // only once.
-type Standing struct {
+type ValidEpochs struct {
 	ask    Ask // the leader
 	holder Ask // the writer's own agent, where the leader does not say that it stands
 	clock  func() guardian.Clock
@@ -40,15 +40,15 @@ type stand struct {
 	failed int  // questions in a row without an answer
 }
 
-// NewStanding returns a Standing that queries the leader with ask, and falls back to
+// NewValidEpochs returns a Standing that queries the leader with ask, and falls back to
 // querying the writer's agent with holder.
-func NewStanding(ask, holder Ask, clock func() guardian.Clock, log *slog.Logger) *Standing {
-	return &Standing{ask: ask, holder: holder, clock: clock, log: log, kick: make(chan struct{}, 1), groups: map[forestall.GroupID]*stand{}}
+func NewValidEpochs(ask, holder Ask, clock func() guardian.Clock, log *slog.Logger) *ValidEpochs {
+	return &ValidEpochs{ask: ask, holder: holder, clock: clock, log: log, kick: make(chan struct{}, 1), groups: map[forestall.GroupID]*stand{}}
 }
 
-// Stands reports whether epoch is still valid for group. It returns true for untracked
+// Valid reports whether epoch is still valid for group. It returns true for untracked
 // groups, which have multiple writers.
-func (s *Standing) Stands(group forestall.GroupID, epoch uint64) bool {
+func (s *ValidEpochs) Valid(group forestall.GroupID, epoch uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.groups[group]
@@ -69,14 +69,14 @@ func passed(since, now guardian.Clock) time.Duration {
 
 // Set replaces the tracked epochs. A new epoch is not valid until a query has
 // confirmed it.
-func (s *Standing) Set(epochs map[forestall.GroupID]uint64) {
+func (s *ValidEpochs) Set(epochs map[forestall.GroupID]uint64) {
 	s.set(epochs, false)
 	signal(s.kick)
 }
 
 // Watch is like Set, but queries each new epoch once before it returns, so that a
 // route applied next works immediately. Run retries failed queries.
-func (s *Standing) Watch(ctx context.Context, epochs map[forestall.GroupID]uint64) {
+func (s *ValidEpochs) Watch(ctx context.Context, epochs map[forestall.GroupID]uint64) {
 	var wg sync.WaitGroup
 	for group, g := range s.set(epochs, true) {
 		wg.Go(func() { s.renew(ctx, group, g) })
@@ -85,7 +85,7 @@ func (s *Standing) Watch(ctx context.Context, epochs map[forestall.GroupID]uint6
 }
 
 // set returns what is new; busy: the caller asks for that.
-func (s *Standing) set(epochs map[forestall.GroupID]uint64, busy bool) map[forestall.GroupID]*stand {
+func (s *ValidEpochs) set(epochs map[forestall.GroupID]uint64, busy bool) map[forestall.GroupID]*stand {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fresh := map[forestall.GroupID]*stand{}
@@ -115,7 +115,7 @@ func signal(c chan<- struct{}) {
 const expiresSoon = time.Second
 
 // renew asks once and says when to ask again.
-func (s *Standing) renew(ctx context.Context, group forestall.GroupID, g *stand) {
+func (s *ValidEpochs) renew(ctx context.Context, group forestall.GroupID, g *stand) {
 	sent, began := s.clock(), time.Now()
 	s.mu.Lock()
 	within := firstTry
@@ -156,7 +156,7 @@ type Confirm func(group forestall.GroupID, epoch uint64, ttl time.Duration)
 
 // Begin must be called before another request is sent that also checks epochs. Its result
 // extends a valid epoch, counting from this call, and postpones the next query of Run.
-func (s *Standing) Begin() Confirm {
+func (s *ValidEpochs) Begin() Confirm {
 	sent, began := s.clock(), time.Now()
 	return func(group forestall.GroupID, epoch uint64, ttl time.Duration) {
 		s.mu.Lock()
@@ -180,7 +180,7 @@ func timed(ctx context.Context, within time.Duration, ask Ask, group forestall.G
 }
 
 // Run refreshes the tracked epochs until ctx ends.
-func (s *Standing) Run(ctx context.Context) error {
+func (s *ValidEpochs) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {

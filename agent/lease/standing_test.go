@@ -12,7 +12,7 @@ import (
 )
 
 // standingStory has a Standing that asks l, on clocks that jump by *paused.
-func standingStory(t *testing.T, f func(t *testing.T, s *Standing, l *leader, paused *time.Duration)) {
+func standingStory(t *testing.T, f func(t *testing.T, s *ValidEpochs, l *leader, paused *time.Duration)) {
 	synctest.Test(t, func(t *testing.T) {
 		l, began, paused := &leader{epoch: 7, delay: 5 * time.Millisecond}, time.Now(), time.Duration(0)
 		ask := func(ctx context.Context, g forestall.GroupID, epoch uint64) (Answer, error) {
@@ -23,7 +23,7 @@ func standingStory(t *testing.T, f func(t *testing.T, s *Standing, l *leader, pa
 			defer l.mu.Unlock()
 			return Answer{Granted: l.alone > 0, TTL: l.alone}, nil
 		}
-		s := NewStanding(ask, holder, func() guardian.Clock {
+		s := NewValidEpochs(ask, holder, func() guardian.Clock {
 			d := time.Since(began) + time.Hour
 			return guardian.Clock{Mono: d, Boot: d, Wall: d + paused}
 		}, slog.New(slog.DiscardHandler))
@@ -39,59 +39,59 @@ func standingStory(t *testing.T, f func(t *testing.T, s *Standing, l *leader, pa
 }
 
 func TestAnEpochStandsAsLongAsTheLeaderSaysSo(t *testing.T) {
-	standingStory(t, func(t *testing.T, s *Standing, l *leader, paused *time.Duration) {
-		if !s.Stands("shop", 3) {
+	standingStory(t, func(t *testing.T, s *ValidEpochs, l *leader, paused *time.Duration) {
+		if !s.Valid("shop", 3) {
 			t.Error("a group with many writers needs no lease")
 		}
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
-		if !s.Stands("pg", 7) || s.Stands("pg", 6) {
+		if !s.Valid("pg", 7) || s.Valid("pg", 6) {
 			t.Error("the epoch of the route does not stand, or another does")
 		}
 		time.Sleep(time.Minute)
-		if !s.Stands("pg", 7) {
+		if !s.Valid("pg", 7) {
 			t.Error("it does not stand after a minute of questions")
 		}
 		if n := l.count(); n > 80 {
 			t.Errorf("%d questions in a minute", n)
 		}
 		*paused = ttl // the host stood still, and only the wall clock saw it
-		if s.Stands("pg", 7) {
+		if s.Valid("pg", 7) {
 			t.Error("an answer from before a pause still counts")
 		}
 		time.Sleep(ttl)
-		if !s.Stands("pg", 7) {
+		if !s.Valid("pg", 7) {
 			t.Error("it does not stand when it was asked for again")
 		}
 	})
 }
 
 func TestWithoutAnAnswerAnEpochStandsForOneLeaseAtMost(t *testing.T) {
-	standingStory(t, func(t *testing.T, s *Standing, l *leader, _ *time.Duration) {
+	standingStory(t, func(t *testing.T, s *ValidEpochs, l *leader, _ *time.Duration) {
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
 		l.set(func() { l.err = forestall.ErrNotLeader })
 		time.Sleep(ttl)
-		if s.Stands("pg", 7) {
+		if s.Valid("pg", 7) {
 			t.Error("it stands, though nobody said so for a lease")
 		}
 		l.set(func() { l.err = nil })
 		time.Sleep(time.Second)
-		if !s.Stands("pg", 7) {
+		if !s.Valid("pg", 7) {
 			t.Error("the leader is back and it does not stand")
 		}
 		l.set(func() { l.epoch = 8 })
 		time.Sleep(ttl)
-		if s.Stands("pg", 7) {
+		if s.Valid("pg", 7) {
 			t.Error("it stands, though there is a later one")
 		}
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 8})
-		if !s.Stands("pg", 8) {
+		if !s.Valid("pg", 8) {
 			t.Error("the later one does not stand at once")
 		}
 	})
 }
 
 func TestAnEpochStandsWhileItsWriterGoesOnWithoutServers(t *testing.T) {
-	standingStory(t, func(t *testing.T, s *Standing, l *leader, _ *time.Duration) {
+	standingStory(t, func(t *testing.T, s *ValidEpochs, l *leader, _ *time.Duration) {
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
 		for _, trouble := range []func(){
 			func() { l.err, l.delay = forestall.ErrUnavailable, time.Hour }, // no server answers
@@ -99,34 +99,34 @@ func TestAnEpochStandsWhileItsWriterGoesOnWithoutServers(t *testing.T) {
 		} {
 			l.set(func() { trouble(); l.alone = 2 * time.Second })
 			for range 600 {
-				if time.Sleep(100 * time.Millisecond); !s.Stands("pg", 7) {
+				if time.Sleep(100 * time.Millisecond); !s.Valid("pg", 7) {
 					t.Fatal("it does not stand, though its writer goes on")
 				}
 			}
 		}
 		l.set(func() { l.alone = 0 })
 		time.Sleep(2 * time.Second)
-		if s.Stands("pg", 7) {
+		if s.Valid("pg", 7) {
 			t.Error("it stands, though its writer does not go on")
 		}
 	})
 }
 
 func TestRoutesFromBeforeARestartStandOnlyWhenTheLeaderSaysSo(t *testing.T) {
-	standingStory(t, func(t *testing.T, s *Standing, _ *leader, _ *time.Duration) {
+	standingStory(t, func(t *testing.T, s *ValidEpochs, _ *leader, _ *time.Duration) {
 		s.Set(map[forestall.GroupID]uint64{"pg": 7})
-		if s.Stands("pg", 7) {
+		if s.Valid("pg", 7) {
 			t.Error("it stands before anybody was asked")
 		}
 		time.Sleep(time.Second)
-		if !s.Stands("pg", 7) {
+		if !s.Valid("pg", 7) {
 			t.Error("it does not stand after it was asked for")
 		}
 	})
 }
 
 func TestConfirmationCountsFromTheReportAndOnlyForItsEpoch(t *testing.T) {
-	standingStory(t, func(t *testing.T, s *Standing, l *leader, _ *time.Duration) {
+	standingStory(t, func(t *testing.T, s *ValidEpochs, l *leader, _ *time.Duration) {
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
 		l.mu.Lock()
 		l.err = forestall.ErrUnavailable
@@ -135,10 +135,10 @@ func TestConfirmationCountsFromTheReportAndOnlyForItsEpoch(t *testing.T) {
 		time.Sleep(time.Second)
 		confirm("pg", 7, time.Minute)
 		confirm("pg", 8, time.Hour)
-		if time.Sleep(58 * time.Second); !s.Stands("pg", 7) {
+		if time.Sleep(58 * time.Second); !s.Valid("pg", 7) {
 			t.Error("the confirmation did not extend the epoch")
 		}
-		if time.Sleep(time.Second); s.Stands("pg", 7) {
+		if time.Sleep(time.Second); s.Valid("pg", 7) {
 			t.Error("the epoch is valid for longer than the leader confirmed")
 		}
 	})
@@ -154,14 +154,14 @@ func TestEpochStaysValidWhileTheLeadersLeaseExpires(t *testing.T) {
 			}
 		}
 		leader, holder := answer(func() time.Duration { return ttl - time.Since(began) }), answer(func() time.Duration { return ttl })
-		s := NewStanding(leader, holder, func() guardian.Clock {
+		s := NewValidEpochs(leader, holder, func() guardian.Clock {
 			d := time.Since(began) + time.Hour
 			return guardian.Clock{Mono: d, Boot: d, Wall: d}
 		}, slog.New(slog.DiscardHandler))
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
 		go func() { _ = s.Run(t.Context()) }()
 		for ; time.Since(began) < 2*ttl; time.Sleep(time.Millisecond) {
-			if !s.Stands("pg", 7) {
+			if !s.Valid("pg", 7) {
 				t.Fatalf("the epoch is not valid after %s, although its writer continues", time.Since(began))
 			}
 		}

@@ -75,7 +75,7 @@ func Permanent(err error) bool {
 }
 
 func ended(err error) bool {
-	return errors.Is(err, ErrLost) || errors.Is(err, guardian.ErrBurned) || errors.Is(err, forestall.ErrStaleEpoch)
+	return errors.Is(err, ErrLost) || errors.Is(err, guardian.ErrRevoked) || errors.Is(err, forestall.ErrStaleEpoch)
 }
 
 // Interval returns the longest time between two renewals of a lease of the given

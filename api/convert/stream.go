@@ -108,18 +108,18 @@ func FromObserved(o *forestallpb.Observed) forestall.Observed {
 	}
 }
 
-func glass(b *forestall.BrokenGlass) *forestallpb.BrokenGlass {
+func glass(b *forestall.BreakGlassPromotion) *forestallpb.BrokenGlass {
 	if b == nil {
 		return nil
 	}
 	return &forestallpb.BrokenGlass{Id: b.ID, Resource: string(b.Resource), Epoch: b.Epoch, By: b.By, Reason: b.Reason, At: Time(b.At)}
 }
 
-func fromGlass(b *forestallpb.BrokenGlass) *forestall.BrokenGlass {
+func fromGlass(b *forestallpb.BrokenGlass) *forestall.BreakGlassPromotion {
 	if b == nil {
 		return nil
 	}
-	return &forestall.BrokenGlass{
+	return &forestall.BreakGlassPromotion{
 		ID: b.GetId(), Resource: forestall.ResourceID(b.GetResource()), Epoch: b.GetEpoch(), By: b.GetBy(), Reason: b.GetReason(), At: FromTime(b.GetAt()),
 	}
 }
@@ -134,18 +134,18 @@ func data(d *forestall.DataState) *forestallpb.DataState {
 	}
 }
 
-func synchrony(s *forestall.Synchrony) *forestallpb.Synchrony {
+func synchrony(s *forestall.SyncSet) *forestallpb.Synchrony {
 	if s == nil {
 		return nil
 	}
 	return &forestallpb.Synchrony{K: int32(s.K), Members: texts(s.Members)}
 }
 
-func fromSynchrony(s *forestallpb.Synchrony) *forestall.Synchrony {
+func fromSynchrony(s *forestallpb.Synchrony) *forestall.SyncSet {
 	if s == nil {
 		return nil
 	}
-	return &forestall.Synchrony{K: int(s.GetK()), Members: ids(s.GetMembers())}
+	return &forestall.SyncSet{K: int(s.GetK()), Members: ids(s.GetMembers())}
 }
 
 func texts(list []forestall.ResourceID) []string {
@@ -201,18 +201,18 @@ func FromRouterStatus(s *forestallpb.RouterStatus) forestall.RouterStatus {
 	}
 }
 
-func copies(c *forestall.Copies) *forestallpb.Copies {
+func copies(c *forestall.MirrorStats) *forestallpb.Copies {
 	if c == nil {
 		return nil
 	}
 	return &forestallpb.Copies{Total: c.Total, Failed: c.Failed, Without: c.Without, Took: c.Took, Reads: c.Reads}
 }
 
-func fromCopies(c *forestallpb.Copies) *forestall.Copies {
+func fromCopies(c *forestallpb.Copies) *forestall.MirrorStats {
 	if c == nil {
 		return nil
 	}
-	return &forestall.Copies{Total: c.GetTotal(), Failed: c.GetFailed(), Without: c.GetWithout(), Took: c.GetTook(), Reads: c.GetReads()}
+	return &forestall.MirrorStats{Total: c.GetTotal(), Failed: c.GetFailed(), Without: c.GetWithout(), Took: c.GetTook(), Reads: c.GetReads()}
 }
 
 // Task converts t to its API message.
@@ -230,7 +230,7 @@ func FromTask(t *forestallpb.Task) forestall.Task {
 		ID: forestall.TaskID(t.GetId()), Node: forestall.NodeID(t.GetNode()), Verb: forestall.TaskVerb(t.GetVerb()),
 		Group: forestall.GroupID(t.GetGroup()), Resource: forestall.ResourceID(t.GetResource()), Epoch: t.GetEpoch(),
 		Spec: json.RawMessage(t.GetSpec()), Tier: forestall.Tier(t.GetTier()), Source: t.GetSource(), Role: forestall.Role(t.GetRole()),
-		Timeout: FromDuration(t.GetTimeout()), How: forestall.How(t.GetHow()), MinPosition: fromPosition(t.GetMinPosition()),
+		Timeout: FromDuration(t.GetTimeout()), How: forestall.FenceMethod(t.GetHow()), MinPosition: fromPosition(t.GetMinPosition()),
 		Sync: fromSynchrony(t.GetSync()), Glass: t.GetGlass(), From: t.GetFrom(), Ask: t.GetAsk(), VM: fromVMTask(t.GetVm()), Signal: t.GetSignal(),
 	}
 }

@@ -36,7 +36,7 @@ const (
 )
 
 // level is 0 for what is none.
-func (a Access) level() int { return slices.Index(forestall.Accesses, string(a)) + 1 }
+func (a Access) level() int { return slices.Index(forestall.UserRoles, string(a)) + 1 }
 
 // Caller identifies the client of a call. The zero value is an anonymous client.
 type Caller struct {

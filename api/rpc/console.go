@@ -89,7 +89,7 @@ func (c console) SignOut(ctx context.Context, _ *forestallpb.SignOutRequest) (*f
 
 func (c console) CreateAPIToken(ctx context.Context, r *forestallpb.CreateAPITokenRequest) (*forestallpb.CreateAPITokenResponse, error) {
 	w, err := write(ctx, r)
-	if err := cmp.Or(err, forestall.CheckName("name", r.GetName()), atMost("name", r.GetName(), maxAPITokenName), oneOf("role", r.GetRole(), forestall.Accesses...)); err != nil {
+	if err := cmp.Or(err, forestall.CheckName("name", r.GetName()), atMost("name", r.GetName(), maxAPITokenName), oneOf("role", r.GetRole(), forestall.UserRoles...)); err != nil {
 		return nil, err
 	}
 	ttl := defaultAPITokenTTL

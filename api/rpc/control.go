@@ -144,7 +144,7 @@ const noneActive forestall.State = "none active"
 func groupState(resources []forestall.Resource) forestall.State {
 	state := noneActive
 	for _, r := range resources {
-		if r.Carries() && (state == noneActive || badness(r.State()) < badness(state)) {
+		if r.IsActive() && (state == noneActive || badness(r.State()) < badness(state)) {
 			state = r.State()
 		}
 	}
@@ -341,7 +341,7 @@ func Newest(s State, g forestall.GroupID) (forestall.Decision, bool) {
 	}
 	all := s.DecisionsOf(g)
 	for _, d := range all {
-		if d.Class != forestall.ClassByHand || d.Operation != "" {
+		if d.Class != forestall.ClassManual || d.Operation != "" {
 			return d, true
 		}
 	}
@@ -650,7 +650,7 @@ func (p *controlPlane) GetModel(ctx context.Context, r *forestallpb.GetModelRequ
 		return nil, err
 	}
 	for _, one := range m.All {
-		if !one.Called(r.GetVersion()) {
+		if !one.HasName(r.GetVersion()) {
 			continue
 		}
 		about := slices.DeleteFunc(m.Alarms, func(a forestall.Alarm) bool {

@@ -77,7 +77,7 @@ func (s moveService) CancelEnvironmentMove(ctx context.Context, r *forestallpb.C
 // any environment of its spec, as in a manual failover.
 func (l limitedRole) move(environment string) bool {
 	for r := range l.state.Resources() {
-		if string(r.Environment) == environment && r.Carries() && !l.group(string(r.Group)) {
+		if string(r.Environment) == environment && r.IsActive() && !l.group(string(r.Group)) {
 			return false
 		}
 	}

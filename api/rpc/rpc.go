@@ -60,7 +60,7 @@ type Live interface {
 	Evidence(forestall.ResourceID) []forestall.Evidence
 	Observed(forestall.ResourceID) (forestall.Observed, bool)
 	// Needless returns a group's false-positive move statistics.
-	Needless(forestall.GroupID) forestall.NeedlessMoves
+	Needless(forestall.GroupID) forestall.FalsePositiveMoves
 	// Waiting returns what an operation is waiting for, or "" if it is not waiting.
 	Waiting(forestall.OperationID) string
 	Node(forestall.NodeID) NodeLive

@@ -581,9 +581,9 @@ func TestTheDecisionOfAGroupIsThatOfWhatRunsAndNoOrderThatWasRefused(t *testing.
 		s := fakeapi.Serve(t)
 		s.Put(
 			forestall.Group{Spec: forestall.GroupSpec{ID: "shop"}},
-			forestall.Decision{ID: "d-3", Group: "shop", Class: forestall.ClassByHand, Operation: forestall.Switchover},
+			forestall.Decision{ID: "d-3", Group: "shop", Class: forestall.ClassManual, Operation: forestall.Switchover},
 			forestall.Decision{ID: "d-2", Group: "shop", Class: "steady"},
-			forestall.Decision{ID: "d-1", Group: "shop", Class: forestall.ClassByHand, Reason: "there is no standby"}, // newest
+			forestall.Decision{ID: "d-1", Group: "shop", Class: forestall.ClassManual, Reason: "there is no standby"}, // newest
 		)
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))
 		for _, c := range []struct {
@@ -607,13 +607,13 @@ func TestTheStateOfAGroupIsTheWorstOfWhatCarriesItsWork(t *testing.T) {
 	}{
 		{"none active", nil, forestall.Steady},
 		{"Active", []forestall.Health{forestall.Healthy, forestall.Healthy}, forestall.Steady},
-		{"Degraded", []forestall.Health{forestall.Healthy, forestall.Unwell}, forestall.Steady},
-		{"Failed", []forestall.Health{forestall.Broken, forestall.Unwell, forestall.Healthy}, forestall.Steady},
+		{"Degraded", []forestall.Health{forestall.Healthy, forestall.HealthDegraded}, forestall.Steady},
+		{"Failed", []forestall.Health{forestall.HealthFailed, forestall.HealthDegraded, forestall.Healthy}, forestall.Steady},
 		{string(forestall.Draining), []forestall.Health{forestall.Healthy}, forestall.Draining},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := fakeapi.Serve(t)
-			s.Put(forestall.Group{Spec: forestall.GroupSpec{ID: "shop"}}, forestall.Resource{ID: "spare", Group: "shop", Role: forestall.RoleStandby, Health: forestall.Broken})
+			s.Put(forestall.Group{Spec: forestall.GroupSpec{ID: "shop"}}, forestall.Resource{ID: "spare", Group: "shop", Role: forestall.RoleStandby, Health: forestall.HealthFailed})
 			for i, h := range c.health {
 				s.Put(forestall.Resource{ID: forestall.ResourceID(fmt.Sprint("shop-", i)), Group: "shop", Role: forestall.RoleServing, Health: h, Phase: c.phase})
 			}

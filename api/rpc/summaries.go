@@ -32,7 +32,7 @@ func rank(s State, live Live, g forestall.Group) *rankedGroup {
 	resources := s.ResourcesOf(g.Spec.ID)
 	out := &rankedGroup{Group: &g, state: groupState(resources)}
 	for _, r := range resources {
-		if !r.Carries() {
+		if !r.IsActive() {
 			continue
 		}
 		out.nodes = append(out.nodes, string(r.Node))

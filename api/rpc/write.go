@@ -575,10 +575,10 @@ func (p *controlPlane) CreateToken(ctx context.Context, r *forestallpb.CreateTok
 	if err != nil {
 		return nil, err
 	}
-	if err := oneOf("role", r.GetRole(), append([]string{RoleAgent, RoleServer}, forestall.Accesses...)...); err != nil {
+	if err := oneOf("role", r.GetRole(), append([]string{RoleAgent, RoleServer}, forestall.UserRoles...)...); err != nil {
 		return nil, err
 	}
-	switch person := slices.Contains(forestall.Accesses, r.GetRole()); {
+	switch person := slices.Contains(forestall.UserRoles, r.GetRole()); {
 	case person:
 		if err := forestall.CheckName("name", r.GetName()); err != nil {
 			return nil, err

@@ -144,7 +144,7 @@ type Task struct {
 	Epoch        uint64
 	Host, Source string
 	Tier         forestall.Tier
-	How          forestall.How
+	How          forestall.FenceMethod
 	MinPosition  forestall.Position
 	Writers      forestall.WriterPolicy
 }

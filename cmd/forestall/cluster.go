@@ -340,7 +340,7 @@ func (a *app) token() *cobra.Command {
 	var role, name string
 	var ttl time.Duration
 	create := &cobra.Command{Use: "create", Short: "Create a single-use join token for an agent, a server or a user", Example: "  forestall token create --role agent --environment west --ttl 1h\n  forestall token create --role viewer --name ann > ann.token"}
-	create.Flags().StringVar(&role, "role", "agent", "agent, server, or a user role: "+strings.Join(forestall.Accesses, ", "))
+	create.Flags().StringVar(&role, "role", "agent", "agent, server, or a user role: "+strings.Join(forestall.UserRoles, ", "))
 	create.Flags().StringVar(&name, "name", "", "user name; required for user roles")
 	environments := create.Flags().StringSlice("environment", nil, "`ENVIRONMENT` of the agent's node, or those to which a user's role is limited")
 	groups := create.Flags().StringSlice("group", nil, "limit a user's role to this `GROUP`; repeatable, and * matches any text")
@@ -348,7 +348,7 @@ func (a *app) token() *cobra.Command {
 	create.RunE = func(cmd *cobra.Command, _ []string) error {
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			req := &forestallpb.CreateTokenRequest{Role: role, Name: name, Groups: *groups, Environments: *environments, Ttl: durationpb.New(ttl), RequestId: rand.Text()}
-			if !slices.Contains(forestall.Accesses, role) {
+			if !slices.Contains(forestall.UserRoles, role) {
 				req.Environment, req.Environments = strings.Join(*environments, ","), nil
 			}
 			r, err := c.CreateToken(ctx, req)

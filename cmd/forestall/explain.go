@@ -203,7 +203,7 @@ func (a *app) drawDecision(w io.Writer, d *forestallpb.Decision) {
 		waited = fmt.Sprintf("for %s, %s", age(d.GetAt()), counted(d.GetWaited(), "evaluation"))
 	}
 	autonomy := d.GetAutonomy()
-	if d.GetClass() == forestall.ClassByHand { // a person's word stands above it
+	if d.GetClass() == forestall.ClassManual { // a person's word stands above it
 		autonomy = ""
 	}
 	facts(w, "group", d.GetGroup(), "decision", d.GetId(), "at", stamp(d.GetAt()), "action", chosen(d), "reason", d.GetReason(),

@@ -313,7 +313,7 @@ func synchrony(g *forestallpb.Group) string {
 		return ""
 	}
 	words := func(l *forestallpb.Synchrony) string {
-		said := forestall.Synchrony{K: int(l.GetK())}
+		said := forestall.SyncSet{K: int(l.GetK())}
 		for _, m := range l.GetMembers() {
 			said.Members = append(said.Members, forestall.ResourceID(m))
 		}

@@ -28,7 +28,7 @@ func shop(t *testing.T) *fakeapi.Server {
 	s := fakeapi.Serve(t)
 	now := time.Now().UTC()
 	east := forestall.Resource{
-		ID: "shop-east-1", Group: "shop", Node: "node-1", Environment: "east", Role: forestall.RoleServing, Health: forestall.Unwell, Phase: forestall.Steady,
+		ID: "shop-east-1", Group: "shop", Node: "node-1", Environment: "east", Role: forestall.RoleServing, Health: forestall.HealthDegraded, Phase: forestall.Steady,
 		Address: "10.0.0.1:8080", Reason: "3 of 5 scores over 40", Index: 9,
 	}
 	west := forestall.Resource{
@@ -67,11 +67,11 @@ func shop(t *testing.T) *fakeapi.Server {
 		},
 		forestall.Storm{Environment: "west", Reason: "4 of 10 silent at once", Since: now.Add(-time.Minute)},
 		rpc.JudgedModel{
-			Model: forestall.Model{Version: "baseline/1", Standing: forestall.Acts, Origin: "release v1", Since: now.Add(-90 * 24 * time.Hour)},
+			Model: forestall.Model{Version: "baseline/1", Standing: forestall.ModelActive, Origin: "release v1", Since: now.Add(-90 * 24 * time.Hour)},
 			Tally: forestall.Tally{Alarms: 9, True: 6, False: 2, Open: 1, Precision: 0.75, Least: 0.41, Most: 0.93, Failures: 8, Foretold: 6},
 		},
 		rpc.JudgedModel{
-			Model:  forestall.Model{Version: "learned/a1b2c3d4", Standing: forestall.InShadow, Trained: "13 labelled series of vm", Origin: "release v1", Since: now.Add(-90 * 24 * time.Hour)},
+			Model:  forestall.Model{Version: "learned/a1b2c3d4", Standing: forestall.ModelShadow, Trained: "13 labelled series of vm", Origin: "release v1", Since: now.Add(-90 * 24 * time.Hour)},
 			Tally:  forestall.Tally{Alarms: 4, True: 3, Precision: 1, Least: 0.44, Most: 1, Failures: 8, Foretold: 3},
 			Acting: forestall.Tally{Alarms: 9, True: 6, False: 2, Open: 1, Precision: 0.75, Least: 0.41, Most: 0.93, Failures: 8, Foretold: 6},
 			Lacks:  "the end of 3 of its alarms is known, and it takes 20",
@@ -334,7 +334,7 @@ func TestCtrlCLeavesTheOperationRunningAndSaysHowToGoOn(t *testing.T) {
 func shopFor(t *testing.T, args []string) *fakeapi.Server {
 	s := shop(t)
 	if args[1] == "failover" {
-		s.Put(forestall.Resource{ID: "shop-east-1", Group: "shop", Role: forestall.RoleServing, Health: forestall.Broken, Phase: forestall.Steady})
+		s.Put(forestall.Resource{ID: "shop-east-1", Group: "shop", Role: forestall.RoleServing, Health: forestall.HealthFailed, Phase: forestall.Steady})
 	}
 	return s
 }

@@ -125,7 +125,7 @@ func drawModel(w io.Writer, m *forestallpb.Model) {
 
 // beside is how the model that makes the score did meanwhile.
 func beside(m *forestallpb.Model) string {
-	if m.GetStanding() == string(forestall.Acts) || m.GetActing().GetAlarms() == 0 {
+	if m.GetStanding() == string(forestall.ModelActive) || m.GetActing().GetAlarms() == 0 {
 		return ""
 	}
 	out := fmt.Sprintf("the active score: %d predictions", m.GetActing().GetAlarms())

@@ -118,7 +118,7 @@ func TestAStatusSaysHowTheGroupsAreAndWhatWakesAHuman(t *testing.T) {
 		s := shop(t)
 		now := time.Now().UTC()
 		for _, id := range []forestall.GroupID{"a", "b", "c", "d", "e", "f", "obs", "well"} {
-			state := forestall.Broken
+			state := forestall.HealthFailed
 			switch id {
 			case "well":
 				state = forestall.Healthy

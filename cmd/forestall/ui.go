@@ -36,7 +36,7 @@ func (a *app) createAPIToken() *cobra.Command {
 		Use: "create-api NAME", Short: "Create a bearer token for curl and scripts; it is shown once", Args: cobra.ExactArgs(1),
 		Example: "  forestall token create-api deploy --role operator --ttl 90d > deploy.token",
 	}
-	role := cmd.Flags().String("role", "viewer", "role of the token: "+strings.Join(forestall.Accesses, ", "))
+	role := cmd.Flags().String("role", "viewer", "role of the token: "+strings.Join(forestall.UserRoles, ", "))
 	groups := cmd.Flags().StringSlice("group", nil, "limit the role to this `GROUP`; repeatable, and * matches any text")
 	environments := cmd.Flags().StringSlice("environment", nil, "limit the role to this `ENVIRONMENT`; repeatable")
 	ttl := cmd.Flags().String("ttl", "30d", "lifetime of the token, at most 365d")

@@ -114,7 +114,7 @@ func (d *Driver) mainProcess(ref drivers.Ref) (main procset.Proc, err error) {
 }
 
 // finder returns a function that finds the main process and its descendants.
-func (d *Driver) finder(ref drivers.Ref) owned.Look {
+func (d *Driver) finder(ref drivers.Ref) owned.ProcessLister {
 	return func() (procset.Proc, []procset.Proc, error) {
 		main, err := d.mainProcess(ref)
 		if main.PID == 0 {

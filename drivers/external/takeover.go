@@ -22,7 +22,7 @@ func (d *Driver) Watch(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		return drivers.Result{}, fmt.Errorf("resolve %s: %w", e.Address, err)
 	}
 	next := record{Name: e.Name, Endpoint: e.Address, Local: local, Active: ref.Role != forestall.RoleStandby}
-	if ref.How != forestall.AtOnce {
+	if ref.How != forestall.FenceImmediate {
 		if err := d.verify(ctx, ref, e, next); err != nil {
 			return drivers.Result{}, err
 		}

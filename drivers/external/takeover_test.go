@@ -42,7 +42,7 @@ func TestNodeThatCannotReachAnEndpointWatchesItOnlyIfItHasFailed(t *testing.T) {
 	if _, err := d.Watch(t.Context(), ref); err == nil || Owns(ref.Dir) {
 		t.Errorf("error %v, state file: %v", err, Owns(ref.Dir))
 	}
-	ref.How = forestall.AtOnce
+	ref.How = forestall.FenceImmediate
 	if _, err := d.Watch(t.Context(), ref); err != nil || !Owns(ref.Dir) {
 		t.Errorf("failed endpoint: error %v, state file: %v", err, Owns(ref.Dir))
 	}

@@ -35,7 +35,7 @@ type replica struct {
 	running bool
 	writes  bool
 	was     bool // the last order made it a writer
-	waits   forestall.Synchrony
+	waits   forestall.SyncSet
 }
 
 // Write performs one write on the current primary and replicates it. The write is
@@ -61,7 +61,7 @@ func (d *Data) Write() {
 }
 
 // wait sets for whom the writes of id wait.
-func (d *Data) wait(id forestall.ResourceID, s forestall.Synchrony) {
+func (d *Data) wait(id forestall.ResourceID, s forestall.SyncSet) {
 	if d == nil {
 		return
 	}
@@ -175,7 +175,7 @@ func (d *Data) verb(ctx context.Context, v forestall.TaskVerb, ref drivers.Ref, 
 			}
 		}
 	case v == forestall.VerbFence:
-		if c.writes && ref.How == forestall.Gracefully {
+		if c.writes && ref.How == forestall.FenceGraceful {
 			d.replicate(c)
 			c.writes, c.was = false, false
 			return c.at, nil // the final one

@@ -236,7 +236,7 @@ func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result,
 
 // Synchronize implements drivers.Synchronizer. Afterwards, Data acknowledges a write
 // only if the required standbys have it.
-func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestall.Synchrony) (drivers.Result, error) {
+func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestall.SyncSet) (drivers.Result, error) {
 	return d.verb(ctx, forestall.VerbSynchronize, ref, func(r *resource) drivers.Result {
 		d.Data.wait(ref.Resource, want)
 		return drivers.Result{Address: r.address, Message: "waits for " + want.String()}

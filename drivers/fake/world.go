@@ -46,9 +46,9 @@ type Instance struct {
 
 	// The remaining fields apply to databases.
 	Position forestall.Position
-	Source   string              // address from which it replicates
-	Waits    forestall.Synchrony // standbys that its commits wait for
-	Has      uint64              // number of the latest acknowledged write that it has
+	Source   string            // address from which it replicates
+	Waits    forestall.SyncSet // standbys that its commits wait for
+	Has      uint64            // number of the latest acknowledged write that it has
 }
 
 // Responds reports whether the instance serves requests that reach it.

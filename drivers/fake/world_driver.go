@@ -175,7 +175,7 @@ func (t *task) provision(ctx context.Context) error {
 		return nil
 	case spec.Systemd != nil && spec.WriterPolicy != forestall.Multi && t.PID == 0:
 		return fmt.Errorf("the unit is stopped, and the writer may be on another node: %w", forestall.ErrRefused)
-	case spec.Systemd != nil && t.Hung && t.ref.How == forestall.AtOnce:
+	case spec.Systemd != nil && t.Hung && t.ref.How == forestall.FenceImmediate:
 		t.stop(t.instance)
 	}
 	if t.workload.replicated() {
@@ -281,7 +281,7 @@ func (d nodeDriver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result,
 	})
 }
 
-func (d nodeDriver) Synchronize(ctx context.Context, ref drivers.Ref, want forestall.Synchrony) (drivers.Result, error) {
+func (d nodeDriver) Synchronize(ctx context.Context, ref drivers.Ref, want forestall.SyncSet) (drivers.Result, error) {
 	return d.run(ctx, ref, func(t *task) error {
 		if t.Hung {
 			return errors.Join(errors.New("the server does not respond"), t.sleep(ctx, monitorTimeout))
@@ -313,13 +313,13 @@ func (d nodeDriver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result,
 // shutDown stops the instance. Only a primary that stops cleanly has a final position.
 func (t *task) shutDown(ctx context.Context) error {
 	took := stepTime
-	if t.Hung && t.ref.How != forestall.AtOnce {
+	if t.Hung && t.ref.How != forestall.FenceImmediate {
 		took = 5 * time.Second // until it is killed
 	}
 	if err := t.sleep(ctx, took); err != nil {
 		return err
 	}
-	if t.Active && t.Responds() && t.ref.How != forestall.AtOnce {
+	if t.Active && t.Responds() && t.ref.How != forestall.FenceImmediate {
 		t.replicate(t.instance)
 		t.result.Position = t.Position
 	}

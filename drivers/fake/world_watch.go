@@ -10,7 +10,7 @@ import (
 // Watch implements drivers.Watcher.
 func (d nodeDriver) Watch(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	return d.run(ctx, ref, func(t *task) error {
-		if ref.How == forestall.AtOnce {
+		if ref.How == forestall.FenceImmediate {
 			return nil
 		}
 		return t.probe()

@@ -190,7 +190,7 @@ func TestMovingVMKeepsTPMState(t *testing.T) {
 	check(t, err)
 	o, err := d.Monitor(t.Context(), ref)
 	check(t, err)
-	ref.VM.Definition, ref.How = o.VM.Definition, forestall.AtOnce
+	ref.VM.Definition, ref.How = o.VM.Definition, forestall.FenceImmediate
 	_, err = d.Fence(t.Context(), ref)
 	check(t, err)
 	def, _, err := parseDefinition(ref.VM.Definition)

@@ -89,7 +89,7 @@ func (d *Driver) Gone(ctx context.Context, ref drivers.Ref) <-chan struct{} {
 	return d.watch.Gone(ctx, ref.Resource, findQEMU(ref))
 }
 
-func findQEMU(ref drivers.Ref) owned.Look {
+func findQEMU(ref drivers.Ref) owned.ProcessLister {
 	return func() (first procset.Proc, all []procset.Proc, err error) {
 		rec, err := book.Read(owned.PlaceOf(ref.Dir))
 		if err != nil || rec.UUID == uuid.Nil {

@@ -198,12 +198,12 @@ func (v *vm) discoverIP() string {
 }
 
 // stop shuts the domain down, or powers it off after the grace period.
-func (v *vm) stop(ctx context.Context, how forestall.How) error {
+func (v *vm) stop(ctx context.Context, how forestall.FenceMethod) error {
 	s, err := v.state()
 	if err != nil || s == undefined {
 		return err
 	}
-	if s == running && how != forestall.AtOnce && v.DomainShutdown(v.domain()) == nil {
+	if s == running && how != forestall.FenceImmediate && v.DomainShutdown(v.domain()) == nil {
 		grace, cancel := context.WithTimeout(ctx, owned.Grace(ctx, v.spec.StopGrace.D()))
 		defer cancel()
 		for ; s == running && owned.Sleep(grace, pollEvery) == nil; s, _ = v.state() {

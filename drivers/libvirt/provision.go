@@ -148,7 +148,7 @@ func reduce(d *libvirtxml.Domain, size forestall.VMSize) error {
 func (v *vm) park(ctx context.Context) error {
 	switch {
 	case v.ref.Tier == forestall.Cold:
-		return v.stop(ctx, forestall.Gracefully)
+		return v.stop(ctx, forestall.FenceGraceful)
 	case v.ref.Tier != forestall.Warm:
 		return nil
 	case v.spec.Warm == forestall.WarmSaved:
@@ -181,7 +181,7 @@ func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Resu
 			return nil
 		}
 		res.Message = "domain " + v.Name + " is shut off; its definition and disks are kept"
-		return v.stop(ctx, forestall.Gracefully)
+		return v.stop(ctx, forestall.FenceGraceful)
 	})
 	res.Empty = res.Empty && err == nil
 	return res, ref.Wrap("deprovision", err)

@@ -12,9 +12,9 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// Look returns a resource's main process and all of its processes. The PID of first is
+// ProcessLister returns a resource's main process and all of its processes. The PID of first is
 // 0 if the main process has exited or is unknown.
-type Look func() (first procset.Proc, all []procset.Proc, err error)
+type ProcessLister func() (first procset.Proc, all []procset.Proc, err error)
 
 // Watch tracks when the processes of an agent's resources start and exit. The zero
 // value is ready to use and safe for concurrent use.
@@ -45,7 +45,7 @@ func (s set) maxAge() time.Duration {
 
 // PIDs returns the process IDs of resource id. The result is cached for up to 10
 // seconds while the main process is alive.
-func (w *Watch) PIDs(id forestall.ResourceID, look Look) ([]int, error) {
+func (w *Watch) PIDs(id forestall.ResourceID, look ProcessLister) ([]int, error) {
 	w.mu.Lock()
 	c := w.sets[id]
 	w.mu.Unlock()
@@ -137,7 +137,7 @@ func (w *Watch) startOf(id forestall.ResourceID) <-chan struct{} {
 // Gone implements the Gone method of drivers.Driver. The channel receives a value each
 // time all processes of resource id have exited, for any reason. Values that have not
 // been received yet are merged into one.
-func (w *Watch) Gone(ctx context.Context, id forestall.ResourceID, look Look) <-chan struct{} {
+func (w *Watch) Gone(ctx context.Context, id forestall.ResourceID, look ProcessLister) <-chan struct{} {
 	out := make(chan struct{}, 1)
 	go func() { // ends with ctx, and closes out then, which is what its caller waits for
 		defer close(out)
@@ -161,7 +161,7 @@ func (w *Watch) Gone(ctx context.Context, id forestall.ResourceID, look Look) <-
 
 // outlive waits until id's set, if there is one, has ended; false: there was none,
 // or ctx ended.
-func (w *Watch) outlive(ctx context.Context, id forestall.ResourceID, look Look) bool {
+func (w *Watch) outlive(ctx context.Context, id forestall.ResourceID, look ProcessLister) bool {
 	for saw := false; ; saw = true {
 		first, all, err := look()
 		switch {

@@ -369,7 +369,7 @@ func (d *Driver) handBack(ctx context.Context, ref drivers.Ref, p place, r *reco
 		return "", err
 	}
 	_, runs := p.server()
-	if err := r.change(p, func(r *record) { r.Sync, r.Settled = forestall.Synchrony{}, false }); err != nil {
+	if err := r.change(p, func(r *record) { r.Sync, r.Settled = forestall.SyncSet{}, false }); err != nil {
 		return "", err
 	}
 	if err := d.configure(ref, p, *r, a, mode{released: true}); err != nil {

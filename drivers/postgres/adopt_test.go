@@ -212,7 +212,7 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 	// Released, it is its owner's as it was, with every session.
 	ours, running = session(), pid()
 	b.Do(t, (*Driver).Fence, two)
-	if _, err := b.Driver.Synchronize(t.Context(), one, forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"pg-2"}}); err != nil {
+	if _, err := b.Driver.Synchronize(t.Context(), one, forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"pg-2"}}); err != nil {
 		t.Fatal(err)
 	}
 	guarded := one
@@ -247,7 +247,7 @@ func TestAServerThatWeMadeIsReleasedWithItsSessionsAndStartsAsAWriterByStockMean
 	one, two := b.pair(t)
 	must(t, one, "CREATE TABLE t (n serial); CREATE ROLE app LOGIN PASSWORD 'app'; GRANT ALL ON t, t_n_seq TO app")
 	c := client(t, one)
-	if _, err := b.Driver.Synchronize(t.Context(), one, forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"pg-2"}}); err != nil {
+	if _, err := b.Driver.Synchronize(t.Context(), one, forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"pg-2"}}); err != nil {
 		t.Fatal(err)
 	}
 	port := b.Observe(t, one).Address

@@ -143,7 +143,7 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 }
 
 // checksOnly reports whether Prepare is called for a dry run.
-func checksOnly(ref drivers.Ref) bool { return ref.How == forestall.AtOnce }
+func checksOnly(ref drivers.Ref) bool { return ref.How == forestall.FenceImmediate }
 
 func inTheWay(vetoes []string) error {
 	return fmt.Errorf("blocked by: %s: %w", strings.Join(vetoes, "; "), forestall.ErrRefused)
@@ -256,7 +256,7 @@ func awaitTransactions(ctx context.Context, c *pgx.Conn, ref drivers.Ref, age, q
 		}
 		queuedTooLong := queueLimit > 0 && time.Since(began) >= queueLimit
 		switch {
-		case terminates && (late || queuedTooLong && ref.How == forestall.AtOnce):
+		case terminates && (late || queuedTooLong && ref.How == forestall.FenceImmediate):
 			return from, left, nil
 		case queuedTooLong:
 			return from, nil, fmt.Errorf("transactions are still open after clients were queued for %v: %s; retry when transactions are shorter, or raise listen.hold_for: %w", queueLimit, strings.Join(left, "; "), forestall.ErrRefused)

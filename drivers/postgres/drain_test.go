@@ -41,7 +41,7 @@ func TestPrepareWaitsForLongTransactions(t *testing.T) {
 	wantRefusal(t, err, "of app, idle in transaction")
 
 	dry := policy(forestall.WaitForTransactions, time.Hour)
-	dry.How = forestall.AtOnce
+	dry.How = forestall.FenceImmediate
 	if res := b.Do(t, (*Driver).Prepare, dry); !strings.Contains(res.Message, "warning: transactions are open: process") {
 		t.Errorf("the dry run reported %q, want the open transaction", res.Message)
 	}
@@ -81,7 +81,7 @@ func TestPrepareWaitsForLongTransactions(t *testing.T) {
 		_, err = b.Try(t, (*Driver).Drain, policy(what, time.Hour))
 		wantRefusal(t, err, "clients were queued for 50ms")
 	}
-	ref.How = forestall.AtOnce
+	ref.How = forestall.FenceImmediate
 	_, err = b.Try(t, (*Driver).Drain, policy(forestall.WaitForTransactions, time.Hour))
 	wantRefusal(t, err, "clients were queued for 50ms")
 	if res := b.Do(t, (*Driver).Drain, policy(forestall.TerminateTransactions, time.Hour)); !strings.Contains(res.Message, "terminated 1") {

@@ -227,7 +227,7 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(&ref)
 	began, p := time.Now(), placeOf(ref)
-	handoff := ref.How == forestall.AtOnce && (r.Writer || r.Fenced)
+	handoff := ref.How == forestall.FenceImmediate && (r.Writer || r.Fenced)
 	if err != nil {
 		// A full or read-only disk cannot store the epoch, but its WAL is still readable.
 		if handoff && r.Mine(ref) == nil && d.stop(ctx, p, 0) == nil {
@@ -236,7 +236,7 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		return drivers.Result{}, ref.Wrap("fence", err)
 	}
 	patience := time.Duration(0)
-	if ref.How != forestall.AtOnce {
+	if ref.How != forestall.FenceImmediate {
 		patience = grace(ctx, ref)
 	}
 	if err := d.stop(ctx, p, patience); err != nil {

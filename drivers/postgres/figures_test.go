@@ -45,7 +45,7 @@ func BenchmarkRoles(b *testing.B) {
 	}
 	writer, standby := one, two
 	epoch := uint64(1)
-	change := func(kind string, how forestall.How) {
+	change := func(kind string, how forestall.FenceMethod) {
 		epoch++
 		writer.Epoch, standby.Epoch, writer.How, standby.MinPosition = epoch, epoch, how, forestall.Position{}
 		must(b, writer, fmt.Sprintf("UPDATE pgbench_tellers SET tbalance = %d", epoch))
@@ -58,8 +58,8 @@ func BenchmarkRoles(b *testing.B) {
 		writer, standby = standby, writer
 	}
 	for b.Loop() {
-		change("planned", forestall.Gracefully)
-		change("killed", forestall.AtOnce)
+		change("planned", forestall.FenceGraceful)
+		change("killed", forestall.FenceImmediate)
 	}
 	epoch++
 	fresh := t.Ref("pg-3", epoch)

@@ -44,7 +44,7 @@ func (b *bench) failWithUnsentWAL(t *testing.T, primary, standby *drivers.Ref, s
 		must(t, *primary, statement)
 	}
 	killPostmaster(t, *primary)
-	primary.Epoch, standby.Epoch, primary.How = primary.Epoch+1, standby.Epoch+1, forestall.AtOnce
+	primary.Epoch, standby.Epoch, primary.How = primary.Epoch+1, standby.Epoch+1, forestall.FenceImmediate
 	standby.Source = b.Do(t, (*Driver).Fence, *primary).Address
 }
 
@@ -146,7 +146,7 @@ func TestFailoverFetchesWALFromAReadOnlyDisk(t *testing.T) {
 	if err := syscall.Mount("", one.Dir, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
 		t.Fatal(err)
 	}
-	one.Epoch, two.Epoch, one.How = 2, 2, forestall.AtOnce
+	one.Epoch, two.Epoch, one.How = 2, 2, forestall.FenceImmediate
 	if _, err := b.Try(t, (*Driver).Fence, one); !errors.Is(err, syscall.EROFS) {
 		t.Fatalf("fence: got %v", err)
 	}

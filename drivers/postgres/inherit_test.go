@@ -179,7 +179,7 @@ func TestSynchronousReplicaIsAdoptedInPlace(t *testing.T) {
 	b.Spec.Postgres.Sync, b.Spec.Postgres.AdoptReplicas = 1, []forestall.AdoptSpec{{Node: "node-2", DataDir: replica.data, Port: port}}
 	one := b.Ref("pg-1", 1)
 	b.Do(t, (*Driver).Provision, one)
-	_, err = b.Driver.Synchronize(t.Context(), one, forestall.Synchrony{}) // as the agent does before the first activation
+	_, err = b.Driver.Synchronize(t.Context(), one, forestall.SyncSet{}) // as the agent does before the first activation
 	noError(t, err)
 	two := b.Ref("pg-2", 1)
 	two.Node, two.Source = "node-2", b.Do(t, (*Driver).Activate, one).Address

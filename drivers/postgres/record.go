@@ -48,8 +48,8 @@ type record struct {
 	RestsAt  forestall.Position `json:"rests_at,omitzero"`
 	// Sync is the synchronous standby set. Settled is true once it applies to every
 	// commit.
-	Sync    forestall.Synchrony `json:"sync,omitzero"`
-	Settled bool                `json:"settled,omitempty"`
+	Sync    forestall.SyncSet `json:"sync,omitzero"`
+	Settled bool              `json:"settled,omitempty"`
 	// Released is true once the server is no longer managed and only cleanup remains.
 	Released bool `json:"released,omitempty"`
 	// Accepted is the last configuration that passed validation. Rejected is the digest

@@ -86,7 +86,7 @@ func TestCrashWithOverflowedSubtransactions(t *testing.T) {
 	b.Do(t, (*Driver).Drill, two)
 	crash(t, two)
 	must(t, one, "INSERT INTO t VALUES (4)")
-	one.Epoch, two.Epoch, one.How, two.Source = 2, 2, forestall.AtOnce, ""
+	one.Epoch, two.Epoch, one.How, two.Source = 2, 2, forestall.FenceImmediate, ""
 	b.Do(t, (*Driver).Fence, one)
 	b.Do(t, (*Driver).Activate, two)
 	b.rejoinWithoutCopy(t, one, two)

@@ -233,7 +233,7 @@ func TestAWriterThatWasKilledComesBackByRewindingWhatNobodyElseHas(t *testing.T)
 	// Write what the standby will never have.
 	crash(t, two)
 	must(t, one, "INSERT INTO t VALUES (2); INSERT INTO t SELECT generate_series(3, 5000)")
-	one.Epoch, two.Epoch, one.How = 2, 2, forestall.AtOnce
+	one.Epoch, two.Epoch, one.How = 2, 2, forestall.FenceImmediate
 	two.Source = "" // as if the primary's host were lost: no WAL handoff
 	if res := b.Do(t, (*Driver).Fence, one); !res.Empty || res.Position.Known() {
 		t.Errorf("a kill knows the final position: %+v", res)
@@ -278,7 +278,7 @@ func TestAWriterIsCopiedAnewWhereItsPastIsGone(t *testing.T) {
 	one, two := b.pair(t)
 	crash(t, two)
 	must(t, one, "CREATE TABLE t (n int); INSERT INTO t SELECT generate_series(1, 5000)")
-	one.Epoch, two.Epoch, one.How = 2, 2, forestall.AtOnce
+	one.Epoch, two.Epoch, one.How = 2, 2, forestall.FenceImmediate
 	two.Source = "" // as if the primary's host were lost: no WAL handoff
 	b.Do(t, (*Driver).Fence, one)
 	at := b.Do(t, (*Driver).Activate, two)
@@ -354,7 +354,7 @@ func TestAFenceKillsWhatIsStoppedWithinASecond(t *testing.T) {
 		if err != nil || o.Running != "unknown" || o.Ready || o.Data != nil {
 			t.Errorf("%+v %v", o, err)
 		}
-		ref.How = forestall.AtOnce
+		ref.How = forestall.FenceImmediate
 		began := time.Now()
 		res := b.Do(t, (*Driver).Fence, ref)
 		t.Logf("stopped postmaster only: %t: set seen empty after %v", only, time.Since(began))

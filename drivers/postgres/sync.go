@@ -16,7 +16,7 @@ import (
 
 // anyOf is the value of synchronous_standby_names by which a writer waits for
 // any K of the members; empty, for nobody.
-func anyOf(s forestall.Synchrony) string {
+func anyOf(s forestall.SyncSet) string {
 	if s.K == 0 {
 		return ""
 	}
@@ -29,7 +29,7 @@ const nobody = "+"
 
 // firstOf waits for the first K of the members that are connected: as many as
 // anyOf. Each standby's priority shows that its sender knows this list.
-func firstOf(s forestall.Synchrony) string {
+func firstOf(s forestall.SyncSet) string {
 	return fmt.Sprintf("FIRST %d (%s)", s.K, quoted(append([]forestall.ResourceID{nobody}, s.Members...)))
 }
 
@@ -42,8 +42,8 @@ func quoted(ids []forestall.ResourceID) string {
 }
 
 // parseAnyOf is the reverse of anyOf, and refuses all else.
-func parseAnyOf(names string) (forestall.Synchrony, bool) {
-	var s forestall.Synchrony
+func parseAnyOf(names string) (forestall.SyncSet, bool) {
+	var s forestall.SyncSet
 	if names == "" {
 		return s, true
 	}
@@ -66,7 +66,7 @@ func parseAnyOf(names string) (forestall.Synchrony, bool) {
 
 // waiting says what a writer with these settings waits for, nil where they are
 // not of our making, and what does not wait so.
-func waiting(names, commit string, weaker []string) (*forestall.Synchrony, []string) {
+func waiting(names, commit string, weaker []string) (*forestall.SyncSet, []string) {
 	s, ours := parseAnyOf(names)
 	if !ours {
 		return nil, append([]string{fmt.Sprintf("synchronous_standby_names = %s was set outside Forestall", names)}, weaker...)
@@ -81,8 +81,8 @@ func waiting(names, commit string, weaker []string) (*forestall.Synchrony, []str
 }
 
 // synchrony checks and orders what is asked for.
-func synchrony(ref drivers.Ref, want forestall.Synchrony) (forestall.Synchrony, error) {
-	s := forestall.Synchrony{K: want.K, Members: slices.Compact(slices.Sorted(slices.Values(want.Members)))}
+func synchrony(ref drivers.Ref, want forestall.SyncSet) (forestall.SyncSet, error) {
+	s := forestall.SyncSet{K: want.K, Members: slices.Compact(slices.Sorted(slices.Values(want.Members)))}
 	switch {
 	case s.K < 0 || s.K > len(s.Members) || s.K == 0 && len(s.Members) > 0:
 		return s, fmt.Errorf("cannot require %d synchronous standbys from a set of %d: %w", want.K, len(s.Members), forestall.ErrInvalid)
@@ -101,7 +101,7 @@ func synchrony(ref drivers.Ref, want forestall.Synchrony) (forestall.Synchrony, 
 //
 // The caller must remove a standby from the promotable set before this call drops it,
 // and may add one only after this call has returned (safety rule 3).
-func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestall.Synchrony) (drivers.Result, error) {
+func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestall.SyncSet) (drivers.Result, error) {
 	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("set the synchronous standbys of", err)
@@ -120,7 +120,7 @@ func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestal
 	return res, ref.Wrap("set the synchronous standbys of", err)
 }
 
-func (d *Driver) settle(ctx context.Context, ref drivers.Ref, p place, r *record, want forestall.Synchrony) (string, error) {
+func (d *Driver) settle(ctx context.Context, ref drivers.Ref, p place, r *record, want forestall.SyncSet) (string, error) {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return "", err
@@ -175,7 +175,7 @@ func (d *Driver) put(ctx context.Context, ref drivers.Ref, p place, r record, a 
 }
 
 // prioritiesOf is what pg_stat_replication shows of each member's sender.
-func prioritiesOf(s forestall.Synchrony, byRank bool) map[string]int {
+func prioritiesOf(s forestall.SyncSet, byRank bool) map[string]int {
 	out := map[string]int{}
 	for i, m := range s.Members {
 		out[strings.ToLower(string(m))] = 1

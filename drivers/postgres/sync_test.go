@@ -24,7 +24,7 @@ import (
 func TestWhatAWriterWaitsForIsReadAsItWasWritten(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		members := rapid.SliceOfNDistinct(rapid.StringMatching(`[a-z][a-z0-9.-]{0,8}`), 0, 5, func(s string) string { return s }).Draw(t, "members")
-		want := forestall.Synchrony{K: min(len(members), rapid.IntRange(0, 5).Draw(t, "k"))}
+		want := forestall.SyncSet{K: min(len(members), rapid.IntRange(0, 5).Draw(t, "k"))}
 		if want.K > 0 {
 			for _, m := range members {
 				want.Members = append(want.Members, forestall.ResourceID(m))
@@ -48,7 +48,7 @@ func TestWhatAWriterWaitsForIsReadAsItWasWritten(t *testing.T) {
 	if s, said := waiting(`ANY 1 ("a")`, "local", []string{"x"}); s == nil || len(said) != 2 || !strings.Contains(said[0], "local") {
 		t.Errorf("%v %q", s, said)
 	}
-	for _, bad := range []forestall.Synchrony{
+	for _, bad := range []forestall.SyncSet{
 		{K: 2, Members: []forestall.ResourceID{"a"}},
 		{K: -1},
 		{K: 0, Members: []forestall.ResourceID{"a"}},
@@ -97,14 +97,14 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 	one, two := b.pair(t)
 	three, _ := b.Server(t, "pg-3", b.Observe(t, one).Address, 1)
 	must(t, one, "CREATE TABLE t (n int)")
-	anyone := func(k int, refs ...drivers.Ref) (s forestall.Synchrony) {
+	anyone := func(k int, refs ...drivers.Ref) (s forestall.SyncSet) {
 		s.K = k
 		for _, r := range refs {
 			s.Members = append(s.Members, r.Resource)
 		}
 		return s
 	}
-	begin := func(ref drivers.Ref, want forestall.Synchrony) chan error {
+	begin := func(ref drivers.Ref, want forestall.SyncSet) chan error {
 		done := make(chan error, 1)
 		go func() {
 			_, err := b.Driver.Synchronize(t.Context(), ref, want)
@@ -112,7 +112,7 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 		}()
 		return done
 	}
-	set := func(want forestall.Synchrony) {
+	set := func(want forestall.SyncSet) {
 		t.Helper()
 		if err := <-begin(one, want); err != nil {
 			t.Fatal(err)
@@ -185,7 +185,7 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 	crash(t, two)
 	second := insert()
 	conformance.Until(t, "the commit waits", waits)
-	set(forestall.Synchrony{})
+	set(forestall.SyncSet{})
 	if err := <-second; err != nil {
 		t.Error(err)
 	}
@@ -226,7 +226,7 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 	if err := <-begin(newer, anyone(1, two)); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-begin(one, forestall.Synchrony{}); !errors.Is(err, forestall.ErrStaleEpoch) {
+	if err := <-begin(one, forestall.SyncSet{}); !errors.Is(err, forestall.ErrStaleEpoch) {
 		t.Errorf("got %v", err)
 	}
 	if d := b.Observe(t, one).Data; d.Waits == nil || d.Waits.K != 1 {
@@ -280,7 +280,7 @@ func TestSynchronizeOnStandbyIgnoresCascadingSenders(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 	defer cancel()
-	want := forestall.Synchrony{K: 2, Members: []forestall.ResourceID{one.Resource, three.Resource}}
+	want := forestall.SyncSet{K: 2, Members: []forestall.ResourceID{one.Resource, three.Resource}}
 	if _, err := b.Driver.Synchronize(ctx, two, want); err != nil {
 		t.Fatal(err)
 	}

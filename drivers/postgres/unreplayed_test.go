@@ -24,7 +24,7 @@ func TestRestartedStandbyReportsThatItsPositionIsTooLow(t *testing.T) {
 	conformance.Until(t, "the standby has received the commits", complete)
 
 	killPostmaster(t, primary)
-	standby.How, standby.Role = forestall.AtOnce, forestall.RoleStandby
+	standby.How, standby.Role = forestall.FenceImmediate, forestall.RoleStandby
 	if b.Do(t, (*Driver).Fence, standby); !b.Observe(t, standby).Unreplayed {
 		t.Error("the position of a stopped standby counts as complete")
 	}

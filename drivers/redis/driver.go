@@ -391,7 +391,7 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		}
 	}
 	patience := time.Duration(0)
-	if ref.How != forestall.AtOnce {
+	if ref.How != forestall.FenceImmediate {
 		patience = grace(ctx, ref)
 	}
 	var saved forestall.Position

@@ -284,7 +284,7 @@ func TestAFenceKillsWhatIsStopped(t *testing.T) {
 	if o := b.Observe(t, writer); o.Running != "unknown" || o.Ready || o.Data.Role != "" {
 		t.Errorf("a server that does not answer is unknown: %+v", o)
 	}
-	writer.Epoch, writer.How = 2, forestall.AtOnce
+	writer.Epoch, writer.How = 2, forestall.FenceImmediate
 	if res := b.Do(t, (*Driver).Fence, writer); !res.Empty || res.Position.Known() || instances(t, writer) != 0 {
 		t.Errorf("%+v, %d run", res, instances(t, writer))
 	}

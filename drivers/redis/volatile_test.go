@@ -22,7 +22,7 @@ func TestPrimaryThatLostDataIsNotPromotedAgain(t *testing.T) {
 				writer.MinPosition = b.Observe(t, standby).Data.Replayed
 			}
 			if how == "stop after a snapshot" {
-				writer.How = forestall.AtOnce
+				writer.How = forestall.FenceImmediate
 				b.Do(t, (*Driver).Fence, writer)
 			} else {
 				crash(t, writer)

@@ -14,7 +14,7 @@ func TestRejoinRestartsOnlyAStandbyThatFailsItsProbes(t *testing.T) {
 		return
 	}
 	d, ref := newDriver(t), install(t, "standby", forestall.Multi, "Type=exec")
-	ref.Tier, ref.How = forestall.Hot, forestall.AtOnce
+	ref.Tier, ref.How = forestall.Hot, forestall.FenceImmediate
 	rejoin := func() int {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

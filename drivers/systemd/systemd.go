@@ -117,7 +117,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	case err != nil:
 	case ref.Tier == forestall.Warm:
 		result.Message, err = "stopped and ready to start", d.standBy(ctx, ref, &r, u)
-	case u.active() && ref.How == forestall.AtOnce && !needsGate(ref.Spec) && d.ready.Check(ctx, ref, result.Address) != nil:
+	case u.active() && ref.How == forestall.FenceImmediate && !needsGate(ref.Spec) && d.ready.Check(ctx, ref, result.Address) != nil:
 		result.Message, err = "restarted, because it did not respond", d.killAndStart(ctx, ref, &r)
 	case u.active():
 		result.Message, err = "adopted without a restart", d.adopt(ctx, ref, &r, u)
@@ -224,7 +224,7 @@ func (d *Driver) awaitReady(ctx context.Context, ref drivers.Ref, r *record) err
 // stop closes the start gate, if there is one, and stops every process of the unit.
 func (d *Driver) stop(ctx context.Context, ref drivers.Ref, r *record) error {
 	grace := owned.Grace(ctx, time.Hour) // the unit's own TimeoutStopSec applies
-	if ref.How == forestall.AtOnce {
+	if ref.How == forestall.FenceImmediate {
 		grace = 0
 	}
 	if err := d.setGate(ctx, ref, r, false); err != nil {

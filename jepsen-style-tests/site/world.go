@@ -202,7 +202,7 @@ func (w *world) protected(ctx context.Context, g group) error {
 	}
 	environments := map[string]bool{}
 	for _, m := range r.GetGroup().GetResources() {
-		if m.GetPhase() == string(forestall.Steady) && m.GetHealth() != string(forestall.Broken) {
+		if m.GetPhase() == string(forestall.Steady) && m.GetHealth() != string(forestall.HealthFailed) {
 			environments[m.GetEnvironment()] = true
 		}
 	}

@@ -19,9 +19,9 @@ import (
 	"github.com/forestall/forestall/routing"
 )
 
-// ErrDeaf indicates that a target is unreachable. Until it responds again, Apply waits
+// ErrUnreachable indicates that a target is unreachable. Until it responds again, Apply waits
 // neither for it nor for the other targets of the same Sink.
-var ErrDeaf = errors.New("not responding")
+var ErrUnreachable = errors.New("not responding")
 
 // Place is an external target for one group's route. Its methods are never called
 // concurrently.
@@ -262,7 +262,7 @@ func (s *Sink) tend(ctx context.Context, followers []*follower) {
 		if ctx.Err() != nil {
 			return
 		}
-		if errors.Is(next.err, ErrDeaf) {
+		if errors.Is(next.err, ErrUnreachable) {
 			deaf = next.err
 		}
 		next.tried = next.route.Version

@@ -17,7 +17,7 @@ import (
 const maxAnswer = 4 << 20
 
 // errDeaf is that HAProxy could not be asked, as when it does not run.
-var errDeaf = fmt.Errorf("HAProxy is %w", follow.ErrDeaf)
+var errDeaf = fmt.Errorf("HAProxy is %w", follow.ErrUnreachable)
 
 // ask sends one line of commands, and returns all that HAProxy answers. Each line
 // has a connection of its own, so that it reaches the newest process.

@@ -34,7 +34,7 @@ func (c program) call(ctx context.Context, verb string, order []byte) ([]byte, e
 		return nil, fmt.Errorf("%s: %v: %s", verb, exit, line(errs.Bytes()))
 	}
 	if err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-		return nil, fmt.Errorf("%w: %w", follow.ErrDeaf, err)
+		return nil, fmt.Errorf("%w: %w", follow.ErrUnreachable, err)
 	}
 	return out.Bytes(), nil
 }
@@ -82,13 +82,13 @@ func (w web) call(ctx context.Context, verb string, order []byte) ([]byte, error
 		err = u.Err
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", follow.ErrDeaf, err)
+		return nil, fmt.Errorf("%w: %w", follow.ErrUnreachable, err)
 	}
 	defer resp.Body.Close()
 	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("%w: %w", follow.ErrDeaf, err)
+		return nil, fmt.Errorf("%w: %w", follow.ErrUnreachable, err)
 	case resp.StatusCode/100 != 2:
 		return nil, fmt.Errorf("%s: %s: %s", method, resp.Status, line(answer))
 	}

@@ -140,7 +140,7 @@ func (p *receiver) ask(ctx context.Context, verb string, r forestall.Route) (*fo
 	}
 	answer, err := p.call(ctx, verb, order)
 	if ctx.Err() != nil {
-		return nil, fmt.Errorf("%w within %v: %w", follow.ErrDeaf, within, ctx.Err())
+		return nil, fmt.Errorf("%w within %v: %w", follow.ErrUnreachable, within, ctx.Err())
 	}
 	if err != nil {
 		return nil, err

@@ -103,7 +103,7 @@ func TestAWebhookIsOrderedWithTheEpochAndRefusesAnOlderOne(t *testing.T) {
 		t.Errorf("got %+v", st)
 	}
 	server.Close()
-	if err := current.Apply(t.Context(), to(2, 6, 100)); !errors.Is(err, follow.ErrDeaf) || strings.Contains(err.Error(), "http://") {
+	if err := current.Apply(t.Context(), to(2, 6, 100)); !errors.Is(err, follow.ErrUnreachable) || strings.Contains(err.Error(), "http://") {
 		t.Errorf("one that is gone: %v", err)
 	}
 }
@@ -140,7 +140,7 @@ func TestAProgramIsGivenTheOrderAndItsStatusCounts(t *testing.T) {
 			t.Errorf("%s: it is shown as %s", script, name)
 		}
 	}
-	if _, err := (program{filepath.Join(dir, "none")}).call(t.Context(), apply, nil); !errors.Is(err, follow.ErrDeaf) {
+	if _, err := (program{filepath.Join(dir, "none")}).call(t.Context(), apply, nil); !errors.Is(err, follow.ErrUnreachable) {
 		t.Errorf("one that is not there: %v", err)
 	}
 }
@@ -249,7 +249,7 @@ func TestNobodyWaitsLongForASlowReceiver(t *testing.T) {
 			t.Errorf("one that hangs: %+v", st)
 		}
 		began = time.Now()
-		if err := s.Apply(ctx, to(1, 3, 100)); !errors.Is(err, follow.ErrDeaf) || time.Since(began) != 0 {
+		if err := s.Apply(ctx, to(1, 3, 100)); !errors.Is(err, follow.ErrUnreachable) || time.Since(began) != 0 {
 			t.Errorf("the next route waited %v for it: %v", time.Since(began), err)
 		}
 	})

@@ -214,7 +214,7 @@ func (p *name) exchange(ctx context.Context, k key, m *dns.Msg) (*dns.Msg, error
 	answer, _, err := c.ExchangeContext(ctx, m, p.Server)
 	switch {
 	case err != nil && answer == nil:
-		return nil, fmt.Errorf("%w: %w", follow.ErrDeaf, err)
+		return nil, fmt.Errorf("%w: %w", follow.ErrUnreachable, err)
 	case err != nil:
 		return nil, fmt.Errorf("key %s: %w; check that the DNS server has the same key and that both clocks are correct", k.name, err)
 	case answer.IsTsig() == nil: // the library verifies only a signature that is present

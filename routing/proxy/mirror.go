@@ -26,7 +26,7 @@ const (
 type mirror struct {
 	mu    sync.Mutex // guards what follows
 	now   int
-	since forestall.Copies
+	since forestall.MirrorStats
 }
 
 // answered is how a request went.
@@ -76,7 +76,7 @@ func (m *mirror) add(read, copied answered) {
 }
 
 // status is nil while there were no copies.
-func (m *mirror) status() *forestall.Copies {
+func (m *mirror) status() *forestall.MirrorStats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.since.Total == 0 {

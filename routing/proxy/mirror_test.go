@@ -11,12 +11,12 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func copiesOf(t *testing.T, p *Proxy, name string) forestall.Copies {
+func copiesOf(t *testing.T, p *Proxy, name string) forestall.MirrorStats {
 	t.Helper()
 	if c := counts(t, p, name).Copies; c != nil {
 		return *c
 	}
-	return forestall.Copies{}
+	return forestall.MirrorStats{}
 }
 
 func mirrorAt(address string) forestall.Endpoint {

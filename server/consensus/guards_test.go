@@ -614,11 +614,11 @@ func TestAFlippedBitIsFoundAndStopsTheServer(t *testing.T) {
 		if err := logs.GetLog(3, &raft.Log{}); err == nil {
 			t.Error("a damaged entry was returned as good")
 		}
-		if err := s.stop(); !errors.Is(err, ErrDoubtful) {
+		if err := s.stop(); !errors.Is(err, ErrPossiblyCorrupt) {
 			t.Errorf("Run ended with %v", err)
 		}
 		_, err := Open(Config{ID: s.id, Storage: Memory, Stores: s.stores, Log: slog.New(slog.DiscardHandler), Stream: newStream(t, c.net.Host("again"))})
-		if !errors.Is(err, ErrDoubtful) {
+		if !errors.Is(err, ErrPossiblyCorrupt) {
 			t.Errorf("Open on a damaged log: %v", err)
 		}
 	})
@@ -722,7 +722,7 @@ func TestTermAndVoteNeverGoBack(t *testing.T) {
 	if again.saved.term != 5 || again.saved.voteTerm != 5 || string(again.saved.voteFor) != "a" {
 		t.Errorf("read back %+v", again.saved)
 	}
-	if _, err := openVotes(disk, "s2"); err == nil || errors.Is(err, ErrDoubtful) {
+	if _, err := openVotes(disk, "s2"); err == nil || errors.Is(err, ErrPossiblyCorrupt) {
 		t.Errorf("another server's directory: %v", err)
 	}
 }
@@ -753,7 +753,7 @@ func TestADoubtfulDirectoryIsRefused(t *testing.T) {
 				}
 				cfg := Config{ID: s.id, Storage: Memory, Stores: s.stores, Log: slog.New(slog.DiscardHandler), Stream: newStream(t, c.net.Host("again"))}
 				damage(t, s.disk.InmemStore)
-				if _, err := Open(cfg); !errors.Is(err, ErrDoubtful) {
+				if _, err := Open(cfg); !errors.Is(err, ErrPossiblyCorrupt) {
 					t.Errorf("Open: %v", err)
 				}
 			})

@@ -52,7 +52,7 @@ func TestUndecodableEntryIsReportedAsDamage(t *testing.T) {
 	}), db.Close(), stores.openBolt(path))
 	defer stores.closers[1].Close()
 	s.inner = stores.Logs
-	if err := s.GetLog(12, &raft.Log{}); err == nil || !errors.Is(*failure, ErrDoubtful) {
+	if err := s.GetLog(12, &raft.Log{}); err == nil || !errors.Is(*failure, ErrPossiblyCorrupt) {
 		t.Errorf("an undecodable entry: %v, failure %v", err, *failure)
 	}
 }

@@ -57,7 +57,7 @@ func (s *Stores) open(cfg Config, fail func(error)) error {
 		return err
 	}
 	snapshots, err := openSnapshots(cfg.Dir, s.Stable, fail, cfg.Log)
-	if errors.Is(err, ErrDoubtful) { // what we know of them lies beside the vote
+	if errors.Is(err, ErrPossiblyCorrupt) { // what we know of them lies beside the vote
 		err = fmt.Errorf("%s: %w", cfg.file(), err)
 	}
 	s.Snapshots = snapshots

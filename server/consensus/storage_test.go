@@ -153,7 +153,7 @@ func TestATruncatedFileIsRefusedNotMapped(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Test(t, func(t *testing.T) {
-			if _, _, err := lone(t, dir, Bolt); !errors.Is(err, ErrDoubtful) {
+			if _, _, err := lone(t, dir, Bolt); !errors.Is(err, ErrPossiblyCorrupt) {
 				t.Errorf("%d of %d bytes: %v", size, len(whole), err)
 			}
 		})
@@ -181,7 +181,7 @@ func TestALogWithoutItsVoteIsInDoubtAndClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) { // which sees whatever still runs
-		if _, _, err := lone(t, dir, WAL); !errors.Is(err, ErrDoubtful) {
+		if _, _, err := lone(t, dir, WAL); !errors.Is(err, ErrPossiblyCorrupt) {
 			t.Errorf("%v", err)
 		}
 	})
@@ -235,7 +235,7 @@ func TestADamagedSnapshotIsDoneWithoutWhereTheLogHasItAll(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				node, stop, err := lone(t, dir, Bolt)
 				if n == 100 {
-					if !errors.Is(err, ErrDoubtful) || !strings.Contains(err.Error(), snaps[0]) {
+					if !errors.Is(err, ErrPossiblyCorrupt) || !strings.Contains(err.Error(), snaps[0]) {
 						t.Errorf("without %s: %v", tt.what, err)
 					}
 					return
@@ -459,7 +459,7 @@ func TestALogThatEndsBeforeWhatWasTakenOfItIsInDoubt(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		_, stop, err := lone(t, dir, Bolt)
-		if !errors.Is(err, ErrDoubtful) || !strings.Contains(err.Error(), "but a snapshot of it goes up to") {
+		if !errors.Is(err, ErrPossiblyCorrupt) || !strings.Contains(err.Error(), "but a snapshot of it goes up to") {
 			t.Errorf("%v", err)
 		}
 		if err == nil {

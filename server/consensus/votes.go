@@ -13,14 +13,14 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// ErrDoubtful is returned by Open if the server may have lost a vote or an
+// ErrPossiblyCorrupt is returned by Open if the server may have lost a vote or an
 // acknowledged entry. Rejoining under the same ID could violate Raft's safety
 // guarantees.
-var ErrDoubtful = errors.New("the stored Raft log or vote may be corrupt")
+var ErrPossiblyCorrupt = errors.New("the stored Raft log or vote may be corrupt")
 
 // doubt wraps a reason.
 func doubt(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", ErrDoubtful, fmt.Errorf(format, args...))
+	return fmt.Errorf("%w: %w", ErrPossiblyCorrupt, fmt.Errorf(format, args...))
 }
 
 // The keys by which raft asks for its term and vote, and ours, under which both

@@ -49,7 +49,7 @@ func (s *Store) View(state State, now time.Time) scheduler.View {
 	s.mu.Unlock()
 	nodes := s.ViewNodes(now)
 	v := s.ViewGroups(groups, now)
-	v.Nodes = make(map[forestall.NodeID]scheduler.NodeSeen, len(nodes))
+	v.Nodes = make(map[forestall.NodeID]scheduler.NodeObservation, len(nodes))
 	for n := range state.Nodes() {
 		if seen, known := nodes[n.ID]; known {
 			v.Nodes[n.ID] = seen
@@ -80,8 +80,8 @@ func (s *Store) Extend(v scheduler.View, groups []forestall.GroupID, now time.Ti
 	}
 }
 
-// Hurry marks groups for the next call of Urgent.
-func (s *Store) Hurry(groups ...forestall.GroupID) {
+// MarkUrgent marks groups for the next call of Urgent.
+func (s *Store) MarkUrgent(groups ...forestall.GroupID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, id := range groups {

@@ -15,12 +15,12 @@ func (s *Store) Models() []forestall.Model { return slices.Clone(s.ships) }
 // Model returns the record with which to register a learned model.
 func Model(l *consolidate.Shadow, origin string) (forestall.Model, error) {
 	parameters, err := l.Parameters()
-	return forestall.Model{Version: l.Version(), Standing: forestall.InShadow, Trained: l.Trained(), Origin: origin, Parameters: parameters}, err
+	return forestall.Model{Version: l.Version(), Standing: forestall.ModelShadow, Trained: l.Trained(), Origin: origin, Parameters: parameters}, err
 }
 
 // ScoringModel returns the record with which to register a scoring model in shadow mode.
 func ScoringModel(s *consolidate.Scorer, origin string) (m forestall.Model, err error) {
-	if m = (forestall.Model{Version: s.Name(), Standing: forestall.InShadow, Origin: origin}); s != nil {
+	if m = (forestall.Model{Version: s.Name(), Standing: forestall.ModelShadow, Origin: origin}); s != nil {
 		m.Trained = s.Trained
 		m.Parameters, err = json.Marshal(s)
 	}
@@ -35,7 +35,7 @@ func Acting(known []forestall.Model) string {
 		if m.Standing == forestall.Promoted && consolidate.IsScorer(m.Version) {
 			return m.Version
 		}
-		if m.Standing == forestall.Acts {
+		if m.Standing == forestall.ModelActive {
 			acting = m.Version
 		}
 	}

@@ -65,16 +65,16 @@ func calledAt(r *resource, of forestall.Suspicion) int {
 	return min(newest, last[len(last)-of.K]) / 10
 }
 
-// Needless returns how many false-positive moves a group's scores would have caused
+// FalsePositiveMoves returns how many false-positive moves a group's scores would have caused
 // since this server became leader.
-func (s *Store) Needless(id forestall.GroupID, now time.Time) forestall.NeedlessMoves {
+func (s *Store) FalsePositiveMoves(id forestall.GroupID, now time.Time) forestall.FalsePositiveMoves {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.calls[id]
 	if c == nil {
-		return forestall.NeedlessMoves{}
+		return forestall.FalsePositiveMoves{}
 	}
-	out := forestall.NeedlessMoves{Watched: forestall.Duration(now.Sub(c.since))}
+	out := forestall.FalsePositiveMoves{Watched: forestall.Duration(now.Sub(c.since))}
 	for i, at := range c.at {
 		out.At = append(out.At, forestall.ThresholdMoves{Percent: (i + 1) * apart, Moves: at.needless})
 	}

@@ -72,7 +72,7 @@ func TestAScoreCallsWhereThePlannerWouldMove(t *testing.T) {
 func TestAGroupsNeedlessMovesAreCountedByItsScores(t *testing.T) {
 	s := newStore(t)
 	at80 := func(now time.Time) int {
-		for _, m := range s.Needless("shop", now).At {
+		for _, m := range s.FalsePositiveMoves("shop", now).At {
 			if m.Percent == 80 {
 				return m.Moves
 			}
@@ -92,11 +92,11 @@ func TestAGroupsNeedlessMovesAreCountedByItsScores(t *testing.T) {
 			t.Error("counted as needless before the horizon ended")
 		}
 	}
-	if n := at80(now); n != 1 || s.Needless("shop", now).Watched.D() < 900*time.Second {
-		t.Errorf("%d needless moves at 80 %%: %+v", n, s.Needless("shop", now))
+	if n := at80(now); n != 1 || s.FalsePositiveMoves("shop", now).Watched.D() < 900*time.Second {
+		t.Errorf("%d needless moves at 80 %%: %+v", n, s.FalsePositiveMoves("shop", now))
 	}
 	s.Reset()
-	if n := s.Needless("shop", now); len(n.At) != 0 {
+	if n := s.FalsePositiveMoves("shop", now); len(n.At) != 0 {
 		t.Errorf("a new leader knows %+v", n)
 	}
 }

@@ -65,10 +65,10 @@ func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members
 	r.virtual, r.guest = m.VM.Domain != "", spec.GuestNode(m)
 	can := spec.Capabilities()
 	r.serial, r.holdsData, r.watched = can.SingleThreaded, can.HoldsData, can.FixedMembers
-	r.selfSufficient = r.watched && spec.WriterPolicy == forestall.Multi && !can.RoleCommands && (m.Carries() || m.Tier == forestall.Hot)
+	r.selfSufficient = r.watched && spec.WriterPolicy == forestall.Multi && !can.RoleCommands && (m.IsActive() || m.Tier == forestall.Hot)
 	l := spec.Listen
 	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass
-	if m.Carries() {
+	if m.IsActive() {
 		r.address = m.Address
 	}
 	if !r.holdsData {
@@ -166,7 +166,7 @@ func (r *reach) leaderHasPath() bool { return !r.connectedAt.IsZero() && !r.fire
 
 // observe adds the leader's and the clients' observations to seen, which holds the probe
 // results, and derives whether the resource is unreachable or isolated.
-func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
+func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time) {
 	g := s.groups[s.groupOf[r.observed.Resource]]
 	for _, n := range seen.PassingFrom {
 		r.setPath(n, true)
@@ -236,7 +236,7 @@ func (s *Store) observe(r *resource, seen *scheduler.Seen, now time.Time) {
 // withoutAgent corrects the observations of a listed member whose agent is not reporting.
 // reached is true if probes pass on another node. chronic is true if the failing probes never
 // passed, and already failed while that agent was reporting.
-func (r *resource) withoutAgent(seen *scheduler.Seen, reached, chronic bool) {
+func (r *resource) withoutAgent(seen *scheduler.Observation, reached, chronic bool) {
 	switch {
 	case reached && r.selfSufficient:
 		r.readyAt = seen.At

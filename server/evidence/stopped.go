@@ -13,7 +13,7 @@ func (r *resource) discardStopped(m forestall.Resource) {
 	}
 	justActivated := r.standby // unlike a timestamp, this needs no common clock
 	r.standby = m.Role == forestall.RoleStandby
-	if m.Carries() && m.Phase == forestall.Steady && r.observed.Running == "no" && (justActivated || r.observed.At.Before(m.PhaseSince)) {
+	if m.IsActive() && m.Phase == forestall.Steady && r.observed.Running == "no" && (justActivated || r.observed.At.Before(m.PhaseSince)) {
 		r.observed.Running = "unknown"
 	}
 }

@@ -159,7 +159,7 @@ func NewStore(reg prometheus.Registerer) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	ships := []forestall.Model{{Version: consolidate.ModelFor("", "").Version, Standing: forestall.Acts, Origin: origin}, second, trained}
+	ships := []forestall.Model{{Version: consolidate.ModelFor("", "").Version, Standing: forestall.ModelActive, Origin: origin}, second, trained}
 	s := &Store{learned: learned.Shadow(), ships: ships, metrics: metrics{
 		accepted: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "forestall_evidence_accepted_total", Help: "Number of evidence items accepted by the leader.",
@@ -229,16 +229,16 @@ type looks struct {
 	times    int
 }
 
-// Looked records how many times the planner has repeated its latest decision for a
+// SetRepeats records how many times the planner has repeated its latest decision for a
 // group. The count is for display and reaches the log only with the next decision.
-func (s *Store) Looked(g forestall.GroupID, d forestall.DecisionID, times int) {
+func (s *Store) SetRepeats(g forestall.GroupID, d forestall.DecisionID, times int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.looks[g] = looks{d, times}
 }
 
-// Looks returns the count recorded by Looked for a decision, or 0.
-func (s *Store) Looks(g forestall.GroupID, d forestall.DecisionID) int {
+// Repeats returns the count recorded by Looked for a decision, or 0.
+func (s *Store) Repeats(g forestall.GroupID, d forestall.DecisionID) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if l := s.looks[g]; l.decision == d {
@@ -247,9 +247,9 @@ func (s *Store) Looks(g forestall.GroupID, d forestall.DecisionID) int {
 	return 0
 }
 
-// Reborn discards a resource's evidence from before its restart at the given time, so
+// Restarted discards a resource's evidence from before its restart at the given time, so
 // that the new process is not scored on the old one's behaviour.
-func (s *Store) Reborn(id forestall.ResourceID, at time.Time) {
+func (s *Store) Restarted(id forestall.ResourceID, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r := s.resources[id]; r != nil {

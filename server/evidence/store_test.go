@@ -557,7 +557,7 @@ func TestARestartedResourceIsNotJudgedByItsLastLife(t *testing.T) {
 	report(s, "east-1", at(1), leak(at(1), 0.99))
 	s.Report("east-1", at(1), nil, []forestall.Observed{{Resource: "shop-1", Running: "no", At: at(1)}}, nil)
 	s.Tick(shop, at(1))
-	s.Reborn("shop-1", at(2))
+	s.Restarted("shop-1", at(2))
 	report(s, "east-1", at(3), leak(at(1), 0.99)) // it was on its way
 	s.Report("east-1", at(3), nil, []forestall.Observed{{Resource: "shop-1", Running: "no", At: at(1)}}, nil)
 	s.Tick(shop, at(3))
@@ -577,7 +577,7 @@ func TestARestartedResourceIsNotJudgedByItsLastLife(t *testing.T) {
 
 func TestAProbeSpeaksOfTheLifeInWhichItAsked(t *testing.T) {
 	s := newStore(t)
-	s.Reborn("shop-1", at(2))
+	s.Restarted("shop-1", at(2))
 	timedOut := func(second int) forestall.Evidence {
 		e := probe(at(second), 1)
 		e.Measure, e.Unit = 1.5, "seconds"
@@ -623,11 +623,11 @@ func TestWhatCameBackByItselfIsNotJudgedByItsLastLifeEither(t *testing.T) {
 
 func TestWhatAnOperationWaitsForIsKeptUntilItDoesNot(t *testing.T) {
 	s := newStore(t)
-	s.Waits("op", "soak")
+	s.SetWaiting("op", "soak")
 	if got := s.Waiting("op"); got != "soak" {
 		t.Errorf("waits for %q", got)
 	}
-	s.Waits("op", "")
+	s.SetWaiting("op", "")
 	if got := s.Waiting("op"); got != "" {
 		t.Errorf("waits for %q still", got)
 	}
@@ -675,7 +675,7 @@ func TestALearnedModelRunsInShadow(t *testing.T) {
 	promoted := state{shop.resources, s.Models()}
 	promoted.models[1].Standing = forestall.Promoted
 	other := promoted.models[1] // newer, and the same but for its name
-	other.Version, other.Standing, other.Since = "learned/b", forestall.InShadow, noon
+	other.Version, other.Standing, other.Since = "learned/b", forestall.ModelShadow, noon
 	other.Parameters = bytes.Replace(other.Parameters, []byte(sc.Shadow.Model), []byte(other.Version), 1)
 	unreadable := forestall.Model{Version: "learned/c", Parameters: []byte(`{"experts":[{}]}`), Since: noon.Add(time.Hour)}
 	promoted.models = append(promoted.models, unreadable, other)

@@ -7,8 +7,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Waits records, for display, why an operation is waiting. An empty why clears it.
-func (s *Store) Waits(id forestall.OperationID, why string) {
+// SetWaiting records, for display, why an operation is waiting. An empty why clears it.
+func (s *Store) SetWaiting(id forestall.OperationID, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if why == "" {

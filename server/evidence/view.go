@@ -57,11 +57,11 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 				r = &resource{owner: m.Node, toldAt: now}
 				s.resources[m.ID] = r
 			}
-			if r.scoredAt.IsZero() && m.Health == forestall.Unwell {
+			if r.scoredAt.IsZero() && m.Health == forestall.HealthDegraded {
 				r.elevatedAt = now
 			}
 			if m.Health != forestall.Unknown {
-				r.wasDegraded = m.Health == forestall.Unwell
+				r.wasDegraded = m.Health == forestall.HealthDegraded
 			}
 			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > gone })
 			r.discardStopped(m)
@@ -70,14 +70,14 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 			}
 			r.describe(m, spec, members)
 			r.reserved = m.Role == forestall.RoleStandby && m.Tier == forestall.Cold && spec.Process != nil
-			j := job{group: g.Spec.ID, carries: m.Carries(), in: consolidate.Input{
+			j := job{group: g.Spec.ID, carries: m.IsActive(), in: consolidate.Input{
 				Resource: m.ID, Kind: spec.Kind, Workload: spec.Workload, Horizon: spec.Policy.Horizon.D(), Now: now,
 				Learned: models.Learned, Promoted: models.Promoted, Scorer: models.Scorer, Candidates: models.Candidates, Anomaly: models.Anomaly,
 			}}
 			j.in.Deadlines = r.deadlines(state, g.Spec, now)
 			j.in.Shared = s.sharedSymptoms(m.ID, now)
 			j.coolDown, j.suspicion, j.clear = spec.Policy.CoolDown.D(), spec.Policy.Suspicion, spec.Policy.Clear
-			if m.Health == forestall.Broken {
+			if m.Health == forestall.HealthFailed {
 				j.failed = m.HealthSince
 			}
 			if idle, newest := r.idleness(j.in, j.carries); r.idle.covers(&idle) {
@@ -268,7 +268,7 @@ func (s *Store) failing(r *resource, now time.Time) (failing, passing []forestal
 }
 
 func (s *Store) emptyView(resources int) scheduler.View {
-	v := scheduler.View{Scores: make(map[forestall.ResourceID]scheduler.Score, resources), Seen: make(map[forestall.ResourceID]scheduler.Seen, resources)}
+	v := scheduler.View{Scores: make(map[forestall.ResourceID]scheduler.Score, resources), Seen: make(map[forestall.ResourceID]scheduler.Observation, resources)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v.Activation, v.Since = maps.Clone(s.activated), s.since
@@ -293,7 +293,7 @@ func (s *Store) viewGroup(v *scheduler.View, group forestall.GroupID, now time.T
 			v.Scores[id] = r.integers()
 		}
 		failing, passing, newest := s.failing(r, now)
-		seen := scheduler.Seen{
+		seen := scheduler.Observation{
 			Running: r.observed.Running, Ready: r.observed.Ready, ReadyAt: r.readyAt, Why: r.observed.ReadyWhy,
 			FailingFrom: failing, PassingFrom: passing, FailingSince: r.failingSince, At: newest,
 			Probed: r.probed, Passed: r.passed, Avoided: avoided[id], DataSize: max(0, r.observed.DataSize),

@@ -7,7 +7,7 @@ import (
 )
 
 // AddressChanges enables SetAddress.
-const AddressChanges Rules = 6
+const AddressChanges FeatureVersion = 6
 
 // EventResourceAddress is the kind of event that SetAddress emits.
 const EventResourceAddress = "resource.address"

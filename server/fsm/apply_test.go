@@ -326,7 +326,7 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 		"a token for another role":             {UseToken{ID: "t-1", Hash: bytes.Repeat([]byte{1}, 32), Role: "server", By: "e3"}, forestall.ErrPermissionDenied, "not server"},
 		"a token that is not there":            {DeleteToken{"x"}, forestall.ErrUnknown, "x"},
 		"the removal of no resource":           {RemoveResource{Resource: "x"}, forestall.ErrUnknown, "x"},
-		"a transition of no resource":          {Transition{Resource: "x", Trigger: T4}, forestall.ErrUnknown, "x"},
+		"a transition of no resource":          {Transition{Resource: "x", Trigger: TriggerDegrade}, forestall.ErrUnknown, "x"},
 		"a transition without trigger":         {Transition{Resource: "shop-1"}, forestall.ErrRefused, "unknown trigger"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -339,7 +339,7 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 			r.carrier("shop", "shop-1", "e1")
 			r.standby("shop", "shop-2", "w1")
 			r.standby("shop", "shop-3", "w1")
-			r.must(Transition{Resource: "shop-3", Trigger: T3})
+			r.must(Transition{Resource: "shop-3", Trigger: TriggerUnready})
 			r.standby("lb", "lb-1", "w2")
 			r.must(StartOperation{operation("retire", forestall.Deprovision, "lb", "lb-1", "")}, PutEnvironment{Environment: forestall.Environment{ID: "south"}})
 			far := spec("far", forestall.Multi)
@@ -349,9 +349,9 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 			r.standby("shop", "shop-4", "e2")
 			o := operation("second", forestall.PreProvision, "shop", "", "")
 			r.must(StartOperation{o}, AdvanceOperation{ID: "second", From: "first", To: "b", Destination: "shop-4"},
-				Transition{Resource: "shop-4", Trigger: T11, Operation: "second", Epoch: 2}, Transition{Resource: "shop-4", Trigger: T11, Operation: "second", Epoch: 2},
+				Transition{Resource: "shop-4", Trigger: TriggerActivate, Operation: "second", Epoch: 2}, Transition{Resource: "shop-4", Trigger: TriggerActivate, Operation: "second", Epoch: 2},
 				EndOperation{ID: "second", State: forestall.Succeeded})
-			r.health("shop-4", T7)
+			r.health("shop-4", TriggerFail)
 			r.must(PutToken{forestall.JoinToken{ID: "t-1", Hash: bytes.Repeat([]byte{1}, 32), Role: "agent", ExpiresAt: noon.Add(time.Hour)}})
 			err := r.do(ActorPlanner, c.do)
 			if !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.says) {
@@ -497,7 +497,7 @@ func TestAGroupIsUnderMaintenanceInTheWindowsOfItsFile(t *testing.T) {
 	s.Policy.Maintenance = []forestall.Window{{Start: at.Format("15:04"), End: at.Add(time.Hour).Format("15:04")}}
 	r.setSpec(s)
 	r.carrier("shop", "shop-1", "w1")
-	fails := Transition{Resource: "shop-1", Trigger: T7, Reason: "its process set is gone", Hard: true}
+	fails := Transition{Resource: "shop-1", Trigger: TriggerFail, Reason: "its process set is gone", Hard: true}
 	for _, c := range []struct {
 		at   time.Time
 		held bool
@@ -562,8 +562,8 @@ func BenchmarkApply64Commands(b *testing.B) {
 	flip := [2]Request{{Actor: ActorLeader}, {Actor: ActorLeader}}
 	for i := range 64 {
 		id := forestall.ResourceID(fmt.Sprintf("shop-%02d", i))
-		flip[0].Commands = append(flip[0].Commands, Transition{Resource: id, Trigger: T4})
-		flip[1].Commands = append(flip[1].Commands, Transition{Resource: id, Trigger: T5})
+		flip[0].Commands = append(flip[0].Commands, Transition{Resource: id, Trigger: TriggerDegrade})
+		flip[1].Commands = append(flip[1].Commands, Transition{Resource: id, Trigger: TriggerClear})
 	}
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {

@@ -128,7 +128,7 @@ func (b Backup) Describe() forestall.Snapshot {
 		all := s.ResourcesOf(g.Spec.ID)
 		one := forestall.SnapshotGroup{ID: g.Spec.ID, Epoch: g.Epoch, Resources: len(all)}
 		for _, r := range all {
-			if r.Carries() {
+			if r.IsActive() {
 				one.Carriers = append(one.Carriers, fmt.Sprintf("%s on %s", r.ID, r.Node))
 			}
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 // Capacity enables host providers, the standby optimiser and environment spend limits.
-const Capacity Rules = 5
+const Capacity FeatureVersion = 5
 
 func needsCapacity(c Command) bool {
 	switch c := c.(type) {
@@ -153,7 +153,7 @@ func (s State) Spending(e forestall.Environment) Spending {
 
 // Reserve reports whether r is, or is becoming, a standby.
 func Reserve(r forestall.Resource) bool {
-	return !r.Carries() && r.Phase != forestall.Quarantine && r.Phase != forestall.Retiring
+	return !r.IsActive() && r.Phase != forestall.Quarantine && r.Phase != forestall.Retiring
 }
 
 // Blocks describes the limit that an additional hourly cost would exceed, or returns "".

@@ -26,7 +26,7 @@ const maxJournal = 1 << 14
 // Mark identifies a state for ChangedSince, without keeping its records in memory.
 type Mark struct {
 	journal *journal
-	rules   Rules
+	rules   FeatureVersion
 	lift    uint64
 }
 

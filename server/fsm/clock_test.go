@@ -22,7 +22,7 @@ func TestALeaderWhoseClockWasFarAheadBarsNothingOfTheNextLeaders(t *testing.T) {
 			r.at = noon.Add(ahead) // a leader from the future moves the group, and flaps are seen
 			move := operation("move", forestall.Switchover, "shop", "shop-1", "shop-2")
 			r.must(StartOperation{move}, EndOperation{ID: "move", State: forestall.FailedOperation, Moved: true},
-				Transition{Resource: "shop-2", Trigger: T4}, Transition{Resource: "shop-2", Trigger: T5, HoldDown: r.at.Add(time.Minute), ReadyAt: r.at},
+				Transition{Resource: "shop-2", Trigger: TriggerDegrade}, Transition{Resource: "shop-2", Trigger: TriggerClear, HoldDown: r.at.Add(time.Minute), ReadyAt: r.at},
 				LatchStorm{forestall.Storm{Environment: "west", Reason: "x"}}, RecordDecision{forestall.Decision{ID: "d-1", Group: "shop"}})
 			half := operation("half", forestall.Switchover, "filler", "", "")
 			half.Kind, half.Destination = forestall.Drill, "filler-01"
@@ -49,13 +49,13 @@ func TestALeaderWhoseClockWasFarAheadBarsNothingOfTheNextLeaders(t *testing.T) {
 			}
 
 			// What is ready now can be activated now.
-			r.must(Transition{Resource: "shop-1", Trigger: T7, Hard: true},
+			r.must(Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true},
 				StartOperation{func() forestall.Operation {
 					o := operation("fail", forestall.Failover, "shop", "shop-1", "shop-2")
 					o.RequestedBy = "alice"
 					return o
 				}()},
-				Transition{Resource: "shop-2", Trigger: T11, Operation: "fail", Epoch: g.Epoch, ReadyAt: r.at})
+				Transition{Resource: "shop-2", Trigger: TriggerActivate, Operation: "fail", Epoch: g.Epoch, ReadyAt: r.at})
 			if again := thawedBy(t, r.s); again.Digest() != r.s.Digest() {
 				t.Error("a snapshot of it is another state")
 			}
@@ -151,7 +151,7 @@ func TestAHoldDownThatCannotBeDoubledIsNotCutShort(t *testing.T) {
 	r.carrier("shop", "shop-1", "e1")
 	r.at = r.at.Add(time.Hour)
 	until := r.at.Add(24 * time.Hour)
-	r.must(Transition{Resource: "shop-1", Trigger: T4}, Transition{Resource: "shop-1", Trigger: T5, HoldDown: until})
+	r.must(Transition{Resource: "shop-1", Trigger: TriggerDegrade}, Transition{Resource: "shop-1", Trigger: TriggerClear, HoldDown: until})
 	r.at = r.at.Add(-time.Minute)
 	r.must(EndAlert{Name: "x"})
 	if x := r.resource("shop-1"); !x.HoldDownUntil.Equal(until) {

@@ -179,9 +179,9 @@ func word[T ~string](field string, v T, words ...T) error {
 
 func checkTransition(c Transition) error {
 	return errors.Join(
-		word("trigger", c.Trigger, T1, T2, T3, T4, T5, T6, T7, T8, T9, T10, T11, T12, T13, T14, T15, T16, T17, T18, T19),
+		word("trigger", c.Trigger, TriggerAdd, TriggerReady, TriggerUnready, TriggerDegrade, TriggerClear, TriggerExpire, TriggerFail, TriggerDrain, TriggerFence, TriggerQuarantine, TriggerActivate, TriggerShiftTraffic, TriggerFenceFailed, TriggerRejoin, TriggerRetire, TriggerFailback, TriggerRecover, TriggerAbort, TriggerRollBack),
 		word("role", c.Role, forestall.RoleNone, forestall.RoleStandby, forestall.RoleServing, forestall.RoleWriter),
-		word("health", c.Health, forestall.Healthy, forestall.Unwell, forestall.Broken, forestall.Unknown),
+		word("health", c.Health, forestall.Healthy, forestall.HealthDegraded, forestall.HealthFailed, forestall.Unknown),
 		word("phase", c.Phase, forestall.Steady, forestall.Provisioning, forestall.Activating, forestall.Draining, forestall.Fencing, forestall.Quarantine, forestall.Retiring, forestall.Baseline),
 		word("tier", c.Tier, forestall.Cold, forestall.Warm, forestall.Hot),
 		checkProof(c.Proof))
@@ -210,8 +210,8 @@ func checkOutcome(o *forestall.Outcome) error {
 	return word("outcome", o.Label, forestall.Verified, forestall.Refuted, forestall.Censored)
 }
 
-func checkStanding(s forestall.Standing) error {
-	return word("standing", s, forestall.Acts, forestall.InShadow, forestall.Promoted)
+func checkStanding(s forestall.ModelRole) error {
+	return word("standing", s, forestall.ModelActive, forestall.ModelShadow, forestall.Promoted)
 }
 
 func checkHold(mode forestall.Mode, scope forestall.ScopeKind) error {
@@ -429,7 +429,7 @@ func decodeLease(w *wire.Lease) LeaseOver {
 	return LeaseOver{w.GetEpoch(), time.Duration(w.GetIdleNs()), forestall.ResourceID(w.GetWithheld())}
 }
 
-func encodeReached(list []Reached) []*wire.Reached {
+func encodeReached(list []FlushedPosition) []*wire.Reached {
 	out := make([]*wire.Reached, len(list))
 	for i, r := range list {
 		out[i] = &wire.Reached{Resource: string(r.Resource), Position: encodePosition(r.Position)}
@@ -437,14 +437,14 @@ func encodeReached(list []Reached) []*wire.Reached {
 	return out
 }
 
-func decodeReached(list []*wire.Reached) (out []Reached) {
+func decodeReached(list []*wire.Reached) (out []FlushedPosition) {
 	for _, r := range list {
-		out = append(out, Reached{forestall.ResourceID(r.Resource), decodePosition(r.Position)})
+		out = append(out, FlushedPosition{forestall.ResourceID(r.Resource), decodePosition(r.Position)})
 	}
 	return out
 }
 
-func encodeSynchrony(s forestall.Synchrony) *wire.Synchrony {
+func encodeSynchrony(s forestall.SyncSet) *wire.Synchrony {
 	w := &wire.Synchrony{K: int32(s.K)} //nolint:gosec // Apply refuses more than there are members
 	for _, m := range s.Members {
 		w.Members = append(w.Members, string(m))
@@ -452,8 +452,8 @@ func encodeSynchrony(s forestall.Synchrony) *wire.Synchrony {
 	return w
 }
 
-func decodeSynchrony(w *wire.Synchrony) forestall.Synchrony {
-	s := forestall.Synchrony{K: int(w.GetK())}
+func decodeSynchrony(w *wire.Synchrony) forestall.SyncSet {
+	s := forestall.SyncSet{K: int(w.GetK())}
 	for _, m := range w.GetMembers() {
 		s.Members = append(s.Members, forestall.ResourceID(m))
 	}
@@ -481,7 +481,7 @@ func decoded[C Command](c C, errs ...error) (Command, error) {
 func decodeCommand(w *wire.Command) (Command, error) {
 	switch b := w.Body.(type) {
 	case *wire.Command_InitCluster:
-		c := InitCluster{b.InitCluster.Id, time.Duration(b.InitCluster.LeaseTtlNs), Rules(b.InitCluster.Rules)}
+		c := InitCluster{b.InitCluster.Id, time.Duration(b.InitCluster.LeaseTtlNs), FeatureVersion(b.InitCluster.Rules)}
 		return decoded(c, c.Rules.known())
 	case *wire.Command_PutEnvironment:
 		e, err := record[forestall.Environment](b.PutEnvironment.Environment)
@@ -624,7 +624,7 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		m := b.RestoreSnapshot
 		return RestoreSnapshot{m.Id, int(m.Parts), m.Sha256, m.Reason}, nil
 	case *wire.Command_NoteHoldings:
-		h, err := record[Holdings](b.NoteHoldings.Holdings)
+		h, err := record[Inventory](b.NoteHoldings.Holdings)
 		errs := []error{err}
 		for _, s := range h.Specs {
 			errs = append(errs, checkGroup(s))

@@ -107,7 +107,7 @@ func full(c Command) Command {
 func fill(v reflect.Value, n *int) {
 	*n++
 	switch v.Interface().(type) {
-	case Rules:
+	case FeatureVersion:
 		v.SetUint(uint64(Newest))
 		return
 	case time.Time:
@@ -163,12 +163,12 @@ func fill(v reflect.Value, n *int) {
 
 var words = map[reflect.Type]string{
 	reflect.TypeFor[forestall.RemedyResult]():   string(forestall.RemedyCured),
-	reflect.TypeFor[Trigger]():                  string(T7),
+	reflect.TypeFor[Trigger]():                  string(TriggerFail),
 	reflect.TypeFor[Proof]():                    string(ProofLease),
 	reflect.TypeFor[HostState]():                string(HostRequested),
 	reflect.TypeFor[MoveState]():                string(MoveRunning),
 	reflect.TypeFor[forestall.Role]():           string(forestall.RoleServing),
-	reflect.TypeFor[forestall.Health]():         string(forestall.Broken),
+	reflect.TypeFor[forestall.Health]():         string(forestall.HealthFailed),
 	reflect.TypeFor[forestall.Phase]():          string(forestall.Fencing),
 	reflect.TypeFor[forestall.Tier]():           string(forestall.Warm),
 	reflect.TypeFor[forestall.Mode]():           string(forestall.Kill),
@@ -176,7 +176,7 @@ var words = map[reflect.Type]string{
 	reflect.TypeFor[forestall.OperationKind]():  string(forestall.Failback),
 	reflect.TypeFor[forestall.OperationState](): string(forestall.Undone),
 	reflect.TypeFor[forestall.OutcomeLabel]():   string(forestall.Censored),
-	reflect.TypeFor[forestall.Standing]():       string(forestall.Promoted),
+	reflect.TypeFor[forestall.ModelRole]():      string(forestall.Promoted),
 	reflect.TypeFor[forestall.WriterPolicy]():   string(forestall.Multi),
 	reflect.TypeFor[forestall.Disposition]():    string(forestall.Stop),
 }
@@ -296,7 +296,7 @@ func busy(t testing.TB) *replica {
 		RecordDecision{forestall.Decision{ID: "d-2", Group: "shop", At: noon, Planner: "plan/1", Class: "steady", Snapshot: json.RawMessage(`{"b":2}`)}},
 		RecordDecision{forestall.Decision{ID: "d-1", Group: "shop", At: noon, Planner: "plan/1", Class: "predicted"}},
 		PutToken{forestall.JoinToken{ID: "t-1", Hash: bytes.Repeat([]byte{9}, 32), Role: "agent", ExpiresAt: noon.Add(time.Hour)}},
-		PutModel{forestall.Model{Version: "learned/a", Standing: forestall.InShadow, Parameters: []byte{1, 2}}},
+		PutModel{forestall.Model{Version: "learned/a", Standing: forestall.ModelShadow, Parameters: []byte{1, 2}}},
 		RecordAlarm{forestall.Alarm{ID: "a-1", Group: "shop", Resource: "shop-1", At: noon, By: []string{"learned/a"}, Outcome: &forestall.Outcome{Label: forestall.Censored}}})
 	o := operation("op-1", forestall.Switchover, "shop", "shop-1", "shop-2")
 	o.RequestedBy = "alice"
@@ -399,8 +399,8 @@ func TestNothingIsEncodedThatWouldStopTheServers(t *testing.T) {
 
 func TestASnapshotIsTheWholeState(t *testing.T) {
 	r := busy(t)
-	r.health("db-1", T4)
-	r.must(Transition{Resource: "db-1", Trigger: T5, HoldDown: noon.Add(time.Hour)})
+	r.health("db-1", TriggerDegrade)
+	r.must(Transition{Resource: "db-1", Trigger: TriggerClear, HoldDown: noon.Add(time.Hour)})
 	var a, b, c bytes.Buffer
 	if err := errors.Join(r.s.Snapshot(&a), r.s.Snapshot(&b)); err != nil {
 		t.Fatal(err)

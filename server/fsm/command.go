@@ -41,25 +41,25 @@ type Trigger string
 
 // Transition triggers. The table in transitions.go defines what each may change.
 const (
-	T1  Trigger = "T1"  // a resource is added (AddResource)
-	T2  Trigger = "T2"  // a standby becomes ready
-	T3  Trigger = "T3"  // a standby is no longer ready
-	T4  Trigger = "T4"  // healthy to degraded
-	T5  Trigger = "T5"  // degraded to healthy
-	T6  Trigger = "T6"  // evidence expires, so health is unknown
-	T7  Trigger = "T7"  // a resource fails
-	T8  Trigger = "T8"  // draining starts
-	T9  Trigger = "T9"  // fencing starts after draining
-	T10 Trigger = "T10" // fencing is confirmed and quarantine starts
-	T11 Trigger = "T11" // activation starts or completes
-	T12 Trigger = "T12" // traffic shifts (PutRoute)
-	T13 Trigger = "T13" // fencing starts in a failover
-	T14 Trigger = "T14" // a resource leaves quarantine
-	T15 Trigger = "T15" // a resource is retired
-	T16 Trigger = "T16" // a failback starts (StartOperation)
-	T17 Trigger = "T17" // an unknown or failed resource recovers
-	T18 Trigger = "T18" // provisioning or activation fails
-	T19 Trigger = "T19" // a step is rolled back
+	TriggerAdd          Trigger = "T1"  // a resource is added (AddResource)
+	TriggerReady        Trigger = "T2"  // a standby becomes ready
+	TriggerUnready      Trigger = "T3"  // a standby is no longer ready
+	TriggerDegrade      Trigger = "T4"  // healthy to degraded
+	TriggerClear        Trigger = "T5"  // degraded to healthy
+	TriggerExpire       Trigger = "T6"  // evidence expires, so health is unknown
+	TriggerFail         Trigger = "T7"  // a resource fails
+	TriggerDrain        Trigger = "T8"  // draining starts
+	TriggerFence        Trigger = "T9"  // fencing starts after draining
+	TriggerQuarantine   Trigger = "T10" // fencing is confirmed and quarantine starts
+	TriggerActivate     Trigger = "T11" // activation starts or completes
+	TriggerShiftTraffic Trigger = "T12" // traffic shifts (PutRoute)
+	TriggerFenceFailed  Trigger = "T13" // fencing starts in a failover
+	TriggerRejoin       Trigger = "T14" // a resource leaves quarantine
+	TriggerRetire       Trigger = "T15" // a resource is retired
+	TriggerFailback     Trigger = "T16" // a failback starts (StartOperation)
+	TriggerRecover      Trigger = "T17" // an unknown or failed resource recovers
+	TriggerAbort        Trigger = "T18" // provisioning or activation fails
+	TriggerRollBack     Trigger = "T19" // a step is rolled back
 )
 
 // Proof is the kind of evidence that a former writer can no longer write (safety rule
@@ -82,7 +82,7 @@ type (
 	InitCluster struct {
 		ID       string
 		LeaseTTL time.Duration
-		Rules    Rules // ignored unless higher than the current version
+		Rules    FeatureVersion // ignored unless higher than the current version
 	}
 	// PutEnvironment creates or replaces an environment. A non-zero IfIndex must match the
 	// stored index.
@@ -157,7 +157,7 @@ type (
 		Lease    LeaseOver          `json:",omitzero"` // required for T10 with ProofLease
 		// Compared lists the standbys' flushed positions after the writer was fenced,
 		// including that of the standby being promoted (T11 of a failover).
-		Compared []Reached `json:",omitempty"`
+		Compared []FlushedPosition `json:",omitempty"`
 	}
 	// RemoveResource deletes a retiring resource, completing T15. Operation is empty for a
 	// baseline instance whose rollout has already ended.
@@ -281,7 +281,7 @@ type (
 	OrderSync struct {
 		Group  forestall.GroupID
 		Epoch  uint64 // must equal the group's epoch
-		Next   forestall.Synchrony
+		Next   forestall.SyncSet
 		Broken bool // the writer was using an unexpected set, so earlier guarantees are void
 	}
 	// SettleSync confirms the change begun by [OrderSync].
@@ -289,7 +289,7 @@ type (
 		Group forestall.GroupID
 		Order uint64
 		From  forestall.Position
-		Have  []Reached
+		Have  []FlushedPosition
 	}
 	// NoteEpoch records an epoch that a node has seen but the servers have no record of.
 	// This follows a break-glass promotion or a loss of server state.
@@ -331,7 +331,7 @@ type (
 	// node from recovery. AcceptGroup adopts the reported inventories as a group's state.
 	NoteHoldings struct {
 		Node     forestall.NodeID
-		Holdings Holdings
+		Holdings Inventory
 	}
 	// WaiveNode stops waiting for a lost node's inventory.
 	WaiveNode struct {

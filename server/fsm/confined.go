@@ -1,4 +1,4 @@
 package fsm
 
 // ConfinedGroups enables the spec field confined.
-const ConfinedGroups Rules = 6
+const ConfinedGroups FeatureVersion = 6

@@ -16,7 +16,7 @@ import (
 // until the delegation has ended (docs/adr/0311).
 
 // Delegations enables the delegation of cross-site groups.
-const Delegations Rules = 6
+const Delegations FeatureVersion = 6
 
 // DelegatedEpochs is the number of epochs that the datacenter may use.
 const DelegatedEpochs = 1_000_000
@@ -105,7 +105,7 @@ func (s State) delegate(g forestall.Group) string {
 		s.NeedsRemoteStandby(g, g.Sync.Held) || s.NeedsRemoteStandby(g, g.Sync.Ordered) {
 		return ""
 	}
-	spare := func(r forestall.Resource) bool { return !r.Carries() && s.sameSite(r, active[0]) }
+	spare := func(r forestall.Resource) bool { return !r.IsActive() && s.sameSite(r, active[0]) }
 	elsewhere := func(r forestall.Resource) bool { return r.Phase != forestall.Steady || !s.sameSite(r, active[0]) }
 	if !slices.ContainsFunc(s.ResourcesOf(g.Spec.ID), spare) || slices.ContainsFunc(active, elsewhere) {
 		return ""
@@ -152,8 +152,8 @@ func (s State) WantedDelegation(g forestall.Group, now time.Time) Command {
 	site := s.delegate(g)
 	var serves, responds bool
 	for _, r := range s.ResourcesOf(g.Spec.ID) {
-		if (r.Health == forestall.Healthy || r.Health == forestall.Unwell) && s.DatacenterOf(r.Environment) == cmp.Or(d.Datacenter, site) {
-			serves, responds = serves || r.Carries(), true
+		if (r.Health == forestall.Healthy || r.Health == forestall.HealthDegraded) && s.DatacenterOf(r.Environment) == cmp.Or(d.Datacenter, site) {
+			serves, responds = serves || r.IsActive(), true
 		}
 	}
 	// If all members there are down but the servers are not, the recall spares the operator from
@@ -259,7 +259,7 @@ func (t *tx) acceptPoweredOff(g *forestall.Group, o *forestall.Operation) {
 // revoke ends d without knowing what its datacenter has done with it.
 func (t *tx) revoke(g *forestall.Group, d Delegation) {
 	t.delegations.del(string(d.Group))
-	g.Taken, g.Sync.Held, g.Sync.Settled = max(g.Taken, d.Epoch+DelegatedEpochs), forestall.Synchrony{}, false
+	g.Taken, g.Sync.Held, g.Sync.Settled = max(g.Taken, d.Epoch+DelegatedEpochs), forestall.SyncSet{}, false
 	g.Route.Version += DelegatedEpochs // routers there may have a route of any delegated epoch
 	if writers(*g) == forestall.Multi {
 		g.Epoch = g.NextEpoch()

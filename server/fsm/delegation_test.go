@@ -52,21 +52,21 @@ func TestDelegationBlocksChangesOfWriterAndSynchronousSet(t *testing.T) {
 	r.refused(t, blocked, ExportGroups{Group: "db", To: "east"})
 	r.must(EndDelegation{Group: "db", Index: d.Index}) // not recalled
 
-	order := OrderSync{Group: "db", Epoch: d.Epoch, Next: forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"db-2"}}}
+	order := OrderSync{Group: "db", Epoch: d.Epoch, Next: forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"db-2"}}}
 	r.must(order)
 	if d, _ := r.s.Delegated("db"); !d.Recalled || r.group("db").Sync.Index != 0 {
 		t.Errorf("an order must only recall the delegation: %+v, %+v", d, r.group("db").Sync)
 	}
 	r.refused(t, blocked, order)
 
-	r.health("db-1", T7)
+	r.health("db-1", TriggerFail)
 	r.must(StartOperation{operation("restart", forestall.Restart, "db", "db-1", "")})
 	r.refused(t, blocked, CommitEpoch{Operation: "restart", Epoch: d.Epoch + 1})
 	r.must(EndOperation{ID: "restart", State: forestall.Cancelled}, StartOperation{operation("op", forestall.Failover, "db", "db-1", "db-2")})
 	r.must(EndDelegation{Group: "db", Index: d.Index - 1}) // of an earlier delegation
-	r.refused(t, blocked, r.order("db-1", T13))
+	r.refused(t, blocked, r.order("db-1", TriggerFenceFailed))
 	r.must(EndDelegation{Group: "db", Index: d.Index})
-	r.must(r.order("db-1", T13))
+	r.must(r.order("db-1", TriggerFenceFailed))
 }
 
 func TestOnlyPoweredOffDatacenterRevokesDelegation(t *testing.T) {
@@ -115,14 +115,14 @@ func TestAssumedGroupIsForgottenOnlyAsReturned(t *testing.T) {
 
 	first := east.assumedState()
 	log.must(ReturnGroup{first})
-	east.health("db-1", T7)
+	east.health("db-1", TriggerFail)
 	if err := east.do(ActorLeader, ForgetAssumed{Group: "db", Returned: first.Revision}); !errors.Is(err, forestall.ErrConflict) {
 		t.Fatalf("forgetting a changed group returned %v", err)
 	}
 	east.must(SetHold{Hold: forestall.Hold{Mode: forestall.Maintenance, Scope: forestall.ScopeGroup, Name: "db", Actor: "ann", Reason: "test"}})
 	second := east.assumedState()
 	log.must(ReturnGroup{second})
-	if err := log.do(ActorLeader, ReturnGroup{first}); !errors.Is(err, forestall.ErrConflict) || log.resource("db-1").Health != forestall.Broken || len(log.s.Holds()) != 1 {
+	if err := log.do(ActorLeader, ReturnGroup{first}); !errors.Is(err, forestall.ErrConflict) || log.resource("db-1").Health != forestall.HealthFailed || len(log.s.Holds()) != 1 {
 		t.Errorf("a delayed return gave %v and %+v", err, log.resource("db-1"))
 	}
 	east.must(ForgetAssumed{Group: "db", Returned: second.Revision, Synced: log.s.Index()})

@@ -53,14 +53,14 @@ func (t *tx) abandon(g *forestall.Group, old forestall.Operation, why string) {
 	rejoin := slices.ContainsFunc(old.Steps, func(st forestall.StepRecord) bool { return st.Name == "rejoin" })
 	switch d, _ := t.Resource(old.Destination); {
 	case d.Phase == forestall.Activating && writers(*g) == forestall.Single: // it may have accepted writes
-		t.force(d, T18, forestall.Broken, forestall.Fencing, why)
+		t.force(d, TriggerAbort, forestall.HealthFailed, forestall.Fencing, why)
 	case d.Phase == forestall.Activating:
-		t.force(d, T19, d.Health, forestall.Steady, why)
+		t.force(d, TriggerRollBack, d.Health, forestall.Steady, why)
 	case d.Phase != forestall.Provisioning || d.Role != forestall.RoleNone:
 	case rejoin: // it holds data from before the operation
-		t.force(d, T18, forestall.Broken, forestall.Quarantine, why)
+		t.force(d, TriggerAbort, forestall.HealthFailed, forestall.Quarantine, why)
 	default:
-		t.force(d, T15, d.Health, forestall.Retiring, why)
+		t.force(d, TriggerRetire, d.Health, forestall.Retiring, why)
 	}
 	t.end(g, old, EndOperation{ID: old.ID, State: forestall.Cancelled, Error: why})
 }
@@ -91,14 +91,14 @@ func (t *tx) claimManual(g forestall.Group, o *forestall.Operation, replaced for
 		}
 	}
 	source, _ := t.Resource(o.Source)
-	if (active || o.Source != "" && !o.NoReturn) && (source.Group != o.Group || !source.Carries()) {
+	if (active || o.Source != "" && !o.NoReturn) && (source.Group != o.Group || !source.IsActive()) {
 		return no("guard source: %q is not an active instance of %s", o.Source, o.Group)
 	}
 	if d, _ := t.Resource(o.Destination); d.Group != o.Group || !Promotable(d) || writers(g) == forestall.Multi && !standby(d) {
 		return no("guard destination: %q is not a resource of %s that can be promoted", o.Destination, o.Group)
 	}
-	if source.Carries() && source.Health != forestall.Broken {
-		t.force(source, T7, forestall.Broken, source.Phase, "manual failover by "+o.RequestedBy)
+	if source.IsActive() && source.Health != forestall.HealthFailed {
+		t.force(source, TriggerFail, forestall.HealthFailed, source.Phase, "manual failover by "+o.RequestedBy)
 	}
 	for _, r := range t.ResourcesOf(o.Group) {
 		if r.ID == o.Source || r.ID == o.Destination || r.Phase == forestall.Fencing {
@@ -155,7 +155,7 @@ func (s State) MayActivate(o forestall.Operation, r forestall.Resource, now time
 
 func (s State) healthyEnough(o forestall.Operation, r forestall.Resource) error {
 	tolerated := o.Kind == forestall.Failover || s.urgent(o) || s.Has(Availability) && o.RequestedBy != ActorPlanner && o.Kind != forestall.Rollout
-	if r.Health != forestall.Healthy && (r.Health != forestall.Unwell || !tolerated) {
+	if r.Health != forestall.Healthy && (r.Health != forestall.HealthDegraded || !tolerated) {
 		return no("guard health: %s is %s; wait until it is healthy", r.ID, r.Health)
 	}
 	return nil
@@ -182,13 +182,13 @@ func (s State) Stalled(o forestall.Operation, now time.Time) bool {
 	return now.Sub(o.Steps[max(i, 0)].Began) > stalledAfter
 }
 
-// Heir reports whether r is a synchronous standby of a primary that has failed or was
+// IsOrphanedSyncStandby reports whether r is a synchronous standby of a primary that has failed or was
 // fenced. It may be promoted although it cannot replicate, and so never reports ready.
-func (s State) Heir(r forestall.Resource) bool {
+func (s State) IsOrphanedSyncStandby(r forestall.Resource) bool {
 	if r.Role != forestall.RoleStandby || r.Phase != forestall.Steady && r.Phase != forestall.Provisioning {
 		return false
 	}
 	g, _ := s.Group(r.Group)
 	primary, _ := s.Resource(g.Sync.Writer)
-	return slices.Contains(g.Sync.Held.Members, r.ID) && (primary.Health == forestall.Broken || !primary.Carries())
+	return slices.Contains(g.Sync.Held.Members, r.ID) && (primary.Health == forestall.HealthFailed || !primary.IsActive())
 }

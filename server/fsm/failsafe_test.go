@@ -27,11 +27,13 @@ func (r *replica) suspend(on bool) SuspendFailsafe {
 	return SuspendFailsafe{Group: "db", Epoch: r.group("db").Epoch, Suspend: on}
 }
 
-func (r *replica) told() string { return r.s.Told(r.resource("db-1"), r.group("db").Epoch) }
+func (r *replica) told() string {
+	return r.s.ControlLossPolicy(r.resource("db-1"), r.group("db").Epoch)
+}
 
 func TestSuspendedFailsafeIsProofOnlyAfterWriterConfirms(t *testing.T) {
 	r := failsafePair(t)
-	r.health("db-2", T7)
+	r.health("db-2", TriggerFail)
 	before := r.index
 	r.must(r.suspend(true))
 	suspended := r.index
@@ -39,11 +41,11 @@ func TestSuspendedFailsafeIsProofOnlyAfterWriterConfirms(t *testing.T) {
 		t.Errorf("the writer is told %s", r.told())
 	}
 	r.confirm(before)
-	if r.s.Withholds(r.resource("db-1"), "") == nil {
+	if r.s.CheckStopsWithoutGrants(r.resource("db-1"), "") == nil {
 		t.Error("lease expiry is proof although the writer may still follow failsafe")
 	}
 	r.must(r.s.Unconfirmed(r.resource("db-1"), suspended))
-	if err := r.s.Withholds(r.resource("db-1"), ""); err != nil {
+	if err := r.s.CheckStopsWithoutGrants(r.resource("db-1"), ""); err != nil {
 		t.Error(err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Federated enables federation.
-const Federated Rules = 5
+const Federated FeatureVersion = 5
 
 // RoleDatacenter is the role of a join token for another cluster or a witness.
 const RoleDatacenter = "datacenter"

@@ -20,8 +20,8 @@ func (t *tx) putGrant(tok forestall.JoinToken) error {
 	switch {
 	case !slices.Contains([]string{forestall.TokenAPI, forestall.TokenSignIn, forestall.TokenSession}, tok.Role):
 		return badField("role", tok.Role, "use api, sign-in or session")
-	case !slices.Contains(forestall.Accesses, tok.Grant.Access):
-		return badField("role", tok.Grant.Access, "use one of "+strings.Join(forestall.Accesses, ", "))
+	case !slices.Contains(forestall.UserRoles, tok.Grant.Access):
+		return badField("role", tok.Grant.Access, "use one of "+strings.Join(forestall.UserRoles, ", "))
 	case len(tok.Hash) != sha256.Size:
 		return badField("hash", fmt.Sprintf("%d bytes", len(tok.Hash)), "send the SHA-256 of the secret")
 	}

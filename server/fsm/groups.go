@@ -141,7 +141,7 @@ func (t *tx) unfitRelease(spec forestall.GroupSpec) (forestall.Resource, bool) {
 	}
 	for _, r := range t.ResourcesOf(spec.ID) {
 		r.Artifact = now.Spec.For(r).Process.Artifact
-		if r.Carries() && r.Health != forestall.Broken && r.Artifact != "" && r.Artifact != spec.Process.Artifact {
+		if r.IsActive() && r.Health != forestall.HealthFailed && r.Artifact != "" && r.Artifact != spec.Process.Artifact {
 			return r, true
 		}
 	}
@@ -225,7 +225,7 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	switch {
 	case !slices.Contains(dispositions, c.Disposition):
 		return badField("disposition", string(c.Disposition), fmt.Sprintf("use one of %v", dispositions))
-	case g.Deleting && (c.Disposition == forestall.Stop && HandsBack(running) == "" || c.Disposition == HandsBack(running)):
+	case g.Deleting && (c.Disposition == forestall.Stop && HandBackMode(running) == "" || c.Disposition == HandBackMode(running)):
 		return nil // it is on its way
 	case g.Operation != "" && !(running.NoReturn && c.Disposition == forestall.Release):
 		return t.busy(g, "delete group %s", c.ID)
@@ -238,7 +238,7 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	}
 	switch {
 	case running.ID == "":
-	case t.automatic() && HandsBack(running) != "": // it has handed back the last
+	case t.automatic() && HandBackMode(running) != "": // it has handed back the last
 		t.end(&g, running, EndOperation{ID: running.ID, State: forestall.Succeeded})
 	default:
 		t.end(&g, running, EndOperation{ID: running.ID, State: forestall.Cancelled, Error: "the remaining resources were released instead"})
@@ -283,10 +283,10 @@ func whereabouts(rs []forestall.Resource) string {
 
 var dispositions = []forestall.Disposition{forestall.Refuse, forestall.Stop, forestall.Release, forestall.HandBack, forestall.HandBackAlone}
 
-// HandsBack returns HandBack or HandBackAlone if o is an operation that stops managing
+// HandBackMode returns HandBack or HandBackAlone if o is an operation that stops managing
 // its group's resources, and "" otherwise. The disposition is stored as the name of
 // the first step.
-func HandsBack(o forestall.Operation) forestall.Disposition {
+func HandBackMode(o forestall.Operation) forestall.Disposition {
 	if len(o.Steps) > 0 {
 		switch how := forestall.Disposition(o.Steps[0].Name); how {
 		case forestall.HandBack, forestall.HandBackAlone:

@@ -157,11 +157,11 @@ const (
 	ReactiveBudget   Budget = "reactive"   // 10 % of the fleet's resources, at least 1; not enforced from ConcurrentRecovery on
 )
 
-// Draws returns the budget that o counts against. Automatic predictive operations use
+// BudgetFor returns the budget that o counts against. Automatic predictive operations use
 // the predictive budget, and automatic failovers use the reactive budget. Manual
 // operations and in-place restarts use none. An operation awaiting approval counts
 // only once it is approved.
-func Draws(o forestall.Operation) Budget {
+func BudgetFor(o forestall.Operation) Budget {
 	switch {
 	case o.RequestedBy != ActorPlanner:
 		return NoBudget
@@ -189,7 +189,7 @@ func (s State) BudgetOf(b Budget, env forestall.EnvironmentID) (fleet, domain Bu
 	}
 	for _, id := range s.unended.all("") {
 		o, _ := s.Operation(id)
-		if o.State == forestall.AwaitingApproval || Draws(o) != b || s.Stalled(o, s.now) {
+		if o.State == forestall.AwaitingApproval || BudgetFor(o) != b || s.Stalled(o, s.now) {
 			continue
 		}
 		fleet.Used++
@@ -212,7 +212,7 @@ func (s State) Domain(o forestall.Operation) forestall.EnvironmentID {
 
 // withinBudget checks the state as it is, the operation o in it.
 func (s State) withinBudget(o forestall.Operation) error {
-	b := Draws(o)
+	b := BudgetFor(o)
 	if b == NoBudget || b == ReactiveBudget && s.Has(ConcurrentRecovery) {
 		return nil
 	}
@@ -229,7 +229,7 @@ func (s State) withinBudget(o forestall.Operation) error {
 
 // calm refuses predictive moves out of or into a domain in storm mode.
 func (s State) calm(o forestall.Operation) error {
-	if Draws(o) != PredictiveBudget || o.Kind == forestall.PreProvision && s.Has(ConcurrentRecovery) {
+	if BudgetFor(o) != PredictiveBudget || o.Kind == forestall.PreProvision && s.Has(ConcurrentRecovery) {
 		return nil
 	}
 	envs := []forestall.EnvironmentID{s.Domain(o)}
@@ -286,7 +286,7 @@ func checkEpoch(g forestall.Group, epoch uint64) error {
 func (s State) carriers(g forestall.GroupID) int {
 	n := 0
 	for _, r := range s.ResourcesOf(g) {
-		if r.Carries() {
+		if r.IsActive() {
 			n++
 		}
 	}

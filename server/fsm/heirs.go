@@ -15,7 +15,7 @@ const lostTogether = 10 * time.Second
 // ready: a synchronous one (see Heir), or an asynchronous one whose data loss is accepted.
 // flushing tells whether r has kept up with the primary's log, however far its replay lags.
 func (s State) Successor(r forestall.Resource, flushing bool) bool {
-	return s.Heir(r) || s.asyncHeir(r, flushing)
+	return s.IsOrphanedSyncStandby(r) || s.asyncHeir(r, flushing)
 }
 
 // asyncHeir reports whether r is an asynchronous standby that worked until its primary
@@ -34,6 +34,6 @@ func (s State) asyncHeir(r forestall.Resource, flushing bool) bool {
 	op, _ := s.Operation(g.Operation)
 	return slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool {
 		primary := m.Role == forestall.RoleWriter || op.Kind == forestall.Failover && op.Source == m.ID
-		return primary && m.Health == forestall.Broken && (flushing || r.Health != forestall.Broken || m.HealthSince.Sub(r.HealthSince) <= lostTogether)
+		return primary && m.Health == forestall.HealthFailed && (flushing || r.Health != forestall.HealthFailed || m.HealthSince.Sub(r.HealthSince) <= lostTogether)
 	})
 }

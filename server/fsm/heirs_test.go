@@ -18,11 +18,11 @@ func TestUnreadyAsynchronousStandbyIsASuccessorWhileItFlushes(t *testing.T) {
 		r.setSpec(s)
 		r.carrier("db", "db-1", "e1")
 		r.standby("db", "db-2", "w1")
-		r.must(Transition{Resource: "db-2", Trigger: T3, Phase: forestall.Provisioning})
+		r.must(Transition{Resource: "db-2", Trigger: TriggerUnready, Phase: forestall.Provisioning})
 		if r.s.Successor(r.resource("db-2"), true) {
 			t.Error("it is a successor although the primary works")
 		}
-		r.health("db-1", T7)
+		r.health("db-1", TriggerFail)
 		for _, flushing := range []bool{true, false} {
 			if got := r.s.Successor(r.resource("db-2"), flushing); got != (consent && flushing) {
 				t.Errorf("consent %v, flushing %v: successor %v", consent, flushing, got)

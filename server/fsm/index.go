@@ -167,7 +167,7 @@ func (s State) ResourcesIn(ids []forestall.GroupID) iter.Seq[forestall.Resource]
 }
 
 func (s *State) indexOutcome(o forestall.Operation) {
-	if o.Foretold() && o.Source != "" && o.Outcome == nil && o.State.Final() {
+	if o.SourceWasPredicted() && o.Source != "" && o.Outcome == nil && o.State.Final() {
 		s.unlabelled.put(string(o.ID), o.ID)
 	} else {
 		s.unlabelled.del(string(o.ID))

@@ -24,9 +24,9 @@ func (r *replica) scope(siteOnly bool) SetLeaseScope {
 }
 
 func (r *replica) startFencing() {
-	r.health("db-1", T7)
+	r.health("db-1", TriggerFail)
 	r.must(StartOperation{operation("op", forestall.Failover, "db", "db-1", "db-2")})
-	r.must(r.order("db-1", T13))
+	r.must(r.order("db-1", TriggerFenceFailed))
 }
 
 func TestRemoteMemberIsNoProofUnderSiteScope(t *testing.T) {

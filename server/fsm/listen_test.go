@@ -7,7 +7,7 @@ import (
 )
 
 func TestListenChangePublishesRoute(t *testing.T) {
-	for rules, want := range map[Rules]uint64{Availability - 1: 0, Availability: 2} {
+	for rules, want := range map[FeatureVersion]uint64{Availability - 1: 0, Availability: 2} {
 		r, s := newReplica(t), spec("db", forestall.Single)
 		r.world()
 		r.must(PutGroup{Spec: s})

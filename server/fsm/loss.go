@@ -74,8 +74,8 @@ func (s State) Members(r forestall.Resource) []forestall.Resource {
 	return all
 }
 
-// Told returns the control-loss policy to send to writer r for the given epoch.
-func (s State) Told(r forestall.Resource, epoch uint64) string {
+// ControlLossPolicy returns the control-loss policy to send to writer r for the given epoch.
+func (s State) ControlLossPolicy(r forestall.Resource, epoch uint64) string {
 	g, _ := s.Group(r.Group)
 	if r.Role != forestall.RoleWriter || epoch != g.Epoch || mayLose(g) == forestall.Fence {
 		return forestall.Fence
@@ -122,10 +122,10 @@ func (s State) askable(r forestall.Resource) bool {
 	return true
 }
 
-// Withholds returns nil if writer r must stop at lease expiry once the agent of member
+// CheckStopsWithoutGrants returns nil if writer r must stop at lease expiry once the agent of member
 // m stops giving it peer lease grants. Otherwise the error explains why r may keep
 // writing.
-func (s State) Withholds(r forestall.Resource, m forestall.ResourceID) error {
+func (s State) CheckStopsWithoutGrants(r forestall.Resource, m forestall.ResourceID) error {
 	g, _ := s.Group(r.Group)
 	switch mayLose(g) {
 	case forestall.Fence:

@@ -22,7 +22,7 @@ func (r *replica) confirm(index uint64) {
 
 // isOver is the end of the lease of db-1 as the leader's clock has it.
 func (r *replica) isOver(withheld forestall.ResourceID) Transition {
-	away := r.order("db-1", T10)
+	away := r.order("db-1", TriggerQuarantine)
 	away.Proof, away.Lease = ProofLease, LeaseOver{Epoch: r.group("db").Epoch, Idle: time.Minute, Withheld: withheld}
 	return away
 }
@@ -57,8 +57,8 @@ func TestTheEndOfALeaseProvesNothingWhileTheWriterMayGoOnByPromises(t *testing.T
 		after := r.s
 		for _, s := range []State{before, after} {
 			r.s = s
-			r.health("db-1", T7)
-			r.must(StartOperation{operation("op", forestall.Failover, "db", "db-1", "db-2")}, r.order("db-1", T13))
+			r.health("db-1", TriggerFail)
+			r.must(StartOperation{operation("op", forestall.Failover, "db", "db-1", "db-2")}, r.order("db-1", TriggerFenceFailed))
 			if s.Index() == before.Index() {
 				r.refused(t, "joined db after", r.isOver("db-3"))
 			}
@@ -70,7 +70,7 @@ func TestTheEndOfALeaseProvesNothingWhileTheWriterMayGoOnByPromises(t *testing.T
 		r := begin(t)
 		r.withPolicy(forestall.KeepWriting)
 		r.refused(t, "keeps writing", r.isOver("db-2"))
-		away := r.order("db-1", T10)
+		away := r.order("db-1", TriggerQuarantine)
 		away.Proof = ProofSelfFence
 		r.must(away)
 	})
@@ -81,7 +81,7 @@ func TestAWriterMayDoWhatItWasToldUntilItConfirmsThatItKnowsBetter(t *testing.T)
 	told := func(want, may string) {
 		t.Helper()
 		db := r.resource("db-1")
-		if got := r.s.Told(db, db.Epoch); got != want {
+		if got := r.s.ControlLossPolicy(db, db.Epoch); got != want {
 			t.Errorf("it is told %q, and should be %q", got, want)
 		}
 		if got := mayLose(r.group("db")); got != may {
@@ -130,7 +130,7 @@ func TestAResourceThatComesBackUnderItsNameIsAnother(t *testing.T) {
 	o := operation("again", forestall.PreProvision, "db", "", "")
 	o.RequestedBy = "setup"
 	r.must(StartOperation{o}, AddResource{forestall.Resource{ID: "db-2", Group: "db", Node: "w1", Tier: forestall.Hot}, "again"})
-	if err := r.s.Withholds(r.resource("db-1"), "db-2"); err == nil {
+	if err := r.s.CheckStopsWithoutGrants(r.resource("db-1"), "db-2"); err == nil {
 		t.Error("the writer asks the host before it, which may promise still")
 	}
 }

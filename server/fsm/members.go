@@ -41,7 +41,7 @@ func (t *tx) withdrawUnlisted(spec forestall.GroupSpec) error {
 	for _, surplus := range []bool{false, true} {
 		for _, r := range t.ResourcesOf(spec.ID) {
 			m, listed := spec.Member(r)
-			if !r.Carries() || listed && !(surplus && m.Standby && !t.moving(g) && t.carriers(spec.ID) > spec.WithDefaults().Instances) {
+			if !r.IsActive() || listed && !(surplus && m.Standby && !t.moving(g) && t.carriers(spec.ID) > spec.WithDefaults().Instances) {
 				continue
 			}
 			t.unroute(r)

@@ -119,23 +119,23 @@ func (g *gambler) walk(group forestall.Group) []Command {
 		return Transition{Resource: r, Trigger: tr, Operation: o.ID, Epoch: epoch, Proof: ProofGone, ReadyAt: g.s.now, Address: "10.0.0.9:1"}
 	}
 	e := group.Epoch
-	fence := []Command{at(e, o.Source, T8), at(e, o.Source, T9), at(e, o.Source, T10)}
+	fence := []Command{at(e, o.Source, TriggerDrain), at(e, o.Source, TriggerFence), at(e, o.Source, TriggerQuarantine)}
 	if o.Kind == forestall.Failover {
-		fence = []Command{at(e, o.Source, T13), at(e, o.Source, T10)}
+		fence = []Command{at(e, o.Source, TriggerFenceFailed), at(e, o.Source, TriggerQuarantine)}
 	}
 	all := fence
 	source, _ := g.s.Resource(o.Source)
 	switch {
 	case o.State == forestall.AwaitingApproval:
 		return []Command{ApproveOperation{ID: o.ID, Actor: "alice"}}
-	case slices.Contains(movers, o.Kind) && source.Health == forestall.Broken:
+	case slices.Contains(movers, o.Kind) && source.Health == forestall.HealthFailed:
 		return []Command{AdvanceOperation{ID: o.ID, From: o.Step, To: "fence", Escalate: true}}
 	case !slices.Contains(activators, o.Kind) && o.Kind != forestall.Deprovision:
 		return []Command{EndOperation{ID: o.ID, State: forestall.Succeeded}}
 	case o.State == forestall.Undoing:
-		back := at(e, o.Destination, T19).(Transition)
+		back := at(e, o.Destination, TriggerRollBack).(Transition)
 		back.Role = forestall.RoleStandby
-		undo := []Command{at(e, o.Source, T19), back, EndOperation{ID: o.ID, State: forestall.Undone}}
+		undo := []Command{at(e, o.Source, TriggerRollBack), back, EndOperation{ID: o.ID, State: forestall.Undone}}
 		if g.chance(50) {
 			return undo[:1]
 		}
@@ -145,13 +145,13 @@ func (g *gambler) walk(group forestall.Group) []Command {
 		if r == "" {
 			r = o.Destination
 		}
-		return []Command{at(e, r, T15), RemoveResource{r, o.ID}, EndOperation{ID: o.ID, State: forestall.Succeeded}}
+		return []Command{at(e, r, TriggerRetire), RemoveResource{r, o.ID}, EndOperation{ID: o.ID, State: forestall.Succeeded}}
 	case slices.Contains(movers, o.Kind) && g.chance(20):
-		return []Command{Transition{Resource: o.Source, Trigger: T7, Hard: true}, AdvanceOperation{ID: o.ID, From: o.Step, To: "fence", Escalate: true}}
+		return []Command{Transition{Resource: o.Source, Trigger: TriggerFail, Hard: true}, AdvanceOperation{ID: o.ID, From: o.Step, To: "fence", Escalate: true}}
 	case o.Source == "":
 		all = nil
 	}
-	all = append(slices.Clone(all), CommitEpoch{o.ID, e + 1, ProofGone, forestall.Position{}}, at(e+1, o.Destination, T11), at(e+1, o.Destination, T11),
+	all = append(slices.Clone(all), CommitEpoch{o.ID, e + 1, ProofGone, forestall.Position{}}, at(e+1, o.Destination, TriggerActivate), at(e+1, o.Destination, TriggerActivate),
 		PutRoute{Route: forestall.Route{Group: group.Spec.ID, Version: group.Route.Version + 1, Epoch: e + 1, Endpoints: []forestall.Endpoint{{Resource: o.Destination, Address: "a:1", Weight: 100}}}, Operation: o.ID},
 		EndOperation{ID: o.ID, State: forestall.Succeeded, Moved: true})
 	if o.Kind == forestall.PreProvision && o.Destination == "" {
@@ -161,7 +161,7 @@ func (g *gambler) walk(group forestall.Group) []Command {
 				made = r.ID
 			}
 		}
-		return []Command{at(e, made, T2), EndOperation{ID: o.ID, State: forestall.Succeeded}}
+		return []Command{at(e, made, TriggerReady), EndOperation{ID: o.ID, State: forestall.Succeeded}}
 	}
 	if g.chance(30) { // only part of the way
 		return all[:rapid.IntRange(1, len(all)).Draw(g.t, "part")]
@@ -194,7 +194,7 @@ func (g *gambler) start(group forestall.Group) Command {
 func (g *gambler) route(group forestall.Group) Command {
 	route := forestall.Route{Group: group.Spec.ID, Version: group.Route.Version + 1, Epoch: g.epoch(group)}
 	for _, r := range g.s.ResourcesOf(group.Spec.ID) {
-		if r.Carries() || g.chance(5) {
+		if r.IsActive() || g.chance(5) {
 			route.Endpoints = append(route.Endpoints, forestall.Endpoint{Resource: r.ID, Address: "a:1", Weight: pick(g.t, "weight", 0, 50, 100)})
 		}
 	}
@@ -344,7 +344,7 @@ func invariants(before, after State) error {
 	for r := range before.Resources() {
 		g, ok := after.Group(r.Group)
 		_, there := after.Resource(r.ID)
-		if ok && !there && !g.Deleting && writers(g) == forestall.Single && (r.Carries() || r.Phase == forestall.Activating || r.Phase == forestall.Fencing) {
+		if ok && !there && !g.Deleting && writers(g) == forestall.Single && (r.IsActive() || r.Phase == forestall.Activating || r.Phase == forestall.Fencing) {
 			return fmt.Errorf("%s of %s may still write, and is forgotten", r.ID, r.Group)
 		}
 	}
@@ -385,7 +385,7 @@ func invariants(before, after State) error {
 		// A stalled failover counts again when the clock is set back. None may start then.
 		started := slices.ContainsFunc(after.RunningOperations(), func(o forestall.Operation) bool {
 			was, _ := before.Operation(o.ID)
-			return Draws(o) == b && o.State != forestall.AwaitingApproval && (Draws(was) != b || was.State == forestall.AwaitingApproval)
+			return BudgetFor(o) == b && o.State != forestall.AwaitingApproval && (BudgetFor(was) != b || was.State == forestall.AwaitingApproval)
 		})
 		if fleet, _ := after.BudgetOf(b, "east"); fleet.Used > 1 && (started || b == PredictiveBudget) || fleet.Limit != 1 {
 			return fmt.Errorf("%s budget: %+v", b, fleet)
@@ -398,10 +398,10 @@ func invariants(before, after State) error {
 func writersOf(g forestall.Group, s State) error {
 	var may []forestall.ResourceID
 	for _, r := range s.ResourcesOf(g.Spec.ID) {
-		if r.Carries() || r.Phase == forestall.Activating || r.Phase == forestall.Fencing {
+		if r.IsActive() || r.Phase == forestall.Activating || r.Phase == forestall.Fencing {
 			may = append(may, r.ID)
 		}
-		if r.Carries() && r.Role != carrierRole(g) {
+		if r.IsActive() && r.Role != carrierRole(g) {
 			return fmt.Errorf("%s is %s in a group of policy %s", r.ID, r.Role, g.Spec.WriterPolicy)
 		}
 	}

@@ -34,12 +34,12 @@ func (t *tx) putModel(c PutModel) error {
 		t.models.put(m.Version, m)
 		t.emit(EventModelAdded, info, about, shown(m), "model %s added: %s, %s", m.Version, m.Standing, m.Origin)
 		return nil
-	case m.Standing == forestall.Acts && t.cluster.Rules >= ScoringModels && !t.automatic():
+	case m.Standing == forestall.ModelActive && t.cluster.Rules >= ScoringModels && !t.automatic():
 		t.useModel(old, m.Reason)
 		return nil
 	case m.Standing == old.Standing:
 		return nil
-	case old.Standing == forestall.Acts:
+	case old.Standing == forestall.ModelActive:
 		return no("%s is the base scoring model and cannot be promoted or demoted", m.Version)
 	}
 	if m.Standing == forestall.Promoted {
@@ -63,12 +63,12 @@ func (t *tx) putModel(c PutModel) error {
 // useModel makes m compute the Failure Score and puts all other models in shadow mode.
 func (t *tx) useModel(m forestall.Model, reason string) {
 	for _, other := range t.models.list("") {
-		if other.Standing != forestall.InShadow && other.Version != m.Version {
+		if other.Standing != forestall.ModelShadow && other.Version != m.Version {
 			t.demote(other, "replaced by "+m.Version)
 		}
 	}
-	if m.Standing != forestall.Acts {
-		m.Standing, m.Merit = forestall.Acts, nil
+	if m.Standing != forestall.ModelActive {
+		m.Standing, m.Merit = forestall.ModelActive, nil
 		t.stand(m, reason)
 		t.emit(EventModelPromoted, warning, forestall.Event{}, shown(m), "%s now computes the Failure Score: %s", m.Version, reason)
 	}
@@ -90,7 +90,7 @@ func (t *tx) mayPromote(m forestall.Model) error {
 }
 
 func (t *tx) demote(m forestall.Model, reason string) {
-	m.Standing, m.Merit = forestall.InShadow, nil
+	m.Standing, m.Merit = forestall.ModelShadow, nil
 	t.stand(m, reason)
 	t.emit(EventModelDemoted, warning, forestall.Event{}, shown(m), "%s no longer contributes to the Failure Score: %s", m.Version, reason)
 }
@@ -110,7 +110,7 @@ func (t *tx) stand(m forestall.Model, reason string) {
 func (t *tx) forgetModel() {
 	var oldest forestall.Model
 	for _, m := range t.models.list("") {
-		if m.Standing == forestall.InShadow && (oldest.Version == "" || m.Since.Before(oldest.Since)) {
+		if m.Standing == forestall.ModelShadow && (oldest.Version == "" || m.Since.Before(oldest.Since)) {
 			oldest = m
 		}
 	}

@@ -27,14 +27,14 @@ func TestAModelGetsASayByAPersonAndByWhatItDidHere(t *testing.T) {
 		"no better than what acts":   {"ann", promote(newer, &forestall.Promotion{Known: 20, Least: 800, Bar: 800}), "not significantly higher"},
 		"one that nobody knows":      {"ann", promote("learned/c", &earned), "not run in shadow"},
 		"the one that makes a score": {"ann", promote("baseline/1", &earned), "base scoring model"},
-		"what makes the score rests": {"ann", PutModel{forestall.Model{Version: "baseline/1", Standing: forestall.InShadow}}, "base scoring model"},
+		"what makes the score rests": {"ann", PutModel{forestall.Model{Version: "baseline/1", Standing: forestall.ModelShadow}}, "base scoring model"},
 		"a better one":               {"ann", promote(newer, &earned), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t)
-			r.must(PutModel{forestall.Model{Version: "baseline/1", Standing: forestall.Acts}},
-				PutModel{forestall.Model{Version: "learned/a", Standing: forestall.InShadow, Merit: &earned, Actor: "eve"}},
-				PutModel{forestall.Model{Version: newer, Standing: forestall.InShadow}})
+			r.must(PutModel{forestall.Model{Version: "baseline/1", Standing: forestall.ModelActive}},
+				PutModel{forestall.Model{Version: "learned/a", Standing: forestall.ModelShadow, Merit: &earned, Actor: "eve"}},
+				PutModel{forestall.Model{Version: newer, Standing: forestall.ModelShadow}})
 			if m, _ := r.s.Model("learned/a"); m.Merit != nil || m.Actor != "" || !m.Since.Equal(r.at) {
 				t.Fatalf("new, it is %+v", m)
 			}
@@ -47,11 +47,11 @@ func TestAModelGetsASayByAPersonAndByWhatItDidHere(t *testing.T) {
 			}
 			a, _ := r.s.Model("learned/a")
 			b, _ := r.s.Model(newer)
-			if err == nil && (a.Standing != forestall.InShadow || a.Merit != nil || b.Standing != forestall.Promoted || b.Actor != "ann" || *b.Merit != earned) ||
-				err != nil && (a.Standing != forestall.Promoted || b.Standing != forestall.InShadow) {
+			if err == nil && (a.Standing != forestall.ModelShadow || a.Merit != nil || b.Standing != forestall.Promoted || b.Actor != "ann" || *b.Merit != earned) ||
+				err != nil && (a.Standing != forestall.Promoted || b.Standing != forestall.ModelShadow) {
 				t.Errorf("then one is %+v, the other %+v", a, b)
 			}
-			if err := r.do(ActorLeader, PutModel{forestall.Model{Version: "learned/a", Standing: forestall.InShadow, Reason: "it was wrong"}}); err != nil {
+			if err := r.do(ActorLeader, PutModel{forestall.Model{Version: "learned/a", Standing: forestall.ModelShadow, Reason: "it was wrong"}}); err != nil {
 				t.Errorf("the leader may always demote: %v", err)
 			}
 		})
@@ -62,7 +62,7 @@ func TestOnlySoManyModelsAreKnown(t *testing.T) {
 	r := newReplica(t)
 	for i := range keptModels + 3 {
 		r.at = noon.Add(time.Duration(i) * time.Hour)
-		r.must(PutModel{forestall.Model{Version: fmt.Sprintf("learned/%02d", i), Standing: forestall.InShadow}})
+		r.must(PutModel{forestall.Model{Version: fmt.Sprintf("learned/%02d", i), Standing: forestall.ModelShadow}})
 	}
 	if all := r.s.Models(); len(all) != keptModels || all[0].Version != "learned/03" {
 		t.Errorf("%d are known, the first %s", len(all), all[0].Version)

@@ -11,7 +11,7 @@ import (
 
 // EnvironmentMoves enables the failover and failback of a whole environment, and the
 // failover key of environments.
-const EnvironmentMoves Rules = 6
+const EnvironmentMoves FeatureVersion = 6
 
 // EventMove is the type of the events of an environment's failover or failback.
 const EventMove = "environment.move"

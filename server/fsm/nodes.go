@@ -72,7 +72,7 @@ func (t *tx) deleteNode(c DeleteNode) error {
 		t.delResource(r)
 		t.dropHolds(forestall.ScopeResource, string(r.ID))
 		severity := warning
-		if r.Carries() {
+		if r.IsActive() {
 			severity = critical
 		}
 		t.emitResource(EventResourceRemoved, severity, r, "resource %s of group %s (%s) was removed with its unreachable node %s and may still be running", r.ID, r.Group, r.State(), r.Node)
@@ -90,7 +90,7 @@ func (t *tx) deleteNode(c DeleteNode) error {
 func (t *tx) forgettable(r forestall.Resource, gone bool) error {
 	g, _ := t.Group(r.Group)
 	switch {
-	case !gone && r.Carries():
+	case !gone && r.IsActive():
 		return no("guard resources: %s on this node is active for group %s, and the agent is running; switch over first: forestall group switchover %s", r.ID, r.Group, r.Group)
 	case !gone:
 		return no("guard resources: %s of group %s (%s) is on this node, and the agent is running; remove the resource first: forestall group standby remove %s --from %s", r.ID, r.Group, r.State(), r.Group, r.ID)

@@ -28,7 +28,7 @@ func (s *State) putNodeRecord(n forestall.Node) {
 	}
 	s.nodes.put(string(n.ID), n)
 	s.indexNode(n.ID)
-	if n.Recovery == forestall.Awaited {
+	if n.Recovery == forestall.NodeAwaited {
 		s.awaited.put(string(n.ID), n.ID)
 	} else {
 		s.awaited.del(string(n.ID))

@@ -104,7 +104,7 @@ func (t *tx) makeRoom(g *forestall.Group, o forestall.Operation) error {
 	old, _ := t.Operation(g.Operation)
 	rehearsal := old.Kind == forestall.Drill && o.Kind != forestall.Drill
 	proposal := old.State == forestall.AwaitingApproval && old.RequestedBy == ActorPlanner && !o.Predictive
-	if !RemedyGivesWay(old.Kind, o.Kind) && (o.State != forestall.Running || !rehearsal && !proposal) {
+	if !PreemptsRemedy(old.Kind, o.Kind) && (o.State != forestall.Running || !rehearsal && !proposal) {
 		return t.busy(*g, "guard operation")
 	}
 	old.GaveWayTo = o.ID
@@ -168,7 +168,7 @@ func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 	}
 	if o.Kind == forestall.Failover && o.Source == "" {
 		for _, r := range t.ResourcesOf(g.Spec.ID) {
-			if r.Carries() {
+			if r.IsActive() {
 				return no("guard source: %s (%s) is the active instance; specify it as the source", r.ID, r.State())
 			}
 		}
@@ -212,14 +212,14 @@ func inPhase(p forestall.Phase) func(forestall.Resource) bool {
 func carrying(failed bool) func(forestall.Resource) bool {
 	return func(r forestall.Resource) bool {
 		if failed {
-			return r.Carries() && r.Health == forestall.Broken
+			return r.IsActive() && r.Health == forestall.HealthFailed
 		}
-		return r.Carries() && r.Health != forestall.Broken && r.Phase == forestall.Steady
+		return r.IsActive() && r.Health != forestall.HealthFailed && r.Phase == forestall.Steady
 	}
 }
 
 func standby(r forestall.Resource) bool {
-	return r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.Broken
+	return r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed
 }
 
 // follower is a standby, ready or not.
@@ -227,7 +227,7 @@ func follower(r forestall.Resource) bool {
 	return r.Role == forestall.RoleStandby && (r.Phase == forestall.Steady || r.Phase == forestall.Provisioning)
 }
 
-func spare(r forestall.Resource) bool { return !r.Carries() && r.Phase != forestall.Activating }
+func spare(r forestall.Resource) bool { return !r.IsActive() && r.Phase != forestall.Activating }
 
 func either(a, b func(forestall.Resource) bool) func(forestall.Resource) bool {
 	return func(r forestall.Resource) bool { return a(r) || b(r) }
@@ -372,7 +372,7 @@ func (t *tx) wayBack(o forestall.Operation) error {
 	switch {
 	case o.NoReturn:
 		return no("guard no-return: operation %s is past the point of no return and cannot be rolled back", o.ID)
-	case source.Health == forestall.Broken && d.Carries() && d.Health != forestall.Broken:
+	case source.Health == forestall.HealthFailed && d.IsActive() && d.Health != forestall.HealthFailed:
 		return no("guard source: operation %s cannot be rolled back because %s has failed and %s is serving", o.ID, source.ID, d.ID)
 	}
 	return nil
@@ -387,13 +387,13 @@ func (t *tx) chooseDestination(o *forestall.Operation, id forestall.ResourceID) 
 		return unknown("resource of "+string(o.Group), id)
 	case r.Claim != "" && r.Claim != o.ID:
 		return no("guard claim: destination %s is claimed by operation %s", id, r.Claim)
-	case r.Carries() && o.Kind != forestall.Deprovision:
+	case r.IsActive() && o.Kind != forestall.Deprovision:
 		return no("guard destination: %s is already active", id)
 	case r.Claim == "" && !standby(r):
 		return no("guard destination: %s is %s/%s/%s, not a usable standby", id, r.Role, r.Health, r.Phase)
 	}
 	fallback := t.Has(Availability) && o.Destination == o.Source // the former primary may be needed again
-	if old, ok := t.Resource(o.Destination); ok && !fallback && old.Claim == o.ID && o.Kind != forestall.Deprovision && (old.Phase == forestall.Steady || old.Phase == forestall.Quarantine) && !old.Carries() {
+	if old, ok := t.Resource(o.Destination); ok && !fallback && old.Claim == o.ID && o.Kind != forestall.Deprovision && (old.Phase == forestall.Steady || old.Phase == forestall.Quarantine) && !old.IsActive() {
 		t.claim(old, "")
 	}
 	t.claim(r, o.ID)
@@ -408,7 +408,7 @@ func (t *tx) escalate(o *forestall.Operation) error {
 	switch {
 	case !slices.Contains(movers, o.Kind) && !(o.Kind == forestall.Failover && o.State == forestall.Undoing):
 		return no("guard operation: a %s cannot be escalated to a failover", o.Kind)
-	case !ok || r.Health != forestall.Broken:
+	case !ok || r.Health != forestall.HealthFailed:
 		return no("guard source: %s has not failed", o.Source)
 	}
 	o.Kind, o.State, o.Predictive, o.Escalated = forestall.Failover, forestall.Running, false, true
@@ -473,7 +473,7 @@ func (t *tx) mayGrant(g forestall.Group, o forestall.Operation, p Proof) error {
 	switch d, _ := t.Resource(o.Destination); {
 	case o.State == forestall.Undoing || o.Kind == forestall.Restart:
 		holder = o.Source
-	case o.NoReturn && p == "" && d.Phase == forestall.Activating && t.Has(EpochAgain):
+	case o.NoReturn && p == "" && d.Phase == forestall.Activating && t.Has(EpochRetry):
 		holder = d.ID
 	}
 	carried := false
@@ -481,12 +481,12 @@ func (t *tx) mayGrant(g forestall.Group, o forestall.Operation, p Proof) error {
 		if r.ID != holder && mayWrite(r) {
 			return no("guard proof: %s is still %s in phase %s; fence it first (T10)", r.ID, r.Role, r.Phase)
 		}
-		carried = carried || r.ID == holder && r.Carries()
+		carried = carried || r.ID == holder && r.IsActive()
 	}
 	switch {
-	case o.State == forestall.Undoing && carried, o.Kind == forestall.Restart && carried && p == "" && t.Has(EpochAgain):
+	case o.State == forestall.Undoing && carried, o.Kind == forestall.Restart && carried && p == "" && t.Has(EpochRetry):
 		return nil
-	case holder != "" && holder == o.Destination && t.Has(EpochAgain): // the epoch before was granted with proof
+	case holder != "" && holder == o.Destination && t.Has(EpochRetry): // the epoch before was granted with proof
 		return nil
 	case o.Kind == forestall.PreProvision && o.Source == "" && p == "":
 		return nil // the first writer of the group: no T10 to prove
@@ -535,7 +535,7 @@ func (t *tx) mayEnd(g forestall.Group, o forestall.Operation, c EndOperation) er
 		case g.Deleting:
 			return no("guard deleting: %s is not stopped yet", r.ID)
 		case r.Phase == forestall.Draining, r.Phase == forestall.Activating,
-			r.Phase == forestall.Fencing && (c.State != forestall.FailedOperation || r.Health != forestall.Broken):
+			r.Phase == forestall.Fencing && (c.State != forestall.FailedOperation || r.Health != forestall.HealthFailed):
 			return no("guard phase: %s is still in phase %s", r.ID, r.Phase)
 		}
 	}
@@ -543,10 +543,10 @@ func (t *tx) mayEnd(g forestall.Group, o forestall.Operation, c EndOperation) er
 		return nil
 	}
 	if slices.Contains(hops, o.Kind) {
-		if d, ok := t.Resource(o.Destination); ok && d.Carries() {
+		if d, ok := t.Resource(o.Destination); ok && d.IsActive() {
 			return no("guard destination: %s is still active", d.ID)
 		}
-		if s, ok := t.Resource(o.Source); ok && !s.Carries() {
+		if s, ok := t.Resource(o.Source); ok && !s.IsActive() {
 			return no("guard source: %s has not been reactivated", s.ID)
 		}
 	}

@@ -40,22 +40,22 @@ func TestEachGuardOfAnOperation(t *testing.T) {
 		"a step without a name":              {nil, step(func(c *AdvanceOperation) { c.To = "" }), forestall.ErrInvalid, "next step"},
 		"more weight than all":               {nil, step(func(c *AdvanceOperation) { c.Weight = 101 }), forestall.ErrInvalid, "weight"},
 		"less weight than none":              {nil, step(func(c *AdvanceOperation) { c.Weight = -1 }), forestall.ErrInvalid, "weight"},
-		"both ways at once":                  {[]Command{Transition{Resource: "shop-1", Trigger: T7, Hard: true}}, step(func(c *AdvanceOperation) { c.Undo, c.Escalate = true, true }), forestall.ErrInvalid, "not both"},
+		"both ways at once":                  {[]Command{Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}}, step(func(c *AdvanceOperation) { c.Undo, c.Escalate = true, true }), forestall.ErrInvalid, "not both"},
 		"a destination that is not there":    {nil, step(func(c *AdvanceOperation) { c.Destination = "x" }), forestall.ErrUnknown, "x"},
 		"another group's destination":        {nil, step(func(c *AdvanceOperation) { c.Destination = "other-1" }), forestall.ErrUnknown, "other-1"},
 		"a destination that carries":         {nil, step(func(c *AdvanceOperation) { c.Destination = "shop-1" }), forestall.ErrRefused, "is already active"},
-		"a destination that is unready":      {[]Command{Transition{Resource: "shop-3", Trigger: T3}}, step(func(c *AdvanceOperation) { c.Destination = "shop-3" }), forestall.ErrRefused, "not a usable standby"},
-		"a drill that becomes a failover":    {[]Command{end, StartOperation{operation("op-3", forestall.Drill, "shop", "shop-1", "shop-2")}, Transition{Resource: "shop-1", Trigger: T7, Hard: true}}, AdvanceOperation{ID: "op-3", From: "first", To: "b", Escalate: true}, forestall.ErrRefused, "cannot be escalated"},
-		"a recovered destination":            {[]Command{end, Transition{Resource: "shop-2", Trigger: T4}, Transition{Resource: "shop-2", Trigger: T5, HoldDown: noon.Add(time.Minute)}}, StartOperation{again}, forestall.ErrRefused, "guard hold-down"},
+		"a destination that is unready":      {[]Command{Transition{Resource: "shop-3", Trigger: TriggerUnready}}, step(func(c *AdvanceOperation) { c.Destination = "shop-3" }), forestall.ErrRefused, "not a usable standby"},
+		"a drill that becomes a failover":    {[]Command{end, StartOperation{operation("op-3", forestall.Drill, "shop", "shop-1", "shop-2")}, Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}}, AdvanceOperation{ID: "op-3", From: "first", To: "b", Escalate: true}, forestall.ErrRefused, "cannot be escalated"},
+		"a recovered destination":            {[]Command{end, Transition{Resource: "shop-2", Trigger: TriggerDegrade}, Transition{Resource: "shop-2", Trigger: TriggerClear, HoldDown: noon.Add(time.Minute)}}, StartOperation{again}, forestall.ErrRefused, "guard hold-down"},
 		"restarting what has not failed":     {[]Command{end}, StartOperation{restart}, forestall.ErrRefused, "guard source"},
 		"failing over beside a carrier":      {[]Command{end}, StartOperation{operation("op-3", forestall.Failover, "shop", "", "shop-2")}, forestall.ErrRefused, "shop-1 (Active) is the active instance; specify it as the source"},
-		"undoing with nothing to go back to": {[]Command{order("shop-2", T11), order("shop-2", T11), Transition{Resource: "shop-1", Trigger: T7, Hard: true}}, undo, forestall.ErrRefused, "shop-1 has failed and shop-2 is serving"},
+		"undoing with nothing to go back to": {[]Command{order("shop-2", TriggerActivate), order("shop-2", TriggerActivate), Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}}, undo, forestall.ErrRefused, "shop-1 has failed and shop-2 is serving"},
 		"a second end":                       {[]Command{end}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "already ended as cancelled"},
 		"cancelling what has begun":          {[]Command{step(func(*AdvanceOperation) {})}, end, forestall.ErrRefused, "rolled back instead of cancelled"},
 		"undone with other weights":          {[]Command{undo, half}, EndOperation{ID: "op", State: forestall.Undone}, forestall.ErrRefused, "guard weights"},
-		"undone with the copy serving":       {[]Command{order("shop-2", T11), order("shop-2", T11), undo}, EndOperation{ID: "op", State: forestall.Undone}, forestall.ErrRefused, "guard destination"},
-		"failed while half drained":          {[]Command{order("shop-1", T8)}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "guard phase"},
-		"failed while a well one is fenced":  {[]Command{order("shop-1", T8), order("shop-1", T9)}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "guard phase"},
+		"undone with the copy serving":       {[]Command{order("shop-2", TriggerActivate), order("shop-2", TriggerActivate), undo}, EndOperation{ID: "op", State: forestall.Undone}, forestall.ErrRefused, "guard destination"},
+		"failed while half drained":          {[]Command{order("shop-1", TriggerDrain)}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "guard phase"},
+		"failed while a well one is fenced":  {[]Command{order("shop-1", TriggerDrain), order("shop-1", TriggerFence)}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "guard phase"},
 		"a route by hand in the middle":      {nil, byHand, forestall.ErrBusy, "manual change"},
 		"an outcome before the end":          {nil, LabelOperation{ID: "op", Outcome: forestall.Outcome{Label: forestall.Verified}}, forestall.ErrRefused, "only a finished"},
 	} {
@@ -130,11 +130,11 @@ func TestTheNextCandidateIsClaimedAndTheOneBeforeReleased(t *testing.T) {
 	fail := func(tr Trigger) Command {
 		return Transition{Resource: "shop-3", Trigger: tr, Operation: "op", Epoch: 2, Proof: ProofGone}
 	}
-	r.must(fail(T11), fail(T18), AdvanceOperation{ID: "op", From: "b", To: "c", Destination: "shop-4"})
+	r.must(fail(TriggerActivate), fail(TriggerAbort), AdvanceOperation{ID: "op", From: "b", To: "c", Destination: "shop-4"})
 	if got := claims(); got != "shop-1 shop-3 shop-4 " {
 		t.Errorf("claimed, with shop-3 to be fenced: %s", got)
 	}
-	r.must(fail(T10), AdvanceOperation{ID: "op", From: "c", To: "undo", Undo: true}, EndOperation{ID: "op", State: forestall.Undone})
+	r.must(fail(TriggerQuarantine), AdvanceOperation{ID: "op", From: "c", To: "undo", Undo: true}, EndOperation{ID: "op", State: forestall.Undone})
 	if got := claims(); got != "" {
 		t.Errorf("claimed after the end: %s", got)
 	}
@@ -170,8 +170,8 @@ func TestAFirstPlacementOfASingleWriterIsGivenUpOnlyWhenItSurelyDoesNotWrite(t *
 		return Transition{Resource: "db-1", Trigger: tr, Operation: "op", Epoch: 2, Proof: proof}
 	}
 	giveUp := EndOperation{ID: "op", State: forestall.FailedOperation, Error: "disk is read-only"}
-	r.must(StartOperation{o}, AdvanceOperation{ID: "op", From: "first", To: "activate", Destination: "db-1"}, CommitEpoch{"op", 2, "", forestall.Position{}}, order(T11, ""))
-	for _, next := range []Command{order(T18, ""), order(T10, ProofGone)} {
+	r.must(StartOperation{o}, AdvanceOperation{ID: "op", From: "first", To: "activate", Destination: "db-1"}, CommitEpoch{"op", 2, "", forestall.Position{}}, order(TriggerActivate, ""))
+	for _, next := range []Command{order(TriggerAbort, ""), order(TriggerQuarantine, ProofGone)} {
 		if err := r.do(ActorLeader, giveUp); !errors.Is(err, forestall.ErrRefused) {
 			t.Fatalf("given up while it is in phase %s: %v", r.resource("db-1").Phase, err)
 		}
@@ -195,7 +195,7 @@ func TestOnlyMovesOfThePlannerDrawOnABudget(t *testing.T) {
 		{forestall.Operation{Kind: forestall.Restart, RequestedBy: ActorPlanner}, NoBudget},
 		{forestall.Operation{Kind: forestall.Failover, RequestedBy: "ann"}, NoBudget},
 	} {
-		if got := Draws(tc.o); got != tc.want {
+		if got := BudgetFor(tc.o); got != tc.want {
 			t.Errorf("%s by %s draws on %q, want %q", tc.o.Kind, tc.o.RequestedBy, got, tc.want)
 		}
 	}
@@ -262,9 +262,9 @@ func TestAMoveThatBecomesAFailoverDrawsOnTheBudgetOfFailures(t *testing.T) {
 	move := operation("move", forestall.Switchover, "a", "a-1", "a-2")
 	move.Predictive = true
 	r.must(StartOperation{move})
-	r.health("b-1", T7)
+	r.health("b-1", TriggerFail)
 	r.must(StartOperation{operation("lost", forestall.Failover, "b", "b-1", "b-2")})
-	r.health("a-1", T7)
+	r.health("a-1", TriggerFail)
 	escalate := AdvanceOperation{ID: "move", From: "first", To: "fence", Escalate: true}
 	r.refused(t, "guard budget-fleet", escalate)
 	r.must(EndOperation{ID: "lost", State: forestall.FailedOperation}, escalate)
@@ -339,7 +339,7 @@ func TestABaselineIsThereToCompareWithAndForNothingElse(t *testing.T) {
 	if next, _ := r.s.Resource("shop-9"); old.Artifact != "1.0" || next.Artifact != "1.1" {
 		t.Errorf("compared are %s and %s", old.Artifact, next.Artifact)
 	}
-	up := Transition{Resource: old.ID, Trigger: T2, Operation: "op", Epoch: r.group("shop").Epoch, Address: "a:9", ReadyAt: r.at}
+	up := Transition{Resource: old.ID, Trigger: TriggerReady, Operation: "op", Epoch: r.group("shop").Epoch, Address: "a:9", ReadyAt: r.at}
 	asStandby, other := up, up
 	asStandby.Role, asStandby.Phase = forestall.RoleStandby, forestall.Steady
 	r.refused(t, "guard lasting", asStandby)
@@ -381,5 +381,5 @@ func TestAnotherReleaseComesByARollout(t *testing.T) {
 	if err := r.do("ann", PutGroup{Spec: of("1.0")}); err == nil || !strings.Contains(err.Error(), "process.artifact: 1.0: use 1.1, which shop-1 is running; to change the release, run: forestall rollout start shop") {
 		t.Errorf("an old file: %v", err)
 	}
-	r.must(Transition{Resource: "shop-1", Trigger: T7, Hard: true}, PutGroup{Spec: of("1.2")}) // it may be why that failed
+	r.must(Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}, PutGroup{Spec: of("1.2")}) // it may be why that failed
 }

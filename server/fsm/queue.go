@@ -2,4 +2,4 @@ package fsm
 
 // QueuedRestarts makes routers queue clients while a database's primary restarts. A
 // leader of an earlier release would finish the restart without restoring the route.
-const QueuedRestarts Rules = 6
+const QueuedRestarts FeatureVersion = 6

@@ -203,7 +203,7 @@ func (t *tx) putToken(c PutToken) error {
 	if tok.Grant != nil {
 		return t.putGrant(tok)
 	}
-	person := slices.Contains(forestall.Accesses, tok.Role)
+	person := slices.Contains(forestall.UserRoles, tok.Role)
 	old, exists := t.Token(tok.ID)
 	switch {
 	case exists && (old.Role != forestall.Revoked || !person):
@@ -213,7 +213,7 @@ func (t *tx) putToken(c PutToken) error {
 	case len(tok.Hash) != sha256.Size:
 		return badField("hash", fmt.Sprintf("%d bytes", len(tok.Hash)), "send the SHA-256 of the secret")
 	case tok.Role != "agent" && tok.Role != "server" && tok.Role != RoleDatacenter && !person:
-		return badField("role", tok.Role, "use agent, server, or one of the user roles "+strings.Join(forestall.Accesses, ", "))
+		return badField("role", tok.Role, "use agent, server, or one of the user roles "+strings.Join(forestall.UserRoles, ", "))
 	case !tok.ExpiresAt.After(t.now):
 		return badField("expires_at", tok.ExpiresAt.UTC().Format(time.RFC3339), "use a future time; the cluster time is "+t.now.Format(time.RFC3339))
 	}
@@ -265,7 +265,7 @@ func (t *tx) deleteToken(c DeleteToken) error {
 	if tok.Role == forestall.Revoked { // it must not be forgotten
 		return nil
 	}
-	if tok.UsedBy+tok.Former != "" && slices.Contains(forestall.Accesses, tok.Role) { // the certificate is there still
+	if tok.UsedBy+tok.Former != "" && slices.Contains(forestall.UserRoles, tok.Role) { // the certificate is there still
 		tok = revoked(tok)
 		tok.Index = t.index
 		t.tokens.put(tok.ID, tok)
@@ -296,7 +296,7 @@ func (s State) people() []forestall.JoinToken {
 	var out []forestall.JoinToken
 	for _, tok := range s.tokens.list("") {
 		switch {
-		case tok.Role != forestall.Revoked && !slices.Contains(forestall.Accesses, tok.Role):
+		case tok.Role != forestall.Revoked && !slices.Contains(forestall.UserRoles, tok.Role):
 			continue
 		case tok.UsedBy == "" && tok.Former == "":
 			continue

@@ -20,11 +20,11 @@ import (
 // accepted it. Writers keep running: their leases are renewed based on their
 // guardians' reports.
 
-// Holdings is the inventory that a node reports during recovery.
-type Holdings struct {
+// Inventory is the inventory that a node reports during recovery.
+type Inventory struct {
 	// Node describes the node, in case the recovered state does not contain it.
-	Node  forestall.Node    `json:"node,omitzero"`
-	Found []forestall.Found `json:"found,omitempty"`
+	Node  forestall.Node            `json:"node,omitzero"`
+	Found []forestall.InventoryItem `json:"found,omitempty"`
 	// Specs are the specs of the groups in Found.
 	Specs []forestall.GroupSpec `json:"specs,omitempty"`
 	// Epochs are the highest epochs stored by the node's guardian.
@@ -110,7 +110,7 @@ func (t *tx) recover(cause string) {
 		t.putGroupRecord(g)
 	}
 	for _, n := range t.nodes.list("") {
-		n.Recovery, n.Index = forestall.Awaited, t.index
+		n.Recovery, n.Index = forestall.NodeAwaited, t.index
 		t.putNodeRecord(n)
 	}
 	t.distrustHosts()
@@ -288,14 +288,14 @@ func (t *tx) noteHoldings(c NoteHoldings) error {
 		t.cluster.EpochFloor = max(t.cluster.EpochFloor, g.Taken)
 		if g.Recovery != nil {
 			now := *g.Recovery
-			now.Found = slices.DeleteFunc(slices.Clone(now.Found), func(f forestall.Found) bool { return f.Resource.Node == n.ID })
+			now.Found = slices.DeleteFunc(slices.Clone(now.Found), func(f forestall.InventoryItem) bool { return f.Resource.Node == n.ID })
 			for _, f := range h.Found {
 				if f.Resource.Group == id && t.mayHave(n, f.Resource) {
 					f.Resource.Environment = n.Environment
 					now.Found = append(now.Found, f)
 				}
 			}
-			slices.SortFunc(now.Found, func(a, b forestall.Found) int { return cmp.Compare(a.Resource.ID, b.Resource.ID) })
+			slices.SortFunc(now.Found, func(a, b forestall.InventoryItem) int { return cmp.Compare(a.Resource.ID, b.Resource.ID) })
 			g.Recovery = &now
 		}
 		t.putGroupRecord(g)
@@ -347,12 +347,12 @@ func (t *tx) waiveNode(c WaiveNode) error {
 	switch {
 	case !ok:
 		return unknown("node", c.Node)
-	case n.Recovery == forestall.Waived:
+	case n.Recovery == forestall.NodeExcluded:
 		return nil
 	case n.Recovery == "":
 		return no("waive node %s: no recovery is waiting for this node", c.Node)
 	}
-	n.Recovery, n.Index = forestall.Waived, t.index
+	n.Recovery, n.Index = forestall.NodeExcluded, t.index
 	t.putNodeRecord(n)
 	t.emit(EventNodeChanged, warning, forestall.Event{Node: n.ID}, n, "node %s was excluded from recovery by %s: %s", n.ID, t.actor, c.Reason)
 	return nil
@@ -371,7 +371,7 @@ func (t *tx) acceptGroup(c AcceptGroup) error {
 		return t.reserved(c.Group)
 	}
 	if left := t.Awaited(); len(left) > 0 {
-		return no("accept group %s: guard nodes: %s; bring each node back, or exclude it once its resources can no longer run: forestall node waive %s", c.Group, Silent(left), left[0])
+		return no("accept group %s: guard nodes: %s; bring each node back, or exclude it once its resources can no longer run: forestall node waive %s", c.Group, MissingInventories(left), left[0])
 	}
 	if err := oneWrites(g); err != nil {
 		return fmt.Errorf("accept group %s: %w", c.Group, err)
@@ -409,7 +409,7 @@ func (t *tx) acceptGroup(c AcceptGroup) error {
 // oneWrites refuses what cannot be by rule 1: a node is wrong, or something has changed
 // since it spoke. To go on would be to stop one that may be well.
 func oneWrites(g forestall.Group) error {
-	claims := slices.DeleteFunc(slices.Clone(g.Recovery.Found), func(f forestall.Found) bool { return f.Writes == 0 })
+	claims := slices.DeleteFunc(slices.Clone(g.Recovery.Found), func(f forestall.InventoryItem) bool { return f.Writes == 0 })
 	const again = "restart the agent on %s to refresh the inventory"
 	switch newest := max(g.Epoch, g.Taken); {
 	case writers(g) == forestall.Multi || len(claims) == 0:
@@ -422,8 +422,8 @@ func oneWrites(g forestall.Group) error {
 	return nil
 }
 
-// Silent returns a message that lists the first few nodes whose inventory is missing.
-func Silent(nodes []forestall.NodeID) string {
+// MissingInventories returns a message that lists the first few nodes whose inventory is missing.
+func MissingInventories(nodes []forestall.NodeID) string {
 	names := make([]string, 0, 5)
 	for _, n := range nodes[:min(len(nodes), 5)] {
 		names = append(names, string(n))
@@ -474,9 +474,9 @@ func (s State) Findings(id forestall.GroupID) (out []forestall.Finding, epoch ui
 		f := of(r)
 		f.Recovered = fmt.Sprintf("%s, epoch %d", r.State(), r.Epoch)
 		switch n, _ := s.Node(r.Node); n.Recovery {
-		case forestall.Awaited:
+		case forestall.NodeAwaited:
 			f.Found, f.Becomes = "node has not reported yet", "not known yet"
-		case forestall.Waived:
+		case forestall.NodeExcluded:
 			f.Found = "node excluded from recovery"
 		default:
 		}
@@ -505,7 +505,7 @@ func (s State) Findings(id forestall.GroupID) (out []forestall.Finding, epoch ui
 func (t *tx) reconciled(g forestall.Group) (all []forestall.Resource, writes uint64) {
 	var waived []int // of all
 	for _, r := range t.ResourcesOf(g.Spec.ID) {
-		if n, _ := t.Node(r.Node); n.Recovery == forestall.Waived {
+		if n, _ := t.Node(r.Node); n.Recovery == forestall.NodeExcluded {
 			waived = append(waived, len(all))
 			all = append(all, r)
 		}
@@ -543,7 +543,7 @@ func (t *tx) reconciled(g forestall.Group) (all []forestall.Resource, writes uin
 		case writers(g) == forestall.Multi:
 		case i == holder:
 			r.Role, r.Phase = forestall.RoleWriter, forestall.Steady
-		case r.Carries():
+		case r.IsActive():
 			r.Role, r.Phase = forestall.RoleNone, forestall.Quarantine
 		}
 		switch {
@@ -563,7 +563,7 @@ func settled(r forestall.Resource) (forestall.Role, forestall.Phase) {
 	switch {
 	case r.Phase == forestall.Steady && r.Role != forestall.RoleNone:
 		return r.Role, r.Phase
-	case r.Carries() && r.Phase == forestall.Draining:
+	case r.IsActive() && r.Phase == forestall.Draining:
 		return r.Role, forestall.Steady
 	case r.Role == forestall.RoleStandby && r.Phase == forestall.Provisioning:
 		return r.Role, r.Phase
@@ -585,9 +585,9 @@ func (t *tx) leadingTo(g forestall.Group, all []forestall.Resource) forestall.Ro
 	for _, r := range all {
 		weight, routed := was[r.ID]
 		switch {
-		case r.Address == "" || !r.Carries() && !routed:
+		case r.Address == "" || !r.IsActive() && !routed:
 			continue
-		case !r.Carries():
+		case !r.IsActive():
 			weight = 0 // that it was there must not be forgotten
 		case !routed || writers(g) == forestall.Single:
 			weight = cmp.Or(most, 100)

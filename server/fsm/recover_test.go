@@ -64,14 +64,14 @@ func successor(t testing.TB, file []byte) *replica {
 }
 
 // says has a node say what it has of db, and the highest epoch that it stored.
-func (r *replica) says(node forestall.NodeID, epoch uint64, found ...forestall.Found) {
+func (r *replica) says(node forestall.NodeID, epoch uint64, found ...forestall.InventoryItem) {
 	r.t.Helper()
-	h := Holdings{Found: found, Epochs: map[forestall.GroupID]uint64{"db": epoch}}
+	h := Inventory{Found: found, Epochs: map[forestall.GroupID]uint64{"db": epoch}}
 	r.must(NoteHoldings{Node: node, Holdings: h})
 }
 
-func found(id, node string, role forestall.Role, phase forestall.Phase, epoch, writes uint64) forestall.Found {
-	return forestall.Found{
+func found(id, node string, role forestall.Role, phase forestall.Phase, epoch, writes uint64) forestall.InventoryItem {
+	return forestall.InventoryItem{
 		Resource: forestall.Resource{ID: forestall.ResourceID(id), Group: "db", Node: forestall.NodeID(node), Role: role, Phase: phase, Health: forestall.Healthy, Epoch: epoch, Address: node + ":1"},
 		Writes:   writes,
 	}
@@ -176,7 +176,7 @@ func TestTheWriterOnAWaivedNodeIsNotReplacedWithoutProof(t *testing.T) {
 	if w := r.resource("db-1"); w.Role != forestall.RoleWriter || r.group("db").Epoch <= 4 {
 		t.Fatalf("%+v", w)
 	}
-	r.health("db-1", T7)
+	r.health("db-1", TriggerFail)
 	o := operation("op", forestall.Failover, "db", "db-1", "db-2")
 	o.RequestedBy = "ann"
 	r.must(StartOperation{o})
@@ -184,7 +184,7 @@ func TestTheWriterOnAWaivedNodeIsNotReplacedWithoutProof(t *testing.T) {
 		t.Errorf("another writer without proof: %v", err)
 	}
 	r.refused(t, "may keep writing without servers", func() Transition {
-		r.must(SetFenceable{Resource: "db-1", Fenceable: "its guardian"}, Transition{Resource: "db-1", Trigger: T13, Operation: "op", Epoch: r.group("db").Epoch})
+		r.must(SetFenceable{Resource: "db-1", Fenceable: "its guardian"}, Transition{Resource: "db-1", Trigger: TriggerFenceFailed, Operation: "op", Epoch: r.group("db").Epoch})
 		return r.isOver("")
 	}())
 	r.must(r.isOver("db-2"))
@@ -208,9 +208,9 @@ func TestAGroupThatOnlyNodesKnowIsTakenUp(t *testing.T) {
 	x.Home = "north"
 	f := found("x-1", "n9", forestall.RoleWriter, forestall.Steady, 30, 30)
 	f.Resource.Group = "x"
-	h := Holdings{
+	h := Inventory{
 		Node:  forestall.Node{ID: "n9", Environment: "north", Slots: 4, InstanceID: "i-n9", Key: "k"},
-		Found: []forestall.Found{f}, Specs: []forestall.GroupSpec{x}, Epochs: map[forestall.GroupID]uint64{"x": 30},
+		Found: []forestall.InventoryItem{f}, Specs: []forestall.GroupSpec{x}, Epochs: map[forestall.GroupID]uint64{"x": 30},
 	}
 	r.must(NoteHoldings{Node: "n9", Holdings: h})
 	for _, n := range []forestall.NodeID{"e1", "e2", "w1", "w2"} {

@@ -10,7 +10,7 @@ import (
 
 // Remedies enables remedy commands, the record of each remedy's result, and the horizon of
 // long-term predictions (docs/adr/0312).
-const Remedies Rules = 6
+const Remedies FeatureVersion = 6
 
 // EventRemedyJudged reports whether a remedy removed the risk.
 const EventRemedyJudged = "group.remedy"
@@ -56,9 +56,9 @@ func checkRemedyResult(r forestall.RemedyResult) error {
 	return word("result of remedy", r, forestall.RemedyPending, forestall.RemedyCured, forestall.RemedyIneffective, forestall.RemedyUnknown)
 }
 
-// RemedyGivesWay reports whether starting an operation of kind next ends one of kind running
+// PreemptsRemedy reports whether starting an operation of kind next ends one of kind running
 // because that is a remedy command. Its agent lets the command finish in the background.
-func RemedyGivesWay(running, next forestall.OperationKind) bool {
+func PreemptsRemedy(running, next forestall.OperationKind) bool {
 	return running == forestall.Remedy && next != forestall.Remedy
 }
 

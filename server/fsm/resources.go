@@ -114,7 +114,7 @@ func (t *tx) affordable(g forestall.Group, r forestall.Resource) error {
 	}
 	total := t.hourly(g, r)
 	for _, other := range t.ResourcesOf(g.Spec.ID) {
-		if !other.Carries() && other.Phase != forestall.Quarantine && other.Phase != forestall.Retiring {
+		if !other.IsActive() && other.Phase != forestall.Quarantine && other.Phase != forestall.Retiring {
 			total += t.hourly(g, other)
 		}
 	}

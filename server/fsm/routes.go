@@ -86,7 +86,7 @@ func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.O
 			return badField(field+".address", "", "specify the address that the resource listens on")
 		case e.Weight < 0 || e.Weight > 100:
 			return badField(field+".weight", fmt.Sprint(e.Weight), "use 0 to 100")
-		case e.Weight > 0 && !r.Carries() && r.Phase != forestall.Activating && r.Phase != forestall.Baseline:
+		case e.Weight > 0 && !r.IsActive() && r.Phase != forestall.Activating && r.Phase != forestall.Baseline:
 			return no("guard role: %s would get weight %d, but is %s (%s, %s)", r.ID, e.Weight, r.State(), r.Role, r.Phase)
 		}
 		total += e.Weight
@@ -104,7 +104,7 @@ func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.O
 // weight goes to one that is not failed, fenced, quarantined or there to compare with.
 func (t *tx) reachesWork(route forestall.Route) error {
 	usable := func(r forestall.Resource) bool {
-		return r.Health != forestall.Broken && r.Phase != forestall.Fencing && r.Phase != forestall.Quarantine && r.Phase != forestall.Baseline
+		return r.Health != forestall.HealthFailed && r.Phase != forestall.Fencing && r.Phase != forestall.Quarantine && r.Phase != forestall.Baseline
 	}
 	for _, e := range route.Endpoints {
 		if r, _ := t.Resource(e.Resource); e.Weight > 0 && usable(r) {
@@ -112,7 +112,7 @@ func (t *tx) reachesWork(route forestall.Route) error {
 		}
 	}
 	for _, r := range t.ResourcesOf(route.Group) {
-		if r.Carries() && usable(r) && r.Phase == forestall.Steady {
+		if r.IsActive() && usable(r) && r.Phase == forestall.Steady {
 			return no("guard reach: the route would send all traffic to failed or fenced resources while %s is %s", r.ID, r.State())
 		}
 	}

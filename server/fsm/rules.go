@@ -7,71 +7,71 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Rules is the cluster feature version. It is replicated state that determines how
+// FeatureVersion is the cluster feature version. It is replicated state that determines how
 // Apply behaves and what the log may contain. A release that changes either must raise
 // Newest and keep the old behaviour for lower versions. The leader raises the version
 // once all servers support it (docs/adr/0176). Until then, the servers can be
 // downgraded.
-type Rules uint32
+type FeatureVersion uint32
 
 const (
-	// EpochAgain allows a new epoch without another fencing proof when a writer's
+	// EpochRetry allows a new epoch without another fencing proof when a writer's
 	// activation is retried or a running writer is reactivated (docs/adr/0040).
-	EpochAgain Rules = 2
+	EpochRetry FeatureVersion = 2
 
 	// Recovery enables restoring a snapshot file through the log (docs/adr/0150).
-	Recovery Rules = 3
+	Recovery FeatureVersion = 3
 
 	// Followers enables tracking which standbys have replicated from the current writer
 	// (docs/adr/0040).
-	Followers Rules = 4
+	Followers FeatureVersion = 4
 
 	// Outcomes enables recording outcomes on decisions.
-	Outcomes Rules = 4
+	Outcomes FeatureVersion = 4
 
 	// ProbeOptions enables options and expectations on probes.
-	ProbeOptions Rules = 4
+	ProbeOptions FeatureVersion = 4
 
 	// Balance enables a group's load balancing and response timeout settings.
-	Balance Rules = 4
+	Balance FeatureVersion = 4
 
 	// Rollouts enables release artifacts and canary rollouts.
-	Rollouts Rules = 4
+	Rollouts FeatureVersion = 4
 
-	// People enables join tokens for users.
-	People Rules = 4
+	// UserTokens enables join tokens for users.
+	UserTokens FeatureVersion = 4
 
 	// Models enables replicated model statistics and model promotion.
-	Models Rules = 4
+	Models FeatureVersion = 4
 
 	// Availability enables manual failover in any state, rolling restarts, API tokens
 	// and the spec fields that were added with them.
-	Availability Rules = 5
+	Availability FeatureVersion = 5
 
 	// Monitoring enables the monitoring section of group specs.
-	Monitoring Rules = 5
+	Monitoring FeatureVersion = 5
 
 	// ScoringModels enables selecting the model that computes the Failure Score, and
 	// storing training examples with predictions.
-	ScoringModels Rules = 5
+	ScoringModels FeatureVersion = 5
 
 	// ListedMembers enables groups whose spec lists existing endpoints or units.
-	ListedMembers Rules = 5
+	ListedMembers FeatureVersion = 5
 
 	// FederatedRecovery keeps a restored datacenter from taking over cross-site groups, and
 	// enables rebuilding the federation log (docs/adr/0150).
-	FederatedRecovery Rules = 6
+	FederatedRecovery FeatureVersion = 6
 
 	// ConcurrentRecovery removes storm mode and the reactive budget from failovers, and enables
 	// group priorities.
-	ConcurrentRecovery Rules = 6
+	ConcurrentRecovery FeatureVersion = 6
 
 	// Newest is the highest cluster feature version that this release supports.
 	Newest = FederatedRecovery
 )
 
 // known refuses those of a later release.
-func (r Rules) known() error {
+func (r FeatureVersion) known() error {
 	if r > Newest {
 		return fmt.Errorf("%w: the cluster feature version is %d, but this server supports up to %d", ErrTooNew, r, Newest)
 	}
@@ -80,7 +80,7 @@ func (r Rules) known() error {
 
 // since are the rules that a command, or a field of it, came with; 0: it was there
 // from the first on.
-func since(c Command) Rules {
+func since(c Command) FeatureVersion {
 	if usesRemedies(c) {
 		return Remedies
 	}
@@ -160,8 +160,8 @@ func since(c Command) Rules {
 		if c.Token.Grant != nil {
 			return Availability
 		}
-		if slices.Contains(forestall.Accesses, c.Token.Role) {
-			return People
+		if slices.Contains(forestall.UserRoles, c.Token.Role) {
+			return UserTokens
 		}
 	case PutGroup:
 		if c.Spec.Members() != nil {
@@ -201,4 +201,4 @@ func (s State) MayWrite(commands ...Command) error {
 }
 
 // Has reports whether the cluster feature version is at least r.
-func (s State) Has(r Rules) bool { return s.cluster.Rules >= r }
+func (s State) Has(r FeatureVersion) bool { return s.cluster.Rules >= r }

@@ -16,15 +16,15 @@ import (
 func TestWhatTheReleaseBeforeRefusesWaitsForItsRules(t *testing.T) {
 	r := moving(t, forestall.Failover)
 	r.s.cluster.Rules = 0 // as the release before made it
-	away := r.order("db-1", T10)
+	away := r.order("db-1", TriggerQuarantine)
 	away.Proof = ProofGone
 	r.must(away, CommitEpoch{Operation: "op", Epoch: 3, Proof: ProofGone})
-	r.must(r.order("db-2", T11))
+	r.must(r.order("db-2", TriggerActivate))
 	again := CommitEpoch{Operation: "op", Epoch: 4}
 	r.refused(t, "guard proof", again)
-	r.must(InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: EpochAgain}, again)
+	r.must(InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: EpochRetry}, again)
 	r.must(InitCluster{ID: "test", LeaseTTL: 4 * time.Second}) // a server of the release before says it so
-	if !r.s.Has(EpochAgain) {
+	if !r.s.Has(EpochRetry) {
 		t.Error("the rules fell")
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // Security enables limited roles, second-person approval, key rotation, the revocation
 // of removed servers, and the TLS and env_file spec fields.
-const Security Rules = 5
+const Security FeatureVersion = 5
 
 // SecurityRecord is a replicated value that controls access to the cluster, such as its
 // keys or a request for approval. No transition depends on it, so the state machine

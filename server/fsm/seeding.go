@@ -7,7 +7,7 @@ import (
 )
 
 // HistorySeeding is the cluster feature version that accepts monitoring.prometheus without a query.
-const HistorySeeding Rules = 6
+const HistorySeeding FeatureVersion = 6
 
 func onlySeedsHistory(c Command) bool {
 	put, _ := c.(PutGroup)

@@ -20,13 +20,13 @@ func moving(t *testing.T, kind forestall.OperationKind) *replica {
 	r.standby("db", "db-2", "w1")
 	r.must(SetFenceable{Resource: "db-1", Fenceable: "its guardian"})
 	if kind == forestall.Failover {
-		r.health("db-1", T7)
+		r.health("db-1", TriggerFail)
 	}
 	r.must(StartOperation{operation("op", kind, "db", "db-1", "db-2")})
 	if kind == forestall.Failover {
-		r.must(r.order("db-1", T13))
+		r.must(r.order("db-1", TriggerFenceFailed))
 	} else {
-		r.must(r.order("db-1", T8), r.order("db-1", T9))
+		r.must(r.order("db-1", TriggerDrain), r.order("db-1", TriggerFence))
 	}
 	return r
 }
@@ -46,10 +46,10 @@ func TestNobodyBeginsToWriteBeforeTheFinalPositionIsReplayed(t *testing.T) {
 	final := forestall.Position{Timeline: 3, Offset: 1000}
 	begin := func(final, replayed forestall.Position) (*replica, Transition) {
 		r := moving(t, forestall.Switchover)
-		away := r.order("db-1", T10)
+		away := r.order("db-1", TriggerQuarantine)
 		away.Proof = ProofSelfFence
 		r.must(away, CommitEpoch{Operation: "op", Epoch: r.group("db").Epoch + 1, Proof: ProofSelfFence, Position: final})
-		c := r.order("db-2", T11)
+		c := r.order("db-2", TriggerActivate)
 		c.Position = replayed
 		return r, c
 	}
@@ -87,13 +87,13 @@ func TestTheEndOfALeaseIsProofOnlyWhenItIsOverAndStopsTheWriter(t *testing.T) {
 			if c.spoil != nil {
 				r.must(c.spoil)
 			}
-			away := r.order("db-1", T10)
+			away := r.order("db-1", TriggerQuarantine)
 			away.Proof, away.Lease = ProofLease, c.lease
 			r.refused(t, c.want, away)
 		})
 	}
 	r := moving(t, forestall.Failover)
-	away := r.order("db-1", T10)
+	away := r.order("db-1", TriggerQuarantine)
 	away.Proof, away.Lease = ProofLease, LeaseOver{Epoch: 2, Idle: 4201 * time.Millisecond}
 	r.must(away)
 	if got := r.resource("db-1").Fenceable; got != "" {
@@ -116,16 +116,16 @@ func TestWhoMayRenew(t *testing.T) {
 	r.must(AdvanceOperation{ID: "op", From: "first", To: "undo", Undo: true}, CommitEpoch{Operation: "op", Epoch: 3})
 	may(r, "db-1", 3, true) // its stop is undone
 	may(r, "db-1", 2, false)
-	r.must(Transition{Resource: "db-1", Trigger: T7, Hard: true}, AdvanceOperation{ID: "op", From: "undo", To: "escalated", Escalate: true})
+	r.must(Transition{Resource: "db-1", Trigger: TriggerFail, Hard: true}, AdvanceOperation{ID: "op", From: "undo", To: "escalated", Escalate: true})
 	may(r, "db-1", 3, false) // else its lease would never end
 
 	r = moving(t, forestall.Failover)
 	may(r, "db-1", 2, false)
-	away := r.order("db-1", T10)
+	away := r.order("db-1", TriggerQuarantine)
 	away.Proof = ProofSelfFence
 	r.must(away, CommitEpoch{Operation: "op", Epoch: 3, Proof: ProofSelfFence})
 	may(r, "db-2", 3, false)
-	r.must(r.order("db-2", T11))
+	r.must(r.order("db-2", TriggerActivate))
 	may(r, "db-2", 3, true)
 	may(r, "db-1", 3, false)
 }
@@ -133,18 +133,18 @@ func TestWhoMayRenew(t *testing.T) {
 func TestAHolderThatWasStoppedIsGrantedAgainOnlyWhenNobodyElseMayWrite(t *testing.T) {
 	final := forestall.Position{Timeline: 3, Offset: 1000}
 	r := moving(t, forestall.Switchover)
-	away := r.order("db-1", T10)
+	away := r.order("db-1", TriggerQuarantine)
 	away.Proof = ProofSelfFence
 	r.must(away, CommitEpoch{Operation: "op", Epoch: 3, Proof: ProofSelfFence, Position: final})
-	begin := r.order("db-2", T11)
+	begin := r.order("db-2", TriggerActivate)
 	begin.Position = final
 	r.must(begin)
-	again := r.order("db-1", T14)
+	again := r.order("db-1", TriggerRejoin)
 	again.Phase, again.Position = forestall.Activating, final
 	r.refused(t, "guard sole-writer", again)
-	r.must(r.order("db-2", T18))
+	r.must(r.order("db-2", TriggerAbort))
 	r.refused(t, "guard sole-writer", again)
-	gone := r.order("db-2", T10)
+	gone := r.order("db-2", TriggerQuarantine)
 	gone.Proof = ProofGone
 	r.must(gone)
 	short := again
@@ -165,17 +165,17 @@ func TestOnlyARunningMoveOfASingleWriterMayHoldBackAllWork(t *testing.T) {
 
 func TestTheWriterBeforeIsMadeAStandbyOfItsSuccessorOnlyWhereOneWrites(t *testing.T) {
 	r := moving(t, forestall.Failover)
-	away := r.order("db-1", T10)
+	away := r.order("db-1", TriggerQuarantine)
 	away.Proof = ProofGone
 	r.must(away, CommitEpoch{Operation: "op", Epoch: r.group("db").Epoch + 1, Proof: ProofGone})
-	r.must(r.order("db-2", T11))
-	writes := r.order("db-2", T11)
+	r.must(r.order("db-2", TriggerActivate))
+	writes := r.order("db-2", TriggerActivate)
 	writes.Role, writes.Phase = forestall.RoleWriter, forestall.Steady
 	r.must(writes, EndOperation{ID: "op", State: forestall.Succeeded})
 	back := operation("op", forestall.PreProvision, "db", "db-2", "db-1")
 	back.ID = "op-2"
 	r.must(StartOperation{back})
-	again := r.order("db-1", T14)
+	again := r.order("db-1", TriggerRejoin)
 	again.Operation, again.Phase, again.Tier = "op-2", forestall.Provisioning, forestall.Hot
 	r.must(again)
 	if got := r.resource("db-1"); got.Role != forestall.RoleNone || got.Phase != forestall.Provisioning || got.Health != forestall.Unknown || got.Tier != forestall.Hot {
@@ -184,7 +184,7 @@ func TestTheWriterBeforeIsMadeAStandbyOfItsSuccessorOnlyWhereOneWrites(t *testin
 	if err := r.s.MayRenew("db-1", r.group("db").Epoch); err == nil {
 		t.Error("it may hold the lease meanwhile")
 	}
-	left := r.order("db-1", T18)
+	left := r.order("db-1", TriggerAbort)
 	left.Operation, left.Phase = "op-2", forestall.Quarantine
 	r.must(left, EndOperation{ID: "op-2", State: forestall.FailedOperation, Error: "it does not follow"})
 	if got := r.resource("db-1"); got.Phase != forestall.Quarantine || got.Claim != "" {

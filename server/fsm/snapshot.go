@@ -335,7 +335,7 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 		h := b.Header
 		s.index, s.seq = h.Index, h.Sequence
 		known, err1 := moment(h.Known)
-		s.cluster = Cluster{ID: h.ClusterId, LeaseTTL: time.Duration(h.LeaseTtlNs), EpochFloor: h.EpochFloor, Rules: Rules(h.Rules), Lift: h.Lift, Known: known}
+		s.cluster = Cluster{ID: h.ClusterId, LeaseTTL: time.Duration(h.LeaseTtlNs), EpochFloor: h.EpochFloor, Rules: FeatureVersion(h.Rules), Lift: h.Lift, Known: known}
 		s.now, err = moment(h.Now)
 		return "\x01", errors.Join(err, err1, s.cluster.Rules.known(), s.restoreFederation(h.Federation))
 	case *wire.SnapshotRecord_Environment:

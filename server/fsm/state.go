@@ -62,7 +62,7 @@ type Cluster struct {
 	LeaseTTL time.Duration
 	// EpochFloor is an upper bound on all epochs issued so far. New groups start above it.
 	EpochFloor uint64
-	Rules      Rules // cluster feature version; 0 means version 1
+	Rules      FeatureVersion // cluster feature version; 0 means version 1
 	// Lift is the offset added to Raft log indexes to form revisions. It increases on
 	// recovery, so that no revision is reused.
 	Lift uint64

@@ -92,7 +92,7 @@ func (p *player) play(line string) {
 		if len(f) > 1 {
 			version, _ = strconv.Atoi(f[1])
 		}
-		p.worldAt(Rules(version))
+		p.worldAt(FeatureVersion(version))
 	case "multi", "single":
 		p.setSpec(spec(f[1], forestall.WriterPolicy(f[0])))
 	case "filler":

@@ -8,8 +8,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Reached is the replication position that a resource has flushed to disk.
-type Reached struct {
+// FlushedPosition is the replication position that a resource has flushed to disk.
+type FlushedPosition struct {
 	Resource forestall.ResourceID
 	Position forestall.Position
 }
@@ -49,7 +49,7 @@ func (t *tx) orderSync(c OrderSync) error {
 	case s.Writer != writer:
 		s = forestall.SyncState{Writer: writer}
 	case c.Broken:
-		s.Held = forestall.Synchrony{}
+		s.Held = forestall.SyncSet{}
 	}
 	s.Held, s.Ordered, s.Settled, s.Since, s.Index = s.Held.Either(c.Next), c.Next, false, t.now, t.index
 	t.putSync(g, s, "synchronous standby set of %s is changing to %s; until then, commits are guaranteed on: %s", writer, s.Ordered, s.Held)
@@ -121,21 +121,21 @@ func (t *tx) noteFollower(c NoteFollower) error {
 	return nil
 }
 
-// Follows returns an error if r may not replace the failed writer in o because r never
+// CheckReplicatedFrom returns an error if r may not replace the failed writer in o because r never
 // replicated from it. The check is skipped if no data can be lost that way, or if an
 // operator requested the failover.
-func Follows(g forestall.Group, o forestall.Operation, r forestall.Resource) error {
-	if r.StaleSince.IsZero() || r.Tier == forestall.Cold || o.Kind != forestall.Failover || o.Final.Known() || Keeps(g, o) || mayLoseWrites(o) {
+func CheckReplicatedFrom(g forestall.Group, o forestall.Operation, r forestall.Resource) error {
+	if r.StaleSince.IsZero() || r.Tier == forestall.Cold || o.Kind != forestall.Failover || o.Final.Known() || MustKeepCommits(g, o) || mayLoseWrites(o) {
 		return nil
 	}
 	return no("guard follower: %s has not replicated from %s since it became the writer", r.ID, o.Source)
 }
 
-// Keeps reports whether o must preserve every acknowledged commit although the
+// MustKeepCommits reports whether o must preserve every acknowledged commit although the
 // writer's final position is unknown. This applies to automatic failovers and
 // escalated switchovers under synchronous replication. An operator who requests a
 // failover may accept data loss.
-func Keeps(g forestall.Group, o forestall.Operation) bool {
+func MustKeepCommits(g forestall.Group, o forestall.Operation) bool {
 	return g.Sync.Writer != "" && g.Spec.Capabilities().Sync.Standbys > 0 &&
 		o.Kind == forestall.Failover && !o.Final.Known() && !mayLoseWrites(o)
 }
@@ -145,8 +145,8 @@ func Keeps(g forestall.Group, o forestall.Operation) bool {
 // known to, it must at least have followed the writer.
 func checkKept(_ *tx, m *move) error {
 	held := m.group.Sync.Held
-	if !Keeps(m.group, m.operation) {
-		return Follows(m.group, m.operation, m.before)
+	if !MustKeepCommits(m.group, m.operation) {
+		return CheckReplicatedFrom(m.group, m.operation, m.before)
 	}
 	if held.K == 0 {
 		return no("guard synchrony: no standby of %s is confirmed to have all acknowledged commits", m.before.Group)

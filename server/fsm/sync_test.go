@@ -6,8 +6,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func waits(k int, members ...forestall.ResourceID) forestall.Synchrony {
-	return forestall.Synchrony{K: k, Members: members}
+func waits(k int, members ...forestall.ResourceID) forestall.SyncSet {
+	return forestall.SyncSet{K: k, Members: members}
 }
 
 // synchronous is a database db-1 whose commits wait for standbys, of which it has
@@ -37,23 +37,23 @@ func TestWhatIsHeldOfCommitsChangesBeforeTheWriterIsToldAndGrowsAfter(t *testing
 			t.Errorf("held: %s, want %s", got, want)
 		}
 	}
-	order := func(next forestall.Synchrony) uint64 {
+	order := func(next forestall.SyncSet) uint64 {
 		t.Helper()
 		r.must(OrderSync{Group: "db", Epoch: r.group("db").Epoch, Next: next})
 		return r.group("db").Sync.Index
 	}
 	n := order(waits(1, "db-2"))
 	held("nobody")
-	r.refused(t, "guard caught-up", SettleSync{Group: "db", Order: n, From: at(100), Have: []Reached{{"db-2", at(99)}, {"db-3", at(100)}}})
-	r.refused(t, "guard caught-up", SettleSync{Group: "db", Order: n, From: at(100), Have: []Reached{{"db-2", forestall.Position{Timeline: 2, Offset: 100}}}})
-	if err := r.do(ActorLeader, SettleSync{Group: "db", Order: n - 1, From: at(1), Have: []Reached{{"db-2", at(1)}}}); err == nil {
+	r.refused(t, "guard caught-up", SettleSync{Group: "db", Order: n, From: at(100), Have: []FlushedPosition{{"db-2", at(99)}, {"db-3", at(100)}}})
+	r.refused(t, "guard caught-up", SettleSync{Group: "db", Order: n, From: at(100), Have: []FlushedPosition{{"db-2", forestall.Position{Timeline: 2, Offset: 100}}}})
+	if err := r.do(ActorLeader, SettleSync{Group: "db", Order: n - 1, From: at(1), Have: []FlushedPosition{{"db-2", at(1)}}}); err == nil {
 		t.Error("an earlier order is settled")
 	}
-	r.must(SettleSync{Group: "db", Order: n, From: at(100), Have: []Reached{{"db-2", at(100)}}})
+	r.must(SettleSync{Group: "db", Order: n, From: at(100), Have: []FlushedPosition{{"db-2", at(100)}}})
 	held("any 1 of db-2")
 	n = order(waits(1, "db-2", "db-3")) // a commit may be on db-3 alone from now on
 	held("any 1 of db-2, db-3")
-	r.must(SettleSync{Group: "db", Order: n, From: at(100), Have: []Reached{{"db-3", at(100)}}})
+	r.must(SettleSync{Group: "db", Order: n, From: at(100), Have: []FlushedPosition{{"db-3", at(100)}}})
 	order(waits(1, "db-3"))
 	held("any 1 of db-2, db-3")
 	r.must(OrderSync{Group: "db", Epoch: r.group("db").Epoch, Next: waits(1, "db-3"), Broken: true})
@@ -66,7 +66,7 @@ func TestWhatIsHeldOfCommitsChangesBeforeTheWriterIsToldAndGrowsAfter(t *testing
 	} {
 		r.refused(t, want, c)
 	}
-	for _, bad := range []forestall.Synchrony{waits(3, "db-2", "db-3"), waits(1, "db-3", "db-2"), waits(0, "db-2"), waits(1, "db-2", "db-2")} {
+	for _, bad := range []forestall.SyncSet{waits(3, "db-2", "db-3"), waits(1, "db-3", "db-2"), waits(0, "db-2"), waits(1, "db-2", "db-2")} {
 		if err := r.do(ActorLeader, OrderSync{Group: "db", Epoch: 3, Next: bad}); err == nil {
 			t.Errorf("%d of %v was accepted", bad.K, bad.Members)
 		}
@@ -74,34 +74,34 @@ func TestWhatIsHeldOfCommitsChangesBeforeTheWriterIsToldAndGrowsAfter(t *testing
 }
 
 func TestAFailoverTakesOnlyWhoIsKnownToHaveEachAcknowledgedCommit(t *testing.T) {
-	begin := func(held forestall.Synchrony, by string, compared ...Reached) (*replica, Transition) {
+	begin := func(held forestall.SyncSet, by string, compared ...FlushedPosition) (*replica, Transition) {
 		t.Helper()
 		r := synchronous(t)
 		r.must(OrderSync{Group: "db", Epoch: r.group("db").Epoch, Next: held})
-		var have []Reached
+		var have []FlushedPosition
 		for _, m := range held.Members {
-			have = append(have, Reached{m, at(50)})
+			have = append(have, FlushedPosition{m, at(50)})
 		}
 		r.must(SettleSync{Group: "db", Order: r.group("db").Sync.Index, From: at(50), Have: have})
-		r.health("db-1", T7)
+		r.health("db-1", TriggerFail)
 		o := operation("op", forestall.Failover, "db", "db-1", "db-2")
 		o.RequestedBy = by
-		away := Transition{Resource: "db-1", Trigger: T10, Operation: "op", Epoch: r.group("db").Epoch, Proof: ProofSelfFence}
-		r.must(StartOperation{o}, r.order("db-1", T13), away, CommitEpoch{Operation: "op", Epoch: r.group("db").Epoch + 1, Proof: ProofSelfFence})
-		c := r.order("db-2", T11)
+		away := Transition{Resource: "db-1", Trigger: TriggerQuarantine, Operation: "op", Epoch: r.group("db").Epoch, Proof: ProofSelfFence}
+		r.must(StartOperation{o}, r.order("db-1", TriggerFenceFailed), away, CommitEpoch{Operation: "op", Epoch: r.group("db").Epoch + 1, Proof: ProofSelfFence})
+		c := r.order("db-2", TriggerActivate)
 		c.Compared = compared
 		return r, c
 	}
 	for name, x := range map[string]struct {
-		held     forestall.Synchrony
-		compared []Reached
+		held     forestall.SyncSet
+		compared []FlushedPosition
 		want     string
 	}{
-		"nobody has each":             {waits(0), []Reached{{"db-2", at(70)}}, "no standby of db is confirmed"},
-		"another was waited for":      {waits(1, "db-3"), []Reached{{"db-2", at(70)}, {"db-3", at(60)}}, "db-2 is not confirmed"},
-		"one of two was compared":     {waits(1, "db-2", "db-3"), []Reached{{"db-2", at(70)}}, "1 members were compared, but 2"},
-		"the same one was seen twice": {waits(1, "db-2", "db-3"), []Reached{{"db-2", at(70)}, {"db-2", at(70)}}, "1 members were compared, but 2"},
-		"the other has more":          {waits(1, "db-2", "db-3"), []Reached{{"db-2", at(70)}, {"db-3", at(71)}}, "another standby at 1/0/47"},
+		"nobody has each":             {waits(0), []FlushedPosition{{"db-2", at(70)}}, "no standby of db is confirmed"},
+		"another was waited for":      {waits(1, "db-3"), []FlushedPosition{{"db-2", at(70)}, {"db-3", at(60)}}, "db-2 is not confirmed"},
+		"one of two was compared":     {waits(1, "db-2", "db-3"), []FlushedPosition{{"db-2", at(70)}}, "1 members were compared, but 2"},
+		"the same one was seen twice": {waits(1, "db-2", "db-3"), []FlushedPosition{{"db-2", at(70)}, {"db-2", at(70)}}, "1 members were compared, but 2"},
+		"the other has more":          {waits(1, "db-2", "db-3"), []FlushedPosition{{"db-2", at(70)}, {"db-3", at(71)}}, "another standby at 1/0/47"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, c := begin(x.held, ActorPlanner, x.compared...)
@@ -109,7 +109,7 @@ func TestAFailoverTakesOnlyWhoIsKnownToHaveEachAcknowledgedCommit(t *testing.T) 
 			r.refused(t, x.want, c)
 		})
 	}
-	r, c := begin(waits(1, "db-2", "db-3"), ActorPlanner, Reached{"db-2", at(70)}, Reached{"db-3", at(70)})
+	r, c := begin(waits(1, "db-2", "db-3"), ActorPlanner, FlushedPosition{"db-2", at(70)}, FlushedPosition{"db-3", at(70)})
 	r.must(c)
 	c.Phase = ""
 	r.must(c)
@@ -147,23 +147,23 @@ func TestWhoHasNotFollowedTheWriterDoesNotTakeItsPlaceUnasked(t *testing.T) {
 					m.Operation = o.ID
 					return m
 				}
-				r.health(string(from), T7)
-				r.must(StartOperation{o}, order(from, T13))
-				away := order(from, T10)
+				r.health(string(from), TriggerFail)
+				r.must(StartOperation{o}, order(from, TriggerFenceFailed))
+				away := order(from, TriggerQuarantine)
 				away.Proof = ProofGone
 				r.must(away, CommitEpoch{Operation: o.ID, Epoch: r.group("db").NextEpoch(), Proof: ProofGone})
 				return order
 			}
 			order := fenced("first", ActorPlanner, "db-1", "db-2")
-			r.must(order("db-2", T11))
-			r.must(order("db-2", T11), EndOperation{ID: "first", State: forestall.Succeeded, Moved: true})
+			r.must(order("db-2", TriggerActivate))
+			r.must(order("db-2", TriggerActivate), EndOperation{ID: "first", State: forestall.Succeeded, Moved: true})
 			r.must(c.notes...)
 			order = fenced("second", c.by, "db-2", "db-3")
-			if begin := order("db-3", T11); c.refuse {
+			if begin := order("db-3", TriggerActivate); c.refuse {
 				r.refused(t, "guard follower", begin)
 			} else {
 				r.must(begin)
-				r.must(order("db-3", T11))
+				r.must(order("db-3", TriggerActivate))
 				if w := r.resource("db-3"); !w.StaleSince.IsZero() || r.resource("db-2").StaleSince.IsZero() {
 					t.Errorf("the writer is stale since %s, who was it before since %s", w.StaleSince, r.resource("db-2").StaleSince)
 				}

@@ -18,7 +18,7 @@ func (s State) NoTakeover(g forestall.Group, now time.Time) string {
 	// A synchronous standby can be promoted although it is not ready; see Heir.
 	remote = slices.DeleteFunc(remote, func(r forestall.Resource) bool {
 		follows := r.StaleSince.IsZero() || r.Tier == forestall.Cold
-		return !synchronous && !(follows && r.Phase == forestall.Steady && (r.Health == forestall.Healthy || r.Health == forestall.Unwell))
+		return !synchronous && !(follows && r.Phase == forestall.Steady && (r.Health == forestall.Healthy || r.Health == forestall.HealthDegraded))
 	})
 	onHold := func(r forestall.Resource) bool {
 		return slices.ContainsFunc(Modes(), func(m ModeEffect) bool { _, ok := s.HoldAt(now, m.Mode, r.Group, r.ID); return ok })
@@ -45,7 +45,7 @@ func (s State) NoTakeover(g forestall.Group, now time.Time) string {
 }
 
 // NeedsRemoteStandby reports whether each commit under set reaches another datacenter.
-func (s State) NeedsRemoteStandby(g forestall.Group, set forestall.Synchrony) bool {
+func (s State) NeedsRemoteStandby(g forestall.Group, set forestall.SyncSet) bool {
 	_, remote := s.bySite(g)
 	remote = slices.DeleteFunc(remote, func(r forestall.Resource) bool { return !slices.Contains(set.Members, r.ID) })
 	return set.K > 0 && len(remote) >= set.Quorum()
@@ -55,7 +55,7 @@ func (s State) NeedsRemoteStandby(g forestall.Group, set forestall.Synchrony) bo
 func (s State) bySite(g forestall.Group) (active, remote []forestall.Resource) {
 	all := s.ResourcesOf(g.Spec.ID)
 	for _, r := range all {
-		if r.Carries() {
+		if r.IsActive() {
 			active = append(active, r)
 		}
 	}

@@ -69,42 +69,42 @@ type move struct {
 // from goes T8, T9, T10 (in one request, if one likes) and runs on in
 // quarantine, where its health is still followed.
 var rules = []rule{
-	{T2, "readiness evidence complete", "none/*/provisioning", "standby/healthy/steady", provisioners, false, []guard{ready, addressed, lasting}},
-	{T2, "serving as the baseline for a new release", "none/*/provisioning", "none/healthy/baseline", rollouts, false, []guard{ready, addressed, baseline}},
-	{T2, "ready again", "standby/*/provisioning", "standby/healthy/steady", nil, false, []guard{ready}},
-	{T3, "readiness expired, or a drill failed", "standby/*/steady", "=/=/provisioning", nil, false, nil},
-	{T4, "score above the degraded threshold, or the progress probe is failing", "*/healthy/*", "=/degraded/=", nil, false, []guard{learned}},
-	{T5, "score below the clear threshold for the hold-down period", "*/degraded/*", "=/healthy/=", nil, false, nil},
-	{T6, "evidence expired", "*/healthy|degraded|failed/*", "=/unknown/=", nil, false, nil},
-	{T7, "reported down by enough observers or by its own agent", "*/healthy|degraded|unknown/*", "=/failed/=", nil, false, []guard{learned, observed}},
-	{T8, "draining before a move", "serving|writer/healthy|degraded|unknown/steady", "=/=/draining", drainers, true, nil},
-	{T9, "drained", "serving|writer/*/draining", "=/=/fencing", stoppers, true, nil},
-	{T10, "fencing confirmed", "standby|serving|writer/*/fencing", "none/=/quarantine", endings, false, []guard{fenced}},
-	{T11, "activation begins", "standby/healthy|degraded/steady", "=/=/activating", activators, true, []guard{ready, fit, rested, committed, wanted, replayed, kept}},
-	{T11, "activation is verified", "standby/healthy|degraded|unknown/activating", "serving|writer/=|healthy/steady", activators, false, []guard{policyRole, committed, sole, wanted}},
-	{T11, "promoted as a last resort", "none|standby/*/steady|provisioning|quarantine", "standby/unknown/activating", fencers, true, []guard{destination, single, committed, alone, lastResort}},
-	{T13, "fencing the failed active instance", "serving|writer/failed/steady|draining", "=/=/fencing", gone, true, nil},
-	{T14, "resynchronized from the active instance", "none/healthy/quarantine", "standby/=/steady", activators, false, []guard{ready, rested, addressed}},
-	{T14, "rejoining as a standby of the current writer", "none/*/quarantine", "=/unknown/provisioning", provisioners, true, []guard{rejoinable}},
-	{T14, "reactivated because its data reaches the final position", "none/*/quarantine", "standby/unknown/activating", fencers, true, []guard{source, single, committed, replayed, alone}},
-	{T15, "standby is no longer needed", "standby/*/steady|provisioning", "none/=/retiring", retirers, false, []guard{idle}},
-	{T15, "quarantine ended, or provisioning was rolled back", "none/*/quarantine|provisioning", "none/=/retiring", retirers, false, []guard{idle}},
-	{T17, "fresh evidence", "*/unknown|failed/*", "=/healthy|degraded/=", nil, false, nil},
-	{T17, "restarted in place, awaiting evidence", "serving|writer/failed/steady", "=/unknown/=", restarts, false, nil},
-	{T18, "provisioning failed", "none/*/provisioning", "none/failed/quarantine|retiring", provisioners, false, nil},
-	{T18, "activation failed; fencing is required", "standby/*/activating", "=/failed/fencing", activators, false, nil},
-	{T18, "activation failed in a multi-writer group", "standby/*/activating", "none/failed/quarantine", activators, false, []guard{many}},
-	{T19, "drain rolled back", "serving|writer/*/draining", "=/=/steady", undoers, false, []guard{undoing, source}},
-	{T19, "fencing rolled back", "serving|writer/*/fencing", "=/=/steady", undoers, false, []guard{undoing, source, regranted}},
-	{T19, "completed fence rolled back", "none/*/quarantine", "serving|writer/=/steady", undoers, false, []guard{undoing, source, regranted, policyRole, sole}},
-	{T19, "unfinished activation rolled back", "standby/*/activating", "=/=/steady", undoers, false, []guard{undoing, destination}},
-	{T19, "activation rolled back while the source is still serving", "serving/*/steady|draining", "standby/=/steady", undoers, false, []guard{undoing, destination, many, another, idle}},
-	{T8, "drained for a rolling restart", "serving|writer/healthy|degraded|unknown/steady", "=/=/draining", rollers, true, nil},
-	{T11, "covers for an instance that restarts", "standby/healthy|degraded/steady", "=/=/activating", rollers, true, []guard{many, destination, ready}},
-	{T11, "serves while an instance restarts", "standby/healthy|degraded|unknown/activating", "serving/=/steady", rollers, false, []guard{many, destination}},
-	{T19, "back in service after a rolling restart", "serving|writer/*/steady|draining", "=/=/steady", rollers, false, nil},
-	{T19, "still a standby after a rolling restart", "standby/*/steady|activating", "=/=/steady", rollers, false, nil},
-	{T19, "becomes a standby after a rolling restart", "serving/*/steady", "standby/=/steady", rollers, false, []guard{many, another, idle}},
+	{TriggerReady, "readiness evidence complete", "none/*/provisioning", "standby/healthy/steady", provisioners, false, []guard{ready, addressed, lasting}},
+	{TriggerReady, "serving as the baseline for a new release", "none/*/provisioning", "none/healthy/baseline", rollouts, false, []guard{ready, addressed, baseline}},
+	{TriggerReady, "ready again", "standby/*/provisioning", "standby/healthy/steady", nil, false, []guard{ready}},
+	{TriggerUnready, "readiness expired, or a drill failed", "standby/*/steady", "=/=/provisioning", nil, false, nil},
+	{TriggerDegrade, "score above the degraded threshold, or the progress probe is failing", "*/healthy/*", "=/degraded/=", nil, false, []guard{learned}},
+	{TriggerClear, "score below the clear threshold for the hold-down period", "*/degraded/*", "=/healthy/=", nil, false, nil},
+	{TriggerExpire, "evidence expired", "*/healthy|degraded|failed/*", "=/unknown/=", nil, false, nil},
+	{TriggerFail, "reported down by enough observers or by its own agent", "*/healthy|degraded|unknown/*", "=/failed/=", nil, false, []guard{learned, observed}},
+	{TriggerDrain, "draining before a move", "serving|writer/healthy|degraded|unknown/steady", "=/=/draining", drainers, true, nil},
+	{TriggerFence, "drained", "serving|writer/*/draining", "=/=/fencing", stoppers, true, nil},
+	{TriggerQuarantine, "fencing confirmed", "standby|serving|writer/*/fencing", "none/=/quarantine", endings, false, []guard{fenced}},
+	{TriggerActivate, "activation begins", "standby/healthy|degraded/steady", "=/=/activating", activators, true, []guard{ready, fit, rested, committed, wanted, replayed, kept}},
+	{TriggerActivate, "activation is verified", "standby/healthy|degraded|unknown/activating", "serving|writer/=|healthy/steady", activators, false, []guard{policyRole, committed, sole, wanted}},
+	{TriggerActivate, "promoted as a last resort", "none|standby/*/steady|provisioning|quarantine", "standby/unknown/activating", fencers, true, []guard{destination, single, committed, alone, lastResort}},
+	{TriggerFenceFailed, "fencing the failed active instance", "serving|writer/failed/steady|draining", "=/=/fencing", gone, true, nil},
+	{TriggerRejoin, "resynchronized from the active instance", "none/healthy/quarantine", "standby/=/steady", activators, false, []guard{ready, rested, addressed}},
+	{TriggerRejoin, "rejoining as a standby of the current writer", "none/*/quarantine", "=/unknown/provisioning", provisioners, true, []guard{rejoinable}},
+	{TriggerRejoin, "reactivated because its data reaches the final position", "none/*/quarantine", "standby/unknown/activating", fencers, true, []guard{source, single, committed, replayed, alone}},
+	{TriggerRetire, "standby is no longer needed", "standby/*/steady|provisioning", "none/=/retiring", retirers, false, []guard{idle}},
+	{TriggerRetire, "quarantine ended, or provisioning was rolled back", "none/*/quarantine|provisioning", "none/=/retiring", retirers, false, []guard{idle}},
+	{TriggerRecover, "fresh evidence", "*/unknown|failed/*", "=/healthy|degraded/=", nil, false, nil},
+	{TriggerRecover, "restarted in place, awaiting evidence", "serving|writer/failed/steady", "=/unknown/=", restarts, false, nil},
+	{TriggerAbort, "provisioning failed", "none/*/provisioning", "none/failed/quarantine|retiring", provisioners, false, nil},
+	{TriggerAbort, "activation failed; fencing is required", "standby/*/activating", "=/failed/fencing", activators, false, nil},
+	{TriggerAbort, "activation failed in a multi-writer group", "standby/*/activating", "none/failed/quarantine", activators, false, []guard{many}},
+	{TriggerRollBack, "drain rolled back", "serving|writer/*/draining", "=/=/steady", undoers, false, []guard{undoing, source}},
+	{TriggerRollBack, "fencing rolled back", "serving|writer/*/fencing", "=/=/steady", undoers, false, []guard{undoing, source, regranted}},
+	{TriggerRollBack, "completed fence rolled back", "none/*/quarantine", "serving|writer/=/steady", undoers, false, []guard{undoing, source, regranted, policyRole, sole}},
+	{TriggerRollBack, "unfinished activation rolled back", "standby/*/activating", "=/=/steady", undoers, false, []guard{undoing, destination}},
+	{TriggerRollBack, "activation rolled back while the source is still serving", "serving/*/steady|draining", "standby/=/steady", undoers, false, []guard{undoing, destination, many, another, idle}},
+	{TriggerDrain, "drained for a rolling restart", "serving|writer/healthy|degraded|unknown/steady", "=/=/draining", rollers, true, nil},
+	{TriggerActivate, "covers for an instance that restarts", "standby/healthy|degraded/steady", "=/=/activating", rollers, true, []guard{many, destination, ready}},
+	{TriggerActivate, "serves while an instance restarts", "standby/healthy|degraded|unknown/activating", "serving/=/steady", rollers, false, []guard{many, destination}},
+	{TriggerRollBack, "back in service after a rolling restart", "serving|writer/*/steady|draining", "=/=/steady", rollers, false, nil},
+	{TriggerRollBack, "still a standby after a rolling restart", "standby/*/steady|activating", "=/=/steady", rollers, false, nil},
+	{TriggerRollBack, "becomes a standby after a rolling restart", "serving/*/steady", "standby/=/steady", rollers, false, []guard{many, another, idle}},
 }
 
 var (
@@ -254,7 +254,7 @@ func checkReplayed(_ *tx, m *move) error {
 // mayWrite reports whether r, of a group with a single writer, writes, is about
 // to, or has not been proven to have stopped.
 func mayWrite(r forestall.Resource) bool {
-	return r.Carries() || r.Phase == forestall.Activating || r.Phase == forestall.Fencing
+	return r.IsActive() || r.Phase == forestall.Activating || r.Phase == forestall.Fencing
 }
 
 // leaseOver is rule 1's proof (b): it says whose lease, and that this ended, by
@@ -264,12 +264,12 @@ func (t *tx) leaseOver(m *move) error {
 	switch l := m.Lease; {
 	case l.Epoch != m.group.Epoch:
 		return no("guard proof: the expired lease is for epoch %d, but %s is at epoch %d", l.Epoch, m.before.Group, m.group.Epoch)
-	case l.Idle <= forestall.Outlasting(ttl):
-		return no("guard proof: the lease of %s may have been renewed %s ago, and lasts %s", m.Resource, l.Idle, forestall.Outlasting(ttl))
+	case l.Idle <= forestall.LeaseExpiryWait(ttl):
+		return no("guard proof: the lease of %s may have been renewed %s ago, and lasts %s", m.Resource, l.Idle, forestall.LeaseExpiryWait(ttl))
 	case m.before.Fenceable == "" && !(t.Has(Availability) && m.before.Role == forestall.RoleStandby): // a standby that never obtained the lease
 		return no("guard proof: nothing other than its agent is known to stop %s when its lease expires", m.Resource)
 	}
-	return t.Withholds(m.before, m.Lease.Withheld)
+	return t.CheckStopsWithoutGrants(m.before, m.Lease.Withheld)
 }
 
 func (t *tx) setFenceable(c SetFenceable) error {
@@ -351,7 +351,7 @@ func (t *tx) transition(c Transition) error {
 		return unknown("resource", c.Resource)
 	}
 	g, _ := t.Group(r.Group)
-	if c.Role == "" && (c.Trigger == T11 && r.Phase == forestall.Activating || c.Trigger == T19 && r.Phase == forestall.Quarantine) {
+	if c.Role == "" && (c.Trigger == TriggerActivate && r.Phase == forestall.Activating || c.Trigger == TriggerRollBack && r.Phase == forestall.Quarantine) {
 		c.Role = carrierRole(g)
 	}
 	m := &move{Transition: c, before: r, group: g}
@@ -383,11 +383,11 @@ func (t *tx) transition(c Transition) error {
 // notListed says where a trigger leads, for a refusal.
 func notListed(trigger Trigger) string {
 	switch trigger {
-	case T1:
+	case TriggerAdd:
 		return "resources are added by AddResource"
-	case T12:
+	case TriggerShiftTraffic:
 		return "traffic is moved by PutRoute"
-	case T16:
+	case TriggerFailback:
 		return "a failback is a separate operation"
 	}
 	var rows []string
@@ -428,7 +428,7 @@ func (t *tx) ordered(row *rule, m *move) error {
 	switch {
 	case !slices.Contains(row.kinds, o.Kind):
 		return no("guard operation: a %s operation may not request this transition", o.Kind)
-	case m.before.Claim != o.ID && !(m.before.Claim == "" && row.trigger == T15):
+	case m.before.Claim != o.ID && !(m.before.Claim == "" && row.trigger == TriggerRetire):
 		return no("guard claim: operation %s has not claimed the resource (current claim: %q)", o.ID, m.before.Claim)
 	case row.begins && o.State == forestall.Undoing:
 		return no("guard undo: operation %s is rolling back", o.ID)
@@ -485,7 +485,7 @@ func (t *tx) move(row *rule, m *move) {
 		if t.now.Sub(m.before.HealthSince) >= p.CoolDown.D() { // a whole cool-down of calm
 			r.Flaps, r.Restarts = 0, 0
 		}
-		if row.trigger == T5 || m.before.Health == forestall.Broken && row.trigger == T17 {
+		if row.trigger == TriggerClear || m.before.Health == forestall.HealthFailed && row.trigger == TriggerRecover {
 			r.Flaps++
 		}
 		r.HealthSince = t.now
@@ -504,12 +504,12 @@ func (t *tx) move(row *rule, m *move) {
 	}
 	if r.Role == forestall.RoleWriter {
 		t.anotherWriter(r)
-		if row.trigger == T11 && t.Has(Followers) {
+		if row.trigger == TriggerActivate && t.Has(Followers) {
 			r.StaleSince = time.Time{} // whatever it lacked, this is the data now
 			t.leftBehind(r)
 		}
 	}
-	if row.trigger == T18 && r.Phase != forestall.Fencing {
+	if row.trigger == TriggerAbort && r.Phase != forestall.Fencing {
 		r.Claim = "" // a candidate that failed is free to be looked into
 	}
 	t.putResource(r)
@@ -521,9 +521,9 @@ func (t *tx) emitMove(row *rule, m *move, r forestall.Resource) {
 	if b.Health != r.Health {
 		severity := info
 		switch {
-		case r.Health == forestall.Broken && r.Carries():
+		case r.Health == forestall.HealthFailed && r.IsActive():
 			severity = critical
-		case r.Health == forestall.Broken, r.Health == forestall.Unwell:
+		case r.Health == forestall.HealthFailed, r.Health == forestall.HealthDegraded:
 			severity = warning
 		}
 		t.emitResource(EventResourceHealth, severity, r, "%s is %s, was %s (%s: %s)", r.ID, r.Health, b.Health, row.trigger, r.Reason)

@@ -12,9 +12,9 @@ import (
 )
 
 var (
-	allTriggers = []Trigger{T1, T2, T3, T4, T5, T6, T7, T8, T9, T10, T11, T12, T13, T14, T15, T16, T17, T18, T19}
+	allTriggers = []Trigger{TriggerAdd, TriggerReady, TriggerUnready, TriggerDegrade, TriggerClear, TriggerExpire, TriggerFail, TriggerDrain, TriggerFence, TriggerQuarantine, TriggerActivate, TriggerShiftTraffic, TriggerFenceFailed, TriggerRejoin, TriggerRetire, TriggerFailback, TriggerRecover, TriggerAbort, TriggerRollBack}
 	allRoles    = []forestall.Role{forestall.RoleNone, forestall.RoleStandby, forestall.RoleServing, forestall.RoleWriter}
-	allHealths  = []forestall.Health{forestall.Healthy, forestall.Unwell, forestall.Broken, forestall.Unknown}
+	allHealths  = []forestall.Health{forestall.Healthy, forestall.HealthDegraded, forestall.HealthFailed, forestall.Unknown}
 	allPhases   = []forestall.Phase{
 		forestall.Steady, forestall.Provisioning, forestall.Activating, forestall.Draining,
 		forestall.Fencing, forestall.Quarantine, forestall.Retiring, forestall.Baseline,
@@ -193,7 +193,7 @@ func TestWhatTheTableDoesNotListIsRefused(t *testing.T) {
 
 func TestARefusalNamesTriggerFromToAndGuard(t *testing.T) {
 	sc := scene{from: forestall.Resource{Role: forestall.RoleWriter, Health: forestall.Healthy, Phase: forestall.Fencing}, writers: forestall.Single, kind: forestall.Switchover, state: forestall.Running}
-	err := sc.build().transition(Transition{Resource: "x", Trigger: T10, Operation: "op", Epoch: 5})
+	err := sc.build().transition(Transition{Resource: "x", Trigger: TriggerQuarantine, Operation: "op", Epoch: 5})
 	for _, want := range []string{"T10", "writer/healthy/fencing", "guard proof", "x"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not name %q", err, want)
@@ -213,7 +213,7 @@ func TestEachGuardBarsByItself(t *testing.T) {
 	order := func(tr Trigger) Transition {
 		return Transition{Resource: "x", Trigger: tr, Operation: "op", Epoch: 5, Proof: ProofGone}
 	}
-	asStandby := order(T19)
+	asStandby := order(TriggerRollBack)
 	asStandby.Role = forestall.RoleStandby
 	draining := carrier
 	draining.Phase = forestall.Draining
@@ -240,36 +240,36 @@ func TestEachGuardBarsByItself(t *testing.T) {
 		want  string
 		is    error
 	}{
-		{"no operation", multi, carrier, order(T8), func(_ *tx, c *Transition) { c.Operation = "" }, "guard operation", forestall.ErrRefused},
-		{"an operation that is not there", multi, carrier, order(T8), func(_ *tx, c *Transition) { c.Operation = "op-9" }, "op-9", forestall.ErrUnknown},
-		{"another kind", multi, carrier, order(T8), editOp(func(o *forestall.Operation) { o.Kind = forestall.Drill }), "guard operation", forestall.ErrRefused},
-		{"awaiting approval", multi, carrier, order(T8), editOp(func(o *forestall.Operation) { o.State = forestall.AwaitingApproval }), "guard operation", forestall.ErrRefused},
-		{"rolling back", multi, carrier, order(T8), editOp(func(o *forestall.Operation) { o.State, o.NoReturn = forestall.Undoing, false }), "guard undo", forestall.ErrRefused},
-		{"claimed by another", multi, carrier, order(T8), edit(func(x *forestall.Resource) { x.Claim = "op-2" }), "guard claim", forestall.ErrRefused},
-		{"an older epoch", multi, carrier, order(T8), func(_ *tx, c *Transition) { c.Epoch = 4 }, "guard epoch", forestall.ErrStaleEpoch},
-		{"an epoch never committed", multi, carrier, order(T8), func(_ *tx, c *Transition) { c.Epoch = 6 }, "guard epoch", forestall.ErrRefused},
-		{"never ready", multi, standby, order(T11), edit(func(x *forestall.Resource) { x.ReadyAt = x.HoldDownUntil }), "guard readiness", forestall.ErrRefused},
-		{"ready long ago", multi, standby, order(T11), edit(func(x *forestall.Resource) { x.ReadyAt = noon.Add(-ReadinessTTL - 1) }), "guard readiness", forestall.ErrRefused},
-		{"degraded", multi, standby, order(T11), edit(func(x *forestall.Resource) { x.Health = forestall.Unwell }), "guard health", forestall.ErrRefused},
-		{"in hold-down", multi, standby, order(T11), edit(func(x *forestall.Resource) { x.HoldDownUntil = noon.Add(1) }), "guard hold-down", forestall.ErrRefused},
-		{"single and not committed", single, standby, order(T11), editOp(func(o *forestall.Operation) { o.NoReturn = false }), "guard commit-epoch", forestall.ErrRefused},
-		{"single and committed before", single, activating, order(T11), editOp(func(o *forestall.Operation) { o.Epoch = 4 }), "guard commit-epoch", forestall.ErrRefused},
-		{"a second writer", single, activating, order(T11), func(t *tx, _ *Transition) {
+		{"no operation", multi, carrier, order(TriggerDrain), func(_ *tx, c *Transition) { c.Operation = "" }, "guard operation", forestall.ErrRefused},
+		{"an operation that is not there", multi, carrier, order(TriggerDrain), func(_ *tx, c *Transition) { c.Operation = "op-9" }, "op-9", forestall.ErrUnknown},
+		{"another kind", multi, carrier, order(TriggerDrain), editOp(func(o *forestall.Operation) { o.Kind = forestall.Drill }), "guard operation", forestall.ErrRefused},
+		{"awaiting approval", multi, carrier, order(TriggerDrain), editOp(func(o *forestall.Operation) { o.State = forestall.AwaitingApproval }), "guard operation", forestall.ErrRefused},
+		{"rolling back", multi, carrier, order(TriggerDrain), editOp(func(o *forestall.Operation) { o.State, o.NoReturn = forestall.Undoing, false }), "guard undo", forestall.ErrRefused},
+		{"claimed by another", multi, carrier, order(TriggerDrain), edit(func(x *forestall.Resource) { x.Claim = "op-2" }), "guard claim", forestall.ErrRefused},
+		{"an older epoch", multi, carrier, order(TriggerDrain), func(_ *tx, c *Transition) { c.Epoch = 4 }, "guard epoch", forestall.ErrStaleEpoch},
+		{"an epoch never committed", multi, carrier, order(TriggerDrain), func(_ *tx, c *Transition) { c.Epoch = 6 }, "guard epoch", forestall.ErrRefused},
+		{"never ready", multi, standby, order(TriggerActivate), edit(func(x *forestall.Resource) { x.ReadyAt = x.HoldDownUntil }), "guard readiness", forestall.ErrRefused},
+		{"ready long ago", multi, standby, order(TriggerActivate), edit(func(x *forestall.Resource) { x.ReadyAt = noon.Add(-ReadinessTTL - 1) }), "guard readiness", forestall.ErrRefused},
+		{"degraded", multi, standby, order(TriggerActivate), edit(func(x *forestall.Resource) { x.Health = forestall.HealthDegraded }), "guard health", forestall.ErrRefused},
+		{"in hold-down", multi, standby, order(TriggerActivate), edit(func(x *forestall.Resource) { x.HoldDownUntil = noon.Add(1) }), "guard hold-down", forestall.ErrRefused},
+		{"single and not committed", single, standby, order(TriggerActivate), editOp(func(o *forestall.Operation) { o.NoReturn = false }), "guard commit-epoch", forestall.ErrRefused},
+		{"single and committed before", single, activating, order(TriggerActivate), editOp(func(o *forestall.Operation) { o.Epoch = 4 }), "guard commit-epoch", forestall.ErrRefused},
+		{"a second writer", single, activating, order(TriggerActivate), func(t *tx, _ *Transition) {
 			t.putResource(forestall.Resource{ID: "y", Group: "g", Role: forestall.RoleWriter})
 		}, "guard sole-writer", forestall.ErrRefused},
-		{"writer of many", multi, activating, order(T11), func(_ *tx, c *Transition) { c.Role = forestall.RoleWriter }, "guard writer-policy", forestall.ErrRefused},
-		{"enough instances", multi, standby, order(T11), func(t *tx, c *Transition) {
+		{"writer of many", multi, activating, order(TriggerActivate), func(_ *tx, c *Transition) { c.Role = forestall.RoleWriter }, "guard writer-policy", forestall.ErrRefused},
+		{"enough instances", multi, standby, order(TriggerActivate), func(t *tx, c *Transition) {
 			editOp(func(o *forestall.Operation) { o.Kind = forestall.PreProvision })(t, c)
 			t.putResource(forestall.Resource{ID: "y", Group: "g", Role: forestall.RoleServing})
 		}, "guard instances", forestall.ErrRefused},
-		{"nowhere reached", scene{writers: forestall.Multi, kind: forestall.PreProvision, state: forestall.Running}, forestall.Resource{Role: forestall.RoleNone, Health: forestall.Unknown, Phase: forestall.Provisioning}, order(T2), edit(func(x *forestall.Resource) { x.Address = "" }), "guard address", forestall.ErrRefused},
+		{"nowhere reached", scene{writers: forestall.Multi, kind: forestall.PreProvision, state: forestall.Running}, forestall.Resource{Role: forestall.RoleNone, Health: forestall.Unknown, Phase: forestall.Provisioning}, order(TriggerReady), edit(func(x *forestall.Resource) { x.Address = "" }), "guard address", forestall.ErrRefused},
 		{"the last carrier", scene{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Undoing, other: true}, carrier, asStandby, func(t *tx, _ *Transition) {
 			y, _ := t.Resource("y")
 			t.delResource(y)
 		}, "guard last", forestall.ErrRefused},
-		{"not the destination", scene{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Undoing}, activating, order(T19), editOp(func(o *forestall.Operation) { o.Destination = "y" }), "guard destination", forestall.ErrRefused},
-		{"not the source", scene{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Undoing, isSource: true}, draining, order(T19), editOp(func(o *forestall.Operation) { o.Source = "y" }), "guard source", forestall.ErrRefused},
-		{"routed to", scene{writers: forestall.Multi, kind: forestall.Deprovision, state: forestall.Running}, standby, order(T15), func(t *tx, _ *Transition) {
+		{"not the destination", scene{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Undoing}, activating, order(TriggerRollBack), editOp(func(o *forestall.Operation) { o.Destination = "y" }), "guard destination", forestall.ErrRefused},
+		{"not the source", scene{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Undoing, isSource: true}, draining, order(TriggerRollBack), editOp(func(o *forestall.Operation) { o.Source = "y" }), "guard source", forestall.ErrRefused},
+		{"routed to", scene{writers: forestall.Multi, kind: forestall.Deprovision, state: forestall.Running}, standby, order(TriggerRetire), func(t *tx, _ *Transition) {
 			g, _ := t.Group("g")
 			g.Route.Endpoints = []forestall.Endpoint{{Resource: "x", Weight: 1}}
 			t.putGroupRecord(g)
@@ -297,18 +297,18 @@ func TestHoldDownGrowsWithFlapsAndACalmCoolDownForgetsThem(t *testing.T) {
 	r.carrier("shop", "shop-1", "e1")
 	for i := range 3 {
 		r.at = r.at.Add(1e9)
-		r.must(Transition{Resource: "shop-1", Trigger: T4})
-		r.must(Transition{Resource: "shop-1", Trigger: T5, HoldDown: r.at.Add(60e9)})
+		r.must(Transition{Resource: "shop-1", Trigger: TriggerDegrade})
+		r.must(Transition{Resource: "shop-1", Trigger: TriggerClear, HoldDown: r.at.Add(60e9)})
 		if x := r.resource("shop-1"); x.Flaps != i+1 || !x.HoldDownUntil.Equal(r.at.Add(60e9)) {
 			t.Fatalf("after %d flaps: %+v", i+1, x)
 		}
 	}
-	r.must(Transition{Resource: "shop-1", Trigger: T6}, Transition{Resource: "shop-1", Trigger: T17, Health: forestall.Healthy, HoldDown: r.at})
+	r.must(Transition{Resource: "shop-1", Trigger: TriggerExpire}, Transition{Resource: "shop-1", Trigger: TriggerRecover, Health: forestall.Healthy, HoldDown: r.at})
 	if x := r.resource("shop-1"); x.Flaps != 3 || !x.HoldDownUntil.Equal(r.at.Add(60e9)) {
 		t.Fatalf("silence is no flap, and a hold-down is never shortened: %+v", x)
 	}
 	r.at = r.at.Add(policy(r.group("shop")).CoolDown.D())
-	r.must(Transition{Resource: "shop-1", Trigger: T4})
+	r.must(Transition{Resource: "shop-1", Trigger: TriggerDegrade})
 	if x := r.resource("shop-1"); x.Flaps != 0 {
 		t.Fatalf("after a whole cool-down of calm: %+v", x)
 	}

@@ -65,13 +65,13 @@ func (s State) inOrder(all []forestall.GroupID) []forestall.GroupID {
 	}
 }
 
-// WhereIs returns the environment of a group's active instances, or "" if there are
+// ActiveEnvironment returns the environment of a group's active instances, or "" if there are
 // none or they span several environments.
-func (s State) WhereIs(g forestall.GroupID) forestall.EnvironmentID {
+func (s State) ActiveEnvironment(g forestall.GroupID) forestall.EnvironmentID {
 	var at forestall.EnvironmentID
 	for _, r := range s.ResourcesOf(g) {
 		switch {
-		case !r.Carries():
+		case !r.IsActive():
 		case at != "" && at != r.Environment:
 			return ""
 		default:
@@ -81,11 +81,11 @@ func (s State) WhereIs(g forestall.GroupID) forestall.EnvironmentID {
 	return at
 }
 
-// Apart reports whether the group is active outside env. It returns false for a group
+// ActiveOutside reports whether the group is active outside env. It returns false for a group
 // with no active instance, so that a failed group neither waits for nor blocks the
 // groups linked to it.
-func (s State) Apart(g forestall.GroupID, env forestall.EnvironmentID) bool {
-	at := s.WhereIs(g)
+func (s State) ActiveOutside(g forestall.GroupID, env forestall.EnvironmentID) bool {
+	at := s.ActiveEnvironment(g)
 	return at != "" && at != env
 }
 
@@ -156,7 +156,7 @@ func (t *tx) inTurn(g forestall.Group, o forestall.Operation) error {
 		slices.Reverse(unit)
 	}
 	for _, id := range unit[:slices.Index(unit, g.Spec.ID)] {
-		if t.Apart(id, d.Environment) {
+		if t.ActiveOutside(id, d.Environment) {
 			return no("guard unit: %s must move to %s before %s", id, d.Environment, g.Spec.ID)
 		}
 	}
@@ -176,7 +176,7 @@ func (t *tx) unitMoved(id forestall.GroupID, o forestall.Operation, moved bool) 
 	if !slices.Contains(hops, o.Kind) {
 		return
 	}
-	unit, at := t.Units()[id], t.WhereIs(id)
+	unit, at := t.Units()[id], t.ActiveEnvironment(id)
 	if unit == nil || at == "" {
 		return
 	}
@@ -209,8 +209,8 @@ func (t *tx) meeting(g forestall.Group, o forestall.Operation, at forestall.Envi
 		m.By = o.RequestedBy
 	}
 	for _, on := range g.Spec.DependsOn {
-		if t.Apart(on, at) {
-			m.To, m.From, m.Reason = t.WhereIs(on), at, m.Reason+", away from "+string(on)
+		if t.ActiveOutside(on, at) {
+			m.To, m.From, m.Reason = t.ActiveEnvironment(on), at, m.Reason+", away from "+string(on)
 			break
 		}
 	}
@@ -220,7 +220,7 @@ func (t *tx) meeting(g forestall.Group, o forestall.Operation, at forestall.Envi
 // meet gives all groups of a unit the same move, or, where they are all there,
 // none: then the cool-down begins for each of them.
 func (t *tx) meet(unit []forestall.GroupID, m *forestall.UnitMove) {
-	met := m != nil && !slices.ContainsFunc(unit, func(id forestall.GroupID) bool { return t.Apart(id, m.To) })
+	met := m != nil && !slices.ContainsFunc(unit, func(id forestall.GroupID) bool { return t.ActiveOutside(id, m.To) })
 	for _, id := range unit {
 		g, _ := t.Group(id)
 		was := g.UnitMove

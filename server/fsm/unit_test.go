@@ -97,7 +97,7 @@ func (r *replica) start(id string, g forestall.GroupID, env forestall.Environmen
 	o.Predictive = true
 	for _, m := range r.s.ResourcesOf(g) {
 		switch {
-		case m.Carries():
+		case m.IsActive():
 			o.Source = m.ID
 		case standby(m) && m.Environment == env:
 			o.Destination = m.ID
@@ -119,8 +119,8 @@ func (r *replica) carryOut(id forestall.OperationID, moved bool) {
 		return Transition{Resource: res, Trigger: tr, Operation: id, Epoch: epoch, Proof: ProofMulti, ReadyAt: r.s.now, Address: "a:1"}
 	}
 	e := g.Epoch + 1
-	r.must(to(o.Source, T8, g.Epoch), to(o.Source, T9, g.Epoch), to(o.Source, T10, g.Epoch),
-		CommitEpoch{Operation: id, Epoch: e, Proof: ProofMulti}, to(o.Destination, T11, e), to(o.Destination, T11, e),
+	r.must(to(o.Source, TriggerDrain, g.Epoch), to(o.Source, TriggerFence, g.Epoch), to(o.Source, TriggerQuarantine, g.Epoch),
+		CommitEpoch{Operation: id, Epoch: e, Proof: ProofMulti}, to(o.Destination, TriggerActivate, e), to(o.Destination, TriggerActivate, e),
 		PutRoute{Route: forestall.Route{Group: o.Group, Version: g.Route.Version + 1, Epoch: e, Endpoints: []forestall.Endpoint{{Resource: o.Destination, Address: "a:1", Weight: 100}}}, Operation: id},
 		EndOperation{ID: id, State: forestall.Succeeded, Moved: true})
 }
@@ -163,8 +163,8 @@ func TestAUnitMovesInOrderAndReturnsInReverse(t *testing.T) {
 	try("db", "east", "")
 	r.carryOut(last(), true)
 	for _, g := range all {
-		if m := r.group(g).UnitMove; m != nil || r.s.WhereIs(g) != "east" {
-			t.Errorf("%s is in %s and still to move: %+v", g, r.s.WhereIs(g), m)
+		if m := r.group(g).UnitMove; m != nil || r.s.ActiveEnvironment(g) != "east" {
+			t.Errorf("%s is in %s and still to move: %+v", g, r.s.ActiveEnvironment(g), m)
 		}
 		if !r.group(g).CoolDownUntil.After(r.s.now) {
 			t.Errorf("the cool-down of %s has not begun", g)
@@ -207,8 +207,8 @@ func TestMovesOfAUnitNeverOverlapAndKeepTheirOrder(t *testing.T) {
 					ahead = all[slices.Index(all, g)+1:]
 				}
 				for _, other := range ahead {
-					if before.WhereIs(other) != env {
-						t.Fatalf("%s began to move to %s, and %s is in %s: %+v", g, env, other, before.WhereIs(other), m)
+					if before.ActiveEnvironment(other) != env {
+						t.Fatalf("%s began to move to %s, and %s is in %s: %+v", g, env, other, before.ActiveEnvironment(other), m)
 					}
 				}
 			}
@@ -219,9 +219,9 @@ func TestMovesOfAUnitNeverOverlapAndKeepTheirOrder(t *testing.T) {
 			if len(running) == 1 && rapid.Bool().Draw(t, "end") {
 				o := running[0]
 				r.carryOut(o.ID, rapid.IntRange(0, 3).Draw(t, "moved") > 0)
-				r.standby(o.Group, fmt.Sprintf("%s-%d", o.Group, n+10), map[forestall.EnvironmentID]string{"east": "e1", "west": "w1"}[before.WhereIs(o.Group)])
+				r.standby(o.Group, fmt.Sprintf("%s-%d", o.Group, n+10), map[forestall.EnvironmentID]string{"east": "e1", "west": "w1"}[before.ActiveEnvironment(o.Group)])
 			}
-			together := r.s.WhereIs("db") == r.s.WhereIs("api") && r.s.WhereIs("api") == r.s.WhereIs("web")
+			together := r.s.ActiveEnvironment("db") == r.s.ActiveEnvironment("api") && r.s.ActiveEnvironment("api") == r.s.ActiveEnvironment("web")
 			for _, id := range all {
 				switch got := r.group(id).UnitMove; {
 				case len(r.s.RunningOperations()) > 0:

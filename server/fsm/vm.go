@@ -8,16 +8,16 @@ import (
 )
 
 // VirtualMachines enables the libvirt driver and moving a resource between nodes.
-const VirtualMachines Rules = 5
+const VirtualMachines FeatureVersion = 5
 
 // FollowVMs enables migrations that record a move which an operator has already made.
-const FollowVMs Rules = 6
+const FollowVMs FeatureVersion = 6
 
 // StepFollow is the first step of such a migration.
 const StepFollow = "follow"
 
 // ResumeVMs exempts the resume of a paused VM from policy.on_failure.restarts.
-const ResumeVMs Rules = 6
+const ResumeVMs FeatureVersion = 6
 
 // StepResume is the only step of a restart that resumes a paused VM.
 const StepResume = "resume"
@@ -98,7 +98,7 @@ func (t *tx) claimForRelocation(g forestall.Group, o *forestall.Operation) error
 		return no("guard destination: %s is already on %s", r.ID, o.Node)
 	case r.Claim != "":
 		return no("guard claim: source %s is claimed by operation %s", r.ID, r.Claim)
-	case !carrying(failover)(r) && !(anyHealth && r.Carries()):
+	case !carrying(failover)(r) && !(anyHealth && r.IsActive()):
 		return no("guard source: %s is %s, which does not allow a %s", r.ID, r.State(), o.Kind)
 	}
 	used := t.UsedSlots(n.ID) + 1

@@ -3,7 +3,7 @@ package fsm
 import "github.com/forestall/forestall"
 
 // WatcherTakeover enables SetWatcher.
-const WatcherTakeover Rules = 6
+const WatcherTakeover FeatureVersion = 6
 
 // SetWatcher assigns an endpoint that any node may watch to another node. The endpoint keeps
 // its role, health and address.

@@ -77,7 +77,7 @@ func (r *replica) group(id forestall.GroupID) forestall.Group {
 func (r *replica) world() { r.worldAt(Newest) }
 
 // worldAt is like world, at a cluster feature version.
-func (r *replica) worldAt(rules Rules) {
+func (r *replica) worldAt(rules FeatureVersion) {
 	r.t.Helper()
 	r.must(InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: rules},
 		PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"r1", "east"}, Capacity: 200, HourlyCost: 100}},
@@ -113,7 +113,7 @@ func (r *replica) standby(g forestall.GroupID, id, node string) {
 	o.RequestedBy = "setup"
 	r.must(StartOperation{o},
 		AddResource{forestall.Resource{ID: forestall.ResourceID(id), Group: g, Node: forestall.NodeID(node), Tier: forestall.Hot}, op},
-		Transition{Resource: forestall.ResourceID(id), Trigger: T2, Operation: op, Epoch: r.group(g).Epoch, Address: "10.0.0.9:1", ReadyAt: r.at},
+		Transition{Resource: forestall.ResourceID(id), Trigger: TriggerReady, Operation: op, Epoch: r.group(g).Epoch, Address: "10.0.0.9:1", ReadyAt: r.at},
 		EndOperation{ID: op, State: forestall.Succeeded})
 }
 
@@ -127,8 +127,8 @@ func (r *replica) carrier(g forestall.GroupID, id, node string) {
 	o.RequestedBy = "setup"
 	r.must(StartOperation{o}, AdvanceOperation{ID: op, From: "first", To: "activate", Destination: res},
 		CommitEpoch{op, epoch + 1, "", forestall.Position{}},
-		Transition{Resource: res, Trigger: T11, Operation: op, Epoch: epoch + 1},
-		Transition{Resource: res, Trigger: T11, Operation: op, Epoch: epoch + 1},
+		Transition{Resource: res, Trigger: TriggerActivate, Operation: op, Epoch: epoch + 1},
+		Transition{Resource: res, Trigger: TriggerActivate, Operation: op, Epoch: epoch + 1},
 		PutRoute{Route: forestall.Route{
 			Group: g, Version: r.group(g).Route.Version + 1, Epoch: epoch + 1,
 			Endpoints: []forestall.Endpoint{{Resource: res, Address: "10.0.0.9:1", Weight: 100}},
@@ -138,7 +138,7 @@ func (r *replica) carrier(g forestall.GroupID, id, node string) {
 
 func (r *replica) health(id string, trigger Trigger) {
 	r.t.Helper()
-	r.must(Transition{Resource: forestall.ResourceID(id), Trigger: trigger, Hard: trigger == T7})
+	r.must(Transition{Resource: forestall.ResourceID(id), Trigger: trigger, Hard: trigger == TriggerFail})
 }
 
 func (r *replica) setSpec(s forestall.GroupSpec) {

@@ -75,11 +75,11 @@ func TestFailedAdoptionLeavesResourceRunning(t *testing.T) {
 // the given verb fail, although every resource runs.
 func (w *world) failTasks(verb forestall.TaskVerb) (tasks []forestall.Task) {
 	id := w.s.RunningOperations()[0].ID
-	v := View{Since: w.now, Tasks: map[forestall.TaskID]forestall.TaskResult{}, Seen: map[forestall.ResourceID]Sight{}, Connected: map[forestall.NodeID]bool{"e1": true, "w1": true}}
+	v := View{Since: w.now, Tasks: map[forestall.TaskID]forestall.TaskResult{}, Seen: map[forestall.ResourceID]Observation{}, Connected: map[forestall.NodeID]bool{"e1": true, "w1": true}}
 	for range 600 {
 		w.now = w.now.Add(time.Second)
 		for r := range w.s.Resources() {
-			v.Seen[r.ID] = Sight{Running: "yes", Ready: true, Address: "10.0.0.9:8000", At: w.now}
+			v.Seen[r.ID] = Observation{Running: "yes", Ready: true, Address: "10.0.0.9:8000", At: w.now}
 		}
 		step := Next(w.s, id, v, w.now)
 		if len(step.Commands) > 0 {

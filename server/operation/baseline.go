@@ -44,7 +44,7 @@ func (r run) attend() Step {
 			return Step{}
 		}
 		seen := r.v.Seen[r.base.ID]
-		up := r.order(r.base.ID, fsm.T2, "baseline for comparison with %s", r.dst.ID)
+		up := r.order(r.base.ID, fsm.TriggerReady, "baseline for comparison with %s", r.dst.ID)
 		up.Health, up.Phase, up.Address, up.ReadyAt = forestall.Healthy, forestall.Baseline, seen.Address, seen.At
 		return do(up)
 	case why == "" || routing.Weight(r.g.Route, r.base.ID) == 0:
@@ -96,9 +96,9 @@ func (r run) shares(percent int, address string) forestall.Route {
 	return next
 }
 
-// Left reports whether res was left behind by an operation that has ended and must be
+// IsLeftover reports whether res was left behind by an operation that has ended and must be
 // removed.
-func Left(res forestall.Resource) bool {
+func IsLeftover(res forestall.Resource) bool {
 	return res.Phase == forestall.Retiring && res.Claim == ""
 }
 
@@ -132,9 +132,9 @@ func ClearTasks(res forestall.Resource, now time.Time) []forestall.TaskID {
 	return ids
 }
 
-// Clear drains and removes a resource for which Left is true. It does not block the
+// RemoveLeftover drains and removes a resource for which Left is true. It does not block the
 // group's next operation, and a pause, maintenance or kill switch does not stop it.
-func Clear(s fsm.State, res forestall.Resource, v View, now time.Time) Step {
+func RemoveLeftover(s fsm.State, res forestall.Resource, v View, now time.Time) Step {
 	g, _ := s.Group(res.Group)
 	steps := clearing(res, now)
 	r := run{s: s, op: steps[0], g: g, spec: g.Spec.WithDefaults(), dst: res, v: v, now: now}

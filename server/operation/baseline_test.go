@@ -25,12 +25,12 @@ func TestWhateverBecomesOfABaselineItsRolloutGoesOn(t *testing.T) {
 		"its host is lost": func(w *world) {
 			w.agents["w2"].silent = true
 			if w.resource(base).Phase == forestall.Baseline {
-				w.observe(fsm.Transition{Resource: base, Trigger: fsm.T6, Reason: "no evidence for 5s"})
+				w.observe(fsm.Transition{Resource: base, Trigger: fsm.TriggerExpire, Reason: "no evidence for 5s"})
 			}
 		},
 		"it does worse": func(w *world) {
 			if r := w.resource(base); r.Phase == forestall.Baseline && r.Health == forestall.Healthy {
-				w.observe(fsm.Transition{Resource: base, Trigger: fsm.T4, Reason: "score 86"})
+				w.observe(fsm.Transition{Resource: base, Trigger: fsm.TriggerDegrade, Reason: "score 86"})
 			}
 		},
 		"its orders fail": func(w *world) {
@@ -88,7 +88,7 @@ func TestWhatARolloutLeftStandsInNobodysWay(t *testing.T) {
 	for line := range strings.Lines("pair\nverdict pass well\nstart rollout from=shop-1 to=shop-3 node=w1 base=w2 by=ann\nuntil ramp-50\nsilent w2\nend") {
 		p.play(strings.TrimSpace(line))
 	}
-	if left := p.w.resource("shop-3-base"); !Left(left) {
+	if left := p.w.resource("shop-3-base"); !IsLeftover(left) {
 		t.Fatalf("left is %+v", left)
 	}
 	for line := range strings.Lines("hold kill group shop\ndie shop-3\nrun 1s\nstart failover from=shop-3 to=shop-2 by=ann\nend\nback w2\nrun 5s") {
@@ -129,7 +129,7 @@ func TestRejectedRemovalIsRetriedAtOnce(t *testing.T) {
 	left := forestall.Resource{ID: "shop-2", Group: shop, Node: "w2", Phase: forestall.Retiring, PhaseSince: w.now}
 	v := View{Tasks: map[forestall.TaskID]forestall.TaskResult{}}
 	for attempt := range clearAttempts {
-		tasks := Clear(w.s, left, v, w.now).Tasks
+		tasks := RemoveLeftover(w.s, left, v, w.now).Tasks
 		if len(tasks) == 0 {
 			t.Fatalf("no attempt after %d failures", attempt)
 		}

@@ -9,12 +9,12 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Before returns the instance that a rollout undo goes back to: the named one, or else
+// RollbackTarget returns the instance that a rollout undo goes back to: the named one, or else
 // the quarantined instance that the latest rollout replaced. all holds the group's
 // resources, and operations holds its operations in start order. A rollout that was
 // already undone is not undone again, because that would restore the bad release. All
 // errors wrap forestall.ErrRefused.
-func Before(group forestall.GroupID, named forestall.ResourceID, all []forestall.Resource, operations []forestall.Operation) (forestall.Resource, error) {
+func RollbackTarget(group forestall.GroupID, named forestall.ResourceID, all []forestall.Resource, operations []forestall.Operation) (forestall.Resource, error) {
 	kept := map[forestall.ResourceID]forestall.Resource{}
 	var names []string
 	for _, r := range all {

@@ -45,12 +45,12 @@ func TestUndoGoesBackOnceAndNeverToWhatWasUndone(t *testing.T) {
 		for _, id := range strings.Fields(c.kept) {
 			resources = append(resources, forestall.Resource{ID: forestall.ResourceID(id), Phase: forestall.Quarantine, Artifact: "v0"})
 		}
-		got, err := Before("shop", "", resources, all)
+		got, err := RollbackTarget("shop", "", resources, all)
 		if said := string(got.ID) + fmt.Sprint(err); !strings.Contains(said, c.want) || (err == nil) != (len(c.want) == 1) {
 			t.Errorf("%s, and %q is kept: %s %v, want %s", c.rollouts, c.kept, got.ID, err, c.want)
 		}
 	}
-	if _, err := Before("shop", "z", []forestall.Resource{{ID: "a", Phase: forestall.Quarantine, Artifact: "v0"}}, nil); err == nil || !strings.Contains(err.Error(), "z is not in quarantine; use --to") {
+	if _, err := RollbackTarget("shop", "z", []forestall.Resource{{ID: "a", Phase: forestall.Quarantine, Artifact: "v0"}}, nil); err == nil || !strings.Contains(err.Error(), "z is not in quarantine; use --to") {
 		t.Error(err)
 	}
 }

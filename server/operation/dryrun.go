@@ -21,9 +21,9 @@ func NodeChecks(s fsm.State, op forestall.Operation, prefix forestall.TaskID, wi
 	dst, _ := s.Resource(op.Destination)
 	for _, m := range s.ResourcesOf(op.Group) {
 		t := r.task(forestall.VerbPrepare, m, within)
-		t.ID, t.How = prefix+"-"+forestall.TaskID(m.ID), forestall.AtOnce
+		t.ID, t.How = prefix+"-"+forestall.TaskID(m.ID), forestall.FenceImmediate
 		switch {
-		case m.Carries() && (op.Source == "" || op.Source == m.ID):
+		case m.IsActive() && (op.Source == "" || op.Source == m.ID):
 			t.Source = dst.Address
 		case op.Kind == forestall.RollingRestart || m.ID != dst.ID || m.Role != forestall.RoleStandby:
 			continue

@@ -9,24 +9,24 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Since returns when the first attempt at the current step of op began.
-func Since(op forestall.Operation) time.Time {
+// StepStart returns when the first attempt at the current step of op began.
+func StepStart(op forestall.Operation) time.Time {
 	if n := len(op.Steps); n > 0 && op.Steps[n-1].Attempts > 0 {
 		return op.Steps[n-1].Began
 	}
 	return op.StepSince
 }
 
-// Until returns when the current step of op is expected to end, based on the group's
+// StepDeadline returns when the current step of op is expected to end, based on the group's
 // policy or the step's own time limit. An operation that runs past this time is stuck.
 // Until returns the zero time if op has ended or is waiting for an approval or a time
 // window.
-func Until(s fsm.State, op forestall.Operation) time.Time {
+func StepDeadline(s fsm.State, op forestall.Operation) time.Time {
 	if op.State != forestall.Running && op.State != forestall.Undoing {
 		return time.Time{}
 	}
 	if action, _ := fsm.RestartStep(op); action == "restart" {
-		return Since(op).Add(reconfigureWithin + taskSlack)
+		return StepStart(op).Add(reconfigureWithin + taskSlack)
 	}
 	g, _ := s.Group(op.Group)
 	dst, _ := s.Resource(op.Destination)
@@ -36,10 +36,10 @@ func Until(s fsm.State, op forestall.Operation) time.Time {
 	} else if m != nil && op.Step == stepQueue {
 		return run{s: s, op: op}.queuedUntil()
 	} else if m != nil && (op.Step == stepStart || op.Kind == forestall.Restart) {
-		return Since(op).Add(bootWithin + taskSlack)
+		return StepStart(op).Add(bootWithin + taskSlack)
 	}
 	if op.Step == string(forestall.VerbProvision) {
-		return Since(op).Add(provisionLimit(g.Spec, op) + taskSlack)
+		return StepStart(op).Add(provisionLimit(g.Spec, op) + taskSlack)
 	}
 	if op.Rollout != nil {
 		soak := op.Rollout.Soak
@@ -52,14 +52,14 @@ func Until(s fsm.State, op forestall.Operation) time.Time {
 		}
 		p.Ramp.Soak = forestall.Duration(soakAtMost(soak.D(), g.Spec.WithDefaults().Probes))
 	}
-	return Since(op).Add(lasts(p, dst.Tier, op.Step))
+	return StepStart(op).Add(lasts(p, dst.Tier, op.Step))
 }
 
 // closedLong is after which time a gate that lets nothing by is a matter for a person.
 const closedLong = time.Hour
 
-// Wanted reports whether op is waiting for an operator at now.
-func Wanted(op forestall.Operation, now time.Time) bool {
+// AwaitsOperator reports whether op is waiting for an operator at now.
+func AwaitsOperator(op forestall.Operation, now time.Time) bool {
 	verb, _, _ := strings.Cut(op.Step, "-")
 	return op.State == forestall.AwaitingApproval ||
 		op.Rollout != nil && op.State == forestall.Running && (verb == "pause" || verb == "gate" && now.Sub(op.StepSince) > closedLong)

@@ -24,7 +24,7 @@ func TestNoStepOfAMoveThatGoesWellIsLongerThanExpected(t *testing.T) {
 	for !w.newest().State.Final() {
 		w.step()
 		op := w.newest()
-		if until := Until(w.s, op); !op.State.Final() && w.now.After(until) {
+		if until := StepDeadline(w.s, op); !op.State.Final() && w.now.After(until) {
 			t.Fatalf("step %q began at %s and should have ended at %s", op.Step, op.StepSince, until)
 		}
 		longest = max(longest, w.now.Sub(op.StepSince))
@@ -45,16 +45,16 @@ func TestAWaitThatIsTooLongIsOneAfterWhatTheStepMayTake(t *testing.T) {
 	for w.newest().Step != "provision" {
 		w.step()
 	}
-	if got := Until(w.s, w.newest()).Sub(w.newest().StepSince); got != provisionWithin+taskSlack {
+	if got := StepDeadline(w.s, w.newest()).Sub(w.newest().StepSince); got != provisionWithin+taskSlack {
 		t.Errorf("provisioning may take %s", got)
 	}
 	w.settled(time.Hour)
 	op := w.newest()
-	if got := Until(w.s, op); !op.State.Final() || !got.IsZero() {
+	if got := StepDeadline(w.s, op); !op.State.Final() || !got.IsZero() {
 		t.Errorf("%s: %s", op.State, got)
 	}
 	op.State = forestall.AwaitingApproval
-	if got := Until(w.s, op); !got.IsZero() {
+	if got := StepDeadline(w.s, op); !got.IsZero() {
 		t.Errorf("a person may take until %s", got)
 	}
 }

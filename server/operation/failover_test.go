@@ -16,9 +16,9 @@ func synchronous(t *testing.T) *world {
 	spec := w.group().Spec
 	spec.Postgres = &forestall.PostgresSpec{Sync: 1, SyncPolicy: "degrade_after 5s"}
 	w.setSpec(spec)
-	w.must(fsm.OrderSync{Group: shop, Epoch: w.group().Epoch, Next: forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2"}}})
+	w.must(fsm.OrderSync{Group: shop, Epoch: w.group().Epoch, Next: forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2"}}})
 	at := forestall.Position{Timeline: 1, Offset: 1}
-	w.must(fsm.SettleSync{Group: shop, Order: w.group().Sync.Index, From: at, Have: []fsm.Reached{{Resource: "shop-2", Position: at}}})
+	w.must(fsm.SettleSync{Group: shop, Order: w.group().Sync.Index, From: at, Have: []fsm.FlushedPosition{{Resource: "shop-2", Position: at}}})
 	return w
 }
 
@@ -42,7 +42,7 @@ func (w *world) failOver(m forestall.ManualFailover) {
 
 func (w *world) primary() forestall.ResourceID {
 	for _, r := range w.s.ResourcesOf(shop) {
-		if r.Carries() {
+		if r.IsActive() {
 			return r.ID
 		}
 	}
@@ -78,7 +78,7 @@ func TestSwitchoverToDegradedStandbyNeverStrandsTheGroup(t *testing.T) {
 				epoch := w.group().Epoch
 				w.move(forestall.Switchover, by)
 				w.reach(step)
-				w.must(fsm.Transition{Resource: "shop-2", Trigger: fsm.T4, HoldDown: w.now.Add(time.Hour)})
+				w.must(fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerDegrade, HoldDown: w.now.Add(time.Hour)})
 				if by == "alice" || step == "stop" {
 					w.wantPrimary("shop-2", 10*time.Second)
 					return
@@ -222,7 +222,7 @@ func TestFailoverDoesNotWaitForProvisioning(t *testing.T) {
 func TestManualRestartKillsHungPrimary(t *testing.T) {
 	w := database(t)
 	w.unready["shop-1"], w.agents["e1"].bad[forestall.VerbRestart] = "no response", "a fenced primary restarts as a standby"
-	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true})
+	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true})
 	if err := w.start(forestall.Restart, "alice", func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
 		t.Fatal(err)
 	}
@@ -235,7 +235,7 @@ func TestManualRestartKillsHungPrimary(t *testing.T) {
 
 func TestRestartEndsIfNewLeaderFindsPrimaryWriting(t *testing.T) {
 	w := database(t)
-	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true})
+	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true})
 	if err := w.start(forestall.Restart, fsm.ActorPlanner, func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
 		t.Fatal(err)
 	}
@@ -259,10 +259,10 @@ func TestStalledFailoverFreesTheBudget(t *testing.T) {
 
 func TestIsolatedPrimaryKeepsWaitingForItsStandby(t *testing.T) {
 	w := synchronous(t)
-	w.must(fsm.Transition{Resource: "shop-2", Trigger: fsm.T3})
+	w.must(fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerUnready})
 	now, waits := w.now.Add(time.Minute), w.group().Sync.Ordered
 	for _, isolated := range []bool{true, false} {
-		w.v.Seen["shop-1"] = Sight{Running: "yes", At: now, Waits: &waits, Isolated: isolated}
+		w.v.Seen["shop-1"] = Observation{Running: "yes", At: now, Waits: &waits, Isolated: isolated}
 		if step := Synchronize(w.s, shop, w.v, now); (len(step.Commands) == 0) != isolated {
 			t.Errorf("isolated %t: %+v", isolated, step)
 		}

@@ -31,7 +31,7 @@ func (w *world) timeOut(res forestall.TaskResult) {
 	task := step.Tasks[0]
 	w.now = w.now.Add(task.Timeout.D())
 	res.Done, res.Took = true, task.Timeout
-	w.v.Tasks[task.ID], w.v.Seen["shop-1"] = res, Sight{Running: "yes", At: w.now}
+	w.v.Tasks[task.ID], w.v.Seen["shop-1"] = res, Observation{Running: "yes", At: w.now}
 	w.advance(w.newest().ID)
 }
 

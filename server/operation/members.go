@@ -60,13 +60,13 @@ func retractionOf(op forestall.Operation) forestall.TaskID { return TaskOf(op) +
 // route: it activates the source, and then deactivates the destination. It returns false
 // when nothing is left to do, and adds any failure to undone.
 func (r run) revertCommands(undone *fsm.EndOperation) (Step, bool) {
-	if !r.spec.Capabilities().RoleCommands || r.dst.Phase != forestall.Activating && !r.dst.Carries() {
+	if !r.spec.Capabilities().RoleCommands || r.dst.Phase != forestall.Activating && !r.dst.IsActive() {
 		return Step{}, false
 	}
 	restore, retract := r.task(forestall.VerbActivate, r.src, undoWithin), r.task(forestall.VerbFence, r.dst, undoWithin)
 	retract.ID = retractionOf(r.op)
 	for _, t := range []forestall.Task{restore, retract} {
-		if t.Resource == r.src.ID && (r.src.ID == "" || r.src.Health == forestall.Broken) {
+		if t.Resource == r.src.ID && (r.src.ID == "" || r.src.Health == forestall.HealthFailed) {
 			continue
 		}
 		res, done, bad := r.outcome(t)

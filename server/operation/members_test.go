@@ -54,7 +54,7 @@ func TestOnlyTheLastActiveEndpointCannotBeUnlisted(t *testing.T) {
 		spec := w.group().Spec
 		spec.External = &forestall.ExternalSpec{Endpoints: []forestall.ExternalEndpoint{{Name: "2", Address: "10.0.0.9:8001"}}}
 		err := w.apply("operator", fsm.PutGroup{Spec: spec})
-		if routed := w.group().Route.Endpoints[0].Weight > 0; (err != nil) != last || routed != last || w.resource("shop-1").Carries() != last {
+		if routed := w.group().Route.Endpoints[0].Weight > 0; (err != nil) != last || routed != last || w.resource("shop-1").IsActive() != last {
 			t.Errorf("last: %v; error %v, route %s", last, err, shares(w.group().Route))
 		}
 	}

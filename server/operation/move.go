@@ -20,9 +20,9 @@ func (r run) switchover() Step {
 	switch {
 	case r.single():
 		return r.singleSwitchover()
-	case r.dst.Health == forestall.Broken:
+	case r.dst.Health == forestall.HealthFailed:
 		return r.abort("the destination failed: %s", r.dst.Reason)
-	case r.src.Health == forestall.Broken:
+	case r.src.Health == forestall.HealthFailed:
 		return r.escalate()
 	}
 	switch {
@@ -161,7 +161,7 @@ func (r run) soaks(soak, most time.Duration, behind, blind string) (step Step, o
 func (r run) drainSource() Step {
 	deadline := r.now.Add(r.spec.Policy.DrainTimeout.D())
 	return do(
-		r.order(r.src.ID, fsm.T8, "%s", r.op.Reason),
+		r.order(r.src.ID, fsm.TriggerDrain, "%s", r.op.Reason),
 		r.route(routing.Drain(r.g.Route, r.src.ID, deadline), r.g.Epoch),
 		r.advance("drain", "%s receives all traffic%s; draining %s until %s at the latest", r.dst.ID, r.unused(), r.src.ID, deadline.UTC().Format(time.TimeOnly)),
 	)
@@ -335,7 +335,7 @@ func (r run) commit() Step {
 	if r.op.Predictive && r.op.ForGroup == "" {
 		kept = "kept in quarantine to verify the predicted failure"
 	}
-	return do(append([]fsm.Command{r.order(r.src.ID, fsm.T9, "drained")}, r.takeOver(r.dst.Address, kept)...)...)
+	return do(append([]fsm.Command{r.order(r.src.ID, fsm.TriggerFence, "drained")}, r.takeOver(r.dst.Address, kept)...)...)
 }
 
 // takeOver is the end of a move: the next epoch, a source that is in phase
@@ -344,7 +344,7 @@ func (r run) takeOver(address, kept string) []fsm.Command {
 	epoch := r.g.NextEpoch()
 	c := []fsm.Command{fsm.CommitEpoch{Operation: r.op.ID, Epoch: epoch, Proof: fsm.ProofMulti}}
 	if r.src.ID != "" {
-		away := r.order(r.src.ID, fsm.T10, "%s", kept)
+		away := r.order(r.src.ID, fsm.TriggerQuarantine, "%s", kept)
 		away.Epoch, away.Proof = epoch, fsm.ProofMulti
 		c = append(c, away)
 	}
@@ -363,9 +363,9 @@ func (r run) failover() Step {
 	switch {
 	case r.single():
 		return r.singleFailover()
-	case r.src.ID != "" && r.src.Health != forestall.Broken:
+	case r.src.ID != "" && r.src.Health != forestall.HealthFailed:
 		return r.abort("%s has recovered: %s", r.src.ID, r.src.Reason)
-	case r.dst.Health == forestall.Broken:
+	case r.dst.Health == forestall.HealthFailed:
 		return r.abort("the destination failed: %s", r.dst.Reason)
 	}
 	if other := r.otherCarrier(); r.src.ID == "" && other != "" {
@@ -374,12 +374,12 @@ func (r run) failover() Step {
 	last := func(address string) []fsm.Command {
 		var c []fsm.Command
 		if r.src.ID != "" {
-			c = append(c, r.order(r.src.ID, fsm.T13, "%s", r.op.Reason))
+			c = append(c, r.order(r.src.ID, fsm.TriggerFenceFailed, "%s", r.op.Reason))
 		}
 		return append(c, r.takeOver(address, "failed; kept in quarantine for investigation")...)
 	}
 	switch {
-	case r.dst.Carries(): // the switchover before it got that far
+	case r.dst.IsActive(): // the switchover before it got that far
 		return do(last(r.dst.Address)...)
 	case r.op.Step == "fence", r.op.Step == "escalated":
 		return do(r.advance("activate", "a multi-writer group needs no fencing"))
@@ -392,7 +392,7 @@ func (r run) failover() Step {
 // otherCarrier is a resource that has the work beside source and destination.
 func (r run) otherCarrier() forestall.ResourceID {
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
-		if m.Carries() && m.ID != r.src.ID && m.ID != r.dst.ID {
+		if m.IsActive() && m.ID != r.src.ID && m.ID != r.dst.ID {
 			return m.ID
 		}
 	}

@@ -43,7 +43,7 @@ func TestASourceThatDiesInAnyRoundOfASwitchoverMakesItAFailoverInPlace(t *testin
 	escalated := 0
 	eachRound(t, func(w *world) { w.procs["shop-1"].running = false }, func(t *testing.T, w *world, n int, _ forestall.Route) {
 		op, dst := w.newest(), w.resource("shop-2")
-		if op.State != forestall.Succeeded || !dst.Carries() || shares(w.group().Route) != "shop-2=100" || len(w.s.OperationsOf(shop)) != 3 {
+		if op.State != forestall.Succeeded || !dst.IsActive() || shares(w.group().Route) != "shop-2=100" || len(w.s.OperationsOf(shop)) != 3 {
 			t.Fatalf("round %d: %s\n%s", n, op.Error, w.summary())
 		}
 		if op.Escalated {
@@ -66,7 +66,7 @@ func TestASwitchoverCancelledInAnyRoundLeavesAllAsItWas(t *testing.T) {
 			return
 		}
 		undone++
-		if src, dst := w.resource("shop-1"), w.resource("shop-2"); !src.Carries() || src.Phase != forestall.Steady || dst.Role != forestall.RoleStandby ||
+		if src, dst := w.resource("shop-1"), w.resource("shop-2"); !src.IsActive() || src.Phase != forestall.Steady || dst.Role != forestall.RoleStandby ||
 			w.procs["shop-1"].draining || !routing.SameWeights(before, w.group().Route) {
 			t.Fatalf("round %d:\n%s", n, w.summary())
 		}
@@ -83,7 +83,7 @@ func TestADestinationThatDiesInAnyRoundBeforeTheLastGivesTheWorkBack(t *testing.
 			return
 		}
 		undone++
-		if !routing.SameWeights(before, w.group().Route) || w.procs["shop-1"].draining || !w.resource("shop-1").Carries() {
+		if !routing.SameWeights(before, w.group().Route) || w.procs["shop-1"].draining || !w.resource("shop-1").IsActive() {
 			t.Fatalf("round %d:\n%s", n, w.summary())
 		}
 	})
@@ -112,7 +112,7 @@ func TestAFailoverThatEscalatedIsNotCancelledSinceThereIsNothingToGoBackTo(t *te
 	if !errors.Is(refused, forestall.ErrRefused) || !strings.Contains(refused.Error(), "shop-1 has failed and shop-2 is serving") {
 		t.Errorf("cancelled: %v", refused)
 	}
-	if op, src := w.newest(), w.resource("shop-1"); op.State != forestall.Succeeded || src.Carries() || shares(w.group().Route) != "shop-2=100" {
+	if op, src := w.newest(), w.resource("shop-1"); op.State != forestall.Succeeded || src.IsActive() || shares(w.group().Route) != "shop-2=100" {
 		t.Errorf("left:\n%s", w.summary())
 	}
 }
@@ -125,15 +125,15 @@ func TestAFailoverOnItsWayBackGoesForwardAgainWhenOnlyTheDestinationWorks(t *tes
 	for w.newest().Step != "drain" {
 		w.step()
 	}
-	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true})
+	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true})
 	op := w.newest()
 	w.must(fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: "escalated", Escalate: true},
-		fsm.Transition{Resource: "shop-2", Trigger: fsm.T7, Hard: true},
+		fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerFail, Hard: true},
 		fsm.AdvanceOperation{ID: op.ID, From: "escalated", To: "undo", Undo: true},
-		fsm.Transition{Resource: "shop-2", Trigger: fsm.T17, Health: forestall.Healthy})
+		fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerRecover, Health: forestall.Healthy})
 	w.procs["shop-1"].running = false
 	w.settled(time.Minute)
-	if op := w.newest(); op.State != forestall.Succeeded || w.resource("shop-1").Carries() {
+	if op := w.newest(); op.State != forestall.Succeeded || w.resource("shop-1").IsActive() {
 		t.Errorf("left:\n%s", w.summary())
 	}
 }

@@ -31,7 +31,7 @@ import (
 type View struct {
 	Since     time.Time // start of this leadership; earlier silence is not evidence
 	Tasks     map[forestall.TaskID]forestall.TaskResult
-	Seen      map[forestall.ResourceID]Sight
+	Seen      map[forestall.ResourceID]Observation
 	Routers   map[forestall.NodeID]forestall.RouterStatus // status of this group's route, by node
 	Connected map[forestall.NodeID]bool                   // whether the node's agent is connected to the leader and reporting
 	// LeaseIdle is the minimum time since the lease of the group's epoch was last renewed,
@@ -57,8 +57,8 @@ type View struct {
 	ShuttingDown map[forestall.NodeID]time.Time
 }
 
-// Sight is the latest observation of a resource, mostly as reported by its own agent.
-type Sight struct {
+// Observation is the latest observation of a resource, mostly as reported by its own agent.
+type Observation struct {
 	// Failing is true if probes fail on the resource's own node and pass on none.
 	Failing bool
 	// Isolated is true if the resource works but no other node can reach it.
@@ -85,10 +85,10 @@ type Sight struct {
 	// the resource.
 	Replayed    forestall.Position
 	Unfenceable string
-	Received    forestall.Position   // position stored on disk
-	Unreplayed  bool                 // Received may be less than what is on disk
-	Waits       *forestall.Synchrony // a primary's synchronous standby set; nil if unknown
-	Glass       time.Time            // time of a break-glass promotion; zero if there was none
+	Received    forestall.Position // position stored on disk
+	Unreplayed  bool               // Received may be less than what is on disk
+	Waits       *forestall.SyncSet // a primary's synchronous standby set; nil if unknown
+	Glass       time.Time          // time of a break-glass promotion; zero if there was none
 }
 
 // Step is what an operation needs next: commands to propose as one request, or tasks
@@ -178,7 +178,7 @@ func Next(s fsm.State, id forestall.OperationID, v View, now time.Time) Step {
 // the step that was begun, and take no further one, but for the way back.
 func (r run) running() Step {
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
-		if at := r.v.Seen[m.ID].Glass; !at.IsZero() && !Decides(r.op, at) {
+		if at := r.v.Seen[m.ID].Glass; !at.IsZero() && !RequestedAfter(r.op, at) {
 			return wait("%s was promoted with break-glass after this operation began, so an operator must decide which writes to keep; run forestall group failover %[3]s --to %[1]s --accept-data-loss, forestall operation cancel %[2]s, or, past the point of no return, forestall group release %[3]s --as-is", m.ID, r.op.ID, r.op.Group)
 		}
 	}
@@ -196,9 +196,9 @@ func (r run) running() Step {
 	return Step{Tasks: step.Tasks, Waiting: words(h)}
 }
 
-// Decides reports whether an operator requested op after the break-glass promotion at
+// RequestedAfter reports whether an operator requested op after the break-glass promotion at
 // the given time. Only such an operation may act on the promoted resource.
-func Decides(op forestall.Operation, broken time.Time) bool {
+func RequestedAfter(op forestall.Operation, broken time.Time) bool {
 	return op.RequestedBy != fsm.ActorPlanner && op.CreatedAt.After(broken)
 }
 
@@ -359,7 +359,7 @@ func (r run) task(verb forestall.TaskVerb, res forestall.Resource, timeout time.
 // roleFor is what the verb is about: who does the work, or is to, or may have
 // begun to; or a standby.
 func (r run) roleFor(verb forestall.TaskVerb, res forestall.Resource) forestall.Role {
-	if verb == forestall.VerbActivate || res.Carries() || res.Phase == forestall.Activating || res.Phase == forestall.Fencing {
+	if verb == forestall.VerbActivate || res.IsActive() || res.Phase == forestall.Activating || res.Phase == forestall.Fencing {
 		return r.carrying()
 	}
 	return forestall.RoleStandby
@@ -436,7 +436,7 @@ func (r run) activate(after func(address string) []fsm.Command) Step {
 		case !ready:
 			return r.awaitReady(why)
 		}
-		begin := r.order(r.dst.ID, fsm.T11, "activating")
+		begin := r.order(r.dst.ID, fsm.TriggerActivate, "activating")
 		begin.Phase, begin.ReadyAt = forestall.Activating, r.v.Seen[r.dst.ID].At
 		return do(begin)
 	}
@@ -445,7 +445,7 @@ func (r run) activate(after func(address string) []fsm.Command) Step {
 		within = provisionWithin
 	}
 	t := r.task(forestall.VerbActivate, r.dst, within)
-	if r.src.Health != forestall.Broken {
+	if r.src.Health != forestall.HealthFailed {
 		t.Source = r.src.Address
 	}
 	res, done, bad := r.outcome(t)
@@ -455,7 +455,7 @@ func (r run) activate(after func(address string) []fsm.Command) Step {
 	case bad != "" && r.op.NoReturn && r.adopts() && !r.adoptionNeedsRestart():
 		return r.patiently("activate", bad) // it works on as it did for its owner
 	case bad != "" && r.op.NoReturn: // T18: it may have begun to write
-		return do(r.order(r.dst.ID, fsm.T18, "activation failed: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, bad))
+		return do(r.order(r.dst.ID, fsm.TriggerAbort, "activation failed: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, bad))
 	case bad != "":
 		return r.abort("activation of %s failed: %s", r.dst.ID, bad)
 	case !done && r.vanished():
@@ -463,7 +463,7 @@ func (r run) activate(after func(address string) []fsm.Command) Step {
 	case !done:
 		return r.inFlight(t, res)
 	}
-	serving := r.order(r.dst.ID, fsm.T11, "activated: %s", res.Message)
+	serving := r.order(r.dst.ID, fsm.TriggerActivate, "activated: %s", res.Message)
 	serving.Role, serving.Phase, serving.Address = r.carrying(), forestall.Steady, res.Address
 	return do(append([]fsm.Command{serving}, after(cmp.Or(res.Address, r.dst.Address))...)...)
 }
@@ -500,7 +500,7 @@ func (r run) handOver(address string) forestall.Route {
 	}
 	next.Endpoints = slices.DeleteFunc(next.Endpoints, func(e forestall.Endpoint) bool {
 		other, _ := r.s.Resource(e.Resource)
-		return e.Resource == r.op.Source || e.Resource != r.dst.ID && !other.Carries()
+		return e.Resource == r.op.Source || e.Resource != r.dst.ID && !other.IsActive()
 	})
 	if len(next.Endpoints) == 1 {
 		return routing.Only(next, r.dst.ID, address)
@@ -513,6 +513,6 @@ func (r run) handOver(address string) forestall.Route {
 func (r run) othersServe() bool {
 	return slices.ContainsFunc(r.g.Route.Endpoints, func(e forestall.Endpoint) bool {
 		other, _ := r.s.Resource(e.Resource)
-		return e.Resource != r.op.Source && e.Resource != r.dst.ID && e.Weight > 0 && other.Carries() && other.Health != forestall.Broken
+		return e.Resource != r.op.Source && e.Resource != r.dst.ID && e.Weight > 0 && other.IsActive() && other.Health != forestall.HealthFailed
 	})
 }

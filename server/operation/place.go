@@ -67,7 +67,7 @@ func (r run) preProvision() Step {
 			return waiting
 		}
 		if r.adopts() {
-			again := r.order(r.dst.ID, fsm.T14, "restarting on its own data, which is the only copy")
+			again := r.order(r.dst.ID, fsm.TriggerRejoin, "restarting on its own data, which is the only copy")
 			again.Health, again.Phase, again.Tier = forestall.Unknown, forestall.Provisioning, forestall.Hot
 			return do(proven, again, r.another("provision", "%s", said))
 		}
@@ -139,19 +139,19 @@ func (r run) vanished() bool {
 
 // down reports whether an active instance of the group has failed, or its commits are blocked.
 func (r run) down() bool {
-	lacking := Lacking(r.s, r.g) > 0
+	lacking := MissingSyncStandbys(r.s, r.g) > 0
 	if waits := r.v.Seen[r.op.Source].Waits; waits != nil { // a new primary may still wait for the former one
 		lacking = lacking || len(slices.DeleteFunc(slices.Clone(r.s.ResourcesOf(r.op.Group)), func(m forestall.Resource) bool { return !follows(m) })) < waits.K
 	}
 	return lacking && !r.spec.Capabilities().Sync.Degrades ||
-		slices.ContainsFunc(r.carriers(), func(m forestall.Resource) bool { return m.Health == forestall.Broken })
+		slices.ContainsFunc(r.carriers(), func(m forestall.Resource) bool { return m.Health == forestall.HealthFailed })
 }
 
 // orphaned reports that what is copied from is no more: its process set is gone,
 // or its host is silent, for longer than the last of a copy takes to start. A
 // source that was known to have failed when this was decided may be all there is.
 func (r run) orphaned() bool {
-	if r.src.Health != forestall.Broken || !r.src.HealthSince.After(r.op.CreatedAt) || r.now.Sub(r.src.HealthSince) < freshFor {
+	if r.src.Health != forestall.HealthFailed || !r.src.HealthSince.After(r.op.CreatedAt) || r.now.Sub(r.src.HealthSince) < freshFor {
 		return false
 	}
 	return r.v.Seen[r.src.ID].Running == "no" || !r.v.Connected[r.src.Node]
@@ -163,7 +163,7 @@ func (r run) prove() Step {
 		if !r.rejoins() && r.vanished() {
 			return r.abort("the agent on %s stopped reporting", r.dst.Node)
 		}
-		if r.rejoins() && (r.waited() > proveWithin || r.src.Health == forestall.Broken) {
+		if r.rejoins() && (r.waited() > proveWithin || r.src.Health == forestall.HealthFailed) {
 			return r.leave("%s was set up to replicate from %s but is not ready: %s", r.dst.ID, r.upstream(), why)
 		}
 		return r.awaitReady(why)
@@ -186,7 +186,7 @@ func (r run) prove() Step {
 // provenReady makes a standby of the destination, which was seen ready.
 func (r run) provenReady() fsm.Transition {
 	seen := r.v.Seen[r.dst.ID]
-	proven := r.order(r.dst.ID, fsm.T2, "readiness check passed")
+	proven := r.order(r.dst.ID, fsm.TriggerReady, "readiness check passed")
 	proven.Role, proven.Health, proven.Phase = forestall.RoleStandby, forestall.Healthy, forestall.Steady
 	proven.Tier, proven.Address, proven.ReadyAt = r.dst.Tier, seen.Address, seen.At
 	return proven
@@ -194,7 +194,7 @@ func (r run) provenReady() fsm.Transition {
 
 // carriers are the resources of the group that do its work.
 func (r run) carriers() []forestall.Resource {
-	return slices.DeleteFunc(slices.Clone(r.s.ResourcesOf(r.op.Group)), func(m forestall.Resource) bool { return !m.Carries() })
+	return slices.DeleteFunc(slices.Clone(r.s.ResourcesOf(r.op.Group)), func(m forestall.Resource) bool { return !m.IsActive() })
 }
 
 // instance: home wants more instances than it has, and this is one. No standby
@@ -235,9 +235,9 @@ func (r run) retire(why string, end fsm.EndOperation) Step {
 	if r.dst.Phase != forestall.Retiring {
 		var c []fsm.Command
 		if r.dst.Phase == forestall.Activating {
-			c = append(c, r.order(r.dst.ID, fsm.T19, "%s", why))
+			c = append(c, r.order(r.dst.ID, fsm.TriggerRollBack, "%s", why))
 		}
-		away := r.order(r.dst.ID, fsm.T15, "%s", why)
+		away := r.order(r.dst.ID, fsm.TriggerRetire, "%s", why)
 		away.Role, away.Phase = forestall.RoleNone, forestall.Retiring
 		return do(append(c, away)...)
 	}

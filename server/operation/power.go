@@ -14,7 +14,7 @@ const agentStopsWithin = 30 * time.Second
 // res. That is pointless unless a successor on another node can take over, or the planner can
 // replace the writer.
 func (r run) needsPowerOff(res forestall.Resource) (successor forestall.NodeID, needed bool) {
-	wait := forestall.Outlasting(r.s.Cluster().LeaseTTL)
+	wait := forestall.LeaseExpiryWait(r.s.Cluster().LeaseTTL)
 	if res.Fenceable != "" && r.spec.Policy.OnControlLoss != forestall.KeepWriting {
 		wait *= 3 // lease expiry is proof once the peers' grants have expired too
 	}

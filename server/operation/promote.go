@@ -82,7 +82,7 @@ func (r run) tried() bool { return r.steps(string(forestall.VerbActivate)) > 0 }
 // lastResort returns the commands that begin the promotion of a destination that is not a
 // ready standby. The driver starts it on its own data.
 func (r run) lastResort(p fsm.Proof, why string) []fsm.Command {
-	begin := r.order(r.dst.ID, fsm.T11, "%s", why)
+	begin := r.order(r.dst.ID, fsm.TriggerActivate, "%s", why)
 	begin.Role, begin.Health, begin.Phase, begin.Epoch = forestall.RoleStandby, forestall.Unknown, forestall.Activating, r.g.NextEpoch()
 	return []fsm.Command{
 		r.nextEpoch(p, forestall.Position{}), begin,
@@ -102,7 +102,7 @@ func (r run) neverLeased(res forestall.Resource) bool {
 // the node has stayed silent, and the lease has expired.
 func (r run) poweredOff(res forestall.Resource) bool {
 	return r.op.Manual != nil && r.op.Manual.PoweredOff == res.Node && !r.reachable(res) && !r.v.Seen[res.ID].At.After(r.op.CreatedAt) &&
-		r.v.LeaseIdle > forestall.Outlasting(r.s.Cluster().LeaseTTL)
+		r.v.LeaseIdle > forestall.LeaseExpiryWait(r.s.Cluster().LeaseTTL)
 }
 
 // forceHint names the command that ends a wait for a resource with all acknowledged writes.
@@ -127,7 +127,7 @@ func startHeirs(s fsm.State, g forestall.Group, v View, now time.Time) []foresta
 	var tasks []forestall.Task
 	for _, m := range s.ResourcesOf(g.Spec.ID) {
 		id, seen := m.ID, v.Seen[m.ID]
-		hung := m.Health == forestall.Broken && seen.Unreplayed && !seen.Received.Known()
+		hung := m.Health == forestall.HealthFailed && seen.Unreplayed && !seen.Received.Known()
 		if seen.Running != "no" && !hung || compares && !seen.Unreplayed || !s.Successor(m, false) {
 			continue
 		}

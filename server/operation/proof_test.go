@@ -20,7 +20,7 @@ func TestOnlyThatAWriterWasSeenGoneMakesRoomForAnother(t *testing.T) {
 			w.unfenceable = "it has no guardian"
 			w.step()
 			if kind == forestall.Failover {
-				w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true})
+				w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true})
 			}
 			if err := w.start(kind, "ann", func(op *forestall.Operation) { op.Source, op.Destination = "shop-1", "shop-2" }); err != nil {
 				t.Fatal(err)
@@ -76,14 +76,14 @@ func TestWhoTakesOverIsToldWhereTheDataEnds(t *testing.T) {
 // have received more since.
 func TestStandbysAreComparedByWhatTheyHadOnceTheWriterHadStopped(t *testing.T) {
 	for seen, want := range map[time.Duration]int{-time.Second: 0, ClockSlack - 1: 0, ClockSlack: 2} {
-		s := Sight{At: noon.Add(seen), Received: forestall.Position{Timeline: 1, Offset: 5}}
+		s := Observation{At: noon.Add(seen), Received: forestall.Position{Timeline: 1, Offset: 5}}
 		r := run{
 			now: noon.Add(time.Second), src: forestall.Resource{PhaseSince: noon}, op: forestall.Operation{Kind: forestall.Failover, RequestedBy: fsm.ActorPlanner},
 			g: forestall.Group{
 				Spec: forestall.GroupSpec{Driver: "postgres", Postgres: &forestall.PostgresSpec{Sync: 1}},
-				Sync: forestall.SyncState{Writer: "a", Held: forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"b", "c"}}},
+				Sync: forestall.SyncState{Writer: "a", Held: forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"b", "c"}}},
 			},
-			v: View{Seen: map[forestall.ResourceID]Sight{"b": s, "c": s}},
+			v: View{Seen: map[forestall.ResourceID]Observation{"b": s, "c": s}},
 		}
 		if list, why := r.compared(); len(list) != want || (why == "") != (want > 0) {
 			t.Errorf("seen %s after it stopped: %v, %s", seen, list, why)
@@ -96,18 +96,18 @@ func TestStandbysAreComparedByWhatTheyHadOnceTheWriterHadStopped(t *testing.T) {
 func TestWhoTakesOverIsTheFurthestOfAQuorum(t *testing.T) {
 	w := furnishedAs(t, forestall.Single, true)
 	w.place("shop-3", "w2", "west", "shop-1")
-	w.must(fsm.Transition{Resource: "shop-3", Trigger: fsm.T7, Hard: true})
+	w.must(fsm.Transition{Resource: "shop-3", Trigger: fsm.TriggerFail, Hard: true})
 	for k, want := range map[int]forestall.ResourceID{1: "", 2: "shop-2"} {
 		g := w.group()
 		g.Spec.Driver, g.Spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: k}
-		g.Sync = forestall.SyncState{Writer: "shop-1", Held: forestall.Synchrony{K: k, Members: []forestall.ResourceID{"shop-2", "shop-3"}}}
-		sight := func(offset uint64) Sight {
+		g.Sync = forestall.SyncState{Writer: "shop-1", Held: forestall.SyncSet{K: k, Members: []forestall.ResourceID{"shop-2", "shop-3"}}}
+		sight := func(offset uint64) Observation {
 			at := forestall.Position{Timeline: 1, Offset: offset}
-			return Sight{Running: "yes", Ready: true, At: w.now, Received: at, Replayed: at}
+			return Observation{Running: "yes", Ready: true, At: w.now, Received: at, Replayed: at}
 		}
 		r := run{
 			s: w.s, g: g, spec: g.Spec, now: w.now, op: forestall.Operation{Kind: forestall.Failover, Group: shop, Source: "shop-1", RequestedBy: fsm.ActorPlanner},
-			v: View{Seen: map[forestall.ResourceID]Sight{"shop-2": sight(5), "shop-3": sight(7)}},
+			v: View{Seen: map[forestall.ResourceID]Observation{"shop-2": sight(5), "shop-3": sight(7)}},
 		}
 		best, why := r.candidate()
 		if best.ID != want {
@@ -117,10 +117,10 @@ func TestWhoTakesOverIsTheFurthestOfAQuorum(t *testing.T) {
 }
 
 func TestWhoHasNotFollowedTheWriterIsPassedOver(t *testing.T) {
-	ready := Sight{Running: "yes", Ready: true, At: noon, Replayed: forestall.Position{Timeline: 1, Offset: 5}}
+	ready := Observation{Running: "yes", Ready: true, At: noon, Replayed: forestall.Position{Timeline: 1, Offset: 5}}
 	r := run{
 		now: noon, op: forestall.Operation{Kind: forestall.Failover, Source: "a", RequestedBy: "ann", Escalated: true},
-		v: View{Seen: map[forestall.ResourceID]Sight{"b": ready}},
+		v: View{Seen: map[forestall.ResourceID]Observation{"b": ready}},
 	}
 	for stale, want := range map[time.Time]bool{{}: true, noon.Add(-time.Second): false} {
 		if fit, why := r.fit(forestall.Resource{ID: "b", StaleSince: stale}); fit != want {
@@ -144,14 +144,14 @@ func TestAWriterThatNobodyMayReplaceIsSoonStartedAgain(t *testing.T) {
 	} {
 		r := run{
 			now: noon.Add(c.since),
-			src: forestall.Resource{ID: "a", Node: "e1", Health: forestall.Broken, Phase: forestall.Fencing, PhaseSince: noon},
+			src: forestall.Resource{ID: "a", Node: "e1", Health: forestall.HealthFailed, Phase: forestall.Fencing, PhaseSince: noon},
 			op: forestall.Operation{
 				ID: "o", Kind: forestall.Failover, State: forestall.Running, Escalated: true, Source: "a", Step: "fence-1", StepSince: noon,
 				Steps: []forestall.StepRecord{{Name: "fence-1"}},
 			},
 			g: forestall.Group{
 				Spec: forestall.GroupSpec{Driver: "postgres", Postgres: &forestall.PostgresSpec{Sync: 1}},
-				Sync: forestall.SyncState{Writer: "a", Held: forestall.Synchrony{K: c.k, Members: []forestall.ResourceID{"b"}[:c.k]}},
+				Sync: forestall.SyncState{Writer: "a", Held: forestall.SyncSet{K: c.k, Members: []forestall.ResourceID{"b"}[:c.k]}},
 			},
 		}
 		r.v.Tasks = map[forestall.TaskID]forestall.TaskResult{TaskOf(r.op): {Done: true, OK: true, Empty: true}}

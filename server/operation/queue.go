@@ -35,7 +35,7 @@ func serving(route forestall.Route, writer forestall.ResourceID) forestall.Route
 func (r run) drainTask(res forestall.Resource) forestall.Task {
 	t := r.task(forestall.VerbDrain, res, r.spec.Policy.DrainTimeout.D())
 	if t.ID = attemptOf(r.op); r.single() && r.steps("drain") >= drainAttempts {
-		t.How = forestall.AtOnce
+		t.How = forestall.FenceImmediate
 	}
 	return t
 }
@@ -75,7 +75,7 @@ func (r run) awaitRelease(writer forestall.Resource) (s Step, pending bool) {
 // queueForRestart appends the route that queues clients to c, which grants the next epoch.
 // A database accepts connections before its promotion, and would reject their writes.
 func (r run) queueForRestart(c ...fsm.Command) Step {
-	if r.s.Has(fsm.QueuedRestarts) && r.spec.Capabilities().HoldsData && r.src.Health == forestall.Broken && len(r.g.Route.Endpoints) > 0 {
+	if r.s.Has(fsm.QueuedRestarts) && r.spec.Capabilities().HoldsData && r.src.Health == forestall.HealthFailed && len(r.g.Route.Endpoints) > 0 {
 		c = append(c, r.route(routing.WithWeights(r.g.Route, nil), r.g.NextEpoch()))
 	}
 	return do(c...)

@@ -20,7 +20,7 @@ func TestClientsAreQueuedUntilRestartedPrimaryIsPromoted(t *testing.T) {
 			w.procs["shop-1"].running, w.procs["shop-1"].writes = by == "alice", false // an operator restarts a hung one
 			w.step()
 			if by == "alice" {
-				w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true})
+				w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true})
 			}
 			if err := w.start(forestall.Restart, by, func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
 				t.Fatal(err)
@@ -71,7 +71,7 @@ func TestQueuedClientsAreReleasedWhenDrainIsRefused(t *testing.T) {
 				}
 				for _, j := range agent.running {
 					stops = stops || j.Verb == forestall.VerbFence || j.Verb == forestall.VerbReconfigure
-					if last := releases == drainAttempts-1; j.Verb == forestall.VerbDrain && (j.How == forestall.AtOnce) != last {
+					if last := releases == drainAttempts-1; j.Verb == forestall.VerbDrain && (j.How == forestall.FenceImmediate) != last {
 						t.Errorf("%s: the drain after %d releases has method %q", kind, releases, j.How)
 					}
 				}
@@ -114,7 +114,7 @@ func TestBlockingFollowsFlushProgress(t *testing.T) {
 	w := database(t)
 	g := w.group()
 	g.Spec.Postgres = &forestall.PostgresSpec{Sync: 1}
-	g.Sync = forestall.SyncState{Writer: "shop-1", Index: 1, Ordered: forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2"}}}
+	g.Sync = forestall.SyncState{Writer: "shop-1", Index: 1, Ordered: forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2"}}}
 	check := func(f Flush, want int) {
 		t.Helper()
 		if got := Blocking(w.s, g, func(forestall.ResourceID) Flush { return f }); got != want {
@@ -123,7 +123,7 @@ func TestBlockingFollowsFlushProgress(t *testing.T) {
 	}
 	check(Flush{}, 0)
 	check(Flush{Stalled: true}, 1)
-	w.must(fsm.Transition{Resource: "shop-2", Trigger: fsm.T7, Hard: true})
+	w.must(fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerFail, Hard: true})
 	check(Flush{}, 1)
 	check(Flush{Flushing: true}, 0)
 }

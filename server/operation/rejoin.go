@@ -22,17 +22,17 @@ func (r run) rejoin() Step {
 	case r.fixed(): // a listed member does not replicate through Forestall
 	case !r.single():
 		return r.fail("%s already exists (%s) and cannot rejoin a multi-writer group; specify a new resource", r.dst.ID, r.dst.State())
-	case !r.src.Carries() || r.src.Address == "":
+	case !r.src.IsActive() || r.src.Address == "":
 		return r.fail("%s has no primary to replicate from", r.dst.ID)
 	}
 	next := r.advance("rejoin", "%s rejoins as a standby of %s", r.dst.ID, r.upstream())
 	switch r.dst.Phase {
 	case forestall.Quarantine:
-		back := r.order(r.dst.ID, fsm.T14, "rejoining as a standby of %s", r.upstream())
+		back := r.order(r.dst.ID, fsm.TriggerRejoin, "rejoining as a standby of %s", r.upstream())
 		back.Health, back.Phase, back.Tier = forestall.Unknown, forestall.Provisioning, cmp.Or(r.op.Tier, forestall.Hot)
 		return do(back, next)
 	case forestall.Steady:
-		lost := r.order(r.dst.ID, fsm.T3, "rejoining as a standby of %s", r.upstream())
+		lost := r.order(r.dst.ID, fsm.TriggerUnready, "rejoining as a standby of %s", r.upstream())
 		lost.Phase = forestall.Provisioning
 		if r.fixed() {
 			lost.Tier = r.op.Tier
@@ -54,8 +54,8 @@ func (r run) rejoins() bool {
 func (r run) rejoining() Step {
 	t := r.task(forestall.VerbProvision, r.dst, provisionWithin)
 	t.Source, t.From, t.Sync = r.src.Address, r.from(), r.preset()
-	if r.fixed() && (r.dst.Health == forestall.Broken || r.dst.Tier == forestall.Hot) {
-		t.How = forestall.AtOnce // kill it if it does not respond
+	if r.fixed() && (r.dst.Health == forestall.HealthFailed || r.dst.Tier == forestall.Hot) {
+		t.How = forestall.FenceImmediate // kill it if it does not respond
 	}
 	res, done, bad := r.outcome(t)
 	switch {
@@ -65,7 +65,7 @@ func (r run) rejoining() Step {
 		return do(r.advance("prove", "%s", res.Message))
 	case bad != "":
 		return r.leave("could not start replication from %s: %s", r.src.ID, bad)
-	case !done && !r.fixed() && (r.src.Health == forestall.Broken || !r.src.Carries()):
+	case !done && !r.fixed() && (r.src.Health == forestall.HealthFailed || !r.src.IsActive()):
 		return r.leave("the primary %s failed during the rejoin: %s", r.src.ID, r.src.Reason)
 	case !done && r.vanished():
 		return r.leave("the agent on %s stopped reporting", r.dst.Node)
@@ -87,14 +87,14 @@ func (r run) leave(format string, args ...any) Step {
 // writes reports whether res has not failed, and its agent has just seen it as the primary.
 func (r run) writes(res forestall.Resource) bool {
 	seen := r.v.Seen[res.ID]
-	return res.Health != forestall.Broken && seen.Running == "yes" && seen.Role == forestall.RoleWriter && r.now.Sub(seen.At) <= freshFor
+	return res.Health != forestall.HealthFailed && seen.Running == "yes" && seen.Role == forestall.RoleWriter && r.now.Sub(seen.At) <= freshFor
 }
 
 func (r run) left(end fsm.EndOperation) Step {
 	if r.dst.Role != forestall.RoleNone || r.dst.Phase != forestall.Provisioning {
 		return do(end)
 	}
-	back := r.order(r.dst.ID, fsm.T18, "%s", end.Error)
+	back := r.order(r.dst.ID, fsm.TriggerAbort, "%s", end.Error)
 	back.Phase = forestall.Quarantine
 	return do(back, end)
 }

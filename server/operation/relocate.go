@@ -110,7 +110,7 @@ func (r run) relocate() Step {
 func (r run) migration() forestall.MigrationSpec { return r.spec.Capabilities().Migration.Resolved() }
 
 func (r run) checkDestination() Step {
-	if node, n := r.busiest(); r.op.Kind == forestall.Migrate && n >= r.migration().Concurrency && r.src.Health != forestall.Broken {
+	if node, n := r.busiest(); r.op.Kind == forestall.Migrate && n >= r.migration().Concurrency && r.src.Health != forestall.HealthFailed {
 		if r.since() > settleLimit { // the task's timeout counts from the start of the attempt
 			return do(r.again("queued behind other migrations on %s", node))
 		}
@@ -118,7 +118,7 @@ func (r run) checkDestination() Step {
 	}
 	res, pending, bad := r.on(r.op.Node, forestall.VerbReceive, 2*settleLimit)
 	switch {
-	case r.op.Kind == forestall.Migrate && r.src.Health == forestall.Broken:
+	case r.op.Kind == forestall.Migrate && r.src.Health == forestall.HealthFailed:
 		return r.abort("%s failed before its migration began: %s", r.src.ID, r.src.Reason)
 	case pending != nil:
 		return *pending
@@ -152,7 +152,7 @@ func (r run) busiest() (node forestall.NodeID, most int) {
 func (r run) fenceVM() Step {
 	node, seen, manual := r.src.Node, r.v.Seen[r.src.ID], r.op.Manual
 	t := r.task(forestall.VerbFence, r.src, settleLimit)
-	t.How = forestall.AtOnce
+	t.How = forestall.FenceImmediate
 	res, done, bad := r.outcome(t)
 	switch {
 	case done && bad == "" && res.Empty:
@@ -175,7 +175,7 @@ func (r run) fenceVM() Step {
 			return *spared
 		}
 	}
-	if min(r.now.Sub(Since(r.op)), r.now.Sub(r.v.Since)) > patience {
+	if min(r.now.Sub(StepStart(r.op)), r.now.Sub(r.v.Since)) > patience {
 		step.PowerOff, step.Successor = r.src.ID, r.op.Node
 	}
 	return step
@@ -200,7 +200,7 @@ func (r run) settleSource() Step {
 		return do(r.another("locate", "%s: %s", from, res.Message))
 	case r.verb() != "recheck":
 		return do(r.another("search", "%s", bad))
-	case r.src.Health == forestall.Broken:
+	case r.src.Health == forestall.HealthFailed:
 		return r.fail("%s failed during the migration and does not run on %s: %s", r.src.ID, r.op.Node, bad)
 	}
 	return r.retryOn(from, bad)
@@ -297,8 +297,8 @@ func (r run) startVM() Step {
 	}
 	var c []fsm.Command
 	// Fresh evidence decides the health. The guest may have a new DHCP lease.
-	if r.src.Health == forestall.Broken || res.Address != r.src.Address && r.src.Health != forestall.Unknown {
-		back := r.order(r.src.ID, fsm.T6, "started on %s", r.op.Node)
+	if r.src.Health == forestall.HealthFailed || res.Address != r.src.Address && r.src.Health != forestall.Unknown {
+		back := r.order(r.src.ID, fsm.TriggerExpire, "started on %s", r.op.Node)
 		back.Health, back.Address = forestall.Unknown, res.Address
 		c = append(c, back)
 	}

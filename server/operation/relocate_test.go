@@ -60,10 +60,10 @@ func (h *hypervisors) drive(id forestall.OperationID) (op forestall.Operation, s
 		v.Connected[node] = true
 	}
 	for range 600 {
-		h.now, v.Seen = h.now.Add(time.Second), map[forestall.ResourceID]Sight{}
+		h.now, v.Seen = h.now.Add(time.Second), map[forestall.ResourceID]Observation{}
 		for r := range h.s.Resources() {
 			if v.Connected[r.Node] {
-				v.Seen[r.ID] = Sight{Running: "yes", Ready: true, Address: "192.0.2.1:22", At: h.now}
+				v.Seen[r.ID] = Observation{Running: "yes", Ready: true, Address: "192.0.2.1:22", At: h.now}
 			}
 		}
 		if step = Next(h.s, id, v, h.now); len(step.Commands) > 0 {
@@ -118,7 +118,7 @@ func TestFailedMigrationStartsVMOnlyWhereItIsSafe(t *testing.T) {
 func TestLostVMRestartsOnlyAfterPowerOff(t *testing.T) {
 	h := newHypervisors(t, "vm")
 	h.presence = map[forestall.NodeID]forestall.Presence{"w1": forestall.VMAbsent}
-	h.must(fsm.Transition{Resource: "vm", Trigger: fsm.T7, Hard: true})
+	h.must(fsm.Transition{Resource: "vm", Trigger: fsm.TriggerFail, Hard: true})
 	id := h.move("vm", forestall.Failover)
 	if _, step := h.drive(id); step.PowerOff != "vm" || !slices.Equal(h.tasks, []string{"receive@w1"}) {
 		t.Fatalf("without proof: step %+v after %v", step, h.tasks)
@@ -135,7 +135,7 @@ func TestLostVMRestartsOnlyAfterPowerOff(t *testing.T) {
 // failOver fails the VM, stops its agent and starts an automatic failover.
 func (h *hypervisors) failOver() forestall.OperationID {
 	h.presence = map[forestall.NodeID]forestall.Presence{"w1": forestall.VMAbsent}
-	h.must(fsm.Transition{Resource: "vm", Trigger: fsm.T7, Hard: true})
+	h.must(fsm.Transition{Resource: "vm", Trigger: fsm.TriggerFail, Hard: true})
 	return h.begin("vm", forestall.Operation{Kind: forestall.Failover, Source: "vm", SourceNode: "e1", Node: "w1", RequestedBy: fsm.ActorPlanner})
 }
 
@@ -164,20 +164,20 @@ func TestHostWithStoppedAgentGetsTimeToRebootItsGuest(t *testing.T) {
 	id := h.failOver()
 	h.must(fsm.AdvanceOperation{ID: id, From: "fence", To: "check"}, fsm.AdvanceOperation{ID: id, From: "check", To: "fence-2"})
 	op, _ := h.s.Operation(id)
-	next := func(after time.Duration, seen Sight) Step {
+	next := func(after time.Duration, seen Observation) Step {
 		now := h.now.Add(after)
 		return Next(h.s, id, View{
-			Since: h.now, Connected: map[forestall.NodeID]bool{"w1": true}, Seen: map[forestall.ResourceID]Sight{"vm": seen},
+			Since: h.now, Connected: map[forestall.NodeID]bool{"w1": true}, Seen: map[forestall.ResourceID]Observation{"vm": seen},
 			Tasks: map[forestall.TaskID]forestall.TaskResult{hostCheckOf(op, now): {Done: true, OK: true, Presence: forestall.VMHalted}},
 		}, now)
 	}
-	if step := next(time.Minute, Sight{}); step.PowerOff != "" {
+	if step := next(time.Minute, Observation{}); step.PowerOff != "" {
 		t.Error("the host was powered off while its guest could be booting")
 	}
-	if step := next(2*bootWithin, Sight{Reached: true}); !step.undoes() {
+	if step := next(2*bootWithin, Observation{Reached: true}); !step.undoes() {
 		t.Errorf("the guest passes its probes, but the step is %+v", step)
 	}
-	if step := next(2*bootWithin, Sight{}); step.PowerOff == "" {
+	if step := next(2*bootWithin, Observation{}); step.PowerOff == "" {
 		t.Errorf("the guest did not return, but the step is %+v", step)
 	}
 }
@@ -187,7 +187,7 @@ func TestReturningAgentDoesNotStopRebootingGuest(t *testing.T) {
 	h.host = forestall.TaskResult{Done: true, OK: true, Address: "e1"}
 	id := h.failOver()
 	h.drive(id)
-	booting := View{Connected: map[forestall.NodeID]bool{"e1": true}, Seen: map[forestall.ResourceID]Sight{"vm": {Running: "yes", At: h.now}}}
+	booting := View{Connected: map[forestall.NodeID]bool{"e1": true}, Seen: map[forestall.ResourceID]Observation{"vm": {Running: "yes", At: h.now}}}
 	if step := Next(h.s, id, booting, h.now); !step.undoes() {
 		t.Errorf("got step %+v, want a rollback", step)
 	}

@@ -124,12 +124,12 @@ func (r run) reassess(res forestall.TaskResult) (c []fsm.Command) {
 	moved := res.Address != "" && res.Address != r.src.Address
 	// Healthy is for fresh evidence to say, not for the one who repaired it; it
 	// may have said so already, but not about another address.
-	switch back := r.order(r.src.ID, fsm.T17, "restarted: %s", res.Message); {
-	case r.src.Health == forestall.Broken && r.src.Phase == forestall.Steady:
+	switch back := r.order(r.src.ID, fsm.TriggerRecover, "restarted: %s", res.Message); {
+	case r.src.Health == forestall.HealthFailed && r.src.Phase == forestall.Steady:
 		back.Health, back.Address = forestall.Unknown, res.Address
 		c = append(c, back)
 	case moved && r.src.Health != forestall.Unknown:
-		back.Trigger, back.Health, back.Address = fsm.T6, forestall.Unknown, res.Address
+		back.Trigger, back.Health, back.Address = fsm.TriggerExpire, forestall.Unknown, res.Address
 		c = append(c, back)
 	}
 	return c
@@ -150,7 +150,7 @@ func (r run) anew() Step {
 	switch res := r.v.Tasks[t.ID]; {
 	case res.Done && res.OK:
 		return r.restarted(res)
-	case res.Done && res.Refused && r.s.Has(fsm.EpochAgain):
+	case res.Done && res.Refused && r.s.Has(fsm.EpochRetry):
 		return r.queueForRestart(r.nextEpoch("", forestall.Position{}), r.another(string(forestall.VerbActivate), "%s; epoch %d granted to %s for another attempt", res.Message, r.g.NextEpoch(), r.src.ID))
 	case res.Done:
 		return r.fail("%s is read-only: %s", r.src.ID, res.Message)
@@ -163,7 +163,7 @@ func (r run) anew() Step {
 		return r.fail("%s was not restarted, because its agent did not confirm that its processes have exited", r.src.ID)
 	case fresh && r.forced(): // it hangs
 		kill := r.task(forestall.VerbFence, r.src, restartWithin)
-		kill.ID, kill.How = kill.ID+"-kill", forestall.AtOnce
+		kill.ID, kill.How = kill.ID+"-kill", forestall.FenceImmediate
 		return r.inFlight(kill, forestall.TaskResult{})
 	}
 	return wait("waiting for the agent to confirm that the processes of %s have exited", r.src.ID)

@@ -13,7 +13,7 @@ import (
 func restartHung(t *testing.T, policy forestall.WriterPolicy, prepare func(*world)) *world {
 	w := furnishedAs(t, policy, false)
 	prepare(w)
-	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true})
+	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true})
 	if err := w.start(forestall.Restart, "alice", func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func TestManualRestartWaitsForProbes(t *testing.T) {
 	w.reach(stepVerify)
 	now := w.now.Add(stableFor)
 	for _, failing := range []bool{true, false} {
-		w.v.Seen["shop-1"] = Sight{Running: "yes", Ready: true, Failing: failing, At: now}
+		w.v.Seen["shop-1"] = Observation{Running: "yes", Ready: true, Failing: failing, At: now}
 		if step := Next(w.s, w.newest().ID, w.v, now); (len(step.Commands) == 0) != failing {
 			t.Errorf("failing %t: %+v", failing, step)
 		}
@@ -60,7 +60,7 @@ func TestRestartWaitsForProbesOnOtherNodes(t *testing.T) {
 	w := restartHung(t, forestall.Multi, func(*world) {})
 	w.reach(stepVerify)
 	now := w.now.Add(stableFor)
-	w.v.Seen["shop-1"] = Sight{Running: "yes", Ready: true, UnreachedSince: w.now, At: now}
+	w.v.Seen["shop-1"] = Observation{Running: "yes", Ready: true, UnreachedSince: w.now, At: now}
 	if step := Next(w.s, w.newest().ID, w.v, now); !strings.Contains(step.Waiting, "probes fail on all other nodes") {
 		t.Errorf("got %+v, want a wait for the probes", step)
 	}

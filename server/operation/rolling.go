@@ -31,7 +31,7 @@ const (
 func (r run) rollingRestart() Step {
 	action, id := fsm.RestartStep(r.op)
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
-		if m.Claim == r.op.ID && m.Health == forestall.Broken {
+		if m.Claim == r.op.ID && m.Health == forestall.HealthFailed {
 			return r.abort("%s failed: %s", m.ID, m.Reason)
 		}
 	}
@@ -74,7 +74,7 @@ func (r run) remaining() []forestall.Resource {
 		restarted := slices.ContainsFunc(r.op.Steps, func(st forestall.StepRecord) bool { return st.Name == memberStep("restart", m) })
 		switch {
 		case restarted, m.Claim != r.op.ID, r.op.Source != "" && r.op.Source != m.ID:
-		case m.Carries():
+		case m.IsActive():
 			active = append(active, m)
 		case m.Tier == forestall.Hot || r.v.Seen[m.ID].Running != "no": // a stopped standby starts with the current spec anyway
 			standbys = append(standbys, m)
@@ -116,7 +116,7 @@ func (r run) checkMembers() Step {
 	switch {
 	case field == "" || len(members) == 0:
 		return r.nextMember("the agents have accepted the spec")
-	case !members[0].Carries():
+	case !members[0].IsActive():
 		return r.abort("nothing was restarted: the change of %s requires the primary to restart first", field)
 	}
 	return r.nextMember("the primary restarts first because of " + field)
@@ -130,7 +130,7 @@ func (r run) nextMember(message string, before ...fsm.Command) Step {
 	}
 	action := "drain"
 	switch m := members[0]; {
-	case !m.Carries():
+	case !m.IsActive():
 		action = "restart"
 	case r.single():
 		action = "prepare"
@@ -141,14 +141,14 @@ func (r run) nextMember(message string, before ...fsm.Command) Step {
 }
 
 func (r run) activeCount() int {
-	return len(slices.DeleteFunc(r.s.ResourcesOf(r.op.Group), func(m forestall.Resource) bool { return !m.Carries() }))
+	return len(slices.DeleteFunc(r.s.ResourcesOf(r.op.Group), func(m forestall.Resource) bool { return !m.IsActive() }))
 }
 
 // servingBeside returns a working active instance other than m, preferably one that
 // receives traffic.
 func (r run) servingBeside(m forestall.Resource) (other forestall.Resource, ok bool) {
 	for _, o := range r.s.ResourcesOf(r.op.Group) {
-		if o.ID != m.ID && o.Carries() && o.Health != forestall.Broken && (!ok || weightIn(r.g.Route, o.ID) > 0) {
+		if o.ID != m.ID && o.IsActive() && o.Health != forestall.HealthFailed && (!ok || weightIn(r.g.Route, o.ID) > 0) {
 			other, ok = o, true
 		}
 	}
@@ -215,7 +215,7 @@ func (r run) drainMember(m forestall.Resource) Step {
 			}
 			route = r.route(routing.Drain(next, m.ID, r.now.Add(limit)), r.g.Epoch)
 		}
-		return do(r.order(m.ID, fsm.T8, "rolling restart"), route)
+		return do(r.order(m.ID, fsm.TriggerDrain, "rolling restart"), route)
 	}
 	if _, behind := r.applied(); behind != "" && r.waited() < appliedWithin {
 		return wait("%s", behind)
@@ -262,7 +262,7 @@ func (r run) restartMember(m forestall.Resource) Step {
 	}
 	m.Address = cmp.Or(res.Address, m.Address)
 	c := []fsm.Command{r.returnAs(m, m.Role)}
-	if _, covered := r.servingBeside(m); m.Carries() && !covered { // clients are waiting
+	if _, covered := r.servingBeside(m); m.IsActive() && !covered { // clients are waiting
 		c = append(c, r.route(r.originalRoute(m), r.g.Epoch))
 	}
 	return do(append(c, r.advance(memberStep("verify", m), "%s", res.Message))...)
@@ -270,7 +270,7 @@ func (r run) restartMember(m forestall.Resource) Step {
 
 // returnAs makes m steady in the given role, at m.Address.
 func (r run) returnAs(m forestall.Resource, role forestall.Role) fsm.Transition {
-	t := r.order(m.ID, fsm.T19, "rolling restart")
+	t := r.order(m.ID, fsm.TriggerRollBack, "rolling restart")
 	t.Role, t.Phase, t.Address = role, forestall.Steady, m.Address
 	return t
 }
@@ -280,7 +280,7 @@ func (r run) returnAs(m forestall.Resource, role forestall.Role) fsm.Transition 
 func (r run) originalRoute(m forestall.Resource) forestall.Route {
 	route := routing.Restore(r.g.Route, *r.op.Restore)
 	for _, o := range r.s.ResourcesOf(r.op.Group) {
-		if route = routing.Readdress(route, o.ID, o.Address); !o.Carries() {
+		if route = routing.Readdress(route, o.ID, o.Address); !o.IsActive() {
 			route = withoutEndpoint(route, o.ID)
 		}
 	}
@@ -305,9 +305,9 @@ func (r run) verifyMember(m forestall.Resource) Step {
 	}
 	message := string(m.ID) + " is ready"
 	switch _, covered := r.servingBeside(m); {
-	case !m.Carries() || !covered:
+	case !m.IsActive() || !covered:
 		return r.nextMember(message)
-	case r.dst.Carries():
+	case r.dst.IsActive():
 		route := routing.Drain(routing.Ahead(r.originalRoute(m), r.dst.ID, r.dst.Address), r.dst.ID, r.now.Add(r.spec.Policy.DrainTimeout.D()))
 		return do(r.route(route, r.g.Epoch), r.advance(memberStep("uncover", m), "%s", message))
 	case r.activeCount() > r.spec.Instances: // instances was lowered; the planner removes surplus standbys
@@ -333,7 +333,7 @@ func (r run) uncoverMember(m forestall.Resource) Step {
 func (r run) stopRollingRestart(end fsm.EndOperation) Step {
 	action, id := fsm.RestartStep(r.op)
 	m, exists := r.s.Resource(id)
-	works := exists && !r.agentLost(m) && m.Health != forestall.Broken
+	works := exists && !r.agentLost(m) && m.Health != forestall.HealthFailed
 	if works && action == "restart" {
 		t := r.restartTask(m)
 		res, done, _ := r.outcome(t)
@@ -365,13 +365,13 @@ func (r run) stopRollingRestart(end fsm.EndOperation) Step {
 	}
 	other, covered := r.servingBeside(m)
 	switch {
-	case m.Carries() && !works && covered:
+	case m.IsActive() && !works && covered:
 		route := routing.Join(withoutEndpoint(r.g.Route, m.ID), other.ID, other.Address)
 		return do(append(c, r.route(route, r.g.Epoch), r.returnAs(m, forestall.RoleStandby), end)...)
-	case m.Carries():
+	case m.IsActive():
 		c = append(c, r.route(r.originalRoute(m), r.g.Epoch))
 	}
-	if r.dst.Phase == forestall.Activating || r.dst.Carries() && exists {
+	if r.dst.Phase == forestall.Activating || r.dst.IsActive() && exists {
 		c = append(c, r.returnAs(r.dst, forestall.RoleStandby))
 	}
 	if r.try(append(c, end)) != nil { // the original weights no longer apply

@@ -35,11 +35,11 @@ func (r run) rollout() Step {
 	switch {
 	case r.op.Rollout == nil:
 		return r.fail("the rollout specifies no release")
-	case r.dst.Health == forestall.Broken:
+	case r.dst.Health == forestall.HealthFailed:
 		return r.abort("the new release failed: %s", r.dst.Reason)
-	case r.src.Health == forestall.Broken && r.dst.Carries():
+	case r.src.Health == forestall.HealthFailed && r.dst.IsActive():
 		return r.escalate()
-	case r.src.Health == forestall.Broken:
+	case r.src.Health == forestall.HealthFailed:
 		return r.abort("%s failed before it could be replaced: %s", r.src.ID, r.src.Reason)
 	}
 	beside := r.attend()
@@ -87,7 +87,7 @@ func (r run) bring() Step {
 		}
 		proven := r.provenReady()
 		if r.dst.Phase == forestall.Quarantine {
-			proven.Trigger = fsm.T14
+			proven.Trigger = fsm.TriggerRejoin
 		}
 		said := fmt.Sprintf("%s is ready", r.dst.ID)
 		if alone != "" {
@@ -318,7 +318,7 @@ func (r run) takeBack(undone fsm.EndOperation) Step {
 	case r.op.Step == "empty":
 		msg := "the new instance failed"
 		switch n := r.open(r.base.ID); {
-		case r.dst.Health != forestall.Broken:
+		case r.dst.Health != forestall.HealthFailed:
 			var waiting Step
 			if waiting, msg = r.emptied(r.dst); msg == "" {
 				return waiting
@@ -332,13 +332,13 @@ func (r run) takeBack(undone fsm.EndOperation) Step {
 		if ready && !r.v.Seen[r.src.ID].At.After(r.op.StepSince) {
 			ready, why = false, "no report since "+string(r.dst.ID)+" was drained"
 		}
-		if !ready && r.dst.Health != forestall.Broken && r.waited() < proveWithin {
+		if !ready && r.dst.Health != forestall.HealthFailed && r.waited() < proveWithin {
 			return wait("waiting for %s to catch up with %s: %s", r.src.ID, r.dst.ID, why)
 		}
 		return do(r.advance("retire", "%s", cmp.Or(why, string(r.src.ID)+" has caught up")))
 	case r.op.Step == "retire":
 		return r.retire(undone.Error, undone)
-	case r.dst.Carries() || r.dst.Phase == forestall.Activating || r.src.Phase == forestall.Draining:
+	case r.dst.IsActive() || r.dst.Phase == forestall.Activating || r.src.Phase == forestall.Draining:
 		return r.goBack(undone)
 	}
 	return r.cutShort(r.retire(undone.Error, undone))

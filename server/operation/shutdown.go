@@ -27,7 +27,7 @@ func (r run) shuttingDown(n forestall.NodeID) bool { return !r.v.ShuttingDown[n]
 // obstructsShutdown returns the reason to roll the operation back because of a host's shutdown,
 // or "". A switchover that has begun to stop its primary continues.
 func (r run) obstructsShutdown() string {
-	if r.op.NoReturn || r.src.Phase == forestall.Fencing || r.src.Health == forestall.Broken || fsm.Migrating(r.op) {
+	if r.op.NoReturn || r.src.Phase == forestall.Fencing || r.src.Health == forestall.HealthFailed || fsm.Migrating(r.op) {
 		return ""
 	}
 	destination := r.dst.Node
@@ -40,7 +40,7 @@ func (r run) obstructsShutdown() string {
 	}
 	// Copying a new standby could delay the hand-over to an existing one for hours.
 	ready := func(m forestall.Resource) bool {
-		return m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Claim == "" && m.Health != forestall.Broken && r.v.Connected[m.Node] && !r.shuttingDown(m.Node)
+		return m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Claim == "" && m.Health != forestall.HealthFailed && r.v.Connected[m.Node] && !r.shuttingDown(m.Node)
 	}
 	if r.op.Kind == forestall.PreProvision && r.op.RequestedBy == fsm.ActorPlanner && r.op.CreatedAt.Before(r.v.ShuttingDown[r.src.Node]) && slices.ContainsFunc(r.s.ResourcesOf(r.op.Group), ready) {
 		return "the source " + string(r.src.Node) + " is shutting down"

@@ -25,12 +25,12 @@ func (r run) singleSwitchover() Step {
 	switch {
 	case r.op.NoReturn:
 		return r.forward(verb)
-	case r.src.Health == forestall.Broken && (r.src.Phase != forestall.Fencing || !r.reachable(r.src)): // a stopped source looks failed
+	case r.src.Health == forestall.HealthFailed && (r.src.Phase != forestall.Fencing || !r.reachable(r.src)): // a stopped source looks failed
 		if !r.mayEscalate() {
 			return r.abort("%s failed, and a failover could lose writes: %s", r.src.ID, r.src.Reason)
 		}
 		return r.escalate()
-	case r.dst.Health == forestall.Broken:
+	case r.dst.Health == forestall.HealthFailed:
 		return r.abort("the destination failed: %s", r.dst.Reason)
 	}
 	switch verb {
@@ -97,7 +97,7 @@ func (r run) singleSwitchover() Step {
 		case r.blocker() != "":
 			return r.abort("%s cannot be promoted: %s", r.dst.ID, r.blocker())
 		default:
-			return do(r.order(r.src.ID, fsm.T9, "drained"), r.advance("stop", "%s", cmp.Or(res.Message, "drained")))
+			return do(r.order(r.src.ID, fsm.TriggerFence, "drained"), r.advance("stop", "%s", cmp.Or(res.Message, "drained")))
 		}
 	case "stop":
 		return r.stopped()
@@ -110,7 +110,7 @@ func (r run) holdBack(said string) Step {
 	if r.src.Phase == forestall.Draining { // since an earlier attempt
 		return do(r.nobody(), r.advance("hold", "%s", said))
 	}
-	return do(r.order(r.src.ID, fsm.T8, "%s", r.op.Reason), r.nobody(), r.advance("hold", "%s", said))
+	return do(r.order(r.src.ID, fsm.TriggerDrain, "%s", r.op.Reason), r.nobody(), r.advance("hold", "%s", said))
 }
 
 // nobody is the route with weight for nobody: routers hold what comes.
@@ -122,7 +122,7 @@ func (r run) nobody() fsm.PutRoute {
 // stopped is proof (a); where its data ends is what the next writer must have.
 func (r run) stopped() Step {
 	t := r.task(forestall.VerbFence, r.src, retireWithin)
-	t.How = forestall.Gracefully
+	t.How = forestall.FenceGraceful
 	res, done, bad := r.outcome(t)
 	switch {
 	case !done:
@@ -138,7 +138,7 @@ func (r run) stopped() Step {
 			return wait("%s stopped without reporting its final replication position; waiting for all members to report whether they hold data", r.src.ID)
 		}
 	}
-	away := r.order(r.src.ID, fsm.T10, "stopped: %s", res.Message)
+	away := r.order(r.src.ID, fsm.TriggerQuarantine, "stopped: %s", res.Message)
 	away.Proof = fsm.ProofSelfFence
 	return do(away, r.nextEpoch(fsm.ProofSelfFence, res.Position),
 		r.advance("activate", "%s stopped at position %s; the new epoch is %d", r.src.ID, res.Position, r.g.NextEpoch()))
@@ -184,13 +184,13 @@ func (r run) singleFailover() Step {
 			return r.abort("%s is active; specify it as the source", other)
 		}
 		return r.succeed(nil, fsm.ProofGone, "the group has no primary") // each of its resources left with a proof
-	case r.src.Phase != forestall.Fencing && r.src.Health != forestall.Broken:
+	case r.src.Phase != forestall.Fencing && r.src.Health != forestall.HealthFailed:
 		return r.abort("%s has recovered: %s", r.src.ID, r.src.Reason)
 	case r.src.Phase != forestall.Fencing:
 		if next, _, why := r.successor(); next.ID == "" { // it may still serve some clients
 			return r.awaitCandidate(why)
 		}
-		c := []fsm.Command{r.order(r.src.ID, fsm.T13, "%s", r.op.Reason)}
+		c := []fsm.Command{r.order(r.src.ID, fsm.TriggerFenceFailed, "%s", r.op.Reason)}
 		if slices.ContainsFunc(r.g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Weight > 0 }) {
 			c = append(c, r.nobody())
 		}
@@ -217,9 +217,9 @@ func (r run) outlivedFence() bool {
 // time-out of ours: without, it waits, visibly, for its agent or for a person.
 func (r run) proof(res forestall.Resource, with func(fsm.Transition) Step) Step {
 	t := r.task(forestall.VerbFence, res, retireWithin)
-	t.How = forestall.AtOnce
+	t.How = forestall.FenceImmediate
 	got, done, bad := r.outcome(t)
-	away := r.order(res.ID, fsm.T10, "its agent confirmed that all its processes have exited")
+	away := r.order(res.ID, fsm.TriggerQuarantine, "its agent confirmed that all its processes have exited")
 	over, missing := r.leaseOver(res)
 	switch {
 	case done && bad == "" && got.Empty:
@@ -253,9 +253,9 @@ func (r run) proof(res forestall.Resource, with func(fsm.Transition) Step) Step 
 // leaseOver is what the leader's clock says of the lease of res; missing, what
 // that lacks as a proof.
 func (r run) leaseOver(res forestall.Resource) (over fsm.LeaseOver, missing string) {
-	lasts := forestall.Outlasting(r.s.Cluster().LeaseTTL)
+	lasts := forestall.LeaseExpiryWait(r.s.Cluster().LeaseTTL)
 	by := r.withheld(res)
-	goesOn := r.s.Withholds(res, by)
+	goesOn := r.s.CheckStopsWithoutGrants(res, by)
 	switch {
 	case res.Fenceable == "" && !r.neverLeased(res):
 		return over, fmt.Sprintf("lease expiry does not prove that it has stopped (%s); %s",
@@ -270,7 +270,7 @@ func (r run) leaseOver(res forestall.Resource) (over fsm.LeaseOver, missing stri
 
 // Fenceable returns the commands that record whether lease expiry stops the primary of
 // group g, based on its agent's latest report.
-func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]Sight, now time.Time) []fsm.Command {
+func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]Observation, now time.Time) []fsm.Command {
 	var c []fsm.Command
 	for _, res := range s.ResourcesOf(g) {
 		at := seen[res.ID]
@@ -293,7 +293,7 @@ func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]S
 // succeed gives the next epoch to the best standby, now that the holder before
 // is proven stopped by away (nil: there was none).
 func (r run) succeed(away *fsm.Transition, p fsm.Proof, said string) Step {
-	if held := r.g.Sync.Held; away != nil && fsm.Keeps(r.g, r.op) && held.Quorum() > 1 {
+	if held := r.g.Sync.Held; away != nil && fsm.MustKeepCommits(r.g, r.op) && held.Quorum() > 1 {
 		return do(*away, r.nextEpoch(p, forestall.Position{}), r.another("choose", "%s; every acknowledged write is on %s, so their positions are compared next", said, held))
 	}
 	var c []fsm.Command
@@ -312,13 +312,13 @@ func (r run) succeed(away *fsm.Transition, p fsm.Proof, said string) Step {
 
 // uncopied reports that the writer waited for no standby's copy of its commits: none may
 // take over, and none can catch up with a writer that is stopped.
-func (r run) uncopied() bool { return fsm.Keeps(r.g, r.op) && r.g.Sync.Held.K == 0 }
+func (r run) uncopied() bool { return fsm.MustKeepCommits(r.g, r.op) && r.g.Sync.Held.K == 0 }
 
 // awaitCandidate waits for a standby; before the point of no return the way back
 // is to start the writer again.
 func (r run) awaitCandidate(why string) Step {
 	patience := proveWithin
-	if r.uncopied() || r.src.Carries() && r.reachable(r.src) {
+	if r.uncopied() || r.src.IsActive() && r.reachable(r.src) {
 		patience = freshFor // a new leader may hear of one yet
 	}
 	if r.waited() > patience && !r.op.NoReturn {
@@ -375,7 +375,7 @@ func (r run) candidate() (best forestall.Resource, why string) {
 func (r run) fit(m forestall.Resource) (bool, string) {
 	s, ok := r.v.Seen[m.ID]
 	switch final := r.op.Final; {
-	case m.Health == forestall.Broken:
+	case m.Health == forestall.HealthFailed:
 		return false, "it failed: " + m.Reason
 	case !ok || r.now.Sub(s.At) > freshFor:
 		return false, "no recent report from its agent"
@@ -383,7 +383,7 @@ func (r run) fit(m forestall.Resource) (bool, string) {
 		return false, fmt.Sprintf("it has replayed up to %s and must reach %s", s.Replayed, final)
 	case r.s.MayActivate(r.op, m, r.now) != nil && r.op.NoReturn:
 		return false, r.s.MayActivate(r.op, m, r.now).Error()
-	case fsm.Follows(r.g, r.op, m) != nil:
+	case fsm.CheckReplicatedFrom(r.g, r.op, m) != nil:
 		return false, fmt.Sprintf("it has not replicated from %s since that primary was promoted", r.op.Source)
 	case s.Ready, m.Tier == forestall.Cold, s.Running == "yes" && s.Replayed.Known():
 		return true, "" // without its source a standby that runs may call itself not ready
@@ -405,13 +405,13 @@ func (r run) forward(verb string) Step {
 			compared, short = r.upTo(r.dst.ID, compared)
 		}
 		if why = cmp.Or(why, short); why != "" {
-			if r.waited() < catchUpWithin && r.dst.Health != forestall.Broken {
+			if r.waited() < catchUpWithin && r.dst.Health != forestall.HealthFailed {
 				return r.awaitReplay(why)
 			}
 			return do(r.another("choose", "%s: %s", r.dst.ID, why))
 		}
 		seen := r.v.Seen[r.dst.ID]
-		begin := r.order(r.dst.ID, fsm.T11, "activating")
+		begin := r.order(r.dst.ID, fsm.TriggerActivate, "activating")
 		begin.Phase, begin.ReadyAt, begin.Position = forestall.Activating, seen.At, seen.Replayed
 		begin.Compared = compared
 		if err := r.try([]fsm.Command{begin}); err != nil && r.waited() >= catchUpWithin {
@@ -448,17 +448,17 @@ func (r run) promoted() Step {
 		bad = fmt.Sprintf("the agent on %s stopped reporting", r.dst.Node)
 	}
 	switch {
-	case bad != "" && r.reachable(r.dst) && r.v.Seen[r.dst.ID].Glass.IsZero() && r.attempts() < triesBeforeAFence && r.now.Sub(Since(r.op)) < activateWithin && (!res.Refused || r.s.Has(fsm.EpochAgain)):
+	case bad != "" && r.reachable(r.dst) && r.v.Seen[r.dst.ID].Glass.IsZero() && r.attempts() < triesBeforeAFence && r.now.Sub(StepStart(r.op)) < activateWithin && (!res.Refused || r.s.Has(fsm.EpochRetry)):
 		// It may have written before it failed, and then nobody else has that.
 		return r.onceMore(res, bad)
 	case bad != "" && (!r.v.Seen[r.dst.ID].Glass.IsZero() || r.last() && r.attempts() < triesBeforeAFence):
 		return r.patiently("activate", bad)
 	case bad != "":
-		return do(r.order(r.dst.ID, fsm.T18, "activation failed: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, bad))
+		return do(r.order(r.dst.ID, fsm.TriggerAbort, "activation failed: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, bad))
 	case !done:
 		return r.inFlight(t, res)
 	}
-	serving := r.order(r.dst.ID, fsm.T11, "promoted: %s", res.Message)
+	serving := r.order(r.dst.ID, fsm.TriggerActivate, "promoted: %s", res.Message)
 	serving.Role, serving.Phase, serving.Address = forestall.RoleWriter, forestall.Steady, res.Address
 	end := r.end()
 	end.Moved = r.op.Destination != r.op.Source
@@ -516,7 +516,7 @@ func (r run) choose() Step {
 		return wait("%s", short) // they are being looked at
 	}
 	if back {
-		again := r.order(r.src.ID, fsm.T14, "restarting as the primary on its own data")
+		again := r.order(r.src.ID, fsm.TriggerRejoin, "restarting as the primary on its own data")
 		again.Role, again.Health, again.Phase, again.Position, again.Epoch = forestall.RoleStandby, forestall.Unknown, forestall.Activating, r.op.Final, r.g.NextEpoch()
 		next := r.numbered(forestall.VerbActivate, r.src, "falling back to the former primary: epoch %d granted to %s", r.g.NextEpoch(), r.src.ID)
 		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), again, next)
@@ -528,7 +528,7 @@ func (r run) choose() Step {
 // the writer again. Each attempt has an epoch of its own, since the one before
 // may be burned.
 func (r run) regrant(undone fsm.EndOperation) Step {
-	if best, _ := r.candidate(); best.ID != "" && r.src.Health == forestall.Broken && !r.reachable(r.src) && r.mayEscalate() {
+	if best, _ := r.candidate(); best.ID != "" && r.src.Health == forestall.HealthFailed && !r.reachable(r.src) && r.mayEscalate() {
 		return r.escalate() // its own agent cannot be asked, and a standby is there
 	}
 	again := func(format string, args ...any) Step {
@@ -548,10 +548,10 @@ func (r run) regrant(undone fsm.EndOperation) Step {
 		lostData := res.Refused && r.spec.Capabilities().Volatile // the standbys have all that is left
 		switch {
 		case best.ID == "":
-		case r.src.Health == forestall.Broken && (r.mayEscalate() || lostData):
+		case r.src.Health == forestall.HealthFailed && (r.mayEscalate() || lostData):
 			return r.escalate()
 		case lostData:
-			return do(fsm.Transition{Resource: r.src.ID, Trigger: fsm.T7, Hard: true, Observers: []forestall.NodeID{r.src.Node}, Reason: bad})
+			return do(fsm.Transition{Resource: r.src.ID, Trigger: fsm.TriggerFail, Hard: true, Observers: []forestall.NodeID{r.src.Node}, Reason: bad})
 		}
 		if pause := r.pause("undo"); r.since() < pause {
 			return wait("could not restart %s as the primary: %s; retrying after %s", r.src.ID, bad, pause)
@@ -560,7 +560,7 @@ func (r run) regrant(undone fsm.EndOperation) Step {
 	case !done:
 		return r.inFlight(t, res)
 	}
-	back := r.order(r.src.ID, fsm.T19, "rolled back: primary again in epoch %d", r.g.Epoch)
+	back := r.order(r.src.ID, fsm.TriggerRollBack, "rolled back: primary again in epoch %d", r.g.Epoch)
 	back.Phase, back.Address = forestall.Steady, res.Address
 	c := []fsm.Command{back}
 	if r.op.Restore != nil && (!routing.SameWeights(r.g.Route, *r.op.Restore) || r.g.Route.Epoch != r.g.Epoch) {

@@ -145,14 +145,14 @@ var verbs = []forestall.TaskVerb{forestall.VerbActivate, forestall.VerbDrain, fo
 // lose has others than its agent say that the carrier on n failed.
 func lose(w *world, n forestall.NodeID) {
 	for _, r := range w.s.ResourcesOf(shop) {
-		if r.Node != n || !r.Carries() || !w.agents[n].silent && !w.agents[n].down {
+		if r.Node != n || !r.IsActive() || !w.agents[n].silent && !w.agents[n].down {
 			continue
 		}
 		if r.Health == forestall.Healthy {
-			w.observe(fsm.Transition{Resource: r.ID, Trigger: fsm.T6, Reason: "no report"})
+			w.observe(fsm.Transition{Resource: r.ID, Trigger: fsm.TriggerExpire, Reason: "no report"})
 		}
-		if w.resource(r.ID).Health != forestall.Broken {
-			w.observe(fsm.Transition{Resource: r.ID, Trigger: fsm.T7, Observers: []forestall.NodeID{"x1", "x2"}, Reason: "no progress"})
+		if w.resource(r.ID).Health != forestall.HealthFailed {
+			w.observe(fsm.Transition{Resource: r.ID, Trigger: fsm.TriggerFail, Observers: []forestall.NodeID{"x1", "x2"}, Reason: "no progress"})
 		}
 	}
 }
@@ -162,14 +162,14 @@ func begin(w *world) {
 	var src, dst forestall.Resource
 	for _, r := range w.s.ResourcesOf(shop) {
 		switch {
-		case r.Carries():
+		case r.IsActive():
 			src = r
-		case r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.Broken:
+		case r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed:
 			dst = r
 		}
 	}
 	kind := forestall.Switchover
-	if src.Health == forestall.Broken {
+	if src.Health == forestall.HealthFailed {
 		kind = forestall.Failover
 	}
 	if dst.ID == "" || len(w.s.RunningOperations()) > 0 {

@@ -25,7 +25,7 @@ func (r run) stopAll() Step {
 	verb := r.verb()
 	switch {
 	case r.dst.ID == "", len(r.op.Steps) == 1:
-		if why := r.alone(); fsm.HandsBack(r.op) != "" && why != "" && r.waited() < syncWithin {
+		if why := r.alone(); fsm.HandBackMode(r.op) != "" && why != "" && r.waited() < syncWithin {
 			return wait("%s", why)
 		}
 		return do(r.stopNext("")...)
@@ -35,14 +35,14 @@ func (r run) stopAll() Step {
 			return waiting
 		}
 		return do(r.releaseNext(res.Message)...)
-	case verb == string(forestall.VerbDrain) && r.dst.Health == forestall.Broken:
+	case verb == string(forestall.VerbDrain) && r.dst.Health == forestall.HealthFailed:
 		return do(r.stop(r.dst, "the resource failed while draining")...)
 	case verb == string(forestall.VerbDrain):
 		waiting, msg := r.emptied(r.dst)
 		if msg == "" {
 			return waiting
 		}
-		return do(r.order(r.dst.ID, fsm.T9, "drained"), r.numbered(forestall.VerbFence, r.dst, "%s", msg))
+		return do(r.order(r.dst.ID, fsm.TriggerFence, "drained"), r.numbered(forestall.VerbFence, r.dst, "%s", msg))
 	case verb == string(forestall.VerbFence):
 		proven, said, waiting := r.fenced()
 		if said == "" {
@@ -76,7 +76,7 @@ func (r run) fenced() (proven fsm.Transition, said string, waiting Step) {
 	if !res.Done {
 		return proven, "", waiting
 	}
-	proven = r.order(r.dst.ID, fsm.T10, "its agent confirmed that all its processes have exited")
+	proven = r.order(r.dst.ID, fsm.TriggerQuarantine, "its agent confirmed that all its processes have exited")
 	proven.Proof = fsm.ProofGone
 	return proven, fmt.Sprintf("%s is stopped: %s", r.dst.ID, cmp.Or(res.Message, "its agent confirmed that all its processes have exited")), Step{}
 }
@@ -88,11 +88,11 @@ func (r run) stopNext(removed forestall.ResourceID) []fsm.Command {
 	if len(left) == 0 {
 		return []fsm.Command{r.end(), fsm.DeleteGroup{ID: r.op.Group, Disposition: forestall.Refuse}}
 	}
-	how := fsm.HandsBack(r.op)
-	if idle := slices.ContainsFunc(left, func(res forestall.Resource) bool { return !res.Carries() }); how == forestall.HandBack || how != "" && !idle {
+	how := fsm.HandBackMode(r.op)
+	if idle := slices.ContainsFunc(left, func(res forestall.Resource) bool { return !res.IsActive() }); how == forestall.HandBack || how != "" && !idle {
 		return []fsm.Command{r.numbered(forestall.VerbRelease, inOrder(left)[0], "resources to release: %d", len(left))}
 	}
-	next := slices.IndexFunc(left, func(res forestall.Resource) bool { return !res.Carries() })
+	next := slices.IndexFunc(left, func(res forestall.Resource) bool { return !res.IsActive() })
 	why := fmt.Sprintf("resources remaining: %d", len(left))
 	if removed != "" {
 		why = fmt.Sprintf("%s was removed, %s", removed, why)
@@ -104,9 +104,9 @@ func (r run) stopNext(removed forestall.ResourceID) []fsm.Command {
 func inOrder(all []forestall.Resource) []forestall.Resource {
 	slices.SortStableFunc(all, func(a, b forestall.Resource) int {
 		switch {
-		case a.Carries() == b.Carries():
+		case a.IsActive() == b.IsActive():
 			return 0
-		case b.Carries():
+		case b.IsActive():
 			return -1
 		}
 		return 1
@@ -133,7 +133,7 @@ func (r run) stop(res forestall.Resource, why string) []fsm.Command {
 		return []fsm.Command{turn(forestall.VerbFence)}
 	case res.Phase == forestall.Retiring:
 		return []fsm.Command{turn(forestall.VerbDeprovision)}
-	case !res.Carries():
+	case !res.IsActive():
 		return []fsm.Command{turn(forestall.VerbDeprovision), r.retiring(res)}
 	}
 	deadline := r.now.Add(r.spec.Policy.DrainTimeout.D())
@@ -143,12 +143,12 @@ func (r run) stop(res forestall.Resource, why string) []fsm.Command {
 		return !there
 	})
 	switch {
-	case res.Health == forestall.Broken:
-		return []fsm.Command{turn(forestall.VerbFence), r.order(res.ID, fsm.T13, "%s", r.op.Reason), drained}
+	case res.Health == forestall.HealthFailed:
+		return []fsm.Command{turn(forestall.VerbFence), r.order(res.ID, fsm.TriggerFenceFailed, "%s", r.op.Reason), drained}
 	case res.Phase == forestall.Draining:
 		return []fsm.Command{turn(forestall.VerbDrain)}
 	}
-	return []fsm.Command{turn(forestall.VerbDrain), r.order(res.ID, fsm.T8, "%s", r.op.Reason), drained}
+	return []fsm.Command{turn(forestall.VerbDrain), r.order(res.ID, fsm.TriggerDrain, "%s", r.op.Reason), drained}
 }
 
 // numbered is the next step, named by its verb and its number, so that each
@@ -160,7 +160,7 @@ func (r run) numbered(verb forestall.TaskVerb, res forestall.Resource, format st
 }
 
 func (r run) retiring(res forestall.Resource) fsm.Transition {
-	away := r.order(res.ID, fsm.T15, "%s", r.op.Reason)
+	away := r.order(res.ID, fsm.TriggerRetire, "%s", r.op.Reason)
 	away.Role, away.Phase = forestall.RoleNone, forestall.Retiring
 	return away
 }

@@ -149,7 +149,7 @@ func TestWhatCannotBeStoppedStaysOneRecordAndIsOverdueOnce(t *testing.T) {
 	overdue, turns := false, 0
 	for range int(6 * time.Hour / round) {
 		w.step()
-		if is := w.now.After(Until(w.s, w.newest())); is != overdue {
+		if is := w.now.After(StepDeadline(w.s, w.newest())); is != overdue {
 			overdue, turns = is, turns+1
 		}
 	}
@@ -161,8 +161,8 @@ func TestWhatCannotBeStoppedStaysOneRecordAndIsOverdueOnce(t *testing.T) {
 	if len(op.Steps) > 3 || last.Attempts < 30 || last.Attempts > 60 || !strings.Contains(last.Message, "read-only") {
 		t.Errorf("%d steps, the last %+v", len(op.Steps), last)
 	}
-	if !last.Began.Equal(Since(op)) || !op.StepSince.After(last.Began) {
-		t.Errorf("the step began at %s, its newest attempt at %s", Since(op), op.StepSince)
+	if !last.Began.Equal(StepStart(op)) || !op.StepSince.After(last.Began) {
+		t.Errorf("the step began at %s, its newest attempt at %s", StepStart(op), op.StepSince)
 	}
 }
 

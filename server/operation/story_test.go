@@ -194,12 +194,12 @@ func (p *player) play(line string) {
 	case "glass":
 		w.glass[id] = w.now
 	case "lost":
-		w.must(fsm.Transition{Resource: id, Trigger: fsm.T6, Reason: "no report"})
-		w.must(fsm.Transition{Resource: id, Trigger: fsm.T7, Observers: []forestall.NodeID{"w1", "w2"}, Reason: "no progress"})
+		w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerExpire, Reason: "no report"})
+		w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerFail, Observers: []forestall.NodeID{"w1", "w2"}, Reason: "no progress"})
 	case "unwell":
-		w.must(fsm.Transition{Resource: id, Trigger: fsm.T4, Health: forestall.Unwell, Reason: "score 90"})
+		w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerDegrade, Health: forestall.HealthDegraded, Reason: "score 90"})
 	case "well":
-		w.must(fsm.Transition{Resource: id, Trigger: fsm.T5, Health: forestall.Healthy, Reason: "score 0"})
+		w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerClear, Health: forestall.Healthy, Reason: "score 0"})
 	case "unfenceable":
 		w.unfenceable = strings.Join(strings.Fields(line)[1:], " ")
 	case "down", "up":

@@ -36,7 +36,7 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	can := g.Spec.Capabilities()
 	all := s.ResourcesOf(id)
 	i := slices.IndexFunc(all, func(m forestall.Resource) bool {
-		return m.Role == forestall.RoleWriter && m.Phase == forestall.Steady && m.Health != forestall.Broken
+		return m.Role == forestall.RoleWriter && m.Phase == forestall.Steady && m.Health != forestall.HealthFailed
 	})
 	if !can.Synchronous || i < 0 {
 		return Step{Tasks: startHeirs(s, g, v, now)}
@@ -49,7 +49,7 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	if agreed.Writer != writer.ID {
 		agreed = forestall.SyncState{}
 	}
-	if op, _ := s.Operation(g.Operation); fsm.HandsBack(op) != "" { // it is to be alone, and then nobody's to order about
+	if op, _ := s.Operation(g.Operation); fsm.HandBackMode(op) != "" { // it is to be alone, and then nobody's to order about
 		if op.Destination != "" {
 			return Step{}
 		}
@@ -87,7 +87,7 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	case res.Done && res.OK:
 		settle := fsm.SettleSync{Group: id, Order: agreed.Index, From: res.Position}
 		for _, m := range agreed.Ordered.Members {
-			settle.Have = append(settle.Have, fsm.Reached{Resource: m, Position: v.Seen[m].Received})
+			settle.Have = append(settle.Have, fsm.FlushedPosition{Resource: m, Position: v.Seen[m].Received})
 		}
 		switch err := try(s, now, []fsm.Command{settle}); {
 		case err == nil:
@@ -116,7 +116,7 @@ func ordered(s fsm.State, now time.Time, order fsm.OrderSync) Step {
 
 // asOrdered reports that nothing seen of the writer says otherwise. One that answers
 // and does not say for whom it waits has a list that is not of our making.
-func asOrdered(seen Sight, ordered forestall.Synchrony) bool {
+func asOrdered(seen Observation, ordered forestall.SyncSet) bool {
 	if seen.Waits == nil {
 		return !seen.Replayed.Known() || ordered.K == 0
 	}
@@ -125,13 +125,13 @@ func asOrdered(seen Sight, ordered forestall.Synchrony) bool {
 
 // follows reports that m takes what its writer writes.
 func follows(m forestall.Resource) bool {
-	return m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Tier == forestall.Hot && (m.Health == forestall.Healthy || m.Health == forestall.Unwell)
+	return m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Tier == forestall.Hot && (m.Health == forestall.Healthy || m.Health == forestall.HealthDegraded)
 }
 
-// Lacking returns the number of synchronous standbys that the primary of g is missing.
+// MissingSyncStandbys returns the number of synchronous standbys that the primary of g is missing.
 // It acknowledges no commits until they are back. Lacking uses only the standbys' health;
 // Blocking is more accurate.
-func Lacking(s fsm.State, g forestall.Group) int {
+func MissingSyncStandbys(s fsm.State, g forestall.Group) int {
 	return Blocking(s, g, func(forestall.ResourceID) Flush { return Flush{} })
 }
 
@@ -169,12 +169,12 @@ func (r run) alone() string {
 
 // preset is for whom the destination is to wait once it is the writer, until it is
 // told anew; nil: its driver knows nothing of that.
-func (r run) preset() *forestall.Synchrony {
+func (r run) preset() *forestall.SyncSet {
 	can := r.spec.Capabilities()
 	if !can.Synchronous {
 		return nil
 	}
-	var s forestall.Synchrony
+	var s forestall.SyncSet
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		if m.ID != r.dst.ID && can.Sync.Standbys > 0 {
 			s.Members = append(s.Members, m.ID)
@@ -187,10 +187,10 @@ func (r run) preset() *forestall.Synchrony {
 
 // compared is what those have on disk of whom one has each acknowledged commit;
 // nil: nobody asks that. short says why they are too few.
-func (r run) compared() (list []fsm.Reached, short string) {
+func (r run) compared() (list []fsm.FlushedPosition, short string) {
 	held := r.g.Sync.Held
 	switch {
-	case !fsm.Keeps(r.g, r.op):
+	case !fsm.MustKeepCommits(r.g, r.op):
 		return nil, ""
 	case held.K == 0:
 		return nil, "no standby is confirmed to have all acknowledged writes"
@@ -200,7 +200,7 @@ func (r run) compared() (list []fsm.Reached, short string) {
 		// With one to compare, what it had before the writer stopped is enough: it is
 		// among those that have each.
 		if r.now.Sub(s.At) <= freshFor && s.Received.Known() && (held.Quorum() == 1 || !s.Unreplayed && s.At.Sub(r.src.PhaseSince) >= ClockSlack) {
-			list = append(list, fsm.Reached{Resource: m, Position: s.Received})
+			list = append(list, fsm.FlushedPosition{Resource: m, Position: s.Received})
 		}
 	}
 	if len(list) < held.Quorum() {
@@ -212,10 +212,10 @@ func (r run) compared() (list []fsm.Reached, short string) {
 // upTo are those of compared that have no more on disk than id, itself among them. The
 // furthest of a quorum has each acknowledged commit, and what others have beyond that
 // was acknowledged to nobody. short says why they are too few.
-func (r run) upTo(id forestall.ResourceID, compared []fsm.Reached) (list []fsm.Reached, short string) {
-	if i := slices.IndexFunc(compared, func(c fsm.Reached) bool { return c.Resource == id }); i >= 0 {
+func (r run) upTo(id forestall.ResourceID, compared []fsm.FlushedPosition) (list []fsm.FlushedPosition, short string) {
+	if i := slices.IndexFunc(compared, func(c fsm.FlushedPosition) bool { return c.Resource == id }); i >= 0 {
 		own := compared[i].Position
-		list = slices.DeleteFunc(slices.Clone(compared), func(c fsm.Reached) bool { return own.Less(c.Position) })
+		list = slices.DeleteFunc(slices.Clone(compared), func(c fsm.FlushedPosition) bool { return own.Less(c.Position) })
 	}
 	if held := r.g.Sync.Held; len(list) < held.Quorum() {
 		return nil, fmt.Sprintf("%s may lack acknowledged writes, which are on %s", id, held)

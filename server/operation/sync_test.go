@@ -54,7 +54,7 @@ func TestEachBrokenRuleOfSynchronyIsSeen(t *testing.T) {
 // server is a writer whose processes may know different lists, and what its
 // standbys have on disk.
 type server struct {
-	lists []forestall.Synchrony // a commit may go by any
+	lists []forestall.SyncSet // a commit may go by any
 	at    uint64
 	acked uint64
 	have  map[forestall.ResourceID]uint64
@@ -83,7 +83,7 @@ func commits(rt *rapid.T, m mutant) (wrong string, held int) {
 	w.place("shop-3", "w2", "west", "shop-1")
 	w.place("shop-4", "w2", "west", "shop-1")
 	standbys := []forestall.ResourceID{"shop-2", "shop-3", "shop-4"}
-	p := &server{at: 1, lists: []forestall.Synchrony{{}}, have: map[forestall.ResourceID]uint64{}}
+	p := &server{at: 1, lists: []forestall.SyncSet{{}}, have: map[forestall.ResourceID]uint64{}}
 	at := func(offset uint64) forestall.Position { return forestall.Position{Timeline: 1, Offset: offset} }
 	spec := w.group().Spec
 	away := map[forestall.ResourceID]bool{}
@@ -100,10 +100,10 @@ func commits(rt *rapid.T, m mutant) (wrong string, held int) {
 			case rapid.IntRange(0, 7).Draw(rt, "comes or goes") > 0:
 			case away[id]: // it has all of its source before it is ready again
 				away[id], p.have[id] = false, p.at
-				w.must(fsm.Transition{Resource: id, Trigger: fsm.T2, ReadyAt: w.now})
+				w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerReady, ReadyAt: w.now})
 			default:
 				away[id], p.have[id] = true, 0 // to be copied anew
-				w.must(fsm.Transition{Resource: id, Trigger: fsm.T3})
+				w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerUnready})
 			}
 			if !away[id] {
 				p.have[id] = max(p.have[id], uint64(rapid.Uint64Range(0, p.at).Draw(rt, "received")))
@@ -127,10 +127,10 @@ func commits(rt *rapid.T, m mutant) (wrong string, held int) {
 			late = nil
 			continue
 		}
-		v := View{Tasks: w.v.Tasks, Seen: map[forestall.ResourceID]Sight{"shop-1": {Running: "yes", At: w.now, Waits: &p.lists[len(p.lists)-1]}}}
+		v := View{Tasks: w.v.Tasks, Seen: map[forestall.ResourceID]Observation{"shop-1": {Running: "yes", At: w.now, Waits: &p.lists[len(p.lists)-1]}}}
 		for _, id := range standbys {
 			if !away[id] {
-				v.Seen[id] = Sight{Running: "yes", At: w.now, Received: at(p.have[id]), Flush: Flush{Flushing: true, At: w.now}}
+				v.Seen[id] = Observation{Running: "yes", At: w.now, Received: at(p.have[id]), Flush: Flush{Flushing: true, At: w.now}}
 			}
 		}
 		step := Synchronize(w.s, shop, v, w.now)
@@ -142,7 +142,7 @@ func commits(rt *rapid.T, m mutant) (wrong string, held int) {
 			case 0:
 				w.v.Tasks[t.ID] = forestall.TaskResult{ID: t.ID, Done: true, Message: "cut short"}
 			case 1, 2:
-				p.lists = []forestall.Synchrony{*t.Sync}
+				p.lists = []forestall.SyncSet{*t.Sync}
 				w.v.Tasks[t.ID] = forestall.TaskResult{ID: t.ID, Done: true, OK: true, Position: at(p.at)}
 				if m == notCaughtUp {
 					w.v.Tasks[t.ID] = forestall.TaskResult{ID: t.ID, Done: true, OK: true, Position: at(0)}
@@ -153,7 +153,7 @@ func commits(rt *rapid.T, m mutant) (wrong string, held int) {
 			continue
 		}
 		if c, ok := step.Commands[0].(fsm.OrderSync); ok && m == afterTheFact {
-			p.lists, late = []forestall.Synchrony{c.Next}, step.Commands
+			p.lists, late = []forestall.SyncSet{c.Next}, step.Commands
 			continue
 		}
 		w.must(step.Commands...)
@@ -170,7 +170,7 @@ func TestAWriterWaitsForFewerOnlyAsItsPolicySays(t *testing.T) {
 		}
 	}
 	b, c := standby("b", forestall.Healthy, time.Hour), standby("c", forestall.Healthy, time.Hour)
-	gone := standby("c", forestall.Broken, 20*time.Second)
+	gone := standby("c", forestall.HealthFailed, 20*time.Second)
 	for name, x := range map[string]struct {
 		sync   int
 		policy string
@@ -187,8 +187,8 @@ func TestAWriterWaitsForFewerOnlyAsItsPolicySays(t *testing.T) {
 		"nobody is asked for":                 {0, "", []forestall.Resource{b}, "nobody", true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			flushes := Sight{At: noon, Flush: Flush{Flushing: true, At: noon}}
-			seen := map[forestall.ResourceID]Sight{"a": {At: noon, Role: forestall.RoleWriter}}
+			flushes := Observation{At: noon, Flush: Flush{Flushing: true, At: noon}}
+			seen := map[forestall.ResourceID]Observation{"a": {At: noon, Role: forestall.RoleWriter}}
 			for _, m := range x.others {
 				if m.Health == forestall.Healthy {
 					seen[m.ID] = flushes
@@ -207,7 +207,7 @@ func TestAWriterThatIsHandedBackWaitsForNobodyBeforeAStandbyGoes(t *testing.T) {
 	spec := w.group().Spec
 	spec.Driver, spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1}
 	w.setSpec(spec)
-	both := forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2"}}
+	both := forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2"}}
 	w.must(fsm.OrderSync{Group: shop, Epoch: w.group().Epoch, Next: both})
 	w.must(fsm.DeleteGroup{ID: shop, Disposition: forestall.HandBackAlone, Operation: "delete-1"})
 	w.step()
@@ -252,7 +252,7 @@ func TestAFailoverThatCannotCompareWaitsForWhoeverReturns(t *testing.T) {
 			w.settled(time.Minute)
 			writers := 0
 			for _, r := range w.s.ResourcesOf(shop) {
-				if r.Carries() && w.procs[r.ID].writes {
+				if r.IsActive() && w.procs[r.ID].writes {
 					writers++
 				}
 			}
@@ -271,14 +271,14 @@ func failoverWithSilentStandby(t *testing.T) *world {
 	spec := w.group().Spec
 	spec.Driver, spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1}
 	w.setSpec(spec)
-	both := forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2", "shop-3"}}
+	both := forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2", "shop-3"}}
 	w.must(fsm.OrderSync{Group: shop, Epoch: w.group().Epoch, Next: both})
 	at := forestall.Position{Timeline: 1, Offset: 1}
-	w.must(fsm.SettleSync{Group: shop, Order: w.group().Sync.Index, From: at, Have: []fsm.Reached{{Resource: "shop-2", Position: at}}})
+	w.must(fsm.SettleSync{Group: shop, Order: w.group().Sync.Index, From: at, Have: []fsm.FlushedPosition{{Resource: "shop-2", Position: at}}})
 	w.must(fsm.SetFenceable{Resource: "shop-1", Fenceable: "its guardian"})
 	w.agents["e1"].down, w.procs["shop-1"].running, w.procs["shop-1"].writes = true, false, false
 	w.agents["w2"].silent = true
-	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true, Reason: "its host is lost"})
+	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true, Reason: "its host is lost"})
 	if err := w.start(forestall.Failover, fsm.ActorPlanner, func(op *forestall.Operation) { op.Source, op.Destination = "shop-1", "shop-2" }); err != nil {
 		t.Fatal(err)
 	}
@@ -291,13 +291,13 @@ func TestStandbyThatIsStillReplayingIsNotCompared(t *testing.T) {
 		w.step()
 	}
 	for _, unreplayed := range []bool{true, false} {
-		at := func(offset uint64) Sight {
+		at := func(offset uint64) Observation {
 			position := forestall.Position{Timeline: 1, Offset: offset}
-			return Sight{Running: "yes", At: w.now, Received: position, Replayed: position}
+			return Observation{Running: "yes", At: w.now, Received: position, Replayed: position}
 		}
 		behind := at(1)
 		behind.Unreplayed = unreplayed
-		step := Next(w.s, w.newest().ID, View{Seen: map[forestall.ResourceID]Sight{"shop-2": at(2), "shop-3": behind}}, w.now)
+		step := Next(w.s, w.newest().ID, View{Seen: map[forestall.ResourceID]Observation{"shop-2": at(2), "shop-3": behind}}, w.now)
 		if waits := strings.Contains(step.Waiting, "1 of them reported a position"); waits != unreplayed || waits != (len(step.Commands) == 0) {
 			t.Errorf("shop-3 is replaying: %t; the next step is %+v", unreplayed, step)
 		}
@@ -307,7 +307,7 @@ func TestStandbyThatIsStillReplayingIsNotCompared(t *testing.T) {
 func TestStandbyIsStartedForAComparisonOnlyIfItsAgentReportsItsReplay(t *testing.T) {
 	w := failoverWithSilentStandby(t)
 	for reports, want := range map[bool]int{true: 1, false: 0} {
-		v := View{Seen: map[forestall.ResourceID]Sight{"shop-3": {Running: "no", At: w.now, Unreplayed: reports}}}
+		v := View{Seen: map[forestall.ResourceID]Observation{"shop-3": {Running: "no", At: w.now, Unreplayed: reports}}}
 		if tasks := Synchronize(w.s, shop, v, w.now).Tasks; len(tasks) != want {
 			t.Errorf("its agent reports the replay: %t; tasks: %v", reports, tasks)
 		}

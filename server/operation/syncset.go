@@ -26,13 +26,13 @@ const probesFailWithin = 4 * time.Second
 // for as long as it is needed, whatever its health. If too few are left, commits block
 // until the policy allows a smaller set. Delays are measured up to the primary's last
 // report, because standbys also stall when the primary has failed.
-func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.Resource, agreed forestall.SyncState, seen map[forestall.ResourceID]Sight, now time.Time) (forestall.Synchrony, bool) {
+func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.Resource, agreed forestall.SyncState, seen map[forestall.ResourceID]Observation, now time.Time) (forestall.SyncSet, bool) {
 	if p.Standbys == 0 {
-		return forestall.Synchrony{}, true
+		return forestall.SyncSet{}, true
 	}
 	primary := seen[writer.ID]
 	if primary.Role != forestall.RoleWriter && primary.Waits == nil { // only its agent responds
-		return forestall.Synchrony{}, false
+		return forestall.SyncSet{}, false
 	}
 	current := agreed.Ordered
 	if agreed.Index == 0 { // a new primary uses the set that it was given as a standby
@@ -56,7 +56,7 @@ func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.
 			}
 			fit = append(fit, m.ID)
 		case ordered && (changed.After(primary.At) || follows(m) && primary.At.Sub(s.Flush.At) < probesFailWithin):
-			return forestall.Synchrony{}, false
+			return forestall.SyncSet{}, false
 		case member && flushing && m.Role == forestall.RoleStandby && m.Tier == forestall.Hot && (m.Phase == forestall.Steady || m.Phase == forestall.Provisioning):
 			unfit = append(unfit, m.ID)
 		case !ordered && (agreed.Index > 0 || m.Role != forestall.RoleStandby): // attempts to add others do not restart the delay
@@ -70,7 +70,7 @@ func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.
 		fit = append(fit, unfit...)
 	}
 	slices.Sort(fit)
-	next := forestall.Synchrony{K: min(p.Standbys, len(fit)), Members: fit}
+	next := forestall.SyncSet{K: min(p.Standbys, len(fit)), Members: fit}
 	missing := min(p.Standbys, current.K) - next.K
 	if missing <= 0 {
 		return next, true
@@ -84,7 +84,7 @@ func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.
 	if p.Degrades && primary.At.Sub(since) >= p.DegradeAfter {
 		return next, true
 	}
-	return forestall.Synchrony{}, false
+	return forestall.SyncSet{}, false
 }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }

@@ -10,10 +10,10 @@ import (
 
 func TestUnreachedPrimaryDegradesOnlyAfterIsolationIsRuledOut(t *testing.T) {
 	w := synchronous(t)
-	w.must(fsm.Transition{Resource: "shop-2", Trigger: fsm.T3})
+	w.must(fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerUnready})
 	now, waits := w.now.Add(time.Minute), w.group().Sync.Ordered
 	for unreached, want := range map[time.Duration]bool{4 * time.Second: false, 50 * time.Second: true} {
-		w.v.Seen["shop-1"] = Sight{Running: "yes", At: now, Waits: &waits, UnreachedSince: now.Add(-unreached)}
+		w.v.Seen["shop-1"] = Observation{Running: "yes", At: now, Waits: &waits, UnreachedSince: now.Add(-unreached)}
 		if step := Synchronize(w.s, shop, w.v, now); (len(step.Commands) > 0) != want {
 			t.Errorf("unreached for %v: got %+v, want a smaller set: %t", unreached, step, want)
 		}
@@ -34,21 +34,21 @@ func TestSynchronousSetFollowsFlushProgress(t *testing.T) {
 		strict   = forestall.SyncPolicy{Standbys: 1}
 		degrades = forestall.SyncPolicy{Standbys: 1, Degrades: true, DegradeAfter: 5 * time.Second}
 		two      = forestall.SyncPolicy{Standbys: 2, Degrades: true, DegradeAfter: 5 * time.Second}
-		up       = Sight{Role: forestall.RoleWriter, At: noon}
-		silent   = Sight{Role: forestall.RoleWriter, At: ago(3)}
-		async    = forestall.Synchrony{}
-		onlyB    = forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"b"}}
-		both     = forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"b", "c"}}
+		up       = Observation{Role: forestall.RoleWriter, At: noon}
+		silent   = Observation{Role: forestall.RoleWriter, At: ago(3)}
+		async    = forestall.SyncSet{}
+		onlyB    = forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"b"}}
+		both     = forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"b", "c"}}
 	)
 	for name, c := range map[string]struct {
 		policy   forestall.SyncPolicy
-		primary  Sight
-		ordered  forestall.Synchrony
+		primary  Observation
+		ordered  forestall.SyncSet
 		standbys []standby // b, c
 		want     string
 	}{
 		"a healthy member that stalls leaves":            {degrades, up, onlyB, []standby{{forestall.Healthy, ago(100), stalled}}, "nobody"},
-		"a rejoin does not restart the delay":            {degrades, up, onlyB, []standby{{forestall.Broken, ago(1), stalled}}, "nobody"},
+		"a rejoin does not restart the delay":            {degrades, up, onlyB, []standby{{forestall.HealthFailed, ago(1), stalled}}, "nobody"},
 		"a short stall changes nothing":                  {degrades, up, onlyB, []standby{{forestall.Healthy, ago(100), Flush{Stalled: true, At: ago(3)}}}, "any 1 of b"},
 		"a stall may be the start of a partition":        {degrades, up, both, []standby{good, {forestall.Healthy, ago(100), Flush{Stalled: true, At: ago(3)}}}, "any 1 of b, c"},
 		"a strict group keeps a stalled member":          {strict, up, onlyB, []standby{{forestall.Healthy, ago(100), stalled}}, "any 1 of b"},
@@ -56,22 +56,22 @@ func TestSynchronousSetFollowsFlushProgress(t *testing.T) {
 		"a standby without progress does not join":       {degrades, up, async, []standby{{forestall.Healthy, ago(1), Flush{}}}, "nobody"},
 		"a flushing standby joins":                       {degrades, up, async, []standby{good}, "any 1 of b"},
 		"a healthy member with unknown progress stays":   {degrades, up, onlyB, []standby{{forestall.Healthy, ago(100), Flush{}}}, "any 1 of b"},
-		"a failed member that flushes stays":             {degrades, up, onlyB, []standby{{forestall.Broken, ago(100), flushing}}, "any 1 of b"},
-		"a failed member that is not needed leaves":      {degrades, up, both, []standby{good, {forestall.Broken, ago(100), flushing}}, "any 1 of b"},
-		"a silent primary does not degrade":              {degrades, silent, onlyB, []standby{{forestall.Broken, ago(6), Flush{}}}, "any 1 of b"},
-		"a silent primary loses no member":               {strict, silent, both, []standby{good, {forestall.Broken, ago(1), Flush{}}}, "any 1 of b, c"},
+		"a failed member that flushes stays":             {degrades, up, onlyB, []standby{{forestall.HealthFailed, ago(100), flushing}}, "any 1 of b"},
+		"a failed member that is not needed leaves":      {degrades, up, both, []standby{good, {forestall.HealthFailed, ago(100), flushing}}, "any 1 of b"},
+		"a silent primary does not degrade":              {degrades, silent, onlyB, []standby{{forestall.HealthFailed, ago(6), Flush{}}}, "any 1 of b"},
+		"a silent primary loses no member":               {strict, silent, both, []standby{good, {forestall.HealthFailed, ago(1), Flush{}}}, "any 1 of b, c"},
 		"a silent primary gains no member":               {strict, silent, onlyB, []standby{good, {forestall.Healthy, ago(1), flushing}}, "any 1 of b"},
-		"a hung primary does not degrade":                {degrades, Sight{At: noon}, onlyB, []standby{{forestall.Broken, ago(60), Flush{}}}, "any 1 of b"},
+		"a hung primary does not degrade":                {degrades, Observation{At: noon}, onlyB, []standby{{forestall.HealthFailed, ago(60), Flush{}}}, "any 1 of b"},
 		"one of two required standbys is waited for":     {forestall.SyncPolicy{Standbys: 2}, up, async, []standby{good}, "any 1 of b"},
-		"the last member of a degraded set gets a delay": {two, up, onlyB, []standby{{forestall.Broken, ago(1), Flush{}}}, "any 1 of b"},
+		"the last member of a degraded set gets a delay": {two, up, onlyB, []standby{{forestall.HealthFailed, ago(1), Flush{}}}, "any 1 of b"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			primary := forestall.Resource{ID: "a", Role: forestall.RoleWriter, Phase: forestall.Steady, PhaseSince: ago(1000)}
-			all, seen := []forestall.Resource{primary}, map[forestall.ResourceID]Sight{"a": c.primary}
+			all, seen := []forestall.Resource{primary}, map[forestall.ResourceID]Observation{"a": c.primary}
 			for i, s := range c.standbys {
 				id := both.Members[i]
 				all = append(all, forestall.Resource{ID: id, Role: forestall.RoleStandby, Phase: forestall.Steady, Tier: forestall.Hot, Health: s.health, HealthSince: s.changed})
-				seen[id] = Sight{At: noon, Flush: s.flush}
+				seen[id] = Observation{At: noon, Flush: s.flush}
 			}
 			got, change := members(c.policy, primary, all, forestall.SyncState{Ordered: c.ordered, Index: 1, Since: ago(500)}, seen, noon)
 			if !change {

@@ -55,7 +55,7 @@ func (r run) cutShort(s Step) Step {
 // stranded reports that the way back is worse: the source has failed, and the
 // destination serves.
 func (r run) stranded() bool {
-	return r.src.Health == forestall.Broken && r.dst.Carries() && r.dst.Health != forestall.Broken
+	return r.src.Health == forestall.HealthFailed && r.dst.IsActive() && r.dst.Health != forestall.HealthFailed
 }
 
 // goBack undoes a move: the source takes work again, then it gets the earlier
@@ -81,11 +81,11 @@ func (r run) goBack(undone fsm.EndOperation) Step {
 		return step
 	}
 	if r.src.Phase == forestall.Draining {
-		if r.src.Health != forestall.Broken { // it was asked to take no new work
+		if r.src.Health != forestall.HealthFailed { // it was asked to take no new work
 			t := r.task(forestall.VerbActivate, r.src, undoWithin)
 			res, done, bad := r.outcome(t)
 			switch {
-			case !done && r.waited() < undoWithin && r.dst.Health == forestall.Broken && len(c) > 0:
+			case !done && r.waited() < undoWithin && r.dst.Health == forestall.HealthFailed && len(c) > 0:
 				return do(c...) // even a source that drains is better than that
 			case !done && r.waited() < undoWithin:
 				return r.inFlight(t, res)
@@ -95,12 +95,12 @@ func (r run) goBack(undone fsm.EndOperation) Step {
 				undone.Error += "; the source could not be reactivated: " + bad
 			}
 		}
-		back := r.order(r.src.ID, fsm.T19, "rolled back")
+		back := r.order(r.src.ID, fsm.TriggerRollBack, "rolled back")
 		back.Phase = forestall.Steady
 		c = append(c, back)
 	}
-	if r.dst.Phase == forestall.Activating || r.dst.Carries() {
-		back := r.order(r.dst.ID, fsm.T19, "rolled back")
+	if r.dst.Phase == forestall.Activating || r.dst.IsActive() {
+		back := r.order(r.dst.ID, fsm.TriggerRollBack, "rolled back")
 		back.Role, back.Phase = forestall.RoleStandby, forestall.Steady
 		c = append(c, back)
 	}
@@ -118,7 +118,7 @@ func (r run) earlier() *forestall.Route {
 	}
 	before := routing.Restore(r.g.Route, *r.op.Restore)
 	for _, res := range []forestall.Resource{r.dst, r.base} {
-		if r.op.Kind == forestall.Rollout && (res.Carries() || res.Phase == forestall.Baseline) {
+		if r.op.Kind == forestall.Rollout && (res.IsActive() || res.Phase == forestall.Baseline) {
 			before = routing.Drain(routing.Ahead(before, res.ID, res.Address), res.ID, r.op.StepSince.Add(r.spec.Policy.DrainTimeout.D()))
 		}
 	}
@@ -128,7 +128,7 @@ func (r run) earlier() *forestall.Route {
 // unseen says why the source does not get its weights back yet: while the
 // destination serves, it must have been heard of first (rule 4 bounds that).
 func (r run) unseen() string {
-	if !r.dst.Carries() || r.dst.Health == forestall.Broken || r.src.Health == forestall.Broken {
+	if !r.dst.IsActive() || r.dst.Health == forestall.HealthFailed || r.src.Health == forestall.HealthFailed {
 		return ""
 	}
 	switch s, ok := r.v.Seen[r.src.ID]; {

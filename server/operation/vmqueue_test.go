@@ -24,12 +24,12 @@ func TestVMsStartConcurrentlyInOrderOfPriority(t *testing.T) {
 	h.must(fsm.PutGroup{Spec: g.Spec})
 	var ids []forestall.OperationID
 	for _, name := range names {
-		h.must(fsm.Transition{Resource: forestall.ResourceID(name), Trigger: fsm.T7, Hard: true})
+		h.must(fsm.Transition{Resource: forestall.ResourceID(name), Trigger: fsm.TriggerFail, Hard: true})
 		ids = append(ids, h.move(name, forestall.Failover))
 	}
 	v := View{
 		Since: h.now, Tasks: map[forestall.TaskID]forestall.TaskResult{}, Connected: map[forestall.NodeID]bool{"w1": true},
-		PoweredOff: map[forestall.NodeID]string{"e1": "confirmed"}, Seen: map[forestall.ResourceID]Sight{},
+		PoweredOff: map[forestall.NodeID]string{"e1": "confirmed"}, Seen: map[forestall.ResourceID]Observation{},
 	}
 	// run advances the operations from one state, as the leader does. It returns the booting VMs.
 	run := func(seconds int, ids []forestall.OperationID, booted ...string) (booting []string) {
@@ -37,7 +37,7 @@ func TestVMsStartConcurrentlyInOrderOfPriority(t *testing.T) {
 			h.now, booting = h.now.Add(time.Second), nil
 			s := h.s
 			for _, r := range s.ResourcesOn("w1") {
-				v.Seen[r.ID] = Sight{Running: "yes", At: h.now}
+				v.Seen[r.ID] = Observation{Running: "yes", At: h.now}
 			}
 			for _, id := range ids {
 				step := Next(s, id, v, h.now)

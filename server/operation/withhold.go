@@ -55,7 +55,7 @@ func TasksOf(s fsm.State, op forestall.Operation, now time.Time) []forestall.Tas
 // withheld names a member that is done; empty: there is none yet, or no need.
 func (r run) withheld(writer forestall.Resource) forestall.ResourceID {
 	for _, m := range r.s.Members(writer) {
-		if res := r.v.Tasks[withholdOf(r.op, r.g.Epoch, m.ID, r.now)]; res.Done && res.OK && r.s.Withholds(writer, m.ID) == nil {
+		if res := r.v.Tasks[withholdOf(r.op, r.g.Epoch, m.ID, r.now)]; res.Done && res.OK && r.s.CheckStopsWithoutGrants(writer, m.ID) == nil {
 			return m.ID
 		}
 	}
@@ -65,8 +65,8 @@ func (r run) withheld(writer forestall.Resource) forestall.ResourceID {
 // withhold orders it, where that is of use and somebody can take over: a writer
 // that nobody could replace is left alone.
 func (r run) withhold(writer forestall.Resource) []forestall.Task {
-	members := slices.DeleteFunc(r.s.Members(writer), func(m forestall.Resource) bool { return r.s.Withholds(writer, m.ID) != nil })
-	if best, _, _ := r.successor(); best.ID == "" && !r.s.Replaceable(r.g) || r.s.Withholds(writer, "") == nil {
+	members := slices.DeleteFunc(r.s.Members(writer), func(m forestall.Resource) bool { return r.s.CheckStopsWithoutGrants(writer, m.ID) != nil })
+	if best, _, _ := r.successor(); best.ID == "" && !r.s.Replaceable(r.g) || r.s.CheckStopsWithoutGrants(writer, "") == nil {
 		return nil
 	}
 	if s := r.v.Seen[writer.ID]; s.Running == "no" && r.now.Sub(s.At) <= freshFor {

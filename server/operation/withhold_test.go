@@ -15,7 +15,7 @@ func (w *world) told(id forestall.ResourceID, p *proc) {
 		w.known = p.told
 	}
 	r := w.resource(id)
-	p.told = lists{epoch: p.epoch, index: w.s.Index(), failsafe: w.s.Told(r, p.epoch) == forestall.Failsafe}
+	p.told = lists{epoch: p.epoch, index: w.s.Index(), failsafe: w.s.ControlLossPolicy(r, p.epoch) == forestall.Failsafe}
 	for _, m := range w.s.Members(r) {
 		p.told.members = append(p.told.members, m.Node)
 	}

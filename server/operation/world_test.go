@@ -136,7 +136,7 @@ func (w *world) single(t forestall.Task, p *proc, res forestall.TaskResult) fore
 			res.OK, res.Empty, res.Position = true, true, p.at
 			return res
 		}
-		if p.writes && p.running && t.How == forestall.Gracefully && !p.hidesPosition {
+		if p.writes && p.running && t.How == forestall.FenceGraceful && !p.hidesPosition {
 			w.follow(p)
 			res.Position = p.at
 		}
@@ -251,7 +251,7 @@ func newWorld(t rapid.TB, policy forestall.WriterPolicy) *world {
 func (w *world) newLeader() {
 	w.strange = 3
 	w.v = View{
-		Since: w.now, Tasks: map[forestall.TaskID]forestall.TaskResult{}, Seen: map[forestall.ResourceID]Sight{},
+		Since: w.now, Tasks: map[forestall.TaskID]forestall.TaskResult{}, Seen: map[forestall.ResourceID]Observation{},
 		Routers: map[forestall.NodeID]forestall.RouterStatus{}, Connected: map[forestall.NodeID]bool{},
 	}
 }
@@ -331,10 +331,10 @@ func (w *world) step() {
 // clear is what the leader does with what a rollout left.
 func (w *world) clear() {
 	for _, res := range w.s.ResourcesOf(shop) {
-		if !Left(res) {
+		if !IsLeftover(res) {
 			continue
 		}
-		step := Clear(w.s, res, w.v, w.now)
+		step := RemoveLeftover(w.s, res, w.v, w.now)
 		for _, t := range step.Tasks {
 			w.order(t)
 		}
@@ -462,8 +462,8 @@ func (w *world) look() {
 	}
 }
 
-func (w *world) sight(res forestall.Resource) Sight {
-	s := Sight{Running: "no", At: w.now, Why: "not running", Glass: w.glass[res.ID]}
+func (w *world) sight(res forestall.Resource) Observation {
+	s := Observation{Running: "no", At: w.now, Why: "not running", Glass: w.glass[res.ID]}
 	if p := w.procs[res.ID]; p != nil {
 		s.Address = p.address
 		if p.running {
@@ -495,11 +495,11 @@ func (w *world) assess() {
 			continue
 		}
 		switch {
-		case seen.Running == "no" && r.Health != forestall.Broken && r.Tier != forestall.Cold:
-			w.observe(fsm.Transition{Resource: r.ID, Trigger: fsm.T7, Hard: true, Observers: []forestall.NodeID{r.Node}, Reason: "its process set is gone"})
-		case seen.Running == "yes" && r.Health == forestall.Broken && w.now.Sub(r.HealthSince) >= 3*time.Second,
+		case seen.Running == "no" && r.Health != forestall.HealthFailed && r.Tier != forestall.Cold:
+			w.observe(fsm.Transition{Resource: r.ID, Trigger: fsm.TriggerFail, Hard: true, Observers: []forestall.NodeID{r.Node}, Reason: "its process set is gone"})
+		case seen.Running == "yes" && r.Health == forestall.HealthFailed && w.now.Sub(r.HealthSince) >= 3*time.Second,
 			seen.Running == "yes" && r.Health == forestall.Unknown:
-			w.observe(fsm.Transition{Resource: r.ID, Trigger: fsm.T17, Health: forestall.Healthy, Reason: "it runs"})
+			w.observe(fsm.Transition{Resource: r.ID, Trigger: fsm.TriggerRecover, Health: forestall.Healthy, Reason: "it runs"})
 		}
 	}
 }
@@ -651,10 +651,10 @@ func (w *world) ratchets(before fsm.State) {
 	}
 	for _, r := range before.ResourcesOf(shop) {
 		now, _ := w.s.Resource(r.ID)
-		if !r.Carries() || now.Phase != forestall.Quarantine || is.Deleting || is.Spec.WriterPolicy == forestall.Single {
+		if !r.IsActive() || now.Phase != forestall.Quarantine || is.Deleting || is.Spec.WriterPolicy == forestall.Single {
 			continue
 		}
-		if !slices.ContainsFunc(w.s.ResourcesOf(shop), forestall.Resource.Carries) {
+		if !slices.ContainsFunc(w.s.ResourcesOf(shop), forestall.Resource.IsActive) {
 			w.t.Fatalf("%s went to quarantine before another served", r.ID)
 		}
 	}
@@ -665,7 +665,7 @@ func (w *world) invariants() {
 	g := w.group()
 	usable := func(id forestall.ResourceID) bool {
 		r := w.resource(id)
-		return r.Carries() && r.Health != forestall.Broken
+		return r.IsActive() && r.Health != forestall.HealthFailed
 	}
 	reaches, exists, weighted := len(g.Route.Endpoints) == 0, false, 0
 	for _, e := range g.Route.Endpoints {

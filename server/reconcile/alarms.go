@@ -36,7 +36,7 @@ func (l *Loop) models(ctx context.Context, now time.Time) {
 			continue
 		}
 		if m.Reason = against(m, alarms); m.Reason != "" {
-			m.Standing = forestall.InShadow
+			m.Standing = forestall.ModelShadow
 			all = append(all, fsm.PutModel{Model: m})
 		}
 	}
@@ -64,7 +64,7 @@ func (l *Loop) models(ctx context.Context, now time.Time) {
 }
 
 // notableSayings returns the predictions that are positive, or were recently.
-func (l *Loop) notableSayings() (notable []scheduler.Saying) {
+func (l *Loop) notableSayings() (notable []scheduler.ModelPredictions) {
 	for _, sayings := range l.sayings {
 		for i := range sayings {
 			say := &sayings[i]
@@ -76,7 +76,7 @@ func (l *Loop) notableSayings() (notable []scheduler.Saying) {
 			}
 		}
 	}
-	slices.SortFunc(notable, func(a, b scheduler.Saying) int { return cmp.Compare(a.Resource.ID, b.Resource.ID) })
+	slices.SortFunc(notable, func(a, b scheduler.ModelPredictions) int { return cmp.Compare(a.Resource.ID, b.Resource.ID) })
 	return notable
 }
 
@@ -95,7 +95,7 @@ func against(m forestall.Model, alarms []forestall.Alarm) string {
 }
 
 // alarms are those that are new, or of which more is known.
-func (l *Loop) alarms(s fsm.State, known []forestall.Alarm, sayings []scheduler.Saying, now time.Time) []forestall.Alarm {
+func (l *Loop) alarms(s fsm.State, known []forestall.Alarm, sayings []scheduler.ModelPredictions, now time.Time) []forestall.Alarm {
 	open := map[forestall.ResourceID]forestall.Alarm{} // one of a resource at a time
 	last := map[call]time.Time{}
 	for _, a := range known {

@@ -69,8 +69,8 @@ func TestModelsAreJudgedByTheSameAlarms(t *testing.T) {
 						l.failed["shop-1"] = "killed"
 					}
 					r, _ := s.Resource("shop-1")
-					say := scheduler.Saying{Resource: r, Policy: g.Spec.WithDefaults().Policy, By: map[string]int{old: part.old, learned: part.learned}, Acting: old, Why: "memory"}
-					for _, a := range l.alarms(s, s.Alarms(), []scheduler.Saying{say}, now) {
+					say := scheduler.ModelPredictions{Resource: r, Policy: g.Spec.WithDefaults().Policy, By: map[string]int{old: part.old, learned: part.learned}, Acting: old, Why: "memory"}
+					for _, a := range l.alarms(s, s.Alarms(), []scheduler.ModelPredictions{say}, now) {
 						apply(fsm.RecordAlarm{Alarm: a})
 					}
 				}
@@ -126,8 +126,8 @@ func TestAModelThatDoesWorseIsDemoted(t *testing.T) {
 	must("ann", fsm.PutModel{Model: learned})
 	for i, c := range []struct {
 		label forestall.OutcomeLabel
-		want  forestall.Standing
-	}{{forestall.Verified, forestall.Promoted}, {forestall.Refuted, forestall.Promoted}, {forestall.Refuted, forestall.InShadow}} {
+		want  forestall.ModelRole
+	}{{forestall.Verified, forestall.Promoted}, {forestall.Refuted, forestall.Promoted}, {forestall.Refuted, forestall.ModelShadow}} {
 		for n := range []int{16, 4, 1}[i] {
 			must("ann", fsm.RecordAlarm{Alarm: forestall.Alarm{ID: fmt.Sprint(i, n), At: noon.Add(time.Duration(i) * time.Hour), By: []string{learned.Version}, Outcome: &forestall.Outcome{Label: c.label}}})
 		}
@@ -136,12 +136,12 @@ func TestAModelThatDoesWorseIsDemoted(t *testing.T) {
 			t.Errorf("after part %d it is %+v", i, m)
 		}
 	}
-	strange := forestall.Model{Version: "learned/b", Standing: forestall.InShadow, Parameters: []byte("{")}
+	strange := forestall.Model{Version: "learned/b", Standing: forestall.ModelShadow, Parameters: []byte("{")}
 	must("ann", fsm.PutModel{Model: strange})
 	strange.Standing, strange.Merit = forestall.Promoted, learned.Merit
 	must("ann", fsm.PutModel{Model: strange})
 	l.models(t.Context(), noon)
-	if m, _ := s.Model("learned/b"); m.Standing != forestall.InShadow || !strings.Contains(m.Reason, "cannot run the model") {
+	if m, _ := s.Model("learned/b"); m.Standing != forestall.ModelShadow || !strings.Contains(m.Reason, "cannot run the model") {
 		t.Errorf("what nobody can read is %+v", m)
 	}
 	if m, _ := s.Model(learned.Version); m.Actor != fsm.ActorLeader || !strings.Contains(m.Reason, "only 15 of its last 20 predictions were correct; its promotion required more than 80.0 %") {
@@ -161,7 +161,7 @@ func TestOnlyWhatCarriesWorkFailsUnforeseen(t *testing.T) {
 	if _, err := commit(t.Context(), fsm.Request{Actor: "ann", Commands: append(serving(),
 		fsm.StartOperation{Operation: standby},
 		fsm.AddResource{Resource: forestall.Resource{ID: "shop-2", Group: "shop", Node: "e1", Tier: forestall.Hot}, Claim: "beside"},
-		fsm.Transition{Resource: "shop-2", Trigger: fsm.T2, Operation: "beside", Epoch: 2, Address: "10.0.0.1:2", ReadyAt: now},
+		fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerReady, Operation: "beside", Epoch: 2, Address: "10.0.0.1:2", ReadyAt: now},
 		fsm.EndOperation{ID: "beside", State: forestall.Succeeded})}); err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +175,7 @@ func TestOnlyWhatCarriesWorkFailsUnforeseen(t *testing.T) {
 	l := New(Config{State: func() fsm.State { return s }, Propose: commit, Seen: seen, Log: slog.New(slog.DiscardHandler)})
 	l.assess(t.Context(), l.cfg.Seen.View(l.cfg.State(), now), l.cfg.State().GroupIDs(), now)
 	for r := range s.Resources() {
-		if r.Health != forestall.Broken {
+		if r.Health != forestall.HealthFailed {
 			t.Errorf("%s is %s", r.ID, r.Health)
 		}
 	}
@@ -188,10 +188,10 @@ func TestOnlyWhatCarriesWorkFailsUnforeseen(t *testing.T) {
 func TestAlarmsAboutEverythingAreBounded(t *testing.T) {
 	l, kept, state := New(Config{}), map[string]forestall.Alarm{}, carrying(t, 2*mostOpen)
 	for second := range 20 {
-		var say []scheduler.Saying
+		var say []scheduler.ModelPredictions
 		for i := range 2 * mostOpen {
 			id := fmt.Sprintf("g%d", i)
-			say = append(say, scheduler.Saying{Resource: forestall.Resource{ID: forestall.ResourceID(id), Group: forestall.GroupID(id)}, Policy: (forestall.GroupSpec{}).WithDefaults().Policy, By: map[string]int{"baseline/1": 900}})
+			say = append(say, scheduler.ModelPredictions{Resource: forestall.Resource{ID: forestall.ResourceID(id), Group: forestall.GroupID(id)}, Policy: (forestall.GroupSpec{}).WithDefaults().Policy, By: map[string]int{"baseline/1": 900}})
 		}
 		var known []forestall.Alarm
 		for _, a := range kept {

@@ -175,7 +175,7 @@ func (a *Assigner) updateNodes(s fsm.State) (groups []forestall.GroupID) {
 				n, _ := s.Node(selected)
 				candidates = append(candidates, n)
 			}
-			if next := Vantage(r.Resource, candidates); !slices.Equal(next, r.vantage) {
+			if next := ProbingNodes(r.Resource, candidates); !slices.Equal(next, r.vantage) {
 				r.vantage, groups = next, append(groups, id)
 			}
 		}
@@ -201,7 +201,7 @@ func (a *Assigner) updateRunning() (groups []forestall.GroupID) {
 // substitutes returns the nodes that would probe r if the lost nodes did not exist.
 func (a *Assigner) substitutes(spec forestall.GroupSpec, r forestall.Resource, group []forestall.Resource) []forestall.NodeID {
 	group = slices.DeleteFunc(slices.Clone(group), func(m forestall.Resource) bool { return m.ID != r.ID && a.isLost(m.Node) })
-	return probers(r, group, Vantage(r, reachedOf(spec, a.running)))
+	return probers(r, group, ProbingNodes(r, reachedOf(spec, a.running)))
 }
 
 func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
@@ -239,7 +239,7 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 		cached, nodes := old.resource(r, c.spec), []forestall.NodeID{r.Node}
 		if r.Address != "" {
 			if cached.vantage == nil || g.Spec.Confined || old.spec.Confined {
-				cached.vantage = Vantage(r, reached)
+				cached.vantage = ProbingNodes(r, reached)
 			}
 			nodes = append(nodes, probers(r, resources, cached.vantage)...)
 			if slices.ContainsFunc(nodes[1:], a.isLost) {

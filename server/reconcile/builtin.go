@@ -15,8 +15,8 @@ func missingModels(s fsm.State, builtin []forestall.Model) (commands []fsm.Comma
 			continue
 		}
 		trained := m.Version != consolidate.Baseline
-		if m.Standing = forestall.InShadow; first && consolidate.IsScorer(m.Version) && trained == s.Has(fsm.ScoringModels) {
-			m.Standing = forestall.Acts
+		if m.Standing = forestall.ModelShadow; first && consolidate.IsScorer(m.Version) && trained == s.Has(fsm.ScoringModels) {
+			m.Standing = forestall.ModelActive
 		}
 		commands = append(commands, fsm.PutModel{Model: m})
 	}

@@ -10,9 +10,9 @@ import (
 )
 
 func TestTrainedModelActsInNewClustersOrWhenSelected(t *testing.T) {
-	baseline, trained := forestall.Model{Version: "baseline/1", Standing: forestall.Acts}, forestall.Model{Version: "trained/a", Standing: forestall.Acts}
+	baseline, trained := forestall.Model{Version: "baseline/1", Standing: forestall.ModelActive}, forestall.Model{Version: "trained/a", Standing: forestall.ModelActive}
 	for name, c := range map[string]struct {
-		rules         fsm.Rules
+		rules         fsm.FeatureVersion
 		before, after []forestall.Model
 		want          string
 	}{
@@ -35,7 +35,7 @@ func TestTrainedModelActsInNewClustersOrWhenSelected(t *testing.T) {
 		for _, m := range c.after {
 			apply("ann", fsm.PutModel{Model: m})
 		}
-		acting := slices.DeleteFunc(s.Models(), func(m forestall.Model) bool { return m.Standing != forestall.Acts })
+		acting := slices.DeleteFunc(s.Models(), func(m forestall.Model) bool { return m.Standing != forestall.ModelActive })
 		if len(s.Models()) != 2 || len(acting) != 1 || acting[0].Version != c.want {
 			t.Errorf("%s: got %+v, want only %s to act", name, s.Models(), c.want)
 		}

@@ -64,7 +64,7 @@ func TestAssumedGroupRespectsLeaseOfFederationLog(t *testing.T) {
 			t.Errorf("lease_ttl %s: granted %+v", ttl, grant)
 		}
 		g, _ := s.Group("db")
-		if l.clock = noon.Add(d.LeaseTTL); l.leaseIdle(s, g) > forestall.Outlasting(ttl) {
+		if l.clock = noon.Add(d.LeaseTTL); l.leaseIdle(s, g) > forestall.LeaseExpiryWait(ttl) {
 			t.Errorf("lease_ttl %s: the federation log's lease counts as expired too early", ttl)
 		}
 		if l.suspended(s, "db") == "" {

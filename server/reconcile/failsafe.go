@@ -45,7 +45,7 @@ func (l *Loop) failsafeDeferred(s fsm.State, g forestall.Group, writer forestall
 	}
 	members := s.Members(writer)
 	lost := func(m forestall.Resource) bool {
-		return l.down(m.Node) || m.Health == forestall.Broken && l.clock.Sub(m.HealthSince) < lossConfirmedWithin
+		return l.down(m.Node) || m.Health == forestall.HealthFailed && l.clock.Sub(m.HealthSince) < lossConfirmedWithin
 	}
 	return !slices.ContainsFunc(members, func(m forestall.Resource) bool { return l.reporting(m.Node) }) && slices.ContainsFunc(members, lost)
 }

@@ -45,7 +45,7 @@ func (l *Loop) noteFailure(s fsm.State, r forestall.Resource, view scheduler.Vie
 	})
 	if cause := stopCause(s, r, view); cause != "" {
 		l.stopped[r.ID] = intendedStop{now, cause}
-	} else if r.Carries() { // models predict only for active resources
+	} else if r.IsActive() { // models predict only for active resources
 		l.failed[r.ID] = reason
 	}
 }

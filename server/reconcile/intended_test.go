@@ -80,7 +80,7 @@ func TestIntendedStopIsNoTrainingLabel(t *testing.T) {
 			c.before(l)
 			l.cfg.Seen.Report("e1", l.now, nil, []forestall.Observed{{Resource: "shop-1", Running: "no", At: l.now}}, nil)
 			l.assess(t.Context(), l.cfg.Seen.View(l.s, l.now), l.s.GroupIDs(), l.now)
-			if r, _ := l.s.Resource("shop-1"); r.Health != forestall.Broken {
+			if r, _ := l.s.Resource("shop-1"); r.Health != forestall.HealthFailed {
 				t.Fatalf("shop-1 is %s", r.Health)
 			}
 			if got := l.labelAfter(time.Minute); got != c.want {

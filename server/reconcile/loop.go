@@ -69,13 +69,13 @@ type Config struct {
 type Loop struct {
 	cfg      Config
 	schedule schedule
-	latest   sync.Map                                 // each group's newest forestall.Decision, recorded or not
-	sayings  map[forestall.GroupID][]scheduler.Saying // as of each group's last score
-	peersAt  time.Time                                // when peer addresses were last compared
+	latest   sync.Map                                           // each group's newest forestall.Decision, recorded or not
+	sayings  map[forestall.GroupID][]scheduler.ModelPredictions // as of each group's last score
+	peersAt  time.Time                                          // when peer addresses were last compared
 	recorded map[forestall.GroupID]forestall.Decision
 	refused  map[forestall.GroupID]refusal
-	trials   map[forestall.OperationID]*trial        // of rollouts that run
-	probed   map[forestall.ResourceID]scheduler.Seen // of this pass
+	trials   map[forestall.OperationID]*trial               // of rollouts that run
+	probed   map[forestall.ResourceID]scheduler.Observation // of this pass
 	opSeq    int
 	labelled time.Time
 	advised  map[forestall.DecisionID]bool   // recommendations without an outcome; nil: not looked for yet
@@ -93,7 +93,7 @@ type Loop struct {
 func New(cfg Config) *Loop {
 	return &Loop{
 		schedule: schedule{watched: map[forestall.GroupID]bool{}, replanAt: map[forestall.GroupID]time.Time{}, lateSince: map[forestall.GroupID]time.Time{}},
-		cfg:      cfg, sayings: map[forestall.GroupID][]scheduler.Saying{}, recorded: map[forestall.GroupID]forestall.Decision{},
+		cfg:      cfg, sayings: map[forestall.GroupID][]scheduler.ModelPredictions{}, recorded: map[forestall.GroupID]forestall.Decision{},
 		narrowing: map[forestall.GroupID]uint64{}, refused: map[forestall.GroupID]refusal{}, trials: map[forestall.OperationID]*trial{},
 		calls: map[call]uint32{}, failed: map[forestall.ResourceID]string{}, blindSpots: map[forestall.ResourceID]blindSpot{},
 		stopped: map[forestall.ResourceID]intendedStop{},
@@ -172,7 +172,7 @@ func (l *Loop) score(groups []forestall.GroupID, now time.Time) (scheduler.View,
 		delete(l.recorded, id)
 		delete(l.refused, id)
 	}
-	for _, say := range scheduler.SayingsOf(s, view, groups, now) {
+	for _, say := range scheduler.PredictionsOf(s, view, groups, now) {
 		l.sayings[say.Resource.Group] = append(l.sayings[say.Resource.Group], say)
 	}
 	return view, quiet
@@ -193,7 +193,7 @@ func (l *Loop) assess(ctx context.Context, view scheduler.View, groups []foresta
 		b.add(func(err error) {
 			if err != nil {
 				l.cfg.Log.Warn("change of health not committed", "reason", fmt.Sprintf("%T", c), "err", err)
-			} else if t, changed := c.(fsm.Transition); changed && t.Health == forestall.Broken {
+			} else if t, changed := c.(fsm.Transition); changed && t.Health == forestall.HealthFailed {
 				r, _ := s.Resource(t.Resource)
 				l.noteFailure(s, r, view, t.Reason, now)
 			}
@@ -214,7 +214,7 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, groups []forestall
 		if known && !scheduler.Changed(prev, d) && d.Operation == "" {
 			prev.Waited++ // rule 11: written with the next that differs
 			l.recorded[d.Group] = prev
-			l.cfg.Seen.Looked(d.Group, prev.ID, prev.Waited)
+			l.cfg.Seen.SetRepeats(d.Group, prev.ID, prev.Waited)
 			continue
 		}
 		if wait, refused := l.refused[d.Group]; refused && now.Before(wait.until) {

@@ -35,7 +35,7 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 			continue
 		}
 		if why := l.suspended(s, op.Group); why != "" {
-			l.cfg.Seen.Waits(op.ID, why)
+			l.cfg.Seen.SetWaiting(op.ID, why)
 			continue
 		}
 		seen := l.view(s, op.Group, operation.TasksOf(s, op, now)...)
@@ -54,7 +54,7 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 			}
 		}
 		l.order(s, step.Tasks, now)
-		l.cfg.Seen.Waits(op.ID, step.Waiting)
+		l.cfg.Seen.SetWaiting(op.ID, step.Waiting)
 		b.add(func(err error) {
 			if err != nil {
 				l.cfg.Log.Warn("operation did not advance", "operation", id, "reason", op.Step, "err", err)
@@ -73,10 +73,10 @@ func (l *Loop) stepped(op forestall.Operation, now time.Time) {
 	id := op.ID
 	after, ok := l.cfg.State().Operation(id)
 	if !ok || after.State.Final() { // a deleted group takes its operation along
-		l.cfg.Seen.Waits(id, "")
+		l.cfg.Seen.SetWaiting(id, "")
 	}
 	if action, id := fsm.RestartStep(op); action == "restart" && after.Step != op.Step {
-		l.cfg.Seen.Reborn(id, now) // discard the probe failures of the planned downtime
+		l.cfg.Seen.Restarted(id, now) // discard the probe failures of the planned downtime
 	}
 	if ok && after.State.Final() {
 		l.finished(after)
@@ -85,9 +85,9 @@ func (l *Loop) stepped(op forestall.Operation, now time.Time) {
 
 // decided is the glass that was broken for a resource and about which op decides: its
 // agent then takes op's orders.
-func (l *Loop) decided(op forestall.Operation, r forestall.ResourceID) *forestall.BrokenGlass {
+func (l *Loop) decided(op forestall.Operation, r forestall.ResourceID) *forestall.BreakGlassPromotion {
 	o, _ := l.cfg.Seen.Observed(r)
-	if o.Glass == nil || !operation.Decides(op, o.Glass.At) {
+	if o.Glass == nil || !operation.RequestedAfter(op, o.Glass.At) {
 		return nil
 	}
 	return o.Glass
@@ -97,10 +97,10 @@ func (l *Loop) finished(op forestall.Operation) {
 	l.cfg.Listener.Ended(op)
 	l.cfg.Log.Info("operation ended", "operation", op.ID, "group", op.Group, "reason", string(op.State)+" "+op.Error, "took", op.EndedAt.Sub(op.CreatedAt))
 	if dst, _ := l.cfg.State().Resource(op.Destination); op.NoReturn && dst.Role == forestall.RoleWriter && dst.Health == forestall.Unknown {
-		l.cfg.Seen.Reborn(dst.ID, op.EndedAt) // its promotion started it, so earlier reports show it as stopped
+		l.cfg.Seen.Restarted(dst.ID, op.EndedAt) // its promotion started it, so earlier reports show it as stopped
 	}
 	if (op.Kind == forestall.Restart || op.Kind == forestall.Failover && op.Relocates()) && op.State == forestall.Succeeded {
-		l.cfg.Seen.Reborn(op.Source, op.EndedAt)
+		l.cfg.Seen.Restarted(op.Source, op.EndedAt)
 	}
 	if dst, ok := l.cfg.State().Resource(op.Destination); ok && op.State == forestall.Succeeded && op.Kind == forestall.PreProvision {
 		l.cfg.Seen.Activated(dst.Tier, op.EndedAt.Sub(op.CreatedAt))
@@ -151,7 +151,7 @@ func (l *Loop) reporting(id forestall.NodeID) bool {
 
 // sights are what is seen of the resources of a group, and of some tasks, and no more.
 func (l *Loop) sights(s fsm.State, group forestall.GroupID, tasks ...forestall.TaskID) operation.View {
-	v := operation.View{Since: l.cfg.Since, Tasks: map[forestall.TaskID]forestall.TaskResult{}, Seen: map[forestall.ResourceID]operation.Sight{}}
+	v := operation.View{Since: l.cfg.Since, Tasks: map[forestall.TaskID]forestall.TaskResult{}, Seen: map[forestall.ResourceID]operation.Observation{}}
 	for _, id := range tasks {
 		if res, ok := l.cfg.Seen.Task(id); ok {
 			v.Tasks[id] = res
@@ -179,8 +179,8 @@ func (l *Loop) sights(s fsm.State, group forestall.GroupID, tasks ...forestall.T
 
 // sight is what an agent said of a resource. A driver that says nothing of data
 // has not said either that the end of a lease stops its resource.
-func sight(o forestall.Observed) operation.Sight {
-	s := operation.Sight{Running: o.Running, Ready: o.Ready, At: o.At, Why: o.ReadyWhy, Address: o.Address, CPU: o.CPU, CPUs: o.CPUs, Config: o.Config, Unreplayed: o.Unreplayed}
+func sight(o forestall.Observed) operation.Observation {
+	s := operation.Observation{Running: o.Running, Ready: o.Ready, At: o.At, Why: o.ReadyWhy, Address: o.Address, CPU: o.CPU, CPUs: o.CPUs, Config: o.Config, Unreplayed: o.Unreplayed}
 	if o.Glass != nil {
 		s.Glass = o.Glass.At
 	}

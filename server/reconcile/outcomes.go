@@ -164,7 +164,7 @@ func (p prediction) outcome(s fsm.State, now time.Time) (forestall.Outcome, bool
 	case r.Phase == forestall.Retiring: // it ends by our doing
 	case r.Tier == forestall.Warm && g.Spec.Capabilities().FixedMembers:
 		return said(forestall.Censored, now, "%s was stopped to become a standby, so the outcome is unknown", p.source)
-	case r.Health == forestall.Broken && r.HealthSince.After(p.from):
+	case r.Health == forestall.HealthFailed && r.HealthSince.After(p.from):
 		return said(forestall.Verified, r.HealthSince, "%s failed %s later: %s", p.source, r.HealthSince.Sub(p.from).Round(time.Millisecond), r.Reason)
 	case age > due && command != "":
 		return said(forestall.Censored, now, "%s may have removed the risk, so it is unknown whether %s would have failed", command, p.source)

@@ -17,11 +17,11 @@ func TestWhatBecameOfAPrediction(t *testing.T) {
 		actor    string
 		commands []fsm.Command
 	}
-	down := request{time.Minute, fsm.ActorLeader, []fsm.Command{fsm.Transition{Resource: "shop-1", Trigger: fsm.T7, Hard: true, Reason: "killed at its memory limit"}}}
+	down := request{time.Minute, fsm.ActorLeader, []fsm.Command{fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true, Reason: "killed at its memory limit"}}}
 	restart := func(by string) []request {
 		return []request{down, {time.Minute + time.Second, by, []fsm.Command{
 			fsm.StartOperation{Operation: forestall.Operation{ID: "again", Kind: forestall.Restart, Group: "shop", Source: "shop-1", State: forestall.Running, Step: "restart", RequestedBy: by}},
-			fsm.Transition{Resource: "shop-1", Trigger: fsm.T17, Health: forestall.Unknown, Operation: "again", Epoch: 2, Address: "10.0.0.1:1", Reason: "restarted"},
+			fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerRecover, Health: forestall.Unknown, Operation: "again", Epoch: 2, Address: "10.0.0.1:1", Reason: "restarted"},
 			fsm.EndOperation{ID: "again", State: forestall.Succeeded},
 		}}}
 	}
@@ -76,13 +76,13 @@ func serving() []fsm.Command {
 		}},
 		fsm.StartOperation{Operation: made},
 		fsm.AddResource{Resource: forestall.Resource{ID: "shop-1", Group: "shop", Node: "e1", Tier: forestall.Hot}, Claim: "make"},
-		fsm.Transition{Resource: "shop-1", Trigger: fsm.T2, Operation: "make", Epoch: 1, Address: "10.0.0.1:1", ReadyAt: noon.Add(-time.Hour)},
+		fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerReady, Operation: "make", Epoch: 1, Address: "10.0.0.1:1", ReadyAt: noon.Add(-time.Hour)},
 		fsm.EndOperation{ID: "make", State: forestall.Succeeded},
 		fsm.StartOperation{Operation: place},
 		fsm.AdvanceOperation{ID: "place", From: "first", To: "activate", Destination: "shop-1"},
 		fsm.CommitEpoch{Operation: "place", Epoch: 2},
-		fsm.Transition{Resource: "shop-1", Trigger: fsm.T11, Operation: "place", Epoch: 2},
-		fsm.Transition{Resource: "shop-1", Trigger: fsm.T11, Operation: "place", Epoch: 2},
+		fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerActivate, Operation: "place", Epoch: 2},
+		fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerActivate, Operation: "place", Epoch: 2},
 		fsm.EndOperation{ID: "place", State: forestall.Succeeded},
 	}
 }

@@ -64,11 +64,11 @@ func (l *Loop) stillServing(s fsm.State, res forestall.Resource, now time.Time) 
 	for _, r := range s.ResourcesOn(res.Node) {
 		// Without its agent, a guest stays failed after a reboot. A failed VM is not worth
 		// any guest that works, not even a standby or one of its own group.
-		guest := r.ID != res.ID && r.VM.Domain != "" && (r.Carries() || res.VM.Domain != "")
+		guest := r.ID != res.ID && r.VM.Domain != "" && (r.IsActive() || res.VM.Domain != "")
 		if guest && !l.cfg.Agents.Connected(res.Node) && l.cfg.Seen.Passing(r.ID, now) {
 			return r.ID
 		}
-		if r.Group == res.Group || !r.Carries() || r.Health == forestall.Broken || r.Phase == forestall.Fencing {
+		if r.Group == res.Group || !r.IsActive() || r.Health == forestall.HealthFailed || r.Phase == forestall.Fencing {
 			continue
 		}
 		if r.Health == forestall.Healthy || l.cfg.Seen.Passing(r.ID, now) {
@@ -84,7 +84,7 @@ func (l *Loop) stillServing(s fsm.State, res forestall.Resource, now time.Time) 
 func (l *Loop) unobserved(s fsm.State, successor forestall.NodeID, res forestall.Resource, now time.Time) forestall.ResourceID {
 	destination, _ := l.cfg.Seen.Node(successor, now)
 	for _, r := range s.ResourcesOn(res.Node) {
-		if r.Group == res.Group || !r.Carries() || r.Health == forestall.Broken || r.Phase == forestall.Fencing {
+		if r.Group == res.Group || !r.IsActive() || r.Health == forestall.HealthFailed || r.Phase == forestall.Fencing {
 			continue
 		}
 		settled := destination.Connected && min(now.Sub(destination.Since), now.Sub(r.HealthSince)) >= evidence.TTL

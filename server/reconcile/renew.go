@@ -54,7 +54,7 @@ func Renew(s fsm.State, clock *lease.Clock, ask Renewal, now time.Time) Grant {
 	}
 	clock.Knows(ask.Group, ask.Epoch, ask.Revision)
 	r, _ := s.Resource(ask.Resource)
-	g := Grant{TTL: clock.TTL(), OnControlLoss: s.Told(r, ask.Epoch), Revision: s.Index()}
+	g := Grant{TTL: clock.TTL(), OnControlLoss: s.ControlLossPolicy(r, ask.Epoch), Revision: s.Index()}
 	if d, assumed := s.Assumed(ask.Group); assumed { // the federation log waits only for its own lease
 		g.TTL = min(g.TTL, d.LeaseTTL)
 	}

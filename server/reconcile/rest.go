@@ -11,10 +11,10 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// Rests returns how long reconcile passes would change nothing if agents kept
+// IdleFor returns how long reconcile passes would change nothing if agents kept
 // reporting the same values. The result is rounded down to a second and capped at
 // most. The simulator skips this time.
-func (l *Loop) Rests(now time.Time, most time.Duration) time.Duration {
+func (l *Loop) IdleFor(now time.Time, most time.Duration) time.Duration {
 	s := l.cfg.State()
 	now = now.UTC()
 	if len(s.RunningOperations()) > 0 {
@@ -52,7 +52,7 @@ func (l *Loop) due(s fsm.State, v scheduler.View, now time.Time, ahead time.Dura
 		}
 	}
 	for r := range s.Resources() {
-		if operation.Left(r) {
+		if operation.IsLeftover(r) {
 			return true
 		}
 	}
@@ -75,7 +75,7 @@ func (l *Loop) due(s fsm.State, v scheduler.View, now time.Time, ahead time.Dura
 // goneOn is v after agents went on as they do.
 func goneOn(v scheduler.View, now time.Time, ahead time.Duration) scheduler.View {
 	next := v
-	next.Scores, next.Seen = make(map[forestall.ResourceID]scheduler.Score, len(v.Scores)), make(map[forestall.ResourceID]scheduler.Seen, len(v.Seen))
+	next.Scores, next.Seen = make(map[forestall.ResourceID]scheduler.Score, len(v.Scores)), make(map[forestall.ResourceID]scheduler.Observation, len(v.Seen))
 	for id, sc := range v.Scores {
 		if at := later(sc.At, now, ahead); at != sc.At {
 			sc.At = at

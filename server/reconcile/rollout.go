@@ -35,7 +35,7 @@ type trial struct {
 	probes, connections *canary.Errors
 	counted             map[measured]time.Time // until when
 	served              map[served]canary.Count
-	copied              map[forestall.NodeID]forestall.Copies
+	copied              map[forestall.NodeID]forestall.MirrorStats
 	step                string  // in which it was looked at last
 	beside              bool    // the rollout's baseline, not the old copies
 	times               float64 // as long as elsewhere an answer may take; 0: as canary.Margin says
@@ -54,7 +54,7 @@ type served struct {
 func newTrial() *trial {
 	t := &trial{
 		clients: &clientErrors{},
-		points:  map[string]*canary.Points{}, counted: map[measured]time.Time{}, served: map[served]canary.Count{}, copied: map[forestall.NodeID]forestall.Copies{},
+		points:  map[string]*canary.Points{}, counted: map[measured]time.Time{}, served: map[served]canary.Count{}, copied: map[forestall.NodeID]forestall.MirrorStats{},
 		probes: &canary.Errors{Name: "probes", Least: enough}, connections: &canary.Errors{Name: "requests through the routers"},
 	}
 	t.Errors = []*canary.Errors{t.probes, t.connections}
@@ -81,7 +81,7 @@ func (l *Loop) judge(s fsm.State, op forestall.Operation, now time.Time) foresta
 		t.times = g.Spec.WithDefaults().Policy.Ramp.MaxLatency
 		t.Errors = nil // of those a move has a limit of its own
 	}
-	if dst.Carries() && len(peers) > 0 && op.Step != "warm" { // for that its caches are to fill
+	if dst.IsActive() && len(peers) > 0 && op.Step != "warm" { // for that its caches are to fill
 		if beside := alike[0].ID == op.Baseline; beside != t.beside { // what was measured beside others says nothing of these
 			clients := t.clients
 			t = newTrial()
@@ -256,10 +256,10 @@ const copied = "copies"
 func (l *Loop) clear(ctx context.Context, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
 	for res := range s.ResourcesIn(groups) {
-		if !operation.Left(res) || s.Recovers(res.Group) {
+		if !operation.IsLeftover(res) || s.Recovers(res.Group) {
 			continue
 		}
-		step := operation.Clear(s, res, l.view(s, res.Group, operation.ClearTasks(res, now)...), now)
+		step := operation.RemoveLeftover(s, res, l.view(s, res.Group, operation.ClearTasks(res, now)...), now)
 		l.order(s, step.Tasks, now)
 		if len(step.Commands) == 0 {
 			continue

@@ -140,7 +140,7 @@ func TestAReleaseIsJudgedByCopiesOfReadsBesideTheReads(t *testing.T) {
 					totals[i] = 0
 				}
 				n := uint64(totals[i])
-				copies := &forestall.Copies{Total: n, Failed: n * uint64(c.failed) / 10, Without: n * uint64(c.without) / 10}
+				copies := &forestall.MirrorStats{Total: n, Failed: n * uint64(c.failed) / 10, Without: n * uint64(c.without) / 10}
 				for range min(totals[i], 32) {
 					copies.Took, copies.Reads = append(copies.Took, c.takes), append(copies.Reads, 0.02)
 				}
@@ -157,10 +157,10 @@ func TestAReleaseIsJudgedByCopiesOfReadsBesideTheReads(t *testing.T) {
 // TestCopiesOfARouterThatStartedAnewAreNotTakenAway: by the next look it may have made
 // more of them than before.
 func TestCopiesOfARouterThatStartedAnewAreNotTakenAway(t *testing.T) {
-	for _, first := range []forestall.Copies{{Total: 40, Failed: 1}, {Total: 40, Without: 1}} {
+	for _, first := range []forestall.MirrorStats{{Total: 40, Failed: 1}, {Total: 40, Without: 1}} {
 		tr := newTrial()
 		tr.Errors = nil
-		for _, c := range []forestall.Copies{first, {Total: 80}, {Total: 160}} {
+		for _, c := range []forestall.MirrorStats{first, {Total: 80}, {Total: 160}} {
 			tr.compare(map[forestall.NodeID]forestall.RouterStatus{"e1": {Endpoints: []forestall.EndpointStatus{{Resource: "shop-2", Copies: &c}}}}, "shop-2", false)
 		}
 		if v := tr.Judge(canary.Default()); v.Judgement != forestall.Pass {
@@ -174,13 +174,13 @@ func TestCopiesOfARouterThatStartedAnewAreNotTakenAway(t *testing.T) {
 func TestADestinationThatWarmsUpIsNotComparedYet(t *testing.T) {
 	op := forestall.Operation{ID: "move", Kind: forestall.Switchover, Group: "shop", Source: "shop-1", Destination: "shop-2", State: forestall.Running, Step: "check", RequestedBy: "ann"}
 	beside := forestall.Operation{ID: "beside", Kind: forestall.PreProvision, Group: "shop", State: forestall.Running, Step: "first", RequestedBy: "ann"}
-	serves := fsm.Transition{Resource: "shop-2", Trigger: fsm.T11, Operation: "move", Epoch: 2, Role: forestall.RoleServing, Phase: forestall.Steady, Address: "10.0.0.1:2"}
+	serves := fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerActivate, Operation: "move", Epoch: 2, Role: forestall.RoleServing, Phase: forestall.Steady, Address: "10.0.0.1:2"}
 	begins, now := serves, noon.Add(-time.Hour)
 	begins.Role, begins.Phase, begins.ReadyAt = forestall.RoleStandby, forestall.Activating, now
 	s, results, _ := fsm.New().Apply(1, fsm.Entry{At: now, Requests: []fsm.Request{{Actor: "ann", Commands: append(serving(),
 		fsm.StartOperation{Operation: beside},
 		fsm.AddResource{Resource: forestall.Resource{ID: "shop-2", Group: "shop", Node: "e1", Tier: forestall.Hot}, Claim: "beside"},
-		fsm.Transition{Resource: "shop-2", Trigger: fsm.T2, Operation: "beside", Epoch: 2, Address: "10.0.0.1:2", ReadyAt: now},
+		fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerReady, Operation: "beside", Epoch: 2, Address: "10.0.0.1:2", ReadyAt: now},
 		fsm.EndOperation{ID: "beside", State: forestall.Succeeded},
 		fsm.StartOperation{Operation: op}, begins, serves,
 		fsm.PutRoute{Operation: "move", Route: forestall.Route{Group: "shop", Version: 1, Epoch: 2, Endpoints: []forestall.Endpoint{

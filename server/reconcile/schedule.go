@@ -128,7 +128,9 @@ func (q *schedule) rests(id forestall.GroupID, now time.Time) bool {
 // failovers, and the reports that they wait for.
 func (l *Loop) awaitsAgents(id forestall.GroupID) bool {
 	since, late := l.schedule.lateSince[id]
-	unhealthy := func(r forestall.Resource) bool { return r.Health == forestall.Unwell || r.Health == forestall.Broken }
+	unhealthy := func(r forestall.Resource) bool {
+		return r.Health == forestall.HealthDegraded || r.Health == forestall.HealthFailed
+	}
 	return late && l.clock.Sub(since) < awaitLate && !slices.ContainsFunc(l.cfg.State().ResourcesOf(id), unhealthy)
 }
 

@@ -12,11 +12,11 @@ import (
 // probe traffic linear in the number of resources.
 const peersPerResource = 2
 
-// Vantage selects the nodes that probe r if its group has too few other members.
+// ProbingNodes selects the nodes that probe r if its group has too few other members.
 // It uses rendezvous hashing, so
 // adding or removing a node reassigns few probes. It prefers nodes in other
 // environments, because a node that fails together with r cannot report it.
-func Vantage(r forestall.Resource, nodes []forestall.Node) []forestall.NodeID {
+func ProbingNodes(r forestall.Resource, nodes []forestall.Node) []forestall.NodeID {
 	prefix := fnv1a(fnv1a(fnvOffset, string(r.ID)), "\x00")
 	best := make([]candidate, 0, peersPerResource+1)
 	for i := range nodes {

@@ -14,11 +14,11 @@ func TestWhoIsLostWithAResourceIsNotAskedAboutIt(t *testing.T) {
 	}
 	for _, id := range []forestall.ResourceID{"a", "b", "c", "d", "e", "f"} {
 		r := forestall.Resource{ID: id, Node: "west-1", Environment: "west"}
-		from := Vantage(r, nodes)
+		from := ProbingNodes(r, nodes)
 		if len(from) != peersPerResource || slices.ContainsFunc(from, func(n forestall.NodeID) bool { return n[:4] == "west" }) {
 			t.Errorf("%s in the west is looked at from %v", id, from)
 		}
-		if from := Vantage(r, nodes[3:]); len(from) != peersPerResource { // there is no other environment
+		if from := ProbingNodes(r, nodes[3:]); len(from) != peersPerResource { // there is no other environment
 			t.Errorf("%s is looked at from %v alone", id, from)
 		}
 	}

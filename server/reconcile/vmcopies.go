@@ -148,5 +148,5 @@ func (l *Loop) nextWithoutSecondCopy(s fsm.State, op forestall.Operation, seen o
 // leftItsNode reports whether an active VM was seen to be gone from its node, and has not
 // run there since.
 func leftItsNode(vm forestall.Resource) bool {
-	return vm.Carries() && vm.VM.Domain != "" && vm.VM.Definition == ""
+	return vm.IsActive() && vm.VM.Domain != "" && vm.VM.Definition == ""
 }

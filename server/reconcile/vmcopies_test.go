@@ -54,7 +54,7 @@ func newRack(t *testing.T, storage string) *rack {
 	}})...)
 	r.domains["h1"] = forestall.VMRunning
 	r.elect()
-	if r.run(20); !r.vm().Carries() || r.vm().VM.Definition == "" {
+	if r.run(20); !r.vm().IsActive() || r.vm().VM.Definition == "" {
 		t.Fatalf("the VM was not adopted: %+v", r.vm())
 	}
 	return r
@@ -230,7 +230,7 @@ func TestHostIsNotPoweredOffWhileAFailedGuestServesAgain(t *testing.T) {
 	r.run(30)
 	r.passing = []forestall.ResourceID{"blog-1"} // and then wiki
 	r.run(200)
-	if other, _ := r.s.Resource("blog-1"); other.Health != forestall.Broken || len(r.poweredOff) > 0 {
+	if other, _ := r.s.Resource("blog-1"); other.Health != forestall.HealthFailed || len(r.poweredOff) > 0 {
 		t.Fatalf("blog-1 is %s; powered off %q", other.State(), r.poweredOff)
 	}
 	r.passing = r.passing[:0]
@@ -282,7 +282,7 @@ func TestGroupFollowsVMThatOperatorMoved(t *testing.T) {
 			source(r)
 			r.run(60)
 			g, _ := r.s.Group("wiki")
-			if vm := r.vm(); vm.Node != "h3" || vm.Health == forestall.Broken || vm.VM.Definition == "" || g.Operation != "" || len(r.boots) > 0 || r.domains["h1"] == forestall.VMHalted {
+			if vm := r.vm(); vm.Node != "h3" || vm.Health == forestall.HealthFailed || vm.VM.Definition == "" || g.Operation != "" || len(r.boots) > 0 || r.domains["h1"] == forestall.VMHalted {
 				t.Errorf("%s storage, the source %s: got %+v in operation %q, with boots on %q and domains %v", storage, name, vm, g.Operation, r.boots, r.domains)
 			}
 		}

@@ -44,7 +44,7 @@ func (l *Loop) pruneBlindSpots(s fsm.State) {
 // own is the result of a search on the VM's node.
 func (l *Loop) mayHaveMoved(op forestall.Operation, vm forestall.Resource, own forestall.TaskResult) bool {
 	switch {
-	case !vm.Carries(), op.Relocates() && op.NoReturn: // a standby, or the operation has its own proof
+	case !vm.IsActive(), op.Relocates() && op.NoReturn: // a standby, or the operation has its own proof
 		return false
 	case own.OK && own.Presence == forestall.VMInterrupted: // the same evidence as for a lost host
 		return l.blindSpots[vm.ID].served

@@ -59,12 +59,12 @@ func (l *Loop) replaceWatchers(ctx context.Context, groups []forestall.GroupID, 
 			case hosted && g.Spec.Leased(): // its lease must be on that node if a standby is added
 			case isLost && !l.reports(r.Node, 0, now):
 				candidates, settled = slices.Collect(s.Nodes()), time.Second
-			case g.Operation != "", r.Health == forestall.Broken, hosted && host.ID == r.Node:
+			case g.Operation != "", r.Health == forestall.HealthFailed, hosted && host.ID == r.Node:
 			case hosted && l.mayWatch(s, g.Spec, host, settled, now): // only that node sees the endpoint's process
 				candidates = []forestall.Node{host}
 			case r.Environment != g.Spec.Home:
 				candidates = slices.DeleteFunc(slices.Collect(s.Nodes()), func(n forestall.Node) bool { return n.Environment != g.Spec.Home })
-			case !r.Carries() && !hosted && watchesAnother(s, r, r.Node): // one host must not take both with it
+			case !r.IsActive() && !hosted && watchesAnother(s, r, r.Node): // one host must not take both with it
 				candidates = slices.DeleteFunc(slices.Collect(s.Nodes()), func(n forestall.Node) bool { return n.Environment != g.Spec.Home || watchesAnother(s, r, n.ID) })
 			}
 			candidates = slices.DeleteFunc(candidates, func(n forestall.Node) bool { return n.ID == r.Node || !l.mayWatch(s, g.Spec, n, settled, now) })
@@ -78,7 +78,7 @@ func (l *Loop) replaceWatchers(ctx context.Context, groups []forestall.GroupID, 
 
 // watchesAnother reports whether a node watches an active member of r's group other than r.
 func watchesAnother(s fsm.State, r forestall.Resource, node forestall.NodeID) bool {
-	return slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool { return m.ID != r.ID && m.Node == node && m.Carries() })
+	return slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool { return m.ID != r.ID && m.Node == node && m.IsActive() })
 }
 
 // reports returns true if the node's agent is reporting, and has been for the given time.
@@ -122,8 +122,8 @@ func (l *Loop) nextWatcher(s fsm.State, g forestall.Group, r forestall.Resource,
 		if r.Role == forestall.RoleStandby && r.Phase != forestall.Activating {
 			t.Role = forestall.RoleStandby
 		}
-		if r.Health == forestall.Broken {
-			t.How = forestall.AtOnce
+		if r.Health == forestall.HealthFailed {
+			t.How = forestall.FenceImmediate
 		}
 		switch res, _ := l.cfg.Seen.Task(t.ID); {
 		case res.OK:

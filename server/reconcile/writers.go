@@ -18,7 +18,7 @@ func (l *Loop) fenceable(ctx context.Context, groups []forestall.GroupID, now ti
 		if g.Spec.WriterPolicy == forestall.Multi || g.Recovery != nil || !g.Spec.Capabilities().Fenceable {
 			continue
 		}
-		seen := map[forestall.ResourceID]operation.Sight{}
+		seen := map[forestall.ResourceID]operation.Observation{}
 		for _, r := range s.ResourcesOf(g.Spec.ID) {
 			if o, ok := l.cfg.Seen.Observed(r.ID); ok && o.Data != nil { // one that does not answer is as fenceable as it was
 				seen[r.ID] = sight(o)

@@ -21,7 +21,7 @@ func TestListedReplicaIsAdoptedWithoutFurtherConsent(t *testing.T) {
 		t.Errorf("a new copy needs consent, got %s: %s", other.Autonomy, other.Reason)
 	}
 	west := &in.Places[1]
-	west.Nodes = append(west.Nodes, Site{ID: "west-9", Slots: 4, Used: 3, Alive: true, Connected: true})
+	west.Nodes = append(west.Nodes, NodeInfo{ID: "west-9", Slots: 4, Used: 3, Alive: true, Connected: true})
 	if d := Decide(in); d.Operation != forestall.PreProvision || d.Node != "west-9" || d.Autonomy != forestall.Auto {
 		t.Errorf("%s on %s (%s): %s", d.Operation, d.Node, d.Autonomy, d.Reason)
 	}

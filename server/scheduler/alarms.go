@@ -8,8 +8,8 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Saying holds the predictions of all models for one active resource.
-type Saying struct {
+// ModelPredictions holds the predictions of all models for one active resource.
+type ModelPredictions struct {
 	Resource forestall.Resource
 	Policy   forestall.Policy
 	By       map[string]int     // failure probability in permille, by model version
@@ -18,24 +18,24 @@ type Saying struct {
 	Horizon  forestall.Duration // see Score.LongHorizon
 }
 
-// Sayings returns the predictions for every active resource that has not failed and is
+// Predictions returns the predictions for every active resource that has not failed and is
 // not in maintenance or being moved.
-func Sayings(s fsm.State, v View, now time.Time) []Saying {
-	return SayingsOf(s, v, s.GroupIDs(), now)
+func Predictions(s fsm.State, v View, now time.Time) []ModelPredictions {
+	return PredictionsOf(s, v, s.GroupIDs(), now)
 }
 
-// SayingsOf is like Sayings for the given groups only.
-func SayingsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Time) []Saying {
-	var all []Saying
+// PredictionsOf is like Sayings for the given groups only.
+func PredictionsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Time) []ModelPredictions {
+	var all []ModelPredictions
 	holds := s.HoldsAt(now)
 	for r := range s.ResourcesIn(groups) {
-		if !r.Carries() {
+		if !r.IsActive() {
 			continue
 		}
 		g, _ := s.Group(r.Group)
 		p := patientOf(r, g.Spec.WithDefaults().Policy, v, holds, now)
 		if by := p.foretold(); by != nil {
-			all = append(all, Saying{Resource: r, Policy: p.policy, By: by, Acting: p.score.Model, Why: p.score.Why, Horizon: p.score.LongHorizon})
+			all = append(all, ModelPredictions{Resource: r, Policy: p.policy, By: by, Acting: p.score.Model, Why: p.score.Why, Horizon: p.score.LongHorizon})
 		}
 	}
 	return all
@@ -45,8 +45,8 @@ func SayingsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Time) [
 // foretell: it carries no work, is being worked on, is under maintenance, or has failed
 // already.
 func (p *patient) foretold() map[string]int {
-	failed := p.Health == forestall.Broken || p.gone() || p.readOnly() || p.stuck()
-	if !p.Carries() || p.Phase != forestall.Steady || p.upheld || failed || !p.scored() || p.score.Hard {
+	failed := p.Health == forestall.HealthFailed || p.gone() || p.readOnly() || p.stuck()
+	if !p.IsActive() || p.Phase != forestall.Steady || p.upheld || failed || !p.scored() || p.score.Hard {
 		return nil
 	}
 	by, in := map[string]int{p.score.Model: p.score.Permille}, p.score.Inputs

@@ -20,7 +20,7 @@ func TestEachModelSpeaksForItself(t *testing.T) {
 		"a standby carries nothing":       {func(p *patient) { p.Role = forestall.RoleStandby }, nil},
 		"work on it":                      {func(p *patient) { p.Phase = forestall.Draining }, nil},
 		"maintenance":                     {func(p *patient) { p.upheld = true }, nil},
-		"it has failed":                   {func(p *patient) { p.Health = forestall.Broken }, nil},
+		"it has failed":                   {func(p *patient) { p.Health = forestall.HealthFailed }, nil},
 		"its processes are gone":          {func(p *patient) { p.seen.Running = "no" }, nil},
 		"a fact":                          {func(p *patient) { p.score.Hard = true }, nil},
 		"all see it fail":                 {func(p *patient) { p.seen.FailingFrom, p.seen.PassingFrom = []forestall.NodeID{"west-1"}, nil }, nil},

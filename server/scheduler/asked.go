@@ -10,10 +10,10 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Asked is an operator's request for an operation. The planner fills in the fields
+// Request is an operator's request for an operation. The planner fills in the fields
 // that are left empty. For a Snapshot with a request, Decide determines only whether
 // the operation is allowed and which guards it overrides.
-type Asked struct {
+type Request struct {
 	By          string                  `json:"by"`
 	Reason      string                  `json:"reason"`
 	Kind        forestall.OperationKind `json:"kind"`
@@ -30,9 +30,9 @@ type Asked struct {
 	Signal         string           `json:"signal,omitempty"` // selects a remedy command
 }
 
-// StartAsked is like Start for the request a. The operation names the operator as its
+// StartRequested is like Start for the request a. The operation names the operator as its
 // requester, and its reason lists the overridden guards.
-func StartAsked(d forestall.Decision, a Asked, id forestall.OperationID, s fsm.State) forestall.Operation {
+func StartRequested(d forestall.Decision, a Request, id forestall.OperationID, s fsm.State) forestall.Operation {
 	op := Start(d, id, s)
 	op.RequestedBy, op.Reason, op.Alone = a.By, a.Reason, a.Alone && s.Units()[d.Group] != nil
 	if op.BaselineNode = d.BaselineNode; d.BaselineNode != "" {
@@ -251,7 +251,7 @@ func (k *situation) beside(p *placement) *placement {
 func (k *situation) worst(failed bool) *Member {
 	var pick *Member
 	for _, m := range k.carry {
-		if (m.Health == forestall.Broken) == failed && (pick == nil || k.trouble(m) > k.trouble(pick)) {
+		if (m.Health == forestall.HealthFailed) == failed && (pick == nil || k.trouble(m) > k.trouble(pick)) {
 			pick = m
 		}
 	}
@@ -263,7 +263,7 @@ func (k *situation) worst(failed bool) *Member {
 func (k *situation) replaced(artifact string) *Member {
 	pick := k.worst(false)
 	for _, m := range k.carry {
-		if m.Health != forestall.Broken && m.Artifact != artifact && (pick.Artifact == artifact || k.trouble(m) > k.trouble(pick)) {
+		if m.Health != forestall.HealthFailed && m.Artifact != artifact && (pick.Artifact == artifact || k.trouble(m) > k.trouble(pick)) {
 			pick = m
 		}
 	}
@@ -274,7 +274,7 @@ func (k *situation) replaced(artifact string) *Member {
 func (k *situation) astray() *Member {
 	src := k.worst(false)
 	for _, m := range k.carry {
-		if !k.atHome(m) && m.Health != forestall.Broken {
+		if !k.atHome(m) && m.Health != forestall.HealthFailed {
 			src = m
 		}
 	}
@@ -289,7 +289,7 @@ func carrierThere(k *situation, p proposal) forestall.Guard {
 	}
 	switch {
 	case m != nil && k.manual(p):
-		return guard("source", m.Carries() || k.interrupted() != nil, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), "an active instance", "omit --from")
+		return guard("source", m.IsActive() || k.interrupted() != nil, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), "an active instance", "omit --from")
 	case m == nil && len(k.carry) == 0:
 		return guard("source", p.kind == forestall.Failover, "the group has no active instance", limit, "promote a standby with forestall group failover")
 	case m == nil && k.in.Asked.Source != "":
@@ -297,7 +297,7 @@ func carrierThere(k *situation, p proposal) forestall.Guard {
 	case m == nil:
 		return guard("source", false, "no active instance is in the required state", limit, lifts)
 	}
-	return guard("source", m.Carries() && (m.Health == forestall.Broken) == wantFailed, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, lifts)
+	return guard("source", m.IsActive() && (m.Health == forestall.HealthFailed) == wantFailed, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, lifts)
 }
 
 // replaceable: two releases at a time can only serve where many may write.
@@ -346,7 +346,7 @@ func standbyThere(k *situation, p proposal) forestall.Guard {
 	case m.Claim != "" && !k.released(m, p):
 		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
 	}
-	ok := m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Health != forestall.Broken
+	ok := m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Health != forestall.HealthFailed
 	if planned := p.kind == forestall.Switchover || p.kind == forestall.Failback; ok && planned && (m.Health == forestall.Unknown || k.in.Status.Legacy && m.Health != forestall.Healthy) {
 		ok, lifts = false, "wait until the standby is healthy"
 	}
@@ -363,7 +363,7 @@ func spareThere(k *situation, p proposal) forestall.Guard {
 	case m.Claim != "":
 		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
 	}
-	return guard("destination", !m.Carries() && m.Phase != forestall.Activating, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, "first run forestall group switchover "+string(k.in.Spec.ID))
+	return guard("destination", !m.IsActive() && m.Phase != forestall.Activating, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, "first run forestall group switchover "+string(k.in.Spec.ID))
 }
 
 func placeThere(_ *situation, p proposal) forestall.Guard {

@@ -15,7 +15,7 @@ import (
 // asks is the situation of a kind of operation, with a person who asks for one.
 func asks(situation, kind forestall.OperationKind) Snapshot {
 	in := situations[situation]()
-	in.Asked = &Asked{By: "ann", Reason: "new kernel", Kind: kind}
+	in.Asked = &Request{By: "ann", Reason: "new kernel", Kind: kind}
 	return in
 }
 
@@ -27,8 +27,8 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 		}
 	}
 	source, dest := func(in *Snapshot) *Member { return &in.Members[0] }, func(in *Snapshot) *Member { return &in.Members[1] }
-	unit := func(before, after Kin) func(*Snapshot) {
-		return func(in *Snapshot) { in.Unit = &Unit{Before: []Kin{before}, After: []Kin{after}} }
+	unit := func(before, after RelatedGroup) func(*Snapshot) {
+		return func(in *Snapshot) { in.Unit = &Unit{Before: []RelatedGroup{before}, After: []RelatedGroup{after}} }
 	}
 	ways := func(to forestall.EnvironmentID, why string) map[forestall.EnvironmentID]string {
 		return map[forestall.EnvironmentID]string{to: why}
@@ -44,7 +44,7 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 	baseline := func(in *Snapshot) { // beside a new release, on two hosts
 		process(in)
 		in.Asked.Baseline = true
-		in.Places[0].Nodes, in.Places[0].Used = append(in.Places[0].Nodes, Site{ID: "east-2", Slots: 4, Alive: true, Connected: true}), 1
+		in.Places[0].Nodes, in.Places[0].Used = append(in.Places[0].Nodes, NodeInfo{ID: "east-2", Slots: 4, Alive: true, Connected: true}), 1
 	}
 	for _, c := range []struct {
 		from, kind forestall.OperationKind
@@ -73,17 +73,17 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 			pause("west-1")(in)
 			in.Places[0].Storm = true
 		}, "", "hold (pause of node west-1 by bob: r), storm (storm mode in east)"},
-		{move, move, unit(Kin{Group: "orders", At: "west"}, Kin{Group: "web", At: "east", Ways: ways("west", "")}), "", ""},
-		{move, move, unit(Kin{Group: "orders", At: "east"}, Kin{Group: "web", At: "west"}), "unit", ""}, // orders goes first
-		{move, move, unit(Kin{Group: "orders", At: "west"}, Kin{Group: "web", At: "east"}), "unit", ""}, // web cannot go
-		{move, move, unit(Kin{Group: "orders", At: "west"}, Kin{Group: "web", At: "east", Ways: ways("west", "hold: pause")}), "unit", ""},
-		{move, move, unit(Kin{Group: "orders", At: "west"}, Kin{Group: "web", At: "east", Ways: ways("west", ""), Autonomy: forestall.Observe}), "unit", ""},
-		{move, move, unit(Kin{Group: "orders", At: "west", Moves: "op-1"}, Kin{Group: "web", At: "west"}), "unit", ""},
+		{move, move, unit(RelatedGroup{Group: "orders", At: "west"}, RelatedGroup{Group: "web", At: "east", Ways: ways("west", "")}), "", ""},
+		{move, move, unit(RelatedGroup{Group: "orders", At: "east"}, RelatedGroup{Group: "web", At: "west"}), "unit", ""}, // orders goes first
+		{move, move, unit(RelatedGroup{Group: "orders", At: "west"}, RelatedGroup{Group: "web", At: "east"}), "unit", ""}, // web cannot go
+		{move, move, unit(RelatedGroup{Group: "orders", At: "west"}, RelatedGroup{Group: "web", At: "east", Ways: ways("west", "hold: pause")}), "unit", ""},
+		{move, move, unit(RelatedGroup{Group: "orders", At: "west"}, RelatedGroup{Group: "web", At: "east", Ways: ways("west", ""), Autonomy: forestall.Observe}), "unit", ""},
+		{move, move, unit(RelatedGroup{Group: "orders", At: "west", Moves: "op-1"}, RelatedGroup{Group: "web", At: "west"}), "unit", ""},
 		{move, move, func(in *Snapshot) {
-			unit(Kin{Group: "orders", At: "east"}, Kin{Group: "web", At: "east"})(in)
+			unit(RelatedGroup{Group: "orders", At: "east"}, RelatedGroup{Group: "web", At: "east"})(in)
 			in.Asked.Alone = true
 		}, "", ""},
-		{flee, flee, unit(Kin{Group: "orders", At: "east"}, Kin{Group: "web", At: "east"}), "", ""}, // a failure waits for nobody
+		{flee, flee, unit(RelatedGroup{Group: "orders", At: "east"}, RelatedGroup{Group: "web", At: "east"}), "", ""}, // a failure waits for nobody
 		{home, home, func(*Snapshot) {}, "", ""},
 		{move, home, func(*Snapshot) {}, "destination", ""}, // none at home
 
@@ -137,7 +137,7 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 		{move, forestall.Rollout, func(in *Snapshot) { baseline(in); in.Spec.Policy.SpendLimit = 199 }, "", "spend (0.2 per hour)"},
 		{move, forestall.Rollout, back, "", ""},
 		{move, forestall.Rollout, func(in *Snapshot) { back(in); dest(in).Phase = forestall.Steady }, "destination", ""},
-		{move, forestall.Rollout, func(in *Snapshot) { back(in); dest(in).Health = forestall.Broken }, "destination", ""},
+		{move, forestall.Rollout, func(in *Snapshot) { back(in); dest(in).Health = forestall.HealthFailed }, "destination", ""},
 		{move, forestall.Rollout, func(in *Snapshot) { back(in); dest(in).Claim = "op-1" }, "destination", ""},
 		{move, forestall.Rollout, func(in *Snapshot) { back(in); in.Asked.Destination = "shop-9" }, "destination", ""},
 	} {
@@ -157,7 +157,7 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 			}
 		}
 		_, over, _ := strings.Cut(d.Reason, "; overrides ")
-		if binds != c.binds || over != c.overrides || d.Class != forestall.ClassByHand || (d.Operation == "") != (binds != "") {
+		if binds != c.binds || over != c.overrides || d.Class != forestall.ClassManual || (d.Operation == "") != (binds != "") {
 			t.Errorf("%s in the situation of a %s: binds %q, want %q; overrides %q, want %q: %s", c.kind, c.from, binds, c.binds, over, c.overrides, d.Reason)
 		}
 		if strings.Contains(d.Reason, "  ") || strings.Contains(d.Reason, " ,") {
@@ -196,7 +196,7 @@ func TestWhatAPersonOverridesIsSaidWithNameAndReason(t *testing.T) {
 	if want := "switch over from shop-1 to shop-2: requested by ann: new kernel; overrides hold (pause of fleet by bob: release)"; d.Reason != want {
 		t.Errorf("%q", d.Reason)
 	}
-	op := StartAsked(d, *in.Asked, "op-1", fsm.New())
+	op := StartRequested(d, *in.Asked, "op-1", fsm.New())
 	if op.RequestedBy != "ann" || op.Reason != "new kernel; overrides hold (pause of fleet by bob: release)" || op.Predictive || op.State != forestall.Running || op.Decision != d.ID {
 		t.Errorf("%+v", op)
 	}
@@ -206,19 +206,19 @@ func TestWhatAPersonOverridesIsSaidWithNameAndReason(t *testing.T) {
 func TestABaselineGoesToAnotherHostThanTheNewRelease(t *testing.T) {
 	in := asks(forestall.Switchover, forestall.Rollout)
 	in.Spec.Driver, in.Status.Artifact, in.Asked.Baseline = "process", "1.0", true
-	in.Places[0].Nodes = append(in.Places[0].Nodes, Site{ID: "east-2", Slots: 4, Alive: true, Connected: true})
-	op := StartAsked(Decide(in), *in.Asked, "op-1", fsm.New())
+	in.Places[0].Nodes = append(in.Places[0].Nodes, NodeInfo{ID: "east-2", Slots: 4, Alive: true, Connected: true})
+	op := StartRequested(Decide(in), *in.Asked, "op-1", fsm.New())
 	if op.Node != "east-2" || op.BaselineNode != "east-1" || op.Destination != "shop-9" || op.Baseline != "shop-9-base" {
 		t.Errorf("%s on %s, and %s on %s", op.Destination, op.Node, op.Baseline, op.BaselineNode)
 	}
-	if in.Asked.Baseline = false; StartAsked(Decide(in), *in.Asked, "op-1", fsm.New()).Baseline != "" {
+	if in.Asked.Baseline = false; StartRequested(Decide(in), *in.Asked, "op-1", fsm.New()).Baseline != "" {
 		t.Error("one that nobody asked for")
 	}
 }
 
 func TestAPersonTakesTheHealthyNodeBeforeTheHeldOne(t *testing.T) {
 	in := asks(forestall.PreProvision, forestall.PreProvision)
-	in.Places[1].Nodes = append(in.Places[1].Nodes, Site{ID: "west-2", Slots: 4, Used: 3, Alive: true, Connected: true})
+	in.Places[1].Nodes = append(in.Places[1].Nodes, NodeInfo{ID: "west-2", Slots: 4, Used: 3, Alive: true, Connected: true})
 	in.Holds = []forestall.Hold{{Mode: forestall.Maintenance, Scope: forestall.ScopeNode, Name: "west-1", Actor: "bob", Reason: "r"}}
 	if d := Decide(in); d.Node != "west-2" || overridden(d.Guards) != "" {
 		t.Errorf("on %s: %s", d.Node, d.Reason)
@@ -231,7 +231,7 @@ func TestAPersonIsNeverBoundByLessThanCapacityAndClaims(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		in := anySnapshot(t)
 		own := Decide(in)
-		in.Asked = &Asked{By: "ann", Reason: "r", Kind: rapid.SampledFrom([]forestall.OperationKind{
+		in.Asked = &Request{By: "ann", Reason: "r", Kind: rapid.SampledFrom([]forestall.OperationKind{
 			forestall.Switchover, forestall.PreProvision, forestall.Failover, forestall.Restart, forestall.Deprovision, forestall.Failback, forestall.Drill, forestall.Redirect,
 		}).Draw(t, "asked")}
 		if in.Asked.Kind == own.Operation && own.Operation == forestall.PreProvision {
@@ -251,7 +251,7 @@ func TestAPersonIsNeverBoundByLessThanCapacityAndClaims(t *testing.T) {
 				t.Fatalf("placed as %s on %q", d.Destination, d.Node)
 			}
 		case forestall.Switchover, forestall.Failover, forestall.Failback, forestall.Drill:
-			if dst == nil || dst.Role != forestall.RoleStandby || dst.Phase != forestall.Steady || dst.Health == forestall.Broken || dst.Claim != "" {
+			if dst == nil || dst.Role != forestall.RoleStandby || dst.Phase != forestall.Steady || dst.Health == forestall.HealthFailed || dst.Claim != "" {
 				t.Fatalf("%s to %+v", d.Operation, dst)
 			}
 		case forestall.Restart, forestall.Redirect:

@@ -33,7 +33,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 	holdsData := map[forestall.GroupID]bool{}
 	restarting := map[forestall.ResourceID]bool{} // planned downtime is not a failure
 	for r := range s.ResourcesIn(groups) {
-		if at, ok := v.Seen[r.ID]; ok && r.Carries() && r.Phase == forestall.Steady && r.Health != forestall.Broken && recent(at.At, now) && now.Sub(at.At) <= evidenceTTL/2 && at.Running == "yes" && !at.Unreachable {
+		if at, ok := v.Seen[r.ID]; ok && r.IsActive() && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed && recent(at.At, now) && now.Sub(at.At) <= evidenceTTL/2 && at.Running == "yes" && !at.Unreachable {
 			writing[r.Group] = true
 		}
 	}
@@ -42,7 +42,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 		if !ok {
 			g, _ := s.Group(r.Group)
 			op, _ := s.Operation(g.Operation)
-			p, released[r.Group] = g.Spec.WithDefaults().Policy, fsm.HandsBack(op) != "" || g.Recovery != nil
+			p, released[r.Group] = g.Spec.WithDefaults().Policy, fsm.HandBackMode(op) != "" || g.Recovery != nil
 			policies[r.Group], restarting[fsm.Restarting(op)] = p, true
 			holdsData[r.Group] = g.Spec.Capabilities().HoldsData
 			if op.Relocates() && op.NoReturn { // its new node has not reported yet
@@ -97,7 +97,7 @@ type patient struct {
 	legacy bool // see Status.Legacy
 	policy forestall.Policy
 	score  *Score
-	seen   *Seen
+	seen   *Observation
 	since  time.Time // when the leader began to collect; zero: not known
 	upheld bool      // maintenance: nothing bad is learned about it
 	adrift bool      // its group has a single writer, and that is not seen to work
@@ -144,7 +144,7 @@ func (p *patient) listened() bool { return p.now.Sub(p.since) > 2*evidenceTTL }
 
 // gone: its own agent sees that the whole process set is gone, and it should run.
 func (p *patient) gone() bool {
-	should := p.Carries() || p.Role == forestall.RoleStandby && p.Tier == forestall.Hot || p.Phase == forestall.Quarantine || p.Phase == forestall.Baseline
+	should := p.IsActive() || p.Role == forestall.RoleStandby && p.Tier == forestall.Hot || p.Phase == forestall.Quarantine || p.Phase == forestall.Baseline
 	// What was seen before the last change of health is what that change was for.
 	return p.visible() && p.seen.Running == "no" && should && p.seen.At.After(p.HealthSince)
 }
@@ -230,48 +230,48 @@ func (p *patient) assess() (fsm.Transition, bool) {
 	}
 	long := p.now.Sub(p.HealthSince) >= p.policy.HoldDown.D()<<min(p.Flaps, 5)
 	switch {
-	case p.gone() && !p.upheld && p.Health != forestall.Broken:
+	case p.gone() && !p.upheld && p.Health != forestall.HealthFailed:
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
-		return to(fsm.T7, forestall.Broken, "its agent reports that all its processes have exited%s", because(p.seen.Why))
-	case p.readOnly() && !p.upheld && p.Claim == "" && p.Health != forestall.Broken &&
+		return to(fsm.TriggerFail, forestall.HealthFailed, "its agent reports that all its processes have exited%s", because(p.seen.Why))
+	case p.readOnly() && !p.upheld && p.Claim == "" && p.Health != forestall.HealthFailed &&
 		p.seen.At.Sub(later(p.PhaseSince, p.HealthSince)) >= p.policy.OnFailure.Grace.D(): // what was seen before it became the writer is no news
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
-		return to(fsm.T7, forestall.Broken, "it was started outside Forestall and is read-only")
-	case p.down() && !p.upheld && (p.Health == forestall.Unwell || p.Health == forestall.Unknown):
+		return to(fsm.TriggerFail, forestall.HealthFailed, "it was started outside Forestall and is read-only")
+	case p.down() && !p.upheld && (p.Health == forestall.HealthDegraded || p.Health == forestall.Unknown):
 		t.Observers = append(slices.Compact(slices.Sorted(slices.Values(p.seen.FailingFrom))), p.seen.Confirmed...)
-		return to(fsm.T7, forestall.Broken, "failing for %s, observed by %s", p.now.Sub(p.seen.FailingSince).Round(100*time.Millisecond), names(t.Observers))
-	case p.Carries() && p.Phase == forestall.Fencing && p.Health == forestall.Unknown && p.silent() && !p.upheld && !p.legacy:
+		return to(fsm.TriggerFail, forestall.HealthFailed, "failing for %s, observed by %s", p.now.Sub(p.seen.FailingSince).Round(100*time.Millisecond), names(t.Observers))
+	case p.IsActive() && p.Phase == forestall.Fencing && p.Health == forestall.Unknown && p.silent() && !p.upheld && !p.legacy:
 		// No node probes a primary that is being stopped.
-		return to(fsm.T7, forestall.Broken, "its node stopped reporting while it was being stopped")
-	case p.Health == forestall.Broken && p.canSucceed() && p.seen.At.After(p.HealthSince):
-		return to(fsm.T17, forestall.Unwell, "running again, and needed because the primary is down")
-	case p.silent() && p.Health != forestall.Unknown && p.Health != forestall.Broken:
-		return to(fsm.T6, forestall.Unknown, "no reports for %s", evidenceTTL)
+		return to(fsm.TriggerFail, forestall.HealthFailed, "its node stopped reporting while it was being stopped")
+	case p.Health == forestall.HealthFailed && p.canSucceed() && p.seen.At.After(p.HealthSince):
+		return to(fsm.TriggerRecover, forestall.HealthDegraded, "running again, and needed because the primary is down")
+	case p.silent() && p.Health != forestall.Unknown && p.Health != forestall.HealthFailed:
+		return to(fsm.TriggerExpire, forestall.Unknown, "no reports for %s", evidenceTTL)
 	case p.Health == forestall.Healthy && !p.upheld && p.stuck():
-		return to(fsm.T4, forestall.Unwell, "probes fail from %s%s", names(p.seen.FailingFrom), p.still())
+		return to(fsm.TriggerDegrade, forestall.HealthDegraded, "probes fail from %s%s", names(p.seen.FailingFrom), p.still())
 	case p.Health == forestall.Healthy && !p.upheld && p.Claim == "" && p.starting() && p.listened() && p.now.Sub(later(p.seen.ReadyAt, p.PhaseSince)) > 2*evidenceTTL:
-		return to(fsm.T4, forestall.Unwell, "running, but not confirmed to accept writes%s", because(p.seen.Why))
+		return to(fsm.TriggerDegrade, forestall.HealthDegraded, "running, but not confirmed to accept writes%s", because(p.seen.Why))
 	case p.Health == forestall.Healthy && !p.upheld && p.suspect() && p.score.nearsOwnLimit():
-		return to(fsm.T4, forestall.Unwell, nearsLimit+"score %s%s", pct(p.score.Permille), because(p.score.Why))
+		return to(fsm.TriggerDegrade, forestall.HealthDegraded, nearsLimit+"score %s%s", pct(p.score.Permille), because(p.score.Why))
 	case p.Health == forestall.Healthy && !p.upheld && p.suspect():
-		return to(fsm.T4, forestall.Unwell, "score %s%s", pct(p.score.Permille), because(p.score.Why))
-	case p.Health == forestall.Unwell && p.clear() && long:
+		return to(fsm.TriggerDegrade, forestall.HealthDegraded, "score %s%s", pct(p.score.Permille), because(p.score.Why))
+	case p.Health == forestall.HealthDegraded && p.clear() && long:
 		t.HoldDown = p.holdDown()
-		return to(fsm.T5, forestall.Healthy, "score %s, below the clear threshold %d for %s", pct(p.score.Permille), p.policy.Clear, p.policy.HoldDown)
-	case p.Health == forestall.Broken && p.Claim == "" && p.clear() && p.running() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
+		return to(fsm.TriggerClear, forestall.Healthy, "score %s, below the clear threshold %d for %s", pct(p.score.Permille), p.policy.Clear, p.policy.HoldDown)
+	case p.Health == forestall.HealthFailed && p.Claim == "" && p.clear() && p.running() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
 		t.HoldDown = p.holdDown()
-		return to(fsm.T17, forestall.Healthy, "running again, score %s", pct(p.score.Permille))
-	case p.Health == forestall.Broken && p.Claim == "" && p.works() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
+		return to(fsm.TriggerRecover, forestall.Healthy, "running again, score %s", pct(p.score.Permille))
+	case p.Health == forestall.HealthFailed && p.Claim == "" && p.works() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
 		// As one that failed it would get no standby, which it needs now more than ever.
-		return to(fsm.T17, forestall.Unwell, "running again but not yet healthy, score %s", pct(p.score.Permille))
+		return to(fsm.TriggerRecover, forestall.HealthDegraded, "running again but not yet healthy, score %s", pct(p.score.Permille))
 	case p.Health == forestall.Unknown && stoppedStandby(&p.Resource) && !p.scored() && p.visible() && p.seen.Ready:
-		return to(fsm.T17, forestall.Healthy, "reporting again")
+		return to(fsm.TriggerRecover, forestall.Healthy, "reporting again")
 	case p.Health == forestall.Unknown && p.scored() && p.visible() && !p.gone() && (!p.starting() || p.now.Sub(p.HealthSince) > evidenceTTL):
 		t.HoldDown = p.now.Add(p.policy.HoldDown.D())
 		if p.stuck() || p.suspect() || p.starting() || p.score.WasDegraded && !below(p.score, p.policy) {
-			return to(fsm.T17, forestall.Unwell, "reporting again but unhealthy, score %s", pct(p.score.Permille))
+			return to(fsm.TriggerRecover, forestall.HealthDegraded, "reporting again but unhealthy, score %s", pct(p.score.Permille))
 		}
-		return to(fsm.T17, forestall.Healthy, "reporting again, score %s", pct(p.score.Permille))
+		return to(fsm.TriggerRecover, forestall.Healthy, "reporting again, score %s", pct(p.score.Permille))
 	}
 	return p.lostReadiness()
 }
@@ -279,7 +279,7 @@ func (p *patient) assess() (fsm.Transition, bool) {
 // works reports whether a failed resource is usable again, whatever its score. A node that
 // is still cut off from it does not keep it failed.
 func (p *patient) works() bool {
-	return p.scored() && p.running() && (p.Carries() || p.Role == forestall.RoleStandby && p.seen.Ready && p.score.Permille < p.policy.Clear*10) &&
+	return p.scored() && p.running() && (p.IsActive() || p.Role == forestall.RoleStandby && p.seen.Ready && p.score.Permille < p.policy.Clear*10) &&
 		!p.readOnly() && !p.starting() && len(p.seen.PassingFrom) > 0 &&
 		(len(p.seen.FailingFrom) == 0 || slices.Contains(p.seen.PassingFrom, p.Node) && !p.seen.Unreachable)
 }
@@ -310,11 +310,11 @@ func because(why string) string {
 func (p *patient) lostReadiness() (fsm.Transition, bool) {
 	// A frozen standby is not probed, so only this notices that its processes are gone.
 	checked := p.Tier == forestall.Hot || p.Tier == forestall.Warm && p.visible() && p.seen.Running == "no"
-	if p.Role != forestall.RoleStandby || p.Phase != forestall.Steady || !checked || p.Health == forestall.Broken || p.upheld || p.adrift || p.Claim != "" || !p.visible() || p.seen.Ready || !p.listened() || p.now.Sub(later(p.seen.ReadyAt, p.ReadyAt)) <= evidenceTTL {
+	if p.Role != forestall.RoleStandby || p.Phase != forestall.Steady || !checked || p.Health == forestall.HealthFailed || p.upheld || p.adrift || p.Claim != "" || !p.visible() || p.seen.Ready || !p.listened() || p.now.Sub(later(p.seen.ReadyAt, p.ReadyAt)) <= evidenceTTL {
 		return fsm.Transition{}, false
 	}
 	return fsm.Transition{
-		Resource: p.ID, Trigger: fsm.T3, Phase: forestall.Provisioning,
+		Resource: p.ID, Trigger: fsm.TriggerUnready, Phase: forestall.Provisioning,
 		Reason: "not ready for more than " + evidenceTTL.String() + because(p.seen.Why),
 	}, true
 }
@@ -323,13 +323,13 @@ func (p *patient) lostReadiness() (fsm.Transition, bool) {
 func (p *patient) readyAgain() (fsm.Transition, bool) {
 	back := p.Role == forestall.RoleStandby && p.Claim == "" && p.visible() && p.seen.Ready && recent(p.seen.ReadyAt, p.now) && !p.gone() && !p.stuck()
 	if !back && p.canSucceed() {
-		return fsm.Transition{Resource: p.ID, Trigger: fsm.T2, ReadyAt: p.seen.At, Reason: "has the log of a primary that is down"}, true
+		return fsm.Transition{Resource: p.ID, Trigger: fsm.TriggerReady, ReadyAt: p.seen.At, Reason: "has the log of a primary that is down"}, true
 	}
 	if !back {
 		return fsm.Transition{}, false
 	}
 	return fsm.Transition{
-		Resource: p.ID, Trigger: fsm.T2, Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady,
+		Resource: p.ID, Trigger: fsm.TriggerReady, Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady,
 		ReadyAt: p.seen.ReadyAt, HoldDown: p.holdDown(), Reason: "ready again",
 	}, true
 }
@@ -337,7 +337,7 @@ func (p *patient) readyAgain() (fsm.Transition, bool) {
 // endangers: p is why op is to move anything.
 func (p *patient) endangers(op forestall.Operation) bool {
 	if op.ForGroup != "" {
-		return p.Group == op.ForGroup && p.Carries()
+		return p.Group == op.ForGroup && p.IsActive()
 	}
 	return p.ID == op.Source
 }
@@ -352,9 +352,9 @@ func stale(op forestall.Operation, all []patient) string {
 	for i := range all {
 		p := &all[i]
 		switch {
-		case op.Kind == forestall.Drill && p.Group == op.Group && (p.Carries() || p.ID == op.Destination) && (p.Health != forestall.Healthy || p.suspect()):
+		case op.Kind == forestall.Drill && p.Group == op.Group && (p.IsActive() || p.ID == op.Destination) && (p.Health != forestall.Healthy || p.suspect()):
 			return fmt.Sprintf("%s is not healthy enough for a drill: %s", p.ID, p.State())
-		case op.Kind == forestall.Deprovision && p.Group == op.Group && p.holdsData && p.Carries() && (p.Health == forestall.Broken || p.starting()):
+		case op.Kind == forestall.Deprovision && p.Group == op.Group && p.holdsData && p.IsActive() && (p.Health == forestall.HealthFailed || p.starting()):
 			return fmt.Sprintf("the primary %s is not serving, so the data on %s may be needed", p.ID, op.Destination)
 		case op.Kind == forestall.Remedy && p.ID == op.Source && p.listened() && (p.clear() || p.scored() && riskOf(p.score, op.Signal) == 0):
 			return fmt.Sprintf("%s no longer puts %s at risk", op.Signal, p.ID)

@@ -96,9 +96,9 @@ func (p *patient) judge(a forestall.RemedyAttempt) (forestall.RemedyResult, stri
 		period = relapseTime(p.policy)
 	}
 	switch {
-	case p.Health == forestall.Broken:
+	case p.Health == forestall.HealthFailed:
 		return forestall.RemedyUnknown, string(p.ID) + " failed before the result was known"
-	case moved && !p.Carries():
+	case moved && !p.IsActive():
 		return forestall.RemedyUnknown, string(p.ID) + " is no longer active"
 	case age > period+10*time.Minute:
 		return forestall.RemedyUnknown, "there were no reports about " + string(p.ID)

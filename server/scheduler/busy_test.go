@@ -14,11 +14,11 @@ func TestBusyPrimaryFailsOnlyAfterAMinute(t *testing.T) {
 		want    bool
 	}{{false, 4 * time.Second, true}, {true, 7 * time.Second, false}, {true, 59 * time.Second, false}, {true, time.Minute, true}} {
 		in := database()
-		p := patient{Resource: in.Members[0].Resource, policy: in.Spec.Policy, now: noon, seen: &Seen{
+		p := patient{Resource: in.Members[0].Resource, policy: in.Spec.Policy, now: noon, seen: &Observation{
 			Running: "yes", Busy: c.busy, At: noon, FailingFrom: []forestall.NodeID{"east-1", "west-1"}, FailingSince: noon.Add(-c.failing),
 		}}
-		p.Health = forestall.Unwell
-		if got, _ := p.assess(); (got.Health == forestall.Broken) != c.want {
+		p.Health = forestall.HealthDegraded
+		if got, _ := p.assess(); (got.Health == forestall.HealthFailed) != c.want {
 			t.Errorf("%+v: %+v", c, got)
 		}
 	}

@@ -52,7 +52,7 @@ func Throughput(r forestall.StandbyRule, size forestall.HostSize, served map[str
 }
 
 // supply adds the provider's hosts and the environment's spend to p.
-func (c *census) supply(p *Place) {
+func (c *census) supply(p *EnvironmentInfo) {
 	if p.Provider == nil && p.SpendLimit == 0 {
 		return
 	}
@@ -171,7 +171,7 @@ func (k *situation) throughput(r forestall.StandbyRule, size forestall.HostSize)
 
 // sizes returns the provider's sizes that suit the group, cheapest first. If none meets
 // the minimum, it returns the fastest.
-func (k *situation) sizes(e *Place) []forestall.HostSize {
+func (k *situation) sizes(e *EnvironmentInfo) []forestall.HostSize {
 	if e.Provider == nil {
 		return nil
 	}
@@ -194,12 +194,12 @@ func (k *situation) sizes(e *Place) []forestall.HostSize {
 }
 
 // suits reports whether n has one of sizes, or was not created by a provider.
-func suits(n Site, sizes []forestall.HostSize) bool {
+func suits(n NodeInfo, sizes []forestall.HostSize) bool {
 	return n.Size == "" || slices.ContainsFunc(sizes, func(s forestall.HostSize) bool { return s.Name == n.Size })
 }
 
 // packing ranks nodes so that a provider's hosts are used last and filled one by one.
-func packing(n Site) int {
+func packing(n NodeInfo) int {
 	if n.Size == "" {
 		return 0
 	}
@@ -207,7 +207,7 @@ func packing(n Site) int {
 }
 
 // awaitHost completes a placement for which e has no eligible node yet.
-func (k *situation) awaitHost(p *placement, e *Place, sizes []forestall.HostSize) *placement {
+func (k *situation) awaitHost(p *placement, e *EnvironmentInfo, sizes []forestall.HostSize) *placement {
 	p.size = sizes[max(0, slices.IndexFunc(sizes, func(s forestall.HostSize) bool { return e.Supply.Blocked[s.Name] == "" }))].Name
 	p.hourly = k.hourly(e.ID, p.tier, p.size)
 	if e.Capacity > 0 {
@@ -225,7 +225,7 @@ func (k *situation) awaitHost(p *placement, e *Place, sizes []forestall.HostSize
 	return p
 }
 
-func slotLimit(e *Place, limit int) forestall.Guard {
+func slotLimit(e *EnvironmentInfo, limit int) forestall.Guard {
 	return guard("environment-capacity", e.Used < limit, fmt.Sprintf("%d slots used in %s", e.Used, e.ID), fmt.Sprint("fewer than ", limit), "raise the capacity of "+string(e.ID)+", or remove resources from it")
 }
 
@@ -271,7 +271,7 @@ func (k *situation) requestHost(d *forestall.Decision, p proposal, what string) 
 	d.Reason = fmt.Sprintf("waiting for a host of size %s to %s: %s", p.place.size, what, p.why)
 	failed := 0
 	for _, m := range k.carry {
-		if m.Health == forestall.Broken {
+		if m.Health == forestall.HealthFailed {
 			failed++
 		}
 	}
@@ -301,7 +301,7 @@ func (k *situation) onDemand() (forestall.Protection, bool) {
 		if p, blocked := lost.undetected(m); blocked {
 			return p, true
 		}
-		m.Health = forestall.Broken
+		m.Health = forestall.HealthFailed
 	}
 	d := lost.choose()
 	if veto := d.Vetoed(); veto != nil && lost.demand.Slots == 0 {

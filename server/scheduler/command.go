@@ -86,7 +86,7 @@ func (k *situation) commands() (all []proposal) {
 	}
 	for i, m := range slices.Concat([]*Member{k.source}, k.carry, k.standby) {
 		atRisk := k.suspect(m, k.pol.PreProvision) || m == k.source && k.risky()
-		if i > 0 && m == k.source || !atRisk || !k.scored(m) || m.Health == forestall.Broken || m.Phase != forestall.Steady || k.site(m).shuttingDown() {
+		if i > 0 && m == k.source || !atRisk || !k.scored(m) || m.Health == forestall.HealthFailed || m.Phase != forestall.Steady || k.site(m).shuttingDown() {
 			continue
 		}
 		for _, r := range m.Score.Risks {
@@ -187,7 +187,7 @@ func commandThere(k *situation, p proposal) forestall.Guard {
 		return guard(guardRemedy, false, "the group spec has no remedies", limit, "add a command under remedies")
 	case !slices.Contains(signals, p.signal):
 		return guard(guardRemedy, false, "the group has commands for "+names(signals), limit, "specify one of these signals")
-	case m == nil || m.Health == forestall.Broken || m.Phase != forestall.Steady:
+	case m == nil || m.Health == forestall.HealthFailed || m.Phase != forestall.Steady:
 		return guard(guardRemedy, false, "there is no such active instance or standby, or it has failed", limit, "specify another resource")
 	}
 	return guard(guardRemedy, true, "the command for "+p.signal, limit, "")

@@ -125,7 +125,7 @@ func (k *situation) roomOn(node forestall.NodeID, dest *Member) (bool, string) {
 }
 
 // lacksRoom is 1 if the source's disk is filling and a copy on n would be no better off.
-func (k *situation) lacksRoom(n Site) int {
+func (k *situation) lacksRoom(n NodeInfo) int {
 	if s := k.source; s != nil && s.Score != nil && slices.ContainsFunc(s.Score.Risks, func(r Risk) bool { return r.Series == DiskSeries }) {
 		if ok, _ := k.roomOn(n.ID, nil); !ok {
 			return 1
@@ -234,7 +234,7 @@ func (k *situation) explainRemedy(p *proposal, d *forestall.Decision) {
 // WouldCure returns the guard remedy as it would be for a standby or move of a resource, if a
 // long-term forecast for series called for one now. The forecast ends after left.
 func WouldCure(s fsm.State, v View, g forestall.Group, id forestall.ResourceID, series string, left time.Duration, now time.Time) forestall.Guard {
-	k := look(Snap(s, v, g, now))
+	k := look(NewSnapshot(s, v, g, now))
 	i := slices.IndexFunc(k.carry, func(m *Member) bool { return m.ID == id })
 	if i < 0 {
 		return cures(k, proposal{})

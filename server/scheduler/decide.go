@@ -52,7 +52,7 @@ func (d Draft) Sealed() forestall.Decision {
 // is vetoed itself, and has the last word when none of them wants to.
 func (k *situation) choose() forestall.Decision {
 	if k.in.Asked != nil {
-		return k.settle(forestall.ClassByHand, k.askedVM(k.asked()))
+		return k.settle(forestall.ClassManual, k.askedVM(k.asked()))
 	}
 	var vetoed *forestall.Decision
 	for _, c := range slices.Insert(k.withCommands(k.rules()), 0, k.shutdownRules()...) {

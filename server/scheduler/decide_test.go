@@ -26,15 +26,17 @@ func base() Snapshot {
 			Failback: forestall.FailbackPolicy{Mode: "auto", Soak: forestall.Duration(time.Minute)},
 		},
 	}.WithDefaults()
-	site := func(id forestall.NodeID) Site { return Site{ID: id, Slots: 4, Used: 1, Alive: true, Connected: true} }
-	where := func(id forestall.EnvironmentID, nodes ...Site) Place {
-		return Place{Environment: forestall.Environment{ID: id, FailureDomain: []string{"eu", string(id)}, HourlyCost: 100}, Used: len(nodes), Nodes: nodes}
+	site := func(id forestall.NodeID) NodeInfo {
+		return NodeInfo{ID: id, Slots: 4, Used: 1, Alive: true, Connected: true}
+	}
+	where := func(id forestall.EnvironmentID, nodes ...NodeInfo) EnvironmentInfo {
+		return EnvironmentInfo{Environment: forestall.Environment{ID: id, FailureDomain: []string{"eu", string(id)}, HourlyCost: 100}, Used: len(nodes), Nodes: nodes}
 	}
 	return Snapshot{
 		Planner: Version, Now: noon, Spec: spec,
 		Status:  Status{Epoch: 3, Routed: true, NextID: "shop-9"},
 		Members: []Member{carrier("shop-1", "east", 860), spare("shop-2", "west")},
-		Places:  []Place{where("east", site("east-1")), where("west", site("west-1"))},
+		Places:  []EnvironmentInfo{where("east", site("east-1")), where("west", site("west-1"))},
 		Budgets: Budgets{Fleet: 50, PredictiveIn: map[forestall.EnvironmentID]int{}},
 	}
 }
@@ -50,7 +52,7 @@ func member(id forestall.ResourceID, env forestall.EnvironmentID, permille int) 
 			PhaseSince: noon.Add(-time.Hour), HealthSince: noon.Add(-time.Hour), ReadyAt: noon.Add(-time.Hour),
 		},
 		Score: &Score{Permille: permille, Recent: recent, Cause: forestall.CauseHost, Signals: 2, At: noon, Why: "memory.data 62 of 86"},
-		Seen:  &Seen{Running: "yes", Ready: true, ReadyAt: noon, At: noon, PassingFrom: []forestall.NodeID{"west-1"}},
+		Seen:  &Observation{Running: "yes", Ready: true, ReadyAt: noon, At: noon, PassingFrom: []forestall.NodeID{"west-1"}},
 	}
 }
 
@@ -108,7 +110,7 @@ var situations = map[forestall.OperationKind]func() Snapshot{
 }
 
 func killed(in *Snapshot) {
-	in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Seen.PassingFrom = forestall.Broken, "no", nil
+	in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Seen.PassingFrom = forestall.HealthFailed, "no", nil
 }
 
 func quieten(in *Snapshot) { in.Members[0] = carrier("shop-1", "east", 20) }
@@ -192,7 +194,7 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 		{move, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Slots = 0 }},
 		{move, "destination-healthier", func(in *Snapshot) { dest(in).Score.Permille = 661 }},
 		{move, "destination-healthier", func(in *Snapshot) { dest(in).Score = nil }},
-		{move, "destination-healthier", func(in *Snapshot) { dest(in).Health = forestall.Unwell }},
+		{move, "destination-healthier", func(in *Snapshot) { dest(in).Health = forestall.HealthDegraded }},
 		{move, "destination-hold-down", func(in *Snapshot) { dest(in).HoldDownUntil = noon.Add(time.Second) }},
 		{move, "destination-minimum", func(in *Snapshot) {
 			in.Spec.Standbys[0].Minimum.Availability = 99
@@ -276,8 +278,8 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 		{drill, "hold", held(forestall.ScopeNode, "west-1")},
 		{drill, "budget-drill", func(in *Snapshot) { in.Budgets.DrillsIn = map[forestall.EnvironmentID]int{"west": 1} }},
 		{drill, "all-well", func(in *Snapshot) { source(in).Score.Recent[9] = 200 }},
-		{drill, "all-well", func(in *Snapshot) { source(in).Health = forestall.Unwell }},
-		{drill, "all-well", func(in *Snapshot) { dest(in).Health = forestall.Unwell }},
+		{drill, "all-well", func(in *Snapshot) { source(in).Health = forestall.HealthDegraded }},
+		{drill, "all-well", func(in *Snapshot) { dest(in).Health = forestall.HealthDegraded }},
 		{drill, "destination-ready", func(in *Snapshot) { dest(in).Seen.Ready = false }},
 		{drill, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Connected = false }},
 		{drill, "destination-hold-down", func(in *Snapshot) { dest(in).HoldDownUntil = noon.Add(time.Second) }},
@@ -353,7 +355,7 @@ func TestOrder(t *testing.T) {
 	}
 	broken := func(in *Snapshot) {
 		m := spare("shop-4", "west")
-		m.Health, m.Seen.Ready, m.Seen.Running = forestall.Broken, false, "no"
+		m.Health, m.Seen.Ready, m.Seen.Running = forestall.HealthFailed, false, "no"
 		in.Members = append(in.Members, m)
 	}
 	away := func(in *Snapshot) {
@@ -363,7 +365,7 @@ func TestOrder(t *testing.T) {
 	called := func(in *Snapshot) { in.Unit = &Unit{Move: &forestall.UnitMove{To: "west", Group: "orders"}} }
 	beside := func(leaves forestall.EnvironmentID) func(*Snapshot) {
 		return func(in *Snapshot) {
-			in.Unit = &Unit{After: []Kin{{Group: "web", At: "east", Risk: "web-1", Leaves: leaves}}}
+			in.Unit = &Unit{After: []RelatedGroup{{Group: "web", At: "east", Risk: "web-1", Leaves: leaves}}}
 		}
 	}
 	single := func(in *Snapshot) { in.Spec.WriterPolicy = forestall.Single }
@@ -537,7 +539,7 @@ func TestWhenACaseDoesNotHold(t *testing.T) {
 		"a drill does not bar a failover":                 {forestall.Failover, []func(*Snapshot){rehearsing}, "failed-move", forestall.Failover},
 		"nor a restart":                                   {forestall.Restart, []func(*Snapshot){rehearsing}, "failed-restart", forestall.Restart},
 		"nor a move":                                      {forestall.Switchover, []func(*Snapshot){rehearsing}, "risk-move", forestall.Switchover},
-		"a standby is kept while its carrier is not well": {forestall.Deprovision, []func(*Snapshot){func(in *Snapshot) { in.Members[0].Health = forestall.Unwell }}, "steady", ""},
+		"a standby is kept while its carrier is not well": {forestall.Deprovision, []func(*Snapshot){func(in *Snapshot) { in.Members[0].Health = forestall.HealthDegraded }}, "steady", ""},
 		"and for min-keep":                                {forestall.Deprovision, []func(*Snapshot){func(in *Snapshot) { in.Members[1].PhaseSince = noon.Add(-29 * time.Minute) }}, "steady", ""},
 		"and while the score is not clear":                {forestall.Deprovision, []func(*Snapshot){func(in *Snapshot) { in.Members[0].Score.Recent[9] = 200 }}, "steady", ""},
 		"and as the floor":                                {forestall.Deprovision, []func(*Snapshot){always(1)}, "steady", ""},
@@ -563,7 +565,7 @@ func TestWhenACaseDoesNotHold(t *testing.T) {
 		}}, "risk-provision", forestall.PreProvision},
 		"what failed is retired on its own agent's word only": {forestall.Deprovision, []func(*Snapshot){always(1), func(in *Snapshot) {
 			m := spare("shop-4", "west")
-			m.Health, m.Seen.Ready, m.Seen.At = forestall.Broken, false, noon.Add(-6*time.Second)
+			m.Health, m.Seen.Ready, m.Seen.At = forestall.HealthFailed, false, noon.Add(-6*time.Second)
 			in.Members = append(in.Members, m)
 		}}, "steady", ""},
 	} {
@@ -619,7 +621,7 @@ func TestPlacesWithTheFirstRuleThatFitsOnTheLeastLoadedNode(t *testing.T) {
 		{Environment: "east", Tier: forestall.Hot, Count: 1}, // the source's own domain
 		{Environment: "west", Tier: forestall.Warm, Count: 1, HourlyCost: 70},
 	}
-	in.Places[1].Nodes = []Site{
+	in.Places[1].Nodes = []NodeInfo{
 		{ID: "west-1", Slots: 4, Used: 2, Alive: true, Connected: true},
 		{ID: "west-2", Slots: 9, Used: 4, Alive: true, Connected: true},
 		{ID: "west-3", Slots: 2, Used: 1, Alive: true, Connected: true},
@@ -635,7 +637,7 @@ func TestPlacesWithTheFirstRuleThatFitsOnTheLeastLoadedNode(t *testing.T) {
 	}
 	in.Members = append(in.Members, func() Member {
 		m := spare("shop-3", "west")
-		m.Health, m.Claim = forestall.Broken, "op-7" // no standby, but on west-1
+		m.Health, m.Claim = forestall.HealthFailed, "op-7" // no standby, but on west-1
 		return m
 	}())
 	if d := Decide(in); d.Node != "west-3" {
@@ -736,7 +738,7 @@ func TestAServerThatIsToBeAdoptedIsPlacedWhereItRunsOrNowhere(t *testing.T) {
 		t.Errorf("its node is not there: %s %+v", d.Reason, d.Vetoed())
 	}
 	// The node has more on it than the other.
-	in.Places[0].Nodes = append(in.Places[0].Nodes, Site{ID: "east-2", Slots: 4, Used: 3, Alive: true, Connected: true})
+	in.Places[0].Nodes = append(in.Places[0].Nodes, NodeInfo{ID: "east-2", Slots: 4, Used: 3, Alive: true, Connected: true})
 	if d := Decide(in); d.Operation != forestall.PreProvision || d.Node != "east-2" || d.Source != "" || !strings.Contains(d.Reason, "with data directory /data") {
 		t.Errorf("%s on %s: %s", d.Operation, d.Node, d.Reason)
 	}
@@ -744,7 +746,7 @@ func TestAServerThatIsToBeAdoptedIsPlacedWhereItRunsOrNowhere(t *testing.T) {
 	if d := Decide(in); d.Operation != "" || d.Vetoed().Name != "destination-capacity" {
 		t.Errorf("its agent is silent: %s", d.Reason)
 	}
-	in.Asked = &Asked{By: "alice", Reason: "by hand", Kind: forestall.PreProvision, Environment: "west"}
+	in.Asked = &Request{By: "alice", Reason: "by hand", Kind: forestall.PreProvision, Environment: "west"}
 	if d := Decide(in); d.Operation != "" || d.Node != "" {
 		t.Errorf("by hand, elsewhere: %s on %s", d.Operation, d.Node)
 	}
@@ -792,7 +794,7 @@ func TestALostInstanceIsReplacedAtHomeFromOneThatIsLeft(t *testing.T) {
 	in := base()
 	killed(&in)
 	in.Places[0].Nodes[0].Connected = false // nobody could start it again there
-	in.Places[0].Nodes = append(in.Places[0].Nodes, Site{ID: "east-2", Slots: 4, Alive: true, Connected: true})
+	in.Places[0].Nodes = append(in.Places[0].Nodes, NodeInfo{ID: "east-2", Slots: 4, Alive: true, Connected: true})
 	in.Spec.Instances, in.Spec.Standbys = 2, nil
 	in.Members[1] = carrier("shop-2", "east", 20)
 	d := Decide(in)

@@ -12,7 +12,7 @@ func TestStandbyPlacementYieldsOnlyWhileCommitsAreBlocked(t *testing.T) {
 	type change = func(*Snapshot)
 	strict := func(in *Snapshot) { in.Spec.Postgres.SyncPolicy = "" }
 	westLost := func(in *Snapshot) { in.Members, in.Places[1].Nodes[0].Connected = in.Members[:1], false }
-	newGroup := func(in *Snapshot) { in.Status.Held = forestall.Synchrony{} }
+	newGroup := func(in *Snapshot) { in.Status.Held = forestall.SyncSet{} }
 	failedAttempts := func(n int, ago time.Duration) change {
 		return func(in *Snapshot) {
 			in.Attempts = []Attempt{{Kind: forestall.PreProvision, Failures: n, EndedAt: noon.Add(-ago)}}
@@ -38,7 +38,7 @@ func TestStandbyPlacementYieldsOnlyWhileCommitsAreBlocked(t *testing.T) {
 		"the local standby is released": {[]change{strict, besidePrimary, second}, "deprovision east-2"},
 	} {
 		in := syncPair()
-		in.Places[0].Nodes = append(in.Places[0].Nodes, Site{ID: "east-2", Slots: 4, Alive: true, Connected: true})
+		in.Places[0].Nodes = append(in.Places[0].Nodes, NodeInfo{ID: "east-2", Slots: 4, Alive: true, Connected: true})
 		for _, change := range c.changes {
 			change(&in)
 		}
@@ -55,7 +55,7 @@ func TestStandbyPlacementYieldsOnlyWhileCommitsAreBlocked(t *testing.T) {
 func TestFrozenStandbyWithoutProcessesLosesItsReadiness(t *testing.T) {
 	for ready, want := range map[bool]forestall.Phase{true: "", false: forestall.Provisioning} {
 		m := spare("shop-2", "west")
-		m.Tier, m.ReadyAt, m.Seen = forestall.Warm, noon.Add(-time.Minute), &Seen{Running: "no", Ready: ready, At: noon}
+		m.Tier, m.ReadyAt, m.Seen = forestall.Warm, noon.Add(-time.Minute), &Observation{Running: "no", Ready: ready, At: noon}
 		p := patient{Resource: m.Resource, policy: base().Spec.Policy, score: m.Score, seen: m.Seen, now: noon}
 		if got, _ := p.assess(); got.Phase != want {
 			t.Errorf("ready: %t: %+v", ready, got)
@@ -82,7 +82,7 @@ func TestLostInstanceDoesNotHideACrashedOne(t *testing.T) {
 	killed(&in)
 	crashed := in.Members[0]
 	crashed.ID, crashed.Node, crashed.Environment = "shop-2", "west-1", "west"
-	in.Members[0].Seen, in.Places[0].Nodes[0].Connected = &Seen{Running: "unknown", Silent: true, At: noon, FailingFrom: []forestall.NodeID{"west-1"}}, false
+	in.Members[0].Seen, in.Places[0].Nodes[0].Connected = &Observation{Running: "unknown", Silent: true, At: noon, FailingFrom: []forestall.NodeID{"west-1"}}, false
 	in.Members[1], in.Spec.Instances = crashed, 2
 	if d := Decide(in); d.Operation != forestall.Restart || d.Source != "shop-2" {
 		t.Error(d.Reason)
@@ -92,9 +92,9 @@ func TestLostInstanceDoesNotHideACrashedOne(t *testing.T) {
 func TestBlockedCommitsDoNotWaitForAStandbyThatCannotStart(t *testing.T) {
 	in := syncPair()
 	in.Spec.Postgres.SyncPolicy = ""
-	in.Places[1].Nodes = append(in.Places[1].Nodes, Site{ID: "west-2", Slots: 4, Alive: true, Connected: true})
+	in.Places[1].Nodes = append(in.Places[1].Nodes, NodeInfo{ID: "west-2", Slots: 4, Alive: true, Connected: true})
 	m := &in.Members[1]
-	m.Phase, m.PhaseSince, m.Health, m.Seen = forestall.Provisioning, noon.Add(-6*time.Second), forestall.Broken, &Seen{Running: "no", At: noon}
+	m.Phase, m.PhaseSince, m.Health, m.Seen = forestall.Provisioning, noon.Add(-6*time.Second), forestall.HealthFailed, &Observation{Running: "no", At: noon}
 	in.Attempts = []Attempt{{Kind: forestall.PreProvision, Failures: rejoinTries, EndedAt: noon.Add(-5 * time.Second), Destinations: []forestall.ResourceID{m.ID, m.ID, m.ID}}}
 	if d := Decide(in); d.Operation != forestall.PreProvision || d.Node != "west-2" {
 		t.Error(d.Reason)

@@ -63,7 +63,7 @@ func environmentApproved(k *situation, p proposal) forestall.Guard {
 }
 
 // noteEnvironment adds what environmentGuards needs to p.
-func (c *census) noteEnvironment(p *Place) {
+func (c *census) noteEnvironment(p *EnvironmentInfo) {
 	p.Evacuated = c.state.Evacuated(p.ID)
 	if p.Failover != forestall.Approve {
 		return
@@ -81,8 +81,8 @@ func (c *census) noteEnvironment(p *Place) {
 // whole environment, and need an operator's approval.
 func needsApprovalWithout(in Snapshot, node forestall.NodeID) forestall.EnvironmentID {
 	for _, e := range in.Places {
-		has := slices.ContainsFunc(e.Nodes, func(n Site) bool { return n.ID == node })
-		others := slices.ContainsFunc(e.Nodes, func(n Site) bool { return n.ID != node && n.Connected })
+		has := slices.ContainsFunc(e.Nodes, func(n NodeInfo) bool { return n.ID == node })
+		others := slices.ContainsFunc(e.Nodes, func(n NodeInfo) bool { return n.ID != node && n.Connected })
 		if has && !others && e.Failover == forestall.Approve && !e.Evacuated {
 			return e.ID
 		}

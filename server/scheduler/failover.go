@@ -77,7 +77,7 @@ func promotable(k *situation, p proposal) forestall.Guard {
 func lossless(k *situation, p proposal) forestall.Guard {
 	can, held, m, op := k.in.Spec.Capabilities(), k.in.Status.Held, p.dest, k.interrupted()
 	remedy := "repeat the command with --accept-data-loss (API: accept_data_loss)"
-	if p.source != nil && p.source.Health != forestall.Broken {
+	if p.source != nil && p.source.Health != forestall.HealthFailed {
 		remedy = "use forestall group switchover " + string(k.in.Spec.ID) + ", which loses nothing, or " + remedy
 	}
 	result := func(ok bool, format string, args ...any) forestall.Guard {
@@ -94,7 +94,7 @@ func lossless(k *situation, p proposal) forestall.Guard {
 		return result(true, "%s is the former primary and has all acknowledged writes", op.Source)
 	case op != nil && m.Resource.ID == op.Destination && m.Phase != forestall.Steady:
 		return result(true, "%s passed the data checks when its promotion began", op.Destination)
-	case m.Role != forestall.RoleStandby || m.Health == forestall.Broken:
+	case m.Role != forestall.RoleStandby || m.Health == forestall.HealthFailed:
 		return result(false, "%s is %s, so its data cannot be verified", m.Resource.ID, m.State())
 	case op != nil && op.CleanStop:
 		return result(true, "the primary stopped cleanly, and only a resource with all of its writes is promoted")
@@ -134,7 +134,7 @@ func fenceable(k *situation, p proposal) forestall.Guard {
 		return writers(k, p)
 	}
 	i = slices.IndexFunc(k.in.Members, func(m Member) bool {
-		return m.Carries() || m.Phase == forestall.Activating || m.Phase == forestall.Fencing
+		return m.IsActive() || m.Phase == forestall.Activating || m.Phase == forestall.Fencing
 	})
 	if i < 0 {
 		return guard(name, true, "no resource can write", limit, "")

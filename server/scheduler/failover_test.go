@@ -17,7 +17,7 @@ func syncPair() Snapshot {
 	in.Spec.Postgres = &forestall.PostgresSpec{Sync: 1, SyncPolicy: "degrade_after 30s"}
 	in.Spec.Standbys[0].When.Always = true
 	in.Members[0].Role, in.Members[0].Fenceable = forestall.RoleWriter, "the guardian"
-	in.Status.Held = forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2"}}
+	in.Status.Held = forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2"}}
 	return in
 }
 
@@ -28,25 +28,25 @@ func TestManualFailoverGuards(t *testing.T) {
 	unfenceable := func(in *Snapshot) { in.Members[0].Fenceable, in.Places[0].Nodes[0].Connected = "", false }
 	for name, c := range map[string]struct {
 		change func(*Snapshot)
-		asked  Asked
+		asked  Request
 		binds  string
 	}{
-		"healthy primary":           {nothing, Asked{}, ""},
-		"standby not ready":         {func(in *Snapshot) { in.Members[1].Phase = forestall.Provisioning }, Asked{}, ""},
-		"asynchronous":              {async, Asked{}, "acknowledged-writes"},
-		"asynchronous, accepted":    {async, Asked{AcceptDataLoss: true}, ""},
-		"degraded to asynchronous":  {func(in *Snapshot) { in.Status.Held = forestall.Synchrony{} }, Asked{}, "acknowledged-writes"},
-		"former primary":            {former, Asked{}, "acknowledged-writes"},
-		"former primary, accepted":  {former, Asked{AcceptDataLoss: true}, ""},
-		"unfenceable":               {unfenceable, Asked{AcceptDataLoss: true}, "writer-policy"},
-		"unfenceable, powered off":  {unfenceable, Asked{PoweredOff: "east-1"}, ""},
-		"powered off but reporting": {nothing, Asked{PoweredOff: "east-1"}, "writer-policy"},
-		"unknown node":              {nothing, Asked{PoweredOff: "moon"}, "writer-policy"},
-		"to the primary":            {nothing, Asked{Destination: "shop-1"}, "destination"},
+		"healthy primary":           {nothing, Request{}, ""},
+		"standby not ready":         {func(in *Snapshot) { in.Members[1].Phase = forestall.Provisioning }, Request{}, ""},
+		"asynchronous":              {async, Request{}, "acknowledged-writes"},
+		"asynchronous, accepted":    {async, Request{AcceptDataLoss: true}, ""},
+		"degraded to asynchronous":  {func(in *Snapshot) { in.Status.Held = forestall.SyncSet{} }, Request{}, "acknowledged-writes"},
+		"former primary":            {former, Request{}, "acknowledged-writes"},
+		"former primary, accepted":  {former, Request{AcceptDataLoss: true}, ""},
+		"unfenceable":               {unfenceable, Request{AcceptDataLoss: true}, "writer-policy"},
+		"unfenceable, powered off":  {unfenceable, Request{PoweredOff: "east-1"}, ""},
+		"powered off but reporting": {nothing, Request{PoweredOff: "east-1"}, "writer-policy"},
+		"unknown node":              {nothing, Request{PoweredOff: "moon"}, "writer-policy"},
+		"to the primary":            {nothing, Request{Destination: "shop-1"}, "destination"},
 		"stuck switchover": {func(in *Snapshot) {
 			in.Status.Operation = &RunningOperation{ID: "op", Kind: forestall.Switchover, State: forestall.Undoing}
 			in.Members[0].Claim, in.Members[1].Claim = "op", "op"
-		}, Asked{}, ""},
+		}, Request{}, ""},
 	} {
 		in := syncPair()
 		c.change(&in)
@@ -65,11 +65,11 @@ func TestIsolatedPrimaryIsReplaced(t *testing.T) {
 	in := syncPair()
 	primary, standby := &in.Members[0], &in.Members[1]
 	east, west := []forestall.NodeID{"east-1"}, []forestall.NodeID{"west-1"}
-	*primary.Seen = Seen{
+	*primary.Seen = Observation{
 		Running: "yes", Commits: true, At: noon, PassingFrom: east, FailingFrom: west, FailingSince: noon.Add(-time.Minute),
 		Confirmed: []forestall.NodeID{"the leader"}, Isolated: true,
 	}
-	primary.Health = forestall.Unwell
+	primary.Health = forestall.HealthDegraded
 	p := patient{Resource: primary.Resource, policy: in.Spec.Policy, seen: primary.Seen, now: noon}
 	change, _ := p.assess()
 	if primary.Health = change.Health; len(change.Observers) != 2 {
@@ -77,13 +77,13 @@ func TestIsolatedPrimaryIsReplaced(t *testing.T) {
 	}
 	// None of this may block the failover.
 	standby.Seen.Ready, standby.Seen.PassingFrom, standby.Seen.FailingFrom = false, nil, east
-	standby.Health, standby.HoldDownUntil = forestall.Unwell, noon.Add(time.Hour)
+	standby.Health, standby.HoldDownUntil = forestall.HealthDegraded, noon.Add(time.Hour)
 	in.Status.Operation = &RunningOperation{ID: "op", Kind: forestall.PreProvision, State: forestall.Running}
 	if d := Decide(in); d.Operation != forestall.Failover {
 		t.Error(d.Reason)
 	}
-	p.Health, p.score, p.seen.Isolated = forestall.Broken, primary.Score, false
-	for unreachable, want := range map[bool]forestall.Health{true: "", false: forestall.Unwell} {
+	p.Health, p.score, p.seen.Isolated = forestall.HealthFailed, primary.Score, false
+	for unreachable, want := range map[bool]forestall.Health{true: "", false: forestall.HealthDegraded} {
 		p.seen.Unreachable = unreachable
 		if change, _ := p.assess(); change.Health != want {
 			t.Errorf("unreachable %t: %+v", unreachable, change)
@@ -101,7 +101,7 @@ func TestCrashedStandbyIsRestartedBeforeItIsCopied(t *testing.T) {
 	away := func(d time.Duration) func(*Snapshot) {
 		return func(in *Snapshot) {
 			in.Members[1].HealthSince, in.Places[1].Nodes[0].Connected = noon.Add(-d), false
-			in.Places[1].Nodes = append(in.Places[1].Nodes, Site{ID: "west-2", Slots: 4, Alive: true, Connected: true})
+			in.Places[1].Nodes = append(in.Places[1].Nodes, NodeInfo{ID: "west-2", Slots: 4, Alive: true, Connected: true})
 		}
 	}
 	for name, c := range map[string]struct {
@@ -121,7 +121,7 @@ func TestCrashedStandbyIsRestartedBeforeItIsCopied(t *testing.T) {
 	} {
 		in := syncPair()
 		m := &in.Members[1]
-		m.Health, m.HealthSince, m.Seen = forestall.Broken, noon, &Seen{Running: "no", At: noon}
+		m.Health, m.HealthSince, m.Seen = forestall.HealthFailed, noon, &Observation{Running: "no", At: noon}
 		c.change(&in)
 		d, got := Decide(in), ""
 		if d.Operation != "" {
@@ -164,13 +164,13 @@ func TestRepeatedFailoversBackOff(t *testing.T) {
 
 func TestSharedFaultCausesNoFailoverAndNoNewInstances(t *testing.T) {
 	in := situations[forestall.Failover]()
-	in.Members[0].Seen = &Seen{Running: "yes", At: noon, FailingFrom: []forestall.NodeID{"east-1", "west-1"}}
+	in.Members[0].Seen = &Observation{Running: "yes", At: noon, FailingFrom: []forestall.NodeID{"east-1", "west-1"}}
 	in.Members[1].PhaseSince, in.Members[1].Seen.PassingFrom = noon, nil
 	in.Status.FreshStart, in.Members[0].HealthSince = true, noon.Add(-hungFor)
 	if d := Decide(in); firstVeto(d) != "destination-ready" {
 		t.Errorf("standby without probe results: %s", d.Reason)
 	}
-	in.Members[1].PhaseSince, in.Members[1].Health, in.Members[1].Seen = noon.Add(-time.Hour), forestall.Broken, in.Members[0].Seen
+	in.Members[1].PhaseSince, in.Members[1].Health, in.Members[1].Seen = noon.Add(-time.Hour), forestall.HealthFailed, in.Members[0].Seen
 	if d := Decide(in); d.Operation != "" {
 		t.Errorf("standby with failing probes: %s", d.Reason)
 	}
@@ -179,7 +179,7 @@ func TestSharedFaultCausesNoFailoverAndNoNewInstances(t *testing.T) {
 func TestQuarantineIsBoundedButKeepsDataThatMayBeNeeded(t *testing.T) {
 	down := func(in Snapshot) Snapshot {
 		in.Members = in.Members[:1]
-		in.Members[0].Health = forestall.Broken
+		in.Members[0].Health = forestall.HealthFailed
 		return in
 	}
 	for name, c := range map[string]struct {

@@ -511,7 +511,7 @@ func ready(k *situation, p proposal) forestall.Guard {
 	m, value, ok := p.dest, "no standby", false
 	switch {
 	case m == nil:
-	case m.Role != forestall.RoleStandby || m.Phase != forestall.Steady || m.Health == forestall.Broken || m.Health == forestall.Unknown:
+	case m.Role != forestall.RoleStandby || m.Phase != forestall.Steady || m.Health == forestall.HealthFailed || m.Health == forestall.Unknown:
 		value = fmt.Sprintf("%s is %s (health: %s)", m.Resource.ID, m.State(), m.Health)
 	case m.Claim != "" && !k.released(m, p):
 		value = fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim)

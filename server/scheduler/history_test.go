@@ -107,7 +107,7 @@ func TestAnIdleResourceAtHomeIsNotBoughtTwice(t *testing.T) {
 			m.Role, m.Phase, m.Claim = forestall.RoleNone, forestall.Provisioning, "op-0"
 		},
 		"lost":   func(m *Member) { m.Role, m.Phase = forestall.RoleNone, forestall.Provisioning },
-		"broken": func(m *Member) { m.Health = forestall.Broken },
+		"broken": func(m *Member) { m.Health = forestall.HealthFailed },
 	} {
 		in := base()
 		quieten(&in)

@@ -62,7 +62,7 @@ func (c *census) measure(g forestall.Group, in *Snapshot) {
 	var elevated bool
 	var bytes int64
 	for _, m := range in.Members {
-		if m.Carries() && m.Score != nil && m.Score.Permille > 0 && m.Score.Permille >= lowestThreshold(g) {
+		if m.IsActive() && m.Score != nil && m.Score.Permille > 0 && m.Score.Permille >= lowestThreshold(g) {
 			if elevated = true; m.Seen != nil {
 				bytes = m.Seen.DataSize
 			}

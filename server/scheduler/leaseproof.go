@@ -18,12 +18,12 @@ type Grants struct {
 
 func grantsOf(s fsm.State, g forestall.Group) *Grants {
 	writer, ok := s.SteadyWriter(g.Spec.ID)
-	if !ok || s.Withholds(writer, "") == nil {
+	if !ok || s.CheckStopsWithoutGrants(writer, "") == nil {
 		return nil
 	}
 	out := &Grants{Writer: writer.ID}
 	for _, m := range s.Members(writer) {
-		if s.Withholds(writer, m.ID) == nil {
+		if s.CheckStopsWithoutGrants(writer, m.ID) == nil {
 			out.From = append(out.From, m.ID)
 		}
 	}
@@ -82,7 +82,7 @@ func (c *census) resolvePoweredOff(in *Snapshot) {
 		}
 	}
 	for _, m := range in.Members {
-		if (m.Carries() || m.Phase == forestall.Activating || m.Phase == forestall.Fencing) && c.state.ConfirmsOff(off, m.Node) {
+		if (m.IsActive() || m.Phase == forestall.Activating || m.Phase == forestall.Fencing) && c.state.ConfirmsOff(off, m.Node) {
 			in.Asked.PoweredOff, in.Federation.DelegateOff = m.Node, string(off) == fsm.PoweredOffDatacenter+in.Federation.Delegate
 		}
 	}

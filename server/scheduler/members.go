@@ -148,7 +148,7 @@ func (k *situation) rejoinReason(m *Member, listed forestall.ListedMember) strin
 		return fmt.Sprintf("%d of %d instances are active", len(k.carry), k.in.Spec.Instances)
 	case m.Tier != listed.Tier:
 		return fmt.Sprintf("it is a %s standby, and the spec asks for %s", m.Tier, listed.Tier)
-	case resets && (!m.Seen.Ready || m.Health == forestall.Broken) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL:
+	case resets && (!m.Seen.Ready || m.Health == forestall.HealthFailed) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL:
 		return "it is not ready" + because(m.Seen.Why)
 	case !can.Unmanaged && !k.in.Status.LegacyRecovery && k.unresponsive(m) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= hungFor && (k.source == nil || !k.failsAlike(m)):
 		return fmt.Sprintf("it has not responded for %s", k.age(m.HealthSince))
@@ -168,15 +168,15 @@ func (k *situation) unresponsive(m *Member) bool {
 // group's members over the home environment.
 func (k *situation) placeAdoptee(a Adoptee) *placement {
 	p := &placement{id: a.ID, env: a.Environment, tier: k.tierFor(a.Standby, a.Tier)}
-	var fit []Site
+	var fit []NodeInfo
 	if e := k.place(a.Environment); e != nil && (e.Capacity == 0 || e.Used < e.Capacity) {
-		fit = slices.DeleteFunc(slices.Clone(e.Nodes), func(n Site) bool {
+		fit = slices.DeleteFunc(slices.Clone(e.Nodes), func(n NodeInfo) bool {
 			return !n.Connected || n.shuttingDown() || n.Used >= n.Slots || a.Node != "" && n.ID != a.Node || a.Node == "" && k.heldAt(a.Environment, n.ID) != nil
 		})
 	}
 	value := cmp.Or(string(a.Node), "every node in "+string(a.Environment)) + " is disconnected or full"
 	if len(fit) > 0 {
-		p.node = slices.MinFunc(fit, func(a, b Site) int {
+		p.node = slices.MinFunc(fit, func(a, b NodeInfo) int {
 			return cmp.Or(cmp.Compare(k.mine(a.ID), k.mine(b.ID)), cmp.Compare(a.Used, b.Used), cmp.Compare(a.ID, b.ID))
 		}).ID
 		value = string(p.node) + " has a free slot"

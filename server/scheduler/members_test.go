@@ -19,7 +19,7 @@ func TestPlansForListedMembers(t *testing.T) {
 	}
 	database := func(in *Snapshot) { in.Spec.Kind, in.Spec.WriterPolicy = forestall.Database, forestall.Single }
 	asked := func(kind forestall.OperationKind) func(*Snapshot) {
-		return func(in *Snapshot) { in.Asked = &Asked{By: "operator", Kind: kind, AcceptDataLoss: true} }
+		return func(in *Snapshot) { in.Asked = &Request{By: "operator", Kind: kind, AcceptDataLoss: true} }
 	}
 	fenceDevice := func(in *Snapshot) { in.Places[0].Nodes[0].Fence = "fence_ipmilan" }
 	type changes = []func(*Snapshot)

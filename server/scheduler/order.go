@@ -41,7 +41,7 @@ func (k *situation) failingOver() bool {
 // does not wait for a dependency that cannot fail over, or for longer than dependencyWait.
 func afterDependencies(k *situation, p proposal) forestall.Guard {
 	const limit = "dependencies fail over first"
-	first := k.kin(func(o Kin) bool { return o.FailingOver && slices.Contains(k.in.Spec.DependsOn, o.Group) })
+	first := k.kin(func(o RelatedGroup) bool { return o.FailingOver && slices.Contains(k.in.Spec.DependsOn, o.Group) })
 	if first == nil || p.source == nil || k.in.Now.Sub(p.source.HealthSince) >= dependencyWait {
 		return guard("unit", true, "no dependency to wait for", limit, "")
 	}

@@ -105,8 +105,8 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 	}
 	sizes := k.sizes(e)
 	slots, limit := e.Omitted.Slots, e.Capacity
-	var held []Site
-	fit := make([]Site, 0, len(e.Nodes))
+	var held []NodeInfo
+	fit := make([]NodeInfo, 0, len(e.Nodes))
 	only, there := k.runsOn(), false
 	for _, n := range e.Nodes {
 		slots += n.Slots
@@ -137,7 +137,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 		for _, n := range k.attempt(forestall.PreProvision).Nodes {
 			failed[n]++
 		}
-		best := slices.MinFunc(fit, func(a, b Site) int {
+		best := slices.MinFunc(fit, func(a, b NodeInfo) int {
 			return cmp.Or(cmp.Compare(max(1, failed[a.ID]), max(1, failed[b.ID])), k.lacksRoom(a)-k.lacksRoom(b), cmp.Compare(a.Risk, b.Risk), cmp.Compare(k.mine(a.ID), k.mine(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(packing(a), packing(b)), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
 		})
 		p.node, p.size = best.ID, best.Size
@@ -201,7 +201,7 @@ func (k *situation) otherDomain(env forestall.EnvironmentID) forestall.Guard {
 }
 
 // path is a place's failure domain from large to small; itself when not given.
-func path(p Place) []string {
+func path(p EnvironmentInfo) []string {
 	if len(p.FailureDomain) == 0 {
 		return []string{string(p.Environment.ID)}
 	}

@@ -13,9 +13,9 @@ func TestEverySynchronousStandbyIsProvisionedAndKept(t *testing.T) {
 	always := forestall.StandbyWhen{Always: true}
 	in.Spec.Standbys = []forestall.StandbyRule{{Environment: "west", When: always}, {Environment: "north", When: always}}
 	in.Spec = in.Spec.WithDefaults()
-	in.Places = append(in.Places, Place{
+	in.Places = append(in.Places, EnvironmentInfo{
 		Environment: forestall.Environment{ID: "north", FailureDomain: []string{"eu", "north"}},
-		Nodes:       []Site{{ID: "north-1", Slots: 4, Alive: true, Connected: true}},
+		Nodes:       []NodeInfo{{ID: "north-1", Slots: 4, Alive: true, Connected: true}},
 	})
 	if d := Decide(in); d.Operation != forestall.PreProvision || d.Node != "north-1" {
 		t.Errorf("with one standby: %q on %q, want a new standby on north-1: %s", d.Operation, d.Node, d.Reason)

@@ -83,7 +83,7 @@ func (k *situation) busy() bool {
 // ends it in the entry in which p's operation begins.
 func (k *situation) givesWay(op *RunningOperation, p proposal) bool {
 	if op.Kind == forestall.Remedy {
-		return fsm.RemedyGivesWay(op.Kind, p.kind)
+		return fsm.PreemptsRemedy(op.Kind, p.kind)
 	}
 	if op.Kind == forestall.Drill {
 		return p.kind != forestall.Drill
@@ -216,7 +216,7 @@ func (k *situation) donor() *Member {
 // not ready, or failed; or, while fewer stand by than there should, what is in
 // quarantine. After some tries in a row that failed it is left to be replaced.
 func (k *situation) stray() *Member {
-	writes := k.source != nil && k.source.Health != forestall.Broken && k.source.Phase == forestall.Steady && k.seen(k.source) && k.source.Seen.Running == "yes"
+	writes := k.source != nil && k.source.Health != forestall.HealthFailed && k.source.Phase == forestall.Steady && k.seen(k.source) && k.source.Seen.Running == "yes"
 	if k.in.Spec.WriterPolicy == forestall.Multi || !writes || !k.dispensable() {
 		return nil
 	}
@@ -227,7 +227,7 @@ func (k *situation) stray() *Member {
 	for _, m := range k.rejoinOrder(all) {
 		// One that fails again and again is tried at the pace of a standby that lost
 		// its readiness.
-		rested := m.Health != forestall.Broken || m.Phase == forestall.Quarantine || k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= evidenceTTL
+		rested := m.Health != forestall.HealthFailed || m.Phase == forestall.Quarantine || k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= evidenceTTL
 		rested = rested || k.gone(m) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL
 		if m.Claim == "" && k.seen(m) && !m.Seen.Silent && k.site(m).Connected && !k.site(m).shuttingDown() && rested && k.repairable(m) && !k.partitioned(m) {
 			return m

@@ -34,7 +34,7 @@ func anySnapshot(t *rapid.T) Snapshot {
 		case 0:
 			m.Role = rapid.SampledFrom([]forestall.Role{forestall.RoleNone, forestall.RoleStandby, forestall.RoleServing}).Draw(t, "role")
 		case 1:
-			m.Health = rapid.SampledFrom([]forestall.Health{forestall.Healthy, forestall.Unwell, forestall.Broken, forestall.Unknown}).Draw(t, "health")
+			m.Health = rapid.SampledFrom([]forestall.Health{forestall.Healthy, forestall.HealthDegraded, forestall.HealthFailed, forestall.Unknown}).Draw(t, "health")
 		case 2:
 			m.Phase = rapid.SampledFrom([]forestall.Phase{forestall.Steady, forestall.Provisioning, forestall.Activating, forestall.Draining, forestall.Quarantine, forestall.Retiring}).Draw(t, "phase")
 		case 3:
@@ -109,7 +109,7 @@ func TestNeverMovesToAStandbyThatIsNotReady(t *testing.T) {
 		}
 		switch d.Operation {
 		case forestall.Switchover, forestall.Failover, forestall.Failback:
-			ok := dst != nil && dst != src && dst.Role == forestall.RoleStandby && dst.Phase == forestall.Steady && dst.Health != forestall.Broken && dst.Claim == "" &&
+			ok := dst != nil && dst != src && dst.Role == forestall.RoleStandby && dst.Phase == forestall.Steady && dst.Health != forestall.HealthFailed && dst.Claim == "" &&
 				dst.Seen != nil && dst.Seen.Ready && dst.Seen.Running != "no" &&
 				noon.Sub(dst.Seen.ReadyAt) <= 5*time.Second && dst.Seen.ReadyAt.Sub(noon) <= 2*time.Second
 			if !ok {
@@ -120,11 +120,11 @@ func TestNeverMovesToAStandbyThatIsNotReady(t *testing.T) {
 				t.Fatalf("placed as %s on %q in %q", d.Destination, d.Node, d.Environment)
 			}
 		case forestall.Deprovision:
-			if dst == nil || dst.Carries() || dst.Claim != "" {
+			if dst == nil || dst.IsActive() || dst.Claim != "" {
 				t.Fatalf("retires %+v", dst)
 			}
 		case forestall.Restart:
-			if !src.Carries() || src.Health != forestall.Broken || src.Seen.Running != "no" {
+			if !src.IsActive() || src.Health != forestall.HealthFailed || src.Seen.Running != "no" {
 				t.Fatalf("restarts %+v", src)
 			}
 		}
@@ -144,10 +144,10 @@ func TestWithoutEvidenceNothingIsDone(t *testing.T) {
 				m.Score, m.Seen = nil, nil
 			case 1:
 				at := noon.Add(-time.Duration(rapid.IntRange(5001, 1<<30).Draw(t, "age")) * time.Millisecond)
-				m.Score, m.Seen = &Score{Permille: 900, Recent: []int{900, 900, 900}, Cause: forestall.CauseHost, At: at}, &Seen{Running: "no", Ready: true, At: at, ReadyAt: noon}
+				m.Score, m.Seen = &Score{Permille: 900, Recent: []int{900, 900, 900}, Cause: forestall.CauseHost, At: at}, &Observation{Running: "no", Ready: true, At: at, ReadyAt: noon}
 			case 2:
 				at := noon.Add(time.Duration(rapid.IntRange(2001, 1<<30).Draw(t, "ahead")) * time.Millisecond)
-				m.Score, m.Seen = &Score{Permille: 900, Recent: []int{900, 900, 900}, Cause: forestall.CauseHost, At: at}, &Seen{Running: "no", Ready: true, At: at, ReadyAt: noon}
+				m.Score, m.Seen = &Score{Permille: 900, Recent: []int{900, 900, 900}, Cause: forestall.CauseHost, At: at}, &Observation{Running: "no", Ready: true, At: at, ReadyAt: noon}
 			case 3:
 				absurd := rapid.SampledFrom([]int{-1, 1001, -1 << 62, 1 << 62}).Draw(t, "absurd")
 				m.Score, m.Seen = &Score{Permille: absurd, Recent: []int{absurd, 900, 900, 900, 900}, Cause: forestall.CauseHost, At: noon}, nil

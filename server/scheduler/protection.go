@@ -33,7 +33,7 @@ func (s Survey) Protection(g forestall.Group) forestall.Protection {
 		return p
 	}
 	router := g.Spec.Listen.Nodes[0]
-	if slices.ContainsFunc(s.c.state.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool { return r.Carries() && r.Node == router }) {
+	if slices.ContainsFunc(s.c.state.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool { return r.IsActive() && r.Node == router }) {
 		return unprotected("", fmt.Sprintf("the group's only router is on its active host, %s", router), "add another node to listen.nodes")
 	}
 	return p
@@ -44,7 +44,7 @@ func (s Survey) Protection(g forestall.Group) forestall.Protection {
 func (s Survey) awaitsConfirmation(g forestall.Group) bool {
 	state := s.c.state
 	return g.Spec.Leased() && slices.ContainsFunc(state.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool {
-		return r.Role == forestall.RoleWriter && s.c.view.Nodes[r.Node].Fence == "" && state.Withholds(r, "") != nil &&
+		return r.Role == forestall.RoleWriter && s.c.view.Nodes[r.Node].Fence == "" && state.CheckStopsWithoutGrants(r, "") != nil &&
 			!slices.ContainsFunc(state.ResourcesOf(g.Spec.ID), func(m forestall.Resource) bool { return m.Node != r.Node && m.Joined <= g.ControlLoss.Confirmed })
 	})
 }
@@ -82,7 +82,7 @@ func protection(in Snapshot) forestall.Protection {
 	k := look(in)
 	var hosts []forestall.NodeID
 	for _, m := range k.carry {
-		if m.Health != forestall.Broken && k.site(m).Connected && !slices.Contains(hosts, m.Node) {
+		if m.Health != forestall.HealthFailed && k.site(m).Connected && !slices.Contains(hosts, m.Node) {
 			hosts = append(hosts, m.Node)
 		}
 	}
@@ -113,7 +113,7 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 		if p, blocked := k.undetected(m); blocked && m.Node == node {
 			return p
 		}
-		m.Health = forestall.Broken
+		m.Health = forestall.HealthFailed
 	}
 	if k = look(in); len(k.standby) == 0 && !k.virtual() {
 		if k.fixed() {
@@ -173,22 +173,22 @@ func withoutHost(in Snapshot, node forestall.NodeID) Snapshot {
 	in.Places = slices.Clone(in.Places)
 	for i := range in.Places {
 		p := &in.Places[i]
-		if at := slices.IndexFunc(p.Nodes, func(n Site) bool { return n.ID == node }); at >= 0 {
+		if at := slices.IndexFunc(p.Nodes, func(n NodeInfo) bool { return n.ID == node }); at >= 0 {
 			p.Nodes = slices.Clone(p.Nodes)
 			p.Nodes[at].Alive, p.Nodes[at].Connected = false, false
 			p.Failover = "" // see needsApprovalWithout
 		}
 	}
-	in.Members = slices.DeleteFunc(slices.Clone(in.Members), func(m Member) bool { return m.Node == node && !m.Carries() })
+	in.Members = slices.DeleteFunc(slices.Clone(in.Members), func(m Member) bool { return m.Node == node && !m.IsActive() })
 	for i := range in.Members {
 		m := &in.Members[i]
 		if m.Claim = ""; m.Node != node {
 			continue
 		}
-		was := cmp.Or(m.Seen, &Seen{})
+		was := cmp.Or(m.Seen, &Observation{})
 		observers := slices.DeleteFunc(slices.Concat(was.PassingFrom, was.FailingFrom), func(n forestall.NodeID) bool { return n == node })
 		m.Health, m.HealthSince, m.Phase, m.PhaseSince, m.Score = forestall.Unknown, in.Now, forestall.Steady, time.Time{}, nil
-		m.Seen = &Seen{
+		m.Seen = &Observation{
 			Running: "unknown", Silent: true, Glass: was.Glass, Unfenceable: was.Unfenceable, At: in.Now,
 			FailingFrom: observers, FailingSince: in.Now.Add(-in.Spec.Policy.OnFailure.Grace.D()),
 			Confirmed: []forestall.NodeID{"the leader"}, // it confirms a failure when the agent stops reporting
@@ -202,7 +202,7 @@ func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
 	p := patientOf(m.Resource, k.pol, View{}, k.in.Holds, k.in.Now)
 	p.seen, p.legacy = m.Seen, k.in.Status.Legacy
 	switch t, _ := p.assess(); {
-	case t.Health == forestall.Broken || m.Seen == nil:
+	case t.Health == forestall.HealthFailed || m.Seen == nil:
 		return forestall.Protection{}, false
 	case p.upheld:
 		return unprotected("hold", fmt.Sprintf("%s is in maintenance, so failures are ignored", m.ID), "end the maintenance; see forestall maintenance list"), true
@@ -256,7 +256,7 @@ func (k *situation) incomplete(reason string) forestall.Protection {
 // node, and as many of its permanent standbys as there are other connected hosts.
 func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
 	in, can := k.in, k.in.Spec.Capabilities()
-	in.Members, in.Attempts, in.Status.Held = nil, nil, forestall.Synchrony{K: can.Sync.Standbys}
+	in.Members, in.Attempts, in.Status.Held = nil, nil, forestall.SyncSet{K: can.Sync.Standbys}
 	if k.source != nil {
 		node = k.source.Node
 	}
@@ -273,7 +273,7 @@ func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
 					ID: "the standby", Group: in.Spec.ID, Node: n.ID, Environment: p.ID,
 					Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady, Tier: forestall.Hot,
 				},
-				Seen: &Seen{Running: "yes", Ready: true, ReadyAt: in.Now, At: in.Now, Probed: 1, Passed: 1, PassingFrom: []forestall.NodeID{"peer 1", "peer 2"}},
+				Seen: &Observation{Running: "yes", Ready: true, ReadyAt: in.Now, At: in.Now, Probed: 1, Passed: 1, PassingFrom: []forestall.NodeID{"peer 1", "peer 2"}},
 			}
 			if n.ID == node {
 				m.ID, m.Role = "the active instance", forestall.RoleWriter

@@ -41,11 +41,11 @@ func TestProtectionNamesTheReasonAndTheRemedy(t *testing.T) {
 // must not take it to the last working instance.
 func TestRollingRestartIsRefusedWhileTheStandbyIsDown(t *testing.T) {
 	in := base()
-	in.Asked = &Asked{By: "admin", Reason: "test", Kind: forestall.RollingRestart}
+	in.Asked = &Request{By: "admin", Reason: "test", Kind: forestall.RollingRestart}
 	if g := Binding(Decide(in)); g != nil {
 		t.Errorf("healthy group: %+v", g)
 	}
-	in.Members[1].Health = forestall.Broken
+	in.Members[1].Health = forestall.HealthFailed
 	if g := Binding(Decide(in)); g == nil || g.Name != "members" {
 		t.Errorf("failed standby: %+v", g)
 	}

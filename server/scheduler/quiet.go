@@ -18,7 +18,7 @@ func Quiet(s fsm.State, v View, g forestall.Group, now time.Time) bool {
 	members, threshold := s.ResourcesOf(g.Spec.ID), lowestThreshold(g)
 	for _, r := range members {
 		score, seen := v.Scores[r.ID], v.Seen[r.ID]
-		runs := r.Carries() || r.Tier == forestall.Hot
+		runs := r.IsActive() || r.Tier == forestall.Hot
 		switch {
 		case r.Health != forestall.Healthy, r.Phase != forestall.Steady, !recent(seen.At, now):
 			return false
@@ -40,7 +40,7 @@ func OnlyLate(s fsm.State, v View, g forestall.Group, now time.Time) (late bool)
 		if showsFault(r, score, seen, threshold) {
 			return false
 		}
-		late = late || seen.Silent || seen.Running == "" || seen.Running == "unknown" || r.Carries() && !recent(score.At, now)
+		late = late || seen.Silent || seen.Running == "" || seen.Running == "unknown" || r.IsActive() && !recent(score.At, now)
 	}
 	return late
 }
@@ -56,7 +56,7 @@ func lowestThreshold(g forestall.Group) int {
 	return 10 * threshold
 }
 
-func showsFault(r forestall.Resource, score Score, seen Seen, threshold int) bool {
+func showsFault(r forestall.Resource, score Score, seen Observation, threshold int) bool {
 	return len(seen.FailingFrom) > 0 || seen.Unreachable || seen.Glass != "" || seen.Avoided > 0 ||
 		score.Hard || score.Permille >= threshold || r.Role == forestall.RoleWriter && seen.ReadOnly
 }

@@ -50,7 +50,7 @@ func (k *situation) failedToActivate(m *Member) bool {
 
 // rebuildable reports whether a new instance could have all the data of a standby.
 func (k *situation) rebuildable() bool {
-	return k.in.Status.FreshStart || k.in.Spec.WriterPolicy == forestall.Multi && !k.fixed() && k.donor().Health != forestall.Broken
+	return k.in.Status.FreshStart || k.in.Spec.WriterPolicy == forestall.Multi && !k.fixed() && k.donor().Health != forestall.HealthFailed
 }
 
 // standbysUnusable reports whether none of the standbys can take over, and a new instance
@@ -98,13 +98,13 @@ func (k *situation) replace() proposal {
 		return proposal{why: p.why + k.databaseRemedy()}
 	case len(pending) > 0:
 		return proposal{why: p.why + " yet: " + names(ids(pending))}
-	case len(rules) == 0 && !k.stateless() && p.source.Health == forestall.Broken:
+	case len(rules) == 0 && !k.stateless() && p.source.Health == forestall.HealthFailed:
 		return proposal{why: p.why + ", and a new instance would lack its data; add a standby rule, or run forestall group standby add"}
 	case len(rules) == 0 && k.hung() && k.source.Restarts < k.pol.OnFailure.Restarts:
 		return proposal{why: fmt.Sprintf("%s; it will be restarted if it has not recovered %s after its failure", k.failure(), k.restartDelay())}
 	}
 	p.act, p.place = true, k.placeReplacement(rules)
-	if p.source.Health != forestall.Broken {
+	if p.source.Health != forestall.HealthFailed {
 		p.why += ", and another instance has the data"
 	}
 	// Replacements that do not work either must not use up the slots.
@@ -123,7 +123,7 @@ func (k *situation) replace() proposal {
 // ReplacementNode returns a node other than lost on which the planner could provision or repair
 // a successor for the failed writer of g, or "".
 func ReplacementNode(s fsm.State, v View, g forestall.Group, lost forestall.NodeID, now time.Time) forestall.NodeID {
-	k := look(Snap(s, v, g, now))
+	k := look(NewSnapshot(s, v, g, now))
 	if !k.fixed() {
 		if p := k.placeReplacement(k.standbyRules()); p.node != "" && p.node != lost && !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK }) {
 			return p.node

@@ -16,7 +16,7 @@ func TestFailedGroupHasNoDeadEnd(t *testing.T) {
 	hung := func(age time.Duration) change {
 		return func(in *Snapshot) {
 			m := &in.Members[0]
-			m.Health, m.HealthSince, m.Seen = forestall.Broken, noon.Add(-age), &Seen{Running: "yes", At: noon, FailingFrom: []forestall.NodeID{"east-1", "west-1"}}
+			m.Health, m.HealthSince, m.Seen = forestall.HealthFailed, noon.Add(-age), &Observation{Running: "yes", At: noon, FailingFrom: []forestall.NodeID{"east-1", "west-1"}}
 		}
 	}
 	lost := func(in *Snapshot) {
@@ -27,7 +27,7 @@ func TestFailedGroupHasNoDeadEnd(t *testing.T) {
 	noRule := func(in *Snapshot) { alone(in); in.Spec.Standbys = nil }
 	host := func(place int, id forestall.NodeID) change {
 		return func(in *Snapshot) {
-			in.Places[place].Nodes = append(in.Places[place].Nodes, Site{ID: id, Slots: 4, Alive: true, Connected: true})
+			in.Places[place].Nodes = append(in.Places[place].Nodes, NodeInfo{ID: id, Slots: 4, Alive: true, Connected: true})
 		}
 	}
 	restarted := func(ago time.Duration) change {
@@ -94,7 +94,7 @@ func TestUselessReplacementsDoNotAccumulate(t *testing.T) {
 	in := base()
 	killed(&in)
 	in.Status.FreshStart, in.Places[0].Nodes[0].Connected = true, false
-	in.Members[1].Health, in.Members[1].Seen.Running = forestall.Broken, "no"
+	in.Members[1].Health, in.Members[1].Seen.Running = forestall.HealthFailed, "no"
 	if d := Decide(in); d.Operation != forestall.PreProvision {
 		t.Errorf("with one failed standby: %s", d.Reason)
 	}
@@ -111,7 +111,7 @@ func TestStoppedStandbyOnALostHostIsReplaced(t *testing.T) {
 		quieten(&in)
 		in.Spec.Standbys[0].When.Always = true
 		in.Members[1].Tier, in.Members[1].Health, in.Members[1].HealthSince, in.Members[1].Seen = forestall.Cold, forestall.Unknown, noon.Add(-age), nil
-		in.Places[1].Nodes = []Site{{ID: "west-1", Slots: 4}, {ID: "west-2", Slots: 4, Alive: true, Connected: true}}
+		in.Places[1].Nodes = []NodeInfo{{ID: "west-1", Slots: 4}, {ID: "west-2", Slots: 4, Alive: true, Connected: true}}
 		if d := Decide(in); d.Operation != want {
 			t.Errorf("after %s: %s", age, d.Reason)
 		}
@@ -133,7 +133,7 @@ func TestColdStandbyTakesAPredictiveMove(t *testing.T) {
 func TestHoldDownIsMeasuredFromTheLastElevatedScore(t *testing.T) {
 	for ago, want := range map[time.Duration]forestall.Health{9 * time.Minute: "", 10 * time.Minute: forestall.Healthy} {
 		p := well()
-		p.policy.HoldDown, p.Health, p.score.ElevatedAt = forestall.Duration(10*time.Minute), forestall.Unwell, noon.Add(-ago)
+		p.policy.HoldDown, p.Health, p.score.ElevatedAt = forestall.Duration(10*time.Minute), forestall.HealthDegraded, noon.Add(-ago)
 		if got, _ := p.assess(); got.Health != want {
 			t.Errorf("%s later: %+v", ago, got)
 		}
@@ -141,7 +141,7 @@ func TestHoldDownIsMeasuredFromTheLastElevatedScore(t *testing.T) {
 }
 
 func TestReportingGapKeepsTheHysteresis(t *testing.T) {
-	for degraded, want := range map[bool]forestall.Health{false: forestall.Healthy, true: forestall.Unwell} {
+	for degraded, want := range map[bool]forestall.Health{false: forestall.Healthy, true: forestall.HealthDegraded} {
 		p := well()
 		p.Health, p.score = forestall.Unknown, carrier("shop-1", "east", 300).Score
 		p.score.WasDegraded = degraded
@@ -157,7 +157,7 @@ func TestQuarantineMakesRoomForAPermanentStandby(t *testing.T) {
 		in.Spec.Standbys[0].When.Always, in.Places[0].Nodes[0].Used = true, used
 		in.Members = []Member{member("shop-1", "east", 0), carrier("shop-2", "west", 20)}
 		m := &in.Members[0]
-		m.Role, m.Phase, m.PhaseSince, m.Health = forestall.RoleNone, forestall.Quarantine, noon, forestall.Broken
+		m.Role, m.Phase, m.PhaseSince, m.Health = forestall.RoleNone, forestall.Quarantine, noon, forestall.HealthFailed
 		if d := Decide(in); d.Operation != want {
 			t.Errorf("%d of 4 slots used: %s", used, d.Reason)
 		}
@@ -168,7 +168,7 @@ func TestFormerSingleWriterIsNotRemovedToMakeRoom(t *testing.T) {
 	for policy, want := range map[forestall.WriterPolicy]forestall.OperationKind{forestall.Multi: forestall.Deprovision, forestall.Single: ""} {
 		in := base()
 		in.Spec.WriterPolicy, in.Status.FreshStart, in.Status.Routed, in.Members = policy, true, true, in.Members[:1]
-		in.Members[0].Role, in.Members[0].Phase, in.Members[0].Health = forestall.RoleNone, forestall.Quarantine, forestall.Broken
+		in.Members[0].Role, in.Members[0].Phase, in.Members[0].Health = forestall.RoleNone, forestall.Quarantine, forestall.HealthFailed
 		for _, p := range in.Places {
 			for i := range p.Nodes {
 				p.Nodes[i].Used = p.Nodes[i].Slots

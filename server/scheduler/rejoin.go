@@ -19,7 +19,7 @@ func (k *situation) rejoinOrder(waiting []*Member) []*Member {
 	var first, rest []*Member
 	for _, m := range slices.Concat(stale, waiting) {
 		switch {
-		case m.Role == forestall.RoleStandby && m.Health != forestall.Broken && k.running(m):
+		case m.Role == forestall.RoleStandby && m.Health != forestall.HealthFailed && k.running(m):
 			first = append(first, m)
 		case !slices.Contains(stale, m):
 			rest = append(rest, m)

@@ -43,7 +43,7 @@ func TestNewCopyIsNotPlacedBesideAnother(t *testing.T) {
 	in.Members = append(in.Members[:1], standby)
 	for i := range in.Places {
 		if p := &in.Places[i]; p.Environment.ID == "west" {
-			p.Nodes = slices.DeleteFunc(p.Nodes, func(n Site) bool { return n.ID != standby.Node })
+			p.Nodes = slices.DeleteFunc(p.Nodes, func(n NodeInfo) bool { return n.ID != standby.Node })
 		}
 	}
 	if d := Decide(in); d.Operation != "" || firstVeto(d) != "destination-capacity" {

@@ -87,7 +87,7 @@ func TestMoveMustFitCause(t *testing.T) {
 		"disk filled by other files":   {atRisk(DiskSeries, copying(10, 100)), provision, "90 GiB free"},
 		"node that reports no figures": {atRisk(DiskSeries, copying(97, 0)), provision, "checked before a move"},
 		"copy to the larger of two nodes": {atRisk(DiskSeries, copying(97, 100), func(in *Snapshot) {
-			in.Places[1].Nodes = append(in.Places[1].Nodes, Site{ID: "west-2", Slots: 4, Used: 3, Alive: true, Connected: true, DiskFree: 400 * gib})
+			in.Places[1].Nodes = append(in.Places[1].Nodes, NodeInfo{ID: "west-2", Slots: 4, Used: 3, Alive: true, Connected: true, DiskFree: 400 * gib})
 		}), provision, "on west-2"},
 		"leak, standby on the same host":   {atRisk("memory.heap", sameHost), move, "a new process starts without the growth of memory.heap"},
 		"host fault, standby on that host": {atRisk("host.memory.used", sameHost), "", "the destination is on the same host"},

@@ -51,14 +51,14 @@ func (k *situation) repairable(m *Member) bool {
 // hungStandby reports whether m is a failed instance of a service that runs, but fails its probes
 // on its own node.
 func (k *situation) hungStandby(m *Member) bool {
-	return !k.in.Spec.Capabilities().HoldsData && m.Health == forestall.Broken && k.running(m) && slices.Contains(m.Seen.FailingFrom, m.Node)
+	return !k.in.Spec.Capabilities().HoldsData && m.Health == forestall.HealthFailed && k.running(m) && slices.Contains(m.Seen.FailingFrom, m.Node)
 }
 
 // partitioned reports whether a rejoin of m should wait because its node cannot reach the
 // primary. A running standby reconnects by itself. Any other member gets one attempt, in
 // case only the probe is at fault; more would use up its tries and discard good data.
 func (k *situation) partitioned(m *Member) bool {
-	reconnects := m.Role == forestall.RoleStandby && m.Health != forestall.Broken && m.StaleSince.IsZero() && k.running(m)
+	reconnects := m.Role == forestall.RoleStandby && m.Health != forestall.HealthFailed && m.StaleSince.IsZero() && k.running(m)
 	return k.in.Spec.Capabilities().HoldsData && k.source != nil && k.seen(k.source) && slices.Contains(k.source.Seen.FailingFrom, m.Node) &&
 		(reconnects || k.failedRejoins(m) > 0)
 }
@@ -126,7 +126,7 @@ func (k *situation) inTheWay() *Member {
 		return nil
 	}
 	for _, m := range k.quar {
-		if m.Health == forestall.Broken && m.Claim == "" && k.reporting(m) && k.place(m.Environment).full() {
+		if m.Health == forestall.HealthFailed && m.Claim == "" && k.reporting(m) && k.place(m.Environment).full() {
 			return m
 		}
 	}
@@ -134,8 +134,8 @@ func (k *situation) inTheWay() *Member {
 }
 
 // full reports whether no further resource can be placed in p now.
-func (p *Place) full() bool {
-	return p.Capacity > 0 && p.Used >= p.Capacity || !slices.ContainsFunc(p.Nodes, func(n Site) bool { return n.Connected && n.Used < n.Slots })
+func (p *EnvironmentInfo) full() bool {
+	return p.Capacity > 0 && p.Used >= p.Capacity || !slices.ContainsFunc(p.Nodes, func(n NodeInfo) bool { return n.Connected && n.Used < n.Slots })
 }
 
 func (k *situation) makeRoom() proposal {

@@ -21,7 +21,7 @@ func allRunning(k *situation, p proposal) forestall.Guard {
 		m := &k.in.Members[i]
 		chosen := k.in.Asked.Source == "" || k.in.Asked.Source == m.ID
 		switch {
-		case m.Carries() && m.Health == forestall.Broken:
+		case m.IsActive() && m.Health == forestall.HealthFailed:
 			return guard(name, false, fmt.Sprintf("%s has failed", m.ID), limit, fmt.Sprintf("run forestall group restart %s --from %s first", group, m.ID))
 		case chosen && m.Role != forestall.RoleNone && m.Phase == forestall.Steady && !k.site(m).Connected:
 			return guard(name, false, fmt.Sprintf("the agent on %s, which runs %s, is not connected", m.Node, m.ID), limit, "start that agent, or restart the other resources one by one with --from")

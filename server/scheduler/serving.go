@@ -12,7 +12,9 @@ import (
 // activated. Its standbys may then hold the only usable copy.
 
 // writes reports whether a primary's own agent has confirmed that it accepts writes.
-func (s *Seen) writes() bool { return s.Running == "yes" && !s.ReadOnly && (s.Ready || s.Commits) }
+func (s *Observation) writes() bool {
+	return s.Running == "yes" && !s.ReadOnly && (s.Ready || s.Commits)
+}
 
 // starting reports whether the resource is a database's primary that is running but is not
 // confirmed to accept writes.
@@ -28,7 +30,7 @@ func (k *situation) dispensable() bool {
 	if !k.in.Spec.Capabilities().HoldsData {
 		return true
 	}
-	if m == nil || m.Health == forestall.Broken || m.Phase != forestall.Steady || !k.seen(m) || !m.Seen.writes() {
+	if m == nil || m.Health == forestall.HealthFailed || m.Phase != forestall.Steady || !k.seen(m) || !m.Seen.writes() {
 		return false
 	}
 	return m.Seen.Commits || len(m.Seen.PassingFrom) > 0 || len(m.Seen.FailingFrom) == 0
@@ -44,7 +46,7 @@ func (k *situation) leftStarting(m *Member) bool {
 // Replaceable reports whether the planner would fail over group g without approval if its
 // running restart failed now.
 func Replaceable(s fsm.State, v View, g forestall.Group, now time.Time) bool {
-	return failsOverAfterRestart(Snap(s, v, g, now))
+	return failsOverAfterRestart(NewSnapshot(s, v, g, now))
 }
 
 func failsOverAfterRestart(in Snapshot) bool {

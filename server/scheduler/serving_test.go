@@ -10,11 +10,11 @@ import (
 )
 
 // notServing lists the ways in which a running primary may fail to serve.
-var notServing = map[string]func(*Seen){
-	"loading":       func(s *Seen) { s.Ready, s.ReadyAt, s.PassingFrom = false, noon.Add(-time.Minute), nil },
-	"only listens":  func(s *Seen) { s.Ready, s.ReadyAt = false, noon.Add(-time.Minute) },
-	"not activated": func(s *Seen) { s.ReadOnly = true },
-	"probes fail":   func(s *Seen) { s.FailingFrom, s.PassingFrom = []forestall.NodeID{"east-1"}, nil },
+var notServing = map[string]func(*Observation){
+	"loading":       func(s *Observation) { s.Ready, s.ReadyAt, s.PassingFrom = false, noon.Add(-time.Minute), nil },
+	"only listens":  func(s *Observation) { s.Ready, s.ReadyAt = false, noon.Add(-time.Minute) },
+	"not activated": func(s *Observation) { s.ReadOnly = true },
+	"probes fail":   func(s *Observation) { s.FailingFrom, s.PassingFrom = []forestall.NodeID{"east-1"}, nil },
 }
 
 func redisPair() Snapshot {
@@ -87,14 +87,14 @@ func TestStandbyRejoinsWhileCommitsWaitForIt(t *testing.T) {
 }
 
 func TestPrimaryIsNotHealthyUntilItAcceptsWrites(t *testing.T) {
-	for _, health := range []forestall.Health{forestall.Broken, forestall.Unknown, forestall.Unwell, forestall.Healthy} {
+	for _, health := range []forestall.Health{forestall.HealthFailed, forestall.Unknown, forestall.HealthDegraded, forestall.Healthy} {
 		for _, name := range []string{"serving", "loading", "only listens"} {
 			p := well()
 			p.Role, p.Health, p.holdsData = forestall.RoleWriter, health, true
 			want := forestall.Healthy
 			if change := notServing[name]; change != nil {
 				change(p.seen)
-				if want = forestall.Unwell; health == forestall.Broken {
+				if want = forestall.HealthDegraded; health == forestall.HealthFailed {
 					want = health
 				}
 			}
@@ -111,7 +111,7 @@ func TestPrimaryIsNotHealthyUntilItAcceptsWrites(t *testing.T) {
 
 func TestProposedRemovalIsWithdrawnWhenThePrimaryFails(t *testing.T) {
 	op := forestall.Operation{Kind: forestall.Deprovision, Group: "shop", State: forestall.AwaitingApproval, RequestedBy: fsm.ActorPlanner, Destination: "shop-2"}
-	for health, want := range map[forestall.Health]bool{forestall.Healthy: false, forestall.Broken: true} {
+	for health, want := range map[forestall.Health]bool{forestall.Healthy: false, forestall.HealthFailed: true} {
 		p := well()
 		p.Role, p.Health, p.holdsData = forestall.RoleWriter, health, true
 		if why := stale(op, []patient{p}); strings.Contains(why, "not serving") != want {
@@ -123,8 +123,8 @@ func TestProposedRemovalIsWithdrawnWhenThePrimaryFails(t *testing.T) {
 func TestLostPrimaryPointsToItsAbsentSynchronousStandby(t *testing.T) {
 	in := synchronous(forestall.StrictSync)
 	killed(&in)
-	in.Status.Held = forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2"}}
-	in.Members[1].Health, in.Places[0].Nodes[0].Connected, in.Places[1].Nodes[0].Connected = forestall.Broken, false, false
+	in.Status.Held = forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2"}}
+	in.Members[1].Health, in.Places[0].Nodes[0].Connected, in.Places[1].Nodes[0].Connected = forestall.HealthFailed, false, false
 	if d := Decide(in); !strings.Contains(d.Reason, "synchronous standbys on west-1") {
 		t.Error(d.Reason)
 	}
@@ -165,14 +165,14 @@ func TestLoadingPrimaryIsReplacedOnlyByAnAutomaticFailover(t *testing.T) {
 		"no synchronous standby": {commitsWait, false},
 		"synchronous standby": {func(in *Snapshot) {
 			commitsWait(in)
-			in.Status.Held = forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2"}}
+			in.Status.Held = forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2"}}
 		}, true},
 	} {
 		in := redisPair()
 		in.Spec.Policy.AutonomyFor = auto
 		in.Status.Operation = &RunningOperation{ID: "op-1", Kind: forestall.Restart, State: forestall.Running, RequestedBy: fsm.ActorPlanner, Source: "shop-1", NoReturn: true}
 		primary, standby, crashed := &in.Members[0], &in.Members[1], noon.Add(-15*time.Second)
-		primary.Health, primary.HealthSince, primary.Restarts, primary.Claim = forestall.Broken, crashed, 1, "op-1"
+		primary.Health, primary.HealthSince, primary.Restarts, primary.Claim = forestall.HealthFailed, crashed, 1, "op-1"
 		notServing["loading"](primary.Seen)
 		standby.Seen.Ready, standby.Seen.ReadyAt = false, crashed
 		c.change(&in)

@@ -24,13 +24,13 @@ func (k *situation) shutdownRules() []rule {
 // mayStart reports whether the group's running operation, if any, would give way to p.
 func (k *situation) mayStart(p proposal) bool { return operation(k, p).OK }
 
-func (n Site) shuttingDown() bool { return !n.ShutdownSince.IsZero() }
+func (n NodeInfo) shuttingDown() bool { return !n.ShutdownSince.IsZero() }
 
 // leaving returns a working active instance whose host is shutting down, or nil. If node is not
 // empty, only that host counts.
 func (k *situation) leaving(node forestall.NodeID) *Member {
 	for _, m := range k.carry {
-		if m.Health != forestall.Broken && (node == "" || m.Node == node) && k.site(m).shuttingDown() && !(m.Seen != nil && m.Seen.StoppedByShutdown) {
+		if m.Health != forestall.HealthFailed && (node == "" || m.Node == node) && k.site(m).shuttingDown() && !(m.Seen != nil && m.Seen.StoppedByShutdown) {
 			return m
 		}
 	}

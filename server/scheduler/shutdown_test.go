@@ -41,8 +41,8 @@ func TestShutdownDecisions(t *testing.T) {
 		"VM, both hosts":           {[]edit{source, destination, vm, alone}, "", "destination-capacity"},
 		"VM, migration failed":     {[]edit{source, vm, attempt(Attempt{Kind: forestall.Migrate, Failures: 1, EndedAt: noon})}, forestall.Switchover, ""},
 		"stopped on the host":      {[]edit{source, killed}, forestall.Failover, ""},
-		"manual restart there":     {[]edit{source, killed, func(in *Snapshot) { in.Asked = &Asked{Kind: forestall.Restart} }}, "", "destination-capacity"},
-		"manual move there":        {[]edit{destination, func(in *Snapshot) { in.Asked = &Asked{Kind: forestall.Switchover} }}, "", "destination-capacity"},
+		"manual restart there":     {[]edit{source, killed, func(in *Snapshot) { in.Asked = &Request{Kind: forestall.Restart} }}, "", "destination-capacity"},
+		"manual move there":        {[]edit{destination, func(in *Snapshot) { in.Asked = &Request{Kind: forestall.Switchover} }}, "", "destination-capacity"},
 	} {
 		in := base()
 		in.Members[0].Score = spare("", "").Score
@@ -59,7 +59,7 @@ func TestProtectionNamesTheFencingProblem(t *testing.T) {
 	const problem = "the agent has no cgroup v2 directory"
 	in := base()
 	in.Spec.WriterPolicy, in.Members[0].Role = forestall.Single, forestall.RoleWriter
-	in.Members[0].Seen = &Seen{Running: "yes", At: noon, PassingFrom: []forestall.NodeID{"west-1"}, Unfenceable: problem}
+	in.Members[0].Seen = &Observation{Running: "yes", At: noon, PassingFrom: []forestall.NodeID{"west-1"}, Unfenceable: problem}
 	if p := protection(in); p.State != forestall.Unprotected || !strings.Contains(p.Reason, problem) {
 		t.Errorf("got %+v, want the reason %q", p, problem)
 	}

@@ -20,7 +20,7 @@ func database() Snapshot {
 func TestWhatCouldFollowTheWriterDoes(t *testing.T) {
 	before := func() Member {
 		m := spare("shop-0", "east")
-		m.Role, m.Phase, m.Health, m.Seen.Running, m.Seen.Ready = forestall.RoleNone, forestall.Quarantine, forestall.Broken, "no", false
+		m.Role, m.Phase, m.Health, m.Seen.Running, m.Seen.Ready = forestall.RoleNone, forestall.Quarantine, forestall.HealthFailed, "no", false
 		return m
 	}
 	lost := func() Member {
@@ -63,7 +63,7 @@ func TestWhatCouldFollowTheWriterDoes(t *testing.T) {
 func TestAStandbyThatLostItsWriterIsReadyForItsFailoverAndForNothingElse(t *testing.T) {
 	in := database()
 	in.Spec.Policy.OnFailure.Action = "move"
-	in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Restarts = forestall.Broken, "no", 9
+	in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Restarts = forestall.HealthFailed, "no", 9
 	in.Members[1].Seen.Ready, in.Members[1].Seen.ReadyAt = false, noon.Add(-20*time.Second)
 	if d := Decide(in); d.Operation != forestall.Failover || d.Destination != "shop-2" {
 		t.Errorf("decided %s: %s", d.Operation, d.Reason)
@@ -101,7 +101,7 @@ func synchronous(policy string) Snapshot {
 }
 
 func TestAFailoverByItselfLosesNoAcknowledgedWrite(t *testing.T) {
-	held := forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2"}}
+	held := forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2"}}
 	for name, c := range map[string]struct {
 		change func(*Snapshot)
 		want   bool
@@ -112,7 +112,7 @@ func TestAFailoverByItselfLosesNoAcknowledgedWrite(t *testing.T) {
 		}, true},
 		"nobody is known to": {func(*Snapshot) {}, false},
 		"one of two is there": {func(in *Snapshot) {
-			in.Status.Held = forestall.Synchrony{K: 1, Members: []forestall.ResourceID{"shop-2", "shop-3"}}
+			in.Status.Held = forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2", "shop-3"}}
 		}, false},
 		"nothing is waited for":         {func(in *Snapshot) { in.Spec.Postgres.Sync = 0 }, false},
 		"and the file accepts that":     {func(in *Snapshot) { in.Spec.Postgres.Sync = 0; in.Spec.Policy.AutonomyFor = auto }, true},
@@ -121,7 +121,7 @@ func TestAFailoverByItselfLosesNoAcknowledgedWrite(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			in := synchronous(forestall.StrictSync)
 			in.Spec.Policy.OnFailure.Action = "move"
-			in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Restarts = forestall.Broken, "no", 9
+			in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Restarts = forestall.HealthFailed, "no", 9
 			c.change(&in)
 			want := forestall.Failover
 			if !c.want { // its host works, and has what it acknowledged
@@ -148,7 +148,7 @@ func TestAStandbyThatLostItsWriterLongAgoDoesNotTakeItsPlaceWhileItCanBeStarted(
 		in := synchronous("")
 		in.Spec.Postgres.Sync, in.Spec.Policy.AutonomyFor, in.Spec.Policy.OnFailure.Action = 0, auto, "move"
 		m := &in.Members[0]
-		m.Health, m.HealthSince, m.Seen.Running, m.Restarts = forestall.Broken, noon.Add(-time.Second), "no", 9
+		m.Health, m.HealthSince, m.Seen.Running, m.Restarts = forestall.HealthFailed, noon.Add(-time.Second), "no", 9
 		in.Members[1].Seen.ReadyAt = m.HealthSince.Add(-behind)
 		if d := Decide(in); d.Operation != want {
 			t.Errorf("%s behind: decided %q: %s", behind, d.Operation, d.Reason)
@@ -161,14 +161,14 @@ func TestAStandbyThatFollowedOnlyTheWriterBeforeDoesNotTakeItsPlace(t *testing.T
 		in := database()
 		in.Spec.Policy.AutonomyFor = auto
 		m := &in.Members[0]
-		m.Health, m.HealthSince, m.Seen.Running, m.Seen.PassingFrom = forestall.Broken, noon, "no", nil
+		m.Health, m.HealthSince, m.Seen.Running, m.Seen.PassingFrom = forestall.HealthFailed, noon, "no", nil
 		in.Places[0].Nodes[0].Connected = false // nobody can start it there
 		in.Members[1].StaleSince = stale
 		d := Decide(in)
 		if d.Operation != want || want == "" && firstVeto(d) != "destination-ready" {
 			t.Errorf("stale since %s: decided %q: %s", stale, d.Operation, d.Reason)
 		}
-		in.Asked = &Asked{By: "ada", Reason: "what it has is enough", Kind: forestall.Failover}
+		in.Asked = &Request{By: "ada", Reason: "what it has is enough", Kind: forestall.Failover}
 		if d := Decide(in); d.Operation != forestall.Failover {
 			t.Errorf("asked for, stale since %s: decided %q: %s", stale, d.Operation, d.Reason)
 		}
@@ -178,7 +178,7 @@ func TestAStandbyThatFollowedOnlyTheWriterBeforeDoesNotTakeItsPlace(t *testing.T
 func TestWhatNobodyCanReplaceIsStartedAgainLessAndLessOften(t *testing.T) {
 	in := synchronous(forestall.StrictSync)
 	in.Spec.Policy.OnFailure.Action = "move"
-	in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Restarts = forestall.Broken, "no", 3
+	in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Restarts = forestall.HealthFailed, "no", 3
 	in.Spec.Policy.OnFailure.Restarts = 1
 	const pause = retryAfter << 2
 	for ago, want := range map[time.Duration]forestall.OperationKind{pause - time.Second: "", pause: forestall.Restart} {
@@ -193,7 +193,7 @@ var auto = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: fo
 
 func TestNoWriterIsMadeThatWouldAcknowledgeNothing(t *testing.T) {
 	ask := func(in Snapshot, hold bool) forestall.Decision {
-		in.Asked = &Asked{By: "ada", Reason: "a new kernel", Kind: forestall.Switchover}
+		in.Asked = &Request{By: "ada", Reason: "a new kernel", Kind: forestall.Switchover}
 		if hold {
 			in.Holds = []forestall.Hold{{Mode: forestall.Maintenance, Scope: forestall.ScopeNode, Name: string(in.Members[0].Node)}}
 		}
@@ -216,14 +216,14 @@ func TestAWriterThatSomebodyElseStartedFailedAndIsStartedAnew(t *testing.T) {
 	m.PhaseSince, m.HealthSince = noon.Add(-time.Minute), noon.Add(-time.Minute)
 	m.Seen.ReadOnly, m.Seen.Ready, m.Seen.PassingFrom = true, false, nil // of one that receives nothing a probe says nothing
 	p := patient{Resource: m.Resource, policy: in.Spec.Policy, score: m.Score, seen: m.Seen, now: noon}
-	if c, ok := p.assess(); !ok || c.Health != forestall.Broken {
+	if c, ok := p.assess(); !ok || c.Health != forestall.HealthFailed {
 		t.Errorf("it is %q by %s: %s", c.Health, c.Trigger, c.Reason)
 	}
 	p.PhaseSince = noon.Add(-time.Second)
-	if c, ok := p.assess(); ok && c.Health == forestall.Broken {
+	if c, ok := p.assess(); ok && c.Health == forestall.HealthFailed {
 		t.Errorf("a second after it became the writer: %s", c.Reason)
 	}
-	m.Health = forestall.Broken
+	m.Health = forestall.HealthFailed
 	p.Resource = m.Resource
 	if c, ok := p.assess(); ok {
 		t.Errorf("it fails still, and is %q: %s", c.Health, c.Reason)

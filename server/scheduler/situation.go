@@ -36,7 +36,7 @@ func look(in Snapshot) *situation {
 	for i := range in.Members {
 		m := &in.Members[i]
 		switch {
-		case m.Carries():
+		case m.IsActive():
 			k.carry = append(k.carry, m)
 		case m.Phase == forestall.Quarantine:
 			k.quar = append(k.quar, m)
@@ -44,7 +44,7 @@ func look(in Snapshot) *situation {
 			k.lost = append(k.lost, m)
 		case m.Phase == forestall.Provisioning:
 			k.coming = append(k.coming, m)
-		case m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && (m.Health == forestall.Broken || k.absent(m)):
+		case m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && (m.Health == forestall.HealthFailed || k.absent(m)):
 			k.broken = append(k.broken, m)
 		case m.Role == forestall.RoleStandby && m.Phase == forestall.Steady:
 			k.standby = append(k.standby, m)
@@ -63,9 +63,9 @@ func look(in Snapshot) *situation {
 func (k *situation) trouble(m *Member) int {
 	fresh := k.scored(m)
 	switch {
-	case m.Health == forestall.Broken && k.pauseOf(m) == forestall.PausedOnRequest: // it must not hide another failure
+	case m.Health == forestall.HealthFailed && k.pauseOf(m) == forestall.PausedOnRequest: // it must not hide another failure
 		return 3500
-	case m.Health == forestall.Broken:
+	case m.Health == forestall.HealthFailed:
 		return 4000
 	case fresh && k.suspect(m, k.pol.PreProvision):
 		return 2000 + m.Score.Permille
@@ -78,7 +78,7 @@ func (k *situation) trouble(m *Member) int {
 // restartChance orders failed instances, so that one that cannot recover does not hide one
 // that a restart would fix. Those that have crashed on a working host take turns.
 func (k *situation) restartChance(m *Member) int {
-	if m.Health != forestall.Broken || !k.gone(m) || !k.reporting(m) || k.in.Spec.Capabilities().Unmanaged {
+	if m.Health != forestall.HealthFailed || !k.gone(m) || !k.reporting(m) || k.in.Spec.Capabilities().Unmanaged {
 		return math.MinInt
 	}
 	return int(min(k.in.Now.Sub(m.RestartedAt), time.Hour) / time.Second)
@@ -166,7 +166,9 @@ func below(s *Score, pol forestall.Policy) bool {
 	return len(s.Recent) >= n && hits(s, pol.Clear, n) == 0 && s.At.Sub(s.ElevatedAt) >= pol.HoldDown.D()
 }
 
-func (k *situation) failed() bool { return k.source != nil && k.source.Health == forestall.Broken }
+func (k *situation) failed() bool {
+	return k.source != nil && k.source.Health == forestall.HealthFailed
+}
 
 // urgent: the score calls for a move, and there is somewhere to go.
 func (k *situation) urgent() bool { return k.suspect(k.source, k.pol.Activate) && len(k.standby) > 0 }
@@ -191,7 +193,7 @@ func (k *situation) readOnly(m *Member) bool {
 	return m.Role == forestall.RoleWriter && k.seen(m) && m.Seen.ReadOnly
 }
 
-func (k *situation) place(id forestall.EnvironmentID) *Place {
+func (k *situation) place(id forestall.EnvironmentID) *EnvironmentInfo {
 	for i := range k.in.Places {
 		if k.in.Places[i].Environment.ID == id {
 			return &k.in.Places[i]
@@ -200,16 +202,16 @@ func (k *situation) place(id forestall.EnvironmentID) *Place {
 	return nil
 }
 
-func (k *situation) site(m *Member) Site {
+func (k *situation) site(m *Member) NodeInfo {
 	if p := k.place(m.Environment); p != nil {
-		if i, found := slices.BinarySearchFunc(p.Nodes, m.Node, func(n Site, id forestall.NodeID) int { return cmp.Compare(n.ID, id) }); found {
+		if i, found := slices.BinarySearchFunc(p.Nodes, m.Node, func(n NodeInfo, id forestall.NodeID) int { return cmp.Compare(n.ID, id) }); found {
 			return p.Nodes[i]
 		}
-		if i := slices.IndexFunc(p.Nodes, func(n Site) bool { return n.ID == m.Node }); i >= 0 { // a caller of Decide need not sort the nodes
+		if i := slices.IndexFunc(p.Nodes, func(n NodeInfo) bool { return n.ID == m.Node }); i >= 0 { // a caller of Decide need not sort the nodes
 			return p.Nodes[i]
 		}
 	}
-	return Site{}
+	return NodeInfo{}
 }
 
 func (k *situation) attempt(kind forestall.OperationKind) Attempt {

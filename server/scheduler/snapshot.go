@@ -24,13 +24,13 @@ type Snapshot struct {
 	Status     Status                                `json:"status"`
 	Members    []Member                              `json:"members,omitempty"`  // sorted by resource ID
 	Adoptees   []Adoptee                             `json:"adoptees,omitempty"` // in the order of the spec
-	Places     []Place                               `json:"places,omitempty"`   // sorted by environment ID
+	Places     []EnvironmentInfo                     `json:"places,omitempty"`   // sorted by environment ID
 	Holds      []forestall.Hold                      `json:"holds,omitempty"`    // active pauses, maintenance and kill switches that affect the group
 	Budgets    Budgets                               `json:"budgets"`
 	Activation map[forestall.Tier]forestall.Duration `json:"activation,omitempty"` // measured provisioning time, by tier
 	Attempts   []Attempt                             `json:"attempts,omitempty"`   // sorted by operation kind
 	Streaks    []Streak                              `json:"streaks,omitempty"`    // recent runs of automatic failovers
-	Asked      *Asked                                `json:"asked,omitempty"`      // an operator's request; nil for an automatic decision
+	Asked      *Request                              `json:"asked,omitempty"`      // an operator's request; nil for an automatic decision
 	Unit       *Unit                                 `json:"unit,omitempty"`       // dependent groups; nil if there are none
 	Federation *Federation                           `json:"federation,omitempty"` // nil unless the group is cross-site
 	Sizing     *Sizing                               `json:"sizing,omitempty"`     // nil unless the group uses capacity management
@@ -56,7 +56,7 @@ type Status struct {
 	MovedAt       time.Time            `json:"moved_at,omitzero"`
 	CoolDownUntil time.Time            `json:"cool_down_until,omitzero"`
 	DrilledAt     time.Time            `json:"drilled_at,omitzero"`
-	Held          forestall.Synchrony  `json:"held,omitzero"`      // standbys that hold every acknowledged write
+	Held          forestall.SyncSet    `json:"held,omitzero"`      // standbys that hold every acknowledged write
 	Artifact      string               `json:"artifact,omitempty"` // release for new instances
 	Recovery      string               `json:"recovery,omitempty"` // cause of a state recovery that no operator has accepted yet
 	NextID        forestall.ResourceID `json:"next_id"`            // unused ID for a new resource
@@ -81,8 +81,8 @@ type RunningOperation struct {
 // nil if unknown.
 type Member struct {
 	forestall.Resource `json:"resource"`
-	Score              *Score `json:"score,omitempty"`
-	Seen               *Seen  `json:"seen,omitempty"`
+	Score              *Score       `json:"score,omitempty"`
+	Seen               *Observation `json:"seen,omitempty"`
 	// RestartedAt is when its last restart in place ended, or zero.
 	RestartedAt time.Time `json:"restarted_at,omitzero"`
 	// OnDemand is true if a prediction provisioned it within policy.drill_age, and the group's latest
@@ -90,20 +90,20 @@ type Member struct {
 	OnDemand bool `json:"on_demand,omitempty"`
 }
 
-// Place is an environment that the group uses or may use.
-type Place struct {
+// EnvironmentInfo is an environment that the group uses or may use.
+type EnvironmentInfo struct {
 	forestall.Environment `json:"environment"`
-	Storm                 bool    `json:"storm"`
-	Used                  int     `json:"used"` // number of resources of all groups in the environment
-	Nodes                 []Site  `json:"nodes,omitempty"`
-	Supply                *Supply `json:"supply,omitempty"` // nil without a provider or a spend limit
-	Omitted               Omitted `json:"omitted,omitzero"`
-	Evacuated             bool    `json:"evacuated,omitempty"` // see fsm.State.Evacuated
-	Survivors             int     `json:"survivors,omitempty"` // hosts that report; set only with failover: approve
+	Storm                 bool       `json:"storm"`
+	Used                  int        `json:"used"` // number of resources of all groups in the environment
+	Nodes                 []NodeInfo `json:"nodes,omitempty"`
+	Supply                *Supply    `json:"supply,omitempty"` // nil without a provider or a spend limit
+	Omitted               Omitted    `json:"omitted,omitzero"`
+	Evacuated             bool       `json:"evacuated,omitempty"` // see fsm.State.Evacuated
+	Survivors             int        `json:"survivors,omitempty"` // hosts that report; set only with failover: approve
 }
 
-// Site is a node in a Place.
-type Site struct {
+// NodeInfo is a node in a Place.
+type NodeInfo struct {
 	ID        forestall.NodeID `json:"id"`
 	Slots     int              `json:"slots"`
 	Used      int              `json:"used"`
@@ -168,9 +168,9 @@ type census struct {
 	storms  map[forestall.EnvironmentID]bool
 	holds   []forestall.Hold
 	units   map[forestall.GroupID][]forestall.GroupID
-	kins    map[forestall.GroupID]*Kin
-	places  map[forestall.EnvironmentID]Place // as far as they were looked at
-	asked   bool                              // by a person
+	kins    map[forestall.GroupID]*RelatedGroup
+	places  map[forestall.EnvironmentID]EnvironmentInfo // as far as they were looked at
+	asked   bool                                        // by a person
 }
 
 func count(s fsm.State, v View, now time.Time) *census {
@@ -178,7 +178,7 @@ func count(s fsm.State, v View, now time.Time) *census {
 		state: s, view: v, now: now.UTC().Round(0),
 		budgets: Budgets{PredictiveIn: map[forestall.EnvironmentID]int{}, DrillsIn: map[forestall.EnvironmentID]int{}},
 		inEnv:   map[forestall.EnvironmentID]int{}, onNode: map[forestall.NodeID]int{}, starts: map[forestall.NodeID]int{},
-		storms: map[forestall.EnvironmentID]bool{}, units: s.Units(), kins: map[forestall.GroupID]*Kin{}, places: map[forestall.EnvironmentID]Place{},
+		storms: map[forestall.EnvironmentID]bool{}, units: s.Units(), kins: map[forestall.GroupID]*RelatedGroup{}, places: map[forestall.EnvironmentID]EnvironmentInfo{},
 	}
 	c.budgets.Fleet = s.FleetSize()
 	for _, op := range s.RunningOperations() {
@@ -209,7 +209,7 @@ func (c *census) spend(op forestall.Operation) {
 	if r, ok := c.state.Resource(op.Destination); ok && op.Kind == forestall.Drill {
 		c.budgets.DrillsIn[r.Environment]++
 	}
-	switch fsm.Draws(op) {
+	switch fsm.BudgetFor(op) {
 	case fsm.PredictiveBudget:
 		c.budgets.Predictive++
 		c.budgets.PredictiveIn[c.state.Domain(op)]++
@@ -237,13 +237,13 @@ func (c *census) take(d forestall.Decision) {
 	}
 }
 
-// Snap returns the input of Decide for group g.
-func Snap(s fsm.State, v View, g forestall.Group, now time.Time) Snapshot {
+// NewSnapshot returns the input of Decide for group g.
+func NewSnapshot(s fsm.State, v View, g forestall.Group, now time.Time) Snapshot {
 	return count(s, v, now).snap(g)
 }
 
-// Ask is like Snap for an operator's request.
-func Ask(s fsm.State, v View, g forestall.Group, now time.Time, a Asked) Snapshot {
+// NewRequestSnapshot is like Snap for an operator's request.
+func NewRequestSnapshot(s fsm.State, v View, g forestall.Group, now time.Time, a Request) Snapshot {
 	c := count(s, v, now)
 	c.asked = true
 	in := c.snap(g, a.Environment)
@@ -345,16 +345,16 @@ func (c *census) member(r forestall.Resource) Member {
 }
 
 // place is looked at once for all groups, until one takes a slot there.
-func (c *census) place(e forestall.Environment) Place {
+func (c *census) place(e forestall.Environment) EnvironmentInfo {
 	if p, ok := c.places[e.ID]; ok {
 		return p
 	}
-	p := Place{Environment: e, Storm: c.storms[e.ID], Used: c.state.ResourceCount(e.ID) + c.inEnv[e.ID]}
+	p := EnvironmentInfo{Environment: e, Storm: c.storms[e.ID], Used: c.state.ResourceCount(e.ID) + c.inEnv[e.ID]}
 	nodes := c.state.Occupancy(e.ID)
 	p.Nodes = slices.Grow(p.Nodes, len(nodes))
 	for _, n := range nodes {
 		seen := c.view.Nodes[n.Node]
-		p.Nodes = append(p.Nodes, Site{ID: n.Node, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Starting: c.starts[n.Node], Fence: seen.Fence, Risk: placementRisk(seen.Risk), DiskFree: seen.DiskFree})
+		p.Nodes = append(p.Nodes, NodeInfo{ID: n.Node, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Starting: c.starts[n.Node], Fence: seen.Fence, Risk: placementRisk(seen.Risk), DiskFree: seen.DiskFree})
 		if site := &p.Nodes[len(p.Nodes)-1]; seen.Connected && !seen.ShutdownSince.IsZero() {
 			site.ShutdownSince, site.HandsOver = encodable(seen.ShutdownSince), c.state.Has(fsm.ShutdownHandOver)
 		}
@@ -463,9 +463,9 @@ func (in *Snapshot) concerns(h forestall.Hold) bool {
 	case forestall.ScopeResource:
 		return slices.ContainsFunc(in.Members, func(m Member) bool { return h.Name == string(m.Resource.ID) })
 	}
-	return slices.ContainsFunc(in.Places, func(p Place) bool {
+	return slices.ContainsFunc(in.Places, func(p EnvironmentInfo) bool {
 		return h.Scope == forestall.ScopeEnvironment && h.Name == string(p.Environment.ID) ||
-			h.Scope == forestall.ScopeNode && slices.ContainsFunc(p.Nodes, func(n Site) bool { return h.Name == string(n.ID) })
+			h.Scope == forestall.ScopeNode && slices.ContainsFunc(p.Nodes, func(n NodeInfo) bool { return h.Name == string(n.ID) })
 	})
 }
 

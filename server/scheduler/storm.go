@@ -46,11 +46,11 @@ func (t *stormTally) add(r *forestall.Resource, storm forestall.Storm, now time.
 	t.total++
 	recent, active := now.Sub(r.HealthSince) < stormWindow, !storm.Since.IsZero()
 	switch {
-	case r.Health == forestall.Broken && recent:
+	case r.Health == forestall.HealthFailed && recent:
 		t.failed++
-	case r.Health == forestall.Unwell && strings.HasPrefix(r.Reason, nearsLimit):
+	case r.Health == forestall.HealthDegraded && strings.HasPrefix(r.Reason, nearsLimit):
 		return
-	case r.Health == forestall.Unwell && (recent || active && storm.Since.Sub(r.HealthSince) < stormWindow):
+	case r.Health == forestall.HealthDegraded && (recent || active && storm.Since.Sub(r.HealthSince) < stormWindow):
 		t.degraded++
 	case r.Health == forestall.Healthy && recent && active && r.HealthSince.After(storm.Since) && r.HealthSince.After(r.PhaseSince):
 		t.recovered++
@@ -81,7 +81,7 @@ func stormCommands(s fsm.State, changes []fsm.Transition, holds []forestall.Hold
 		if t.Health != "" {
 			next[r.ID] = t
 		}
-		if _, active := storms[r.Environment]; !active && (t.Health == forestall.Unwell || t.Health == forestall.Broken) {
+		if _, active := storms[r.Environment]; !active && (t.Health == forestall.HealthDegraded || t.Health == forestall.HealthFailed) {
 			tallies[r.Environment] = &stormTally{hosts: map[forestall.NodeID]bool{}}
 		}
 	}
@@ -100,7 +100,7 @@ func stormCommands(s fsm.State, changes []fsm.Transition, holds []forestall.Hold
 		if change, changed := next[r.ID]; changed {
 			r.Health, r.HealthSince, r.Reason = change.Health, now, change.Reason
 		}
-		if r.Role == forestall.RoleStandby && r.Health == forestall.Unwell && primaryUnhealthy(s, r.Group, next) {
+		if r.Role == forestall.RoleStandby && r.Health == forestall.HealthDegraded && primaryUnhealthy(s, r.Group, next) {
 			t.total++ // one unreachable host also degrades the standbys that replicate from it
 			continue
 		}
@@ -141,7 +141,7 @@ func stormsInTheWay(s fsm.State, changes []fsm.Transition) (out []fsm.Command) {
 	for _, storm := range s.Storms() {
 		if slices.ContainsFunc(changes, func(t fsm.Transition) bool {
 			r, _ := s.Resource(t.Resource)
-			return t.Trigger == fsm.T7 && !t.Hard && r.Environment == storm.Environment
+			return t.Trigger == fsm.TriggerFail && !t.Hard && r.Environment == storm.Environment
 		}) {
 			out = append(out, fsm.ClearStorm{Environment: storm.Environment, Actor: fsm.ActorLeader, Reason: "failed resources must be replaced"})
 		}

@@ -131,7 +131,7 @@ func TestStormModeYieldsToFailuresBeforeTheFeatureVersionIsRaised(t *testing.T) 
 	w.wantStorm(true, "after the first failing probes")
 	w.play("tick 3\n")
 	for r := range w.s.Resources() {
-		if r.Health != forestall.Broken {
+		if r.Health != forestall.HealthFailed {
 			t.Errorf("%s is %s\n%s", r.ID, r.Health, w.out.String())
 		}
 	}
@@ -145,7 +145,7 @@ func TestPriorityDecidesWhoGetsTheLastSlot(t *testing.T) {
 	b, _ := w.s.Group("b")
 	b.Spec.Priority = 1
 	w.must(fsm.PutNode{Node: node}, fsm.PutGroup{Spec: b.Spec})
-	w.v.Nodes["east-1"] = NodeSeen{}
+	w.v.Nodes["east-1"] = NodeObservation{}
 	w.play("see a-1 running=unknown failing=west-1,west-2\nsee b-1 running=unknown failing=west-1,west-2\ntick 3\n")
 	if got := w.running(forestall.PreProvision); len(got) != 1 || got[0] != "b" {
 		t.Errorf("replaced: %v\n%s", got, w.out.String())

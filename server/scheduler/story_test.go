@@ -74,14 +74,14 @@ type world struct {
 // sight is what is seen of a resource each second until told otherwise.
 type sight struct {
 	score Score
-	seen  Seen
+	seen  Observation
 	since time.Time // probes fail since
 }
 
 func newWorld(t testing.TB) *world {
 	w := &world{
 		t: t, s: fsm.New(), now: noon, sights: map[forestall.ResourceID]*sight{}, last: map[forestall.GroupID]forestall.Decision{},
-		v: View{Scores: map[forestall.ResourceID]Score{}, Seen: map[forestall.ResourceID]Seen{}, Nodes: map[forestall.NodeID]NodeSeen{}, Activation: map[forestall.Tier]time.Duration{}, Since: noon.Add(-time.Hour)},
+		v: View{Scores: map[forestall.ResourceID]Score{}, Seen: map[forestall.ResourceID]Observation{}, Nodes: map[forestall.NodeID]NodeObservation{}, Activation: map[forestall.Tier]time.Duration{}, Since: noon.Add(-time.Hour)},
 	}
 	w.must(fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
 	for _, env := range []forestall.EnvironmentID{"east", "west"} {
@@ -96,7 +96,7 @@ func (w *world) environment(env forestall.EnvironmentID) {
 	for _, n := range []string{"1", "2"} {
 		id := forestall.NodeID(string(env) + "-" + n)
 		w.must(fsm.PutNode{Node: forestall.Node{ID: id, Environment: env, Address: "127.0.0.1", Slots: 4, InstanceID: string(id), JoinedAt: noon}})
-		w.v.Nodes[id] = NodeSeen{Alive: true, Connected: true}
+		w.v.Nodes[id] = NodeObservation{Alive: true, Connected: true}
 	}
 }
 
@@ -145,7 +145,7 @@ func (w *world) step(verb string, args []string) {
 	case "silent":
 		delete(w.sights, forestall.ResourceID(args[0]))
 	case "node":
-		w.v.Nodes[forestall.NodeID(args[0])] = NodeSeen{Alive: args[1] == "up", Connected: args[1] == "up"}
+		w.v.Nodes[forestall.NodeID(args[0])] = NodeObservation{Alive: args[1] == "up", Connected: args[1] == "up"}
 	case "activation":
 		w.v.Activation[forestall.Tier(args[0])] = w.duration(args[1])
 	case "tick":
@@ -274,7 +274,7 @@ func (w *world) carrier(id forestall.ResourceID, node forestall.NodeID) {
 func (w *world) see(id forestall.ResourceID, args []string) {
 	s := w.sights[id]
 	if s == nil {
-		s = &sight{score: Score{Signals: 2, Model: "told/1", Confident: 1000}, seen: Seen{Running: "yes", Ready: true, PassingFrom: []forestall.NodeID{"east-1", "west-1"}}}
+		s = &sight{score: Score{Signals: 2, Model: "told/1", Confident: 1000}, seen: Observation{Running: "yes", Ready: true, PassingFrom: []forestall.NodeID{"east-1", "west-1"}}}
 		w.sights[id] = s
 	}
 	for _, a := range args {
@@ -372,7 +372,7 @@ func (w *world) operate(verb string, of forestall.GroupID) {
 		verb := verb
 		src, _ := w.s.Resource(op.Source)
 		dst, placed := w.s.Resource(op.Destination)
-		if verb == "done" && op.State == forestall.Running && placed && op.Kind != forestall.Deprovision && (dst.Health != forestall.Healthy || op.Kind != forestall.Failover && src.Health == forestall.Broken) {
+		if verb == "done" && op.State == forestall.Running && placed && op.Kind != forestall.Deprovision && (dst.Health != forestall.Healthy || op.Kind != forestall.Failover && src.Health == forestall.HealthFailed) {
 			verb = "fail" // as its saga would
 		}
 		switch {
@@ -407,23 +407,23 @@ func (w *world) carryOut(op forestall.Operation) {
 		w.see(op.Destination, nil)
 	case forestall.Switchover, forestall.Failback:
 		w.serve(op, op.Destination)
-		w.must(order(op.Source, fsm.T8, "", forestall.Draining))
-		w.must(order(op.Source, fsm.T9, "", forestall.Fencing))
-		w.must(order(op.Source, fsm.T10, forestall.RoleNone, forestall.Quarantine))
+		w.must(order(op.Source, fsm.TriggerDrain, "", forestall.Draining))
+		w.must(order(op.Source, fsm.TriggerFence, "", forestall.Fencing))
+		w.must(order(op.Source, fsm.TriggerQuarantine, forestall.RoleNone, forestall.Quarantine))
 	case forestall.Failover:
-		w.must(order(op.Source, fsm.T13, "", forestall.Fencing))
-		w.must(order(op.Source, fsm.T10, forestall.RoleNone, forestall.Quarantine))
+		w.must(order(op.Source, fsm.TriggerFenceFailed, "", forestall.Fencing))
+		w.must(order(op.Source, fsm.TriggerQuarantine, forestall.RoleNone, forestall.Quarantine))
 		w.serve(op, op.Destination)
 	case forestall.Drill:
 		end.Moved, end.Drilled = false, true
 	case forestall.Restart:
-		t := order(op.Source, fsm.T17, "", "")
+		t := order(op.Source, fsm.TriggerRecover, "", "")
 		t.Health = forestall.Healthy
 		w.must(t)
 		w.sights[op.Source].seen.Running = "yes"
 		end.Moved = false
 	case forestall.Deprovision:
-		w.must(order(op.Destination, fsm.T15, forestall.RoleNone, forestall.Retiring))
+		w.must(order(op.Destination, fsm.TriggerRetire, forestall.RoleNone, forestall.Retiring))
 		w.must(fsm.RemoveResource{Resource: op.Destination, Operation: op.ID})
 		delete(w.sights, op.Destination)
 		end.Moved = false
@@ -436,7 +436,7 @@ func (w *world) provision(op forestall.Operation) {
 	g, _ := w.s.Group(op.Group)
 	w.must(fsm.AddResource{Claim: op.ID, Resource: forestall.Resource{ID: op.Destination, Group: op.Group, Node: op.Node, Tier: op.Tier}})
 	w.must(fsm.Transition{
-		Resource: op.Destination, Trigger: fsm.T2, Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady,
+		Resource: op.Destination, Trigger: fsm.TriggerReady, Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady,
 		Tier: op.Tier, Address: "127.0.0.1:1", ReadyAt: w.now, Operation: op.ID, Epoch: g.Epoch,
 	})
 }
@@ -450,8 +450,8 @@ func (w *world) serve(op forestall.Operation, id forestall.ResourceID) {
 		proof, role = fsm.ProofGone, forestall.RoleWriter
 	}
 	w.must(fsm.CommitEpoch{Operation: op.ID, Epoch: epoch, Proof: proof})
-	w.must(fsm.Transition{Resource: id, Trigger: fsm.T11, Phase: forestall.Activating, Operation: op.ID, Epoch: epoch, Proof: proof, ReadyAt: w.now})
-	w.must(fsm.Transition{Resource: id, Trigger: fsm.T11, Role: role, Health: forestall.Healthy, Phase: forestall.Steady, Operation: op.ID, Epoch: epoch, Proof: proof})
+	w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerActivate, Phase: forestall.Activating, Operation: op.ID, Epoch: epoch, Proof: proof, ReadyAt: w.now})
+	w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerActivate, Role: role, Health: forestall.Healthy, Phase: forestall.Steady, Operation: op.ID, Epoch: epoch, Proof: proof})
 	all := slices.Clone(g.Route.Endpoints)
 	if op.Kind != forestall.PreProvision {
 		all = nil

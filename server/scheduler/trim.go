@@ -25,7 +25,7 @@ type Omitted struct {
 // the size of a decision does not grow with the fleet. It returns the whole snapshot
 // unless the smaller one leads to the same decision.
 func (d Draft) trimmed() Snapshot {
-	if !slices.ContainsFunc(d.in.Places, func(p Place) bool { return len(p.Nodes) > maxStoredNodes && p.Omitted.Nodes == 0 }) {
+	if !slices.ContainsFunc(d.in.Places, func(p EnvironmentInfo) bool { return len(p.Nodes) > maxStoredNodes && p.Omitted.Nodes == 0 }) {
 		return d.in
 	}
 	in := d.in
@@ -53,7 +53,7 @@ func (d Draft) trimmed() Snapshot {
 	return in
 }
 
-func (p Place) only(keep map[forestall.NodeID]bool) Place {
+func (p EnvironmentInfo) only(keep map[forestall.NodeID]bool) EnvironmentInfo {
 	all := p.Nodes
 	p.Nodes = nil
 	for _, n := range all {
@@ -69,7 +69,7 @@ func (p Place) only(keep map[forestall.NodeID]bool) Place {
 
 // eligible describes how many of the nodes can take a resource. The number is exact only
 // for an environment that is never trimmed.
-func (p Place) eligible(n int) string {
+func (p EnvironmentInfo) eligible(n int) string {
 	total := len(p.Nodes) + p.Omitted.Nodes
 	if n > 0 && total > maxStoredNodes {
 		return "1 or more of " + strconv.Itoa(total)

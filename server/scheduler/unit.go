@@ -16,12 +16,12 @@ import (
 // depends_on.
 type Unit struct {
 	Move   *forestall.UnitMove `json:"move,omitempty"`   // the joint move in progress, or nil
-	Before []Kin               `json:"before,omitempty"` // groups that move before this one, in order
-	After  []Kin               `json:"after,omitempty"`  // groups that move after this one, in order
+	Before []RelatedGroup      `json:"before,omitempty"` // groups that move before this one, in order
+	After  []RelatedGroup      `json:"after,omitempty"`  // groups that move after this one, in order
 }
 
-// Kin describes another group of a Unit, evaluated without regard to its dependencies.
-type Kin struct {
+// RelatedGroup describes another group of a Unit, evaluated without regard to its dependencies.
+type RelatedGroup struct {
 	Group  forestall.GroupID       `json:"group"`
 	At     forestall.EnvironmentID `json:"at,omitempty"`     // environment in which it is active
 	Moves  string                  `json:"moves,omitempty"`  // description of the operation that is moving it
@@ -37,7 +37,7 @@ type Kin struct {
 }
 
 // apart reports that its work is carried elsewhere than in env: fsm.State.Apart.
-func (o Kin) apart(env forestall.EnvironmentID) bool { return o.At != "" && o.At != env }
+func (o RelatedGroup) apart(env forestall.EnvironmentID) bool { return o.At != "" && o.At != env }
 
 // unit is nil for a group that moves by itself.
 func (c *census) unit(g forestall.Group) *Unit {
@@ -59,13 +59,13 @@ func (c *census) unit(g forestall.Group) *Unit {
 }
 
 // kin is looked at once for all groups of its unit.
-func (c *census) kin(id forestall.GroupID) *Kin {
+func (c *census) kin(id forestall.GroupID) *RelatedGroup {
 	if c.kins[id] != nil {
 		return c.kins[id]
 	}
 	g, _ := c.state.Group(id)
 	k := look(c.alone(g))
-	out := &Kin{Group: id, At: c.state.WhereIs(id), FailingOver: k.failingOver(), Autonomy: k.autonomy(proposal{kind: forestall.Switchover})}
+	out := &RelatedGroup{Group: id, At: c.state.ActiveEnvironment(id), FailingOver: k.failingOver(), Autonomy: k.autonomy(proposal{kind: forestall.Switchover})}
 	if op := k.in.Status.Operation; op != nil && op.State != forestall.AwaitingApproval && moves(op.Kind) {
 		out.Moves = string(op.ID)
 	}
@@ -131,13 +131,13 @@ func (k *situation) follow() proposal {
 
 // leaver is a group of the unit that would move elsewhere by itself, for whose
 // sake this one has something to do: to go before it, or to have a standby there.
-func (k *situation) leaver() *Kin {
+func (k *situation) leaver() *RelatedGroup {
 	u := k.in.Unit
 	if u == nil || u.Move != nil || k.urgent() {
 		return nil
 	}
-	return k.kin(func(o Kin) bool {
-		first := !slices.ContainsFunc(u.Before, func(b Kin) bool { return b.apart(o.Leaves) })
+	return k.kin(func(o RelatedGroup) bool {
+		first := !slices.ContainsFunc(u.Before, func(b RelatedGroup) bool { return b.apart(o.Leaves) })
 		return o.Leaves != "" && o.Leaves != k.source.Environment && (first || len(k.at(o.Leaves)) == 0)
 	})
 }
@@ -174,11 +174,11 @@ func (k *situation) toward(env forestall.EnvironmentID, sake forestall.GroupID, 
 }
 
 // endangered is a group of the unit that may have to leave soon.
-func (k *situation) endangered() *Kin {
+func (k *situation) endangered() *RelatedGroup {
 	if k.in.Unit == nil {
 		return nil
 	}
-	return k.kin(func(o Kin) bool { return o.Risk != "" && !o.Failed })
+	return k.kin(func(o RelatedGroup) bool { return o.Risk != "" && !o.Failed })
 }
 
 // unprepared: another of the unit may have to leave, and this one has no standby
@@ -196,8 +196,8 @@ func (k *situation) prepareAlong() proposal {
 	}
 }
 
-func (k *situation) kin(is func(Kin) bool) *Kin {
-	for _, all := range [][]Kin{k.in.Unit.Before, k.in.Unit.After} {
+func (k *situation) kin(is func(RelatedGroup) bool) *RelatedGroup {
+	for _, all := range [][]RelatedGroup{k.in.Unit.Before, k.in.Unit.After} {
 		if i := slices.IndexFunc(all, is); i >= 0 {
 			return &all[i]
 		}
@@ -231,7 +231,7 @@ func together(k *situation, p proposal) forestall.Guard {
 		before, after = slices.Clone(after), before
 		slices.Reverse(before)
 	}
-	if o := k.kin(func(o Kin) bool { return o.Moves != "" }); o != nil {
+	if o := k.kin(func(o RelatedGroup) bool { return o.Moves != "" }); o != nil {
 		return veto("wait for the end of "+o.Moves, "%s is moving", o.Group)
 	}
 	for _, o := range before {
@@ -243,7 +243,7 @@ func together(k *situation, p proposal) forestall.Guard {
 			return veto(lifts, "%s must move to %s first", o.Group, to)
 		}
 	}
-	if o := k.kin(func(o Kin) bool { return o.At == to && o.Risk != "" }); back && o != nil {
+	if o := k.kin(func(o RelatedGroup) bool { return o.At == to && o.Risk != "" }); back && o != nil {
 		return veto("wait until it recovers", "%s is at risk in that environment: %s", o.Group, o.Risk)
 	}
 	if !k.begins(p) {

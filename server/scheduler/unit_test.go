@@ -27,7 +27,7 @@ func TestAUnitMeetsWhateverHappensToItsGroups(t *testing.T) {
 		for range rapid.IntRange(1, 2).Draw(rt, "rounds") {
 			g := rapid.SampledFrom(groups).Draw(rt, "group")
 			for _, r := range w.s.ResourcesOf(g) {
-				if r.Carries() {
+				if r.IsActive() {
 					w.see(r.ID, rapid.SampledFrom([][]string{{"score=90", "cause=host"}, {"running=no"}, {"score=5", "running=yes"}, {"failing=east-1,west-1"}}).Draw(rt, "fate"))
 				}
 			}
@@ -39,7 +39,7 @@ func TestAUnitMeetsWhateverHappensToItsGroups(t *testing.T) {
 		met := func() bool {
 			return !slices.ContainsFunc(groups, func(g forestall.GroupID) bool {
 				group, _ := w.s.Group(g)
-				return group.UnitMove != nil || w.s.WhereIs(g) == "" || w.s.WhereIs(g) != w.s.WhereIs("db")
+				return group.UnitMove != nil || w.s.ActiveEnvironment(g) == "" || w.s.ActiveEnvironment(g) != w.s.ActiveEnvironment("db")
 			})
 		}
 		if !met() {

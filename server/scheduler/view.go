@@ -21,9 +21,9 @@ type View struct {
 	// Scores holds each resource's current and recent Failure Scores.
 	Scores map[forestall.ResourceID]Score
 	// Seen holds what each resource's agent and all probing nodes report.
-	Seen map[forestall.ResourceID]Seen
+	Seen map[forestall.ResourceID]Observation
 	// Nodes holds the liveness of each node.
-	Nodes map[forestall.NodeID]NodeSeen
+	Nodes map[forestall.NodeID]NodeObservation
 	// Activation is the average measured time to provision a standby, by tier. It is zero
 	// if unknown.
 	Activation map[forestall.Tier]time.Duration
@@ -87,8 +87,8 @@ type Inputs struct {
 // MaxInputs is the maximum size of Inputs.Signals. The strongest signals are kept.
 const MaxInputs = 32
 
-// Seen holds the observations of a resource other than its score.
-type Seen struct {
+// Observation holds the observations of a resource other than its score.
+type Observation struct {
 	// Running and Ready are reported by the resource's own agent. When that report expires
 	// they become "unknown" and false, even if probes keep At current.
 	Running string    `json:"running"` // yes, no, unknown
@@ -149,8 +149,8 @@ type Seen struct {
 	At    time.Time `json:"at"` // time of the newest observation; zero if there is none
 }
 
-// NodeSeen holds the leader's observations of a node.
-type NodeSeen struct {
+// NodeObservation holds the leader's observations of a node.
+type NodeObservation struct {
 	Risk      int       `json:"risk,omitempty"` // node score in percent
 	Alive     bool      `json:"alive"`          // alive according to gossip, or connected
 	Connected bool      `json:"connected"`      // its agent is reporting to the leader

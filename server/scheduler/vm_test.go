@@ -15,8 +15,8 @@ func TestVMDecisions(t *testing.T) {
 		in.Members[0].Role = forestall.RoleWriter
 	}
 	hung := func(in *Snapshot) {
-		in.Members[0].Health = forestall.Broken
-		in.Members[0].Seen = &Seen{Running: "yes", At: noon, FailingFrom: []forestall.NodeID{"west-1"}}
+		in.Members[0].Health = forestall.HealthFailed
+		in.Members[0].Seen = &Observation{Running: "yes", At: noon, FailingFrom: []forestall.NodeID{"west-1"}}
 	}
 	lost := func(in *Snapshot) {
 		hung(in)
@@ -32,7 +32,7 @@ func TestVMDecisions(t *testing.T) {
 		}
 	}
 	fence := func(in *Snapshot) { in.Places[0].Nodes[0].Fence = "fence_ipmilan" }
-	ask := func(a Asked) edit { return func(in *Snapshot) { in.Asked = &a } }
+	ask := func(a Request) edit { return func(in *Snapshot) { in.Asked = &a } }
 	for name, c := range map[string]struct {
 		edits []edit
 		want  forestall.OperationKind
@@ -59,10 +59,10 @@ func TestVMDecisions(t *testing.T) {
 		"lost host, no fence":           {[]edit{single, lost}, "", "writer-policy"},
 		"lost host, local disks":        {[]edit{single, lost, fence, func(in *Snapshot) { in.Spec.Libvirt.Storage = forestall.StorageLocal }}, "", "movable"},
 		"lost host, moved with virsh":   {[]edit{single, lost, fence, func(in *Snapshot) { in.Members[0].VM.Definition = "" }}, "", "movable"},
-		"manual failover without proof": {[]edit{single, lost, ask(Asked{Kind: forestall.Failover})}, "", "writer-policy"},
-		"manual failover, powered off":  {[]edit{single, lost, ask(Asked{Kind: forestall.Failover, PoweredOff: "east-1"})}, forestall.Failover, ""},
-		"manual switchover":             {[]edit{single, ask(Asked{Kind: forestall.Switchover})}, forestall.Migrate, ""},
-		"unknown node":                  {[]edit{single, ask(Asked{Kind: forestall.Migrate, Node: "north-1"})}, "", "destination-capacity"},
+		"manual failover without proof": {[]edit{single, lost, ask(Request{Kind: forestall.Failover})}, "", "writer-policy"},
+		"manual failover, powered off":  {[]edit{single, lost, ask(Request{Kind: forestall.Failover, PoweredOff: "east-1"})}, forestall.Failover, ""},
+		"manual switchover":             {[]edit{single, ask(Request{Kind: forestall.Switchover})}, forestall.Migrate, ""},
+		"unknown node":                  {[]edit{single, ask(Request{Kind: forestall.Migrate, Node: "north-1"})}, "", "destination-capacity"},
 		"failback": {[]edit{single, func(in *Snapshot) {
 			in.Members[0].Score, in.Spec.Home, in.Status.MovedAt = spare("", "").Score, "west", noon.Add(-2*time.Hour)
 		}}, forestall.Migrate, ""},

@@ -12,7 +12,7 @@ import (
 func crashedRedis(appendOnly string) Snapshot {
 	in := database()
 	in.Spec.Driver, in.Spec.Redis = "redis", &forestall.RedisSpec{Settings: map[string]string{"AppendOnly": appendOnly, "save": "60 1"}}
-	in.Members[0].Health, in.Members[0].HealthSince, in.Members[0].Seen.Running = forestall.Broken, noon, "no"
+	in.Members[0].Health, in.Members[0].HealthSince, in.Members[0].Seen.Running = forestall.HealthFailed, noon, "no"
 	in.Members[0].Seen.PassingFrom = nil
 	return in
 }
@@ -23,7 +23,7 @@ func TestCrashedMemoryOnlyPrimaryIsNotRestartedBesideItsStandby(t *testing.T) {
 			in.Spec.Policy.Autonomy, in.Spec.Policy.AutonomyFor = all, map[forestall.OperationKind]forestall.Autonomy{kind: forestall.Auto}
 		}
 	}
-	manual := func(in *Snapshot) { in.Asked = &Asked{By: "alice", Kind: forestall.Restart} }
+	manual := func(in *Snapshot) { in.Asked = &Request{By: "alice", Kind: forestall.Restart} }
 	for name, c := range map[string]struct {
 		change func(*Snapshot)
 		want   forestall.OperationKind

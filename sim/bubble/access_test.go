@@ -101,7 +101,7 @@ func TestEveryRPCAgainstEveryRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		callers := []*client.Client{nil, newUser(c, "former", forestall.RoleBinding{Role: "admin"})}
-		for _, role := range forestall.Accesses {
+		for _, role := range forestall.UserRoles {
 			callers = append(callers, newUser(c, "a-"+role, forestall.RoleBinding{Role: role}))
 		}
 		Call(c, c.API.RevokeToken, &pb.RevokeTokenRequest{Id: "former"})

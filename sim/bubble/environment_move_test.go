@@ -458,7 +458,7 @@ func TestEnvironmentMoveHonorsScopeAndApproval(t *testing.T) {
 		}
 		Call(c, c.API.Security.ReviewApproval, &pb.ReviewApprovalRequest{Id: id, Approve: true, Reason: "test"})
 		Call(c, east.Moves().StartEnvironmentMove, moveRequest(forestall.Failover))
-		c.Until(time.Minute, "the move", func() bool { return c.State().WhereIs("shop") == "west" })
+		c.Until(time.Minute, "the move", func() bool { return c.State().ActiveEnvironment("shop") == "west" })
 		latest := &pb.GetEnvironmentMoveRequest{Environment: "east", Id: "latest"}
 		if own, hidden := Call(c, east.Moves().GetEnvironmentMove, latest), Call(c, other.Moves().GetEnvironmentMove, latest); len(own.GetMove().GetGroups()) != 1 || len(hidden.GetMove().GetGroups()) != 0 {
 			t.Errorf("the operator sees %v, and the viewer of another group %v", own, hidden)
@@ -500,7 +500,7 @@ func TestEnvironmentMoveCoversCrossSiteGroups(t *testing.T) {
 		s.until(2*time.Minute, "the alert in west", func() bool {
 			return slices.ContainsFunc(s.west.State().Alerts(), func(a forestall.Alert) bool { return strings.HasSuffix(a.Summary, "environment failover east.apps") })
 		})
-		if at := s.state().WhereIs("shared"); at != "east.apps" {
+		if at := s.state().ActiveEnvironment("shared"); at != "east.apps" {
 			t.Fatalf("shared moved to %s without approval", at)
 		}
 		wantGroup(t, run(s.west, "east.apps", forestall.Failover), "shared", "moved failover", "west-2")

@@ -289,7 +289,7 @@ func (s *sites) services(always bool, on []forestall.GroupID, ids ...forestall.G
 func (s *sites) untilIn(e forestall.EnvironmentID, ids ...forestall.GroupID) {
 	s.t.Helper()
 	s.until(3*time.Minute, fmt.Sprint(ids, " in ", e), func() bool {
-		return len(s.state().RunningOperations()) == 0 && !slices.ContainsFunc(ids, func(id forestall.GroupID) bool { return s.state().WhereIs(id) != e })
+		return len(s.state().RunningOperations()) == 0 && !slices.ContainsFunc(ids, func(id forestall.GroupID) bool { return s.state().ActiveEnvironment(id) != e })
 	})
 }
 

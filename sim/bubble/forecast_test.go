@@ -130,7 +130,7 @@ func TestForecastsCoverCrossSiteGroupsAndOtherDatacenters(t *testing.T) {
 		s.east.Apply(crossSite(0, "west.main"))
 		s.untilProtected(1)
 		for _, r := range s.state().ResourcesOf("db") {
-			if r.Carries() {
+			if r.IsActive() {
 				s.east.Slow(r.ID, creep)
 			}
 		}

@@ -91,7 +91,7 @@ func TestUnderMaintenanceAFailureIsNotActedOn(t *testing.T) {
 		hold(c, forestall.Maintenance, "shop")
 		c.On(r.Node).Driver.Kill(first)
 		time.Sleep(20 * time.Second)
-		if r, _ = c.State().Resource(first); r.Health == forestall.Broken || len(c.State().OperationsOf("shop")) != 1 {
+		if r, _ = c.State().Resource(first); r.Health == forestall.HealthFailed || len(c.State().OperationsOf("shop")) != 1 {
 			t.Errorf("acted under maintenance:%s", c.describe())
 		}
 		lift(c, forestall.Maintenance, "shop")

@@ -206,7 +206,7 @@ func (l *losses) check(op forestall.Operation) {
 		l.c.t.Fatalf("%v carry weight after %s%s", with, op.ID, l.c.describe())
 	}
 	r, _ := l.c.State().Resource(with[0])
-	if !r.Carries() || !l.c.On(r.Node).Driver.Serving(r.ID) && op.Kind != forestall.Restart {
+	if !r.IsActive() || !l.c.On(r.Node).Driver.Serving(r.ID) && op.Kind != forestall.Restart {
 		l.c.t.Fatalf("%s has the weight and does not serve%s", r.ID, l.c.describe())
 	}
 	for _, a := range l.c.Agents {
@@ -381,7 +381,7 @@ func kill(c *Cluster, id forestall.ResourceID) {
 	c.On(r.Node).Driver.Kill(id)
 	c.Until(20*time.Second, string(id)+" to be known as failed", func() bool {
 		r, _ := c.State().Resource(id)
-		return r.Health == forestall.Broken
+		return r.Health == forestall.HealthFailed
 	})
 }
 

@@ -61,7 +61,7 @@ func (p *probedService) stays(period time.Duration, want ...forestall.NodeID) {
 
 func (p *probedService) failed() bool {
 	r, _ := p.State().Resource("shop-1")
-	return r.Health == forestall.Broken
+	return r.Health == forestall.HealthFailed
 }
 
 func TestProbesMoveToRunningNodeAndBack(t *testing.T) {

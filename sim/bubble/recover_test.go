@@ -279,7 +279,7 @@ func TestAWriterThatIsLostWithTheServersIsReplacedWhenAPersonAsks(t *testing.T) 
 		accept(c)
 		c.Until(2*time.Minute, "the writer to be known as failed", func() bool {
 			r, _ := c.State().Resource(writer.ID)
-			return r.Health == forestall.Broken
+			return r.Health == forestall.HealthFailed
 		})
 		if c.Group("db").Operation == "" {
 			c.Order(order(forestall.Failover))

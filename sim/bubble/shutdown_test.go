@@ -31,7 +31,7 @@ func reboot(a *Agent) {
 
 func activeNode(c *Cluster, g forestall.GroupID) forestall.NodeID {
 	for _, r := range c.State().ResourcesOf(g) {
-		if r.Carries() && c.On(r.Node).Driver.Serving(r.ID) {
+		if r.IsActive() && c.On(r.Node).Driver.Serving(r.ID) {
 			return r.Node
 		}
 	}

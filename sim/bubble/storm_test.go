@@ -307,7 +307,7 @@ func (s *storm) unsettled() string {
 		var serves, standby forestall.ResourceID
 		for _, r := range state.ResourcesOf(id) {
 			switch {
-			case r.Carries() && r.State() == forestall.Active:
+			case r.IsActive() && r.State() == forestall.Active:
 				serves = r.ID
 			case r.State() == forestall.Standby:
 				standby = r.ID

@@ -100,8 +100,8 @@ func (l live) Near(id forestall.GroupID) map[forestall.EnvironmentID]float64 {
 	return map[forestall.EnvironmentID]float64{"east": 97.5, "west": 69}
 }
 
-func (l live) Needless(forestall.GroupID) forestall.NeedlessMoves {
-	n := forestall.NeedlessMoves{Watched: forestall.Duration(14 * 24 * time.Hour)}
+func (l live) Needless(forestall.GroupID) forestall.FalsePositiveMoves {
+	n := forestall.FalsePositiveMoves{Watched: forestall.Duration(14 * 24 * time.Hour)}
 	for p := 5; p <= 100; p += 5 {
 		n.At = append(n.At, forestall.ThresholdMoves{Percent: p, Moves: (100 - p) / 10})
 	}

@@ -26,7 +26,7 @@ func (b *Backend) Models(context.Context, rpc.Consistency) (rpc.Models, error) {
 // AddModel adds a model in shadow mode without parsing the file.
 func (b *Backend) AddModel(_ context.Context, w rpc.Write, file []byte) (rpc.JudgedModel, error) {
 	version := fmt.Sprintf("learned/%.4x", sha256.Sum256(file))
-	s, err := b.write(w, fsm.PutModel{Model: forestall.Model{Version: version, Standing: forestall.InShadow, Origin: w.Caller.Name}})
+	s, err := b.write(w, fsm.PutModel{Model: forestall.Model{Version: version, Standing: forestall.ModelShadow, Origin: w.Caller.Name}})
 	m, _ := s.Model(version)
 	return rpc.JudgedModel{Model: m}, err
 }
@@ -38,13 +38,13 @@ func (b *Backend) PromoteModel(_ context.Context, w rpc.Write, version string) (
 
 // DemoteModel returns a model to shadow mode.
 func (b *Backend) DemoteModel(_ context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
-	return b.stand(w, version, forestall.InShadow)
+	return b.stand(w, version, forestall.ModelShadow)
 }
 
-func (b *Backend) stand(w rpc.Write, version string, standing forestall.Standing) (out rpc.JudgedModel, err error) {
+func (b *Backend) stand(w rpc.Write, version string, standing forestall.ModelRole) (out rpc.JudgedModel, err error) {
 	s, err := b.writeWith(w, func(s fsm.State) ([]fsm.Command, error) {
 		for _, m := range s.Models() {
-			if !m.Called(version) {
+			if !m.HasName(version) {
 				continue
 			}
 			version, out = m.Version, b.accuracy[m.Version]

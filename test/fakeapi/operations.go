@@ -50,14 +50,14 @@ func choose(s fsm.State, w rpc.Write, a rpc.Ask) (o forestall.Operation, d fores
 	}
 	for _, r := range slices.Backward(s.ResourcesOf(a.Group)) {
 		switch {
-		case r.Carries() && a.Kind != forestall.Deprovision:
+		case r.IsActive() && a.Kind != forestall.Deprovision:
 			o.Source = cmp.Or(o.Source, r.ID)
 		case r.Role == forestall.RoleStandby && a.Kind != forestall.Rollout:
 			o.Destination = cmp.Or(o.Destination, r.ID)
 		}
 	}
 	if a.Undo {
-		kept, err := operation.Before(a.Group, a.Destination, s.ResourcesOf(a.Group), s.OperationsOf(a.Group))
+		kept, err := operation.RollbackTarget(a.Group, a.Destination, s.ResourcesOf(a.Group), s.OperationsOf(a.Group))
 		if err != nil {
 			return o, d, err
 		}
@@ -72,7 +72,7 @@ func choose(s fsm.State, w rpc.Write, a rpc.Ask) (o forestall.Operation, d fores
 	switch source, _ := s.Resource(o.Source); {
 	case !found:
 		return o, d, fmt.Errorf("start %s of %s: %w: guard destination: there is no standby", a.Kind, a.Group, forestall.ErrRefused)
-	case a.Kind == forestall.Restart && source.Health != forestall.Broken, a.Kind == forestall.RollingRestart:
+	case a.Kind == forestall.Restart && source.Health != forestall.HealthFailed, a.Kind == forestall.RollingRestart:
 		o.Kind, o.Source, o.Destination = forestall.RollingRestart, a.Source, ""
 	case a.Kind == forestall.Restart, o.Source == o.Destination:
 		o.Destination = ""

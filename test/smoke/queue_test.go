@@ -120,7 +120,7 @@ func TestPostgreSQLClientsAreQueuedOnlyWhileNoPrimaryCanServeThem(t *testing.T) 
 			until("failure of the primary", func(ctx context.Context) (bool, error) {
 				g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "db"})
 				return slices.ContainsFunc(g.GetGroup().GetResources(), func(r *forestallpb.Resource) bool {
-					return r.GetId() == primary.GetId() && r.GetHealth() == string(forestall.Broken)
+					return r.GetId() == primary.GetId() && r.GetHealth() == string(forestall.HealthFailed)
 				}), err
 			})
 			must(t, cli("group restart db --yes"))

@@ -166,7 +166,7 @@ func (c Case) begin() *replay {
 		if i := slices.IndexFunc(c.Environments, func(e forestall.Environment) bool { return e.ID == id }); i >= 0 {
 			e = c.Environments[i]
 		}
-		r.in.Places = append(r.in.Places, scheduler.Place{Environment: e, Nodes: []scheduler.Site{{ID: forestall.NodeID(id), Slots: 1 << 20, Alive: true, Connected: true}}})
+		r.in.Places = append(r.in.Places, scheduler.EnvironmentInfo{Environment: e, Nodes: []scheduler.NodeInfo{{ID: forestall.NodeID(id), Slots: 1 << 20, Alive: true, Connected: true}}})
 	}
 	r.add(forestall.Resource{ID: home, Environment: spec.Home, Node: forestall.NodeID(spec.Home), Phase: forestall.Steady})
 	r.carry(&r.in.Members[0])
@@ -335,9 +335,9 @@ func (r *replay) ask(now time.Time) forestall.Decision {
 	r.in.Status.NextID = forestall.ResourceID(fmt.Sprintf("standby-%d", r.tally.Standbys+1))
 	for i := range r.in.Members {
 		m := &r.in.Members[i]
-		m.Seen = &scheduler.Seen{Running: "yes", Ready: true, ReadyAt: now, At: now}
+		m.Seen = &scheduler.Observation{Running: "yes", Ready: true, ReadyAt: now, At: now}
 		m.Score = &scheduler.Score{Recent: make([]int, 32), Cause: forestall.CauseHost, Model: "recorded", Signals: 1, At: now, Confident: 1000}
-		if m.Carries() {
+		if m.IsActive() {
 			m.Score.Permille, m.Score.Recent = r.recent[0], r.recent
 			m.Score.Cause, m.Score.AnomalyOnly = r.cause, r.anomalyOnly
 			if f := r.toFailure; f != nil && r.away == 0 {

@@ -57,7 +57,7 @@ func New(scorer *consolidate.Scorer, anomaly *consolidate.Shadow, visit func(Mom
 	if err != nil {
 		return nil, err
 	}
-	m.Standing = forestall.Acts
+	m.Standing = forestall.ModelActive
 	if p.models = append(p.models, m); anomaly != nil && scorer != nil {
 		if m, err = leader.Model(anomaly, ""); err != nil {
 			return nil, err

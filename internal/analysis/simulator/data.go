@@ -24,11 +24,11 @@ type book struct {
 	unsure       bool           // somebody took over who need not have had each
 	befell, done int            // faults that concerned it, and operations that succeeded
 
-	last      *database           // the most recent writer; nil before the first
-	covered   forestall.Synchrony // confirmed, as of when the outage became avoidable
-	confirmed forestall.Synchrony // the synchronous standby set that its agent confirmed last (safety rule 3)
-	owedSince time.Duration       // start of the avoidable outage; 0 if there is none
-	rescued   time.Duration       // when the operator last reacted to an outage
+	last      *database         // the most recent writer; nil before the first
+	covered   forestall.SyncSet // confirmed, as of when the outage became avoidable
+	confirmed forestall.SyncSet // the synchronous standby set that its agent confirmed last (safety rule 3)
+	owedSince time.Duration     // start of the avoidable outage; 0 if there is none
+	rescued   time.Duration     // when the operator last reacted to an outage
 }
 
 func newBook(w *World, s forestall.GroupSpec) *book {
@@ -68,7 +68,7 @@ type database struct {
 	point                  // the end of its log
 	timeline uint32
 	source   forestall.ResourceID // that it follows
-	sync     forestall.Synchrony
+	sync     forestall.SyncSet
 	have     map[forestall.ResourceID]point // what its standbys said to have on disk
 	waiting  []point                        // writes that nobody was told of yet
 	doomed   time.Duration                  // when it fails for good unless its disk is cleared; 0: never
@@ -228,7 +228,7 @@ func (b *book) begins(d *database, planned bool) {
 		b.w.Stats.Lost += lost
 		b.acked[x] = kept
 	}
-	b.last, b.confirmed, b.covered = d, forestall.Synchrony{}, forestall.Synchrony{}
+	b.last, b.confirmed, b.covered = d, forestall.SyncSet{}, forestall.SyncSet{}
 	b.forks = append(b.forks, d.point)
 	d.branch, d.timeline = len(b.forks)-1, d.timeline+1
 	d.writes, d.fenced, d.source, d.have, d.waiting = true, false, "", map[forestall.ResourceID]point{}, nil

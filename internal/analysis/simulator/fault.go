@@ -134,7 +134,7 @@ func (b *book) writer() *node {
 		}
 	}
 	for _, r := range b.w.state.ResourcesOf(b.id) {
-		if r.Carries() {
+		if r.IsActive() {
 			return b.w.node(r.Node)
 		}
 	}

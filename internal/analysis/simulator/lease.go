@@ -189,7 +189,7 @@ func (x *ward) extend(l *held) {
 	})
 	for _, m := range round.Members {
 		x.askPeer(m.Node, func(g guardian.Group) (guardian.Group, error) {
-			next, err := g.Promise(s.Epoch, s.TTL, round.ID)
+			next, err := g.GrantToPeer(s.Epoch, s.TTL, round.ID)
 			if w.cfg.Broken == NotBinding {
 				next = g
 			}
@@ -202,7 +202,7 @@ func (x *ward) extend(l *held) {
 // acquit releases peer grants.
 func (x *ward) acquit(r lease.Round) {
 	for _, m := range r.Members {
-		x.askPeer(m.Node, func(g guardian.Group) (guardian.Group, error) { return g.Acquit(r.ID), nil }, func() {})
+		x.askPeer(m.Node, func(g guardian.Group) (guardian.Group, error) { return g.ReleasePeerGrant(r.ID), nil }, func() {})
 	}
 }
 
@@ -280,6 +280,6 @@ func (j *job) Release(_ context.Context, _ forestall.GroupID, r forestall.Resour
 // Withhold implements act.Leases.
 func (j *job) Withhold(_ context.Context, _ forestall.GroupID, epoch uint64) (time.Duration, error) {
 	x := j.ward()
-	err := x.ask(func(g guardian.Group) (guardian.Group, error) { return g.Withhold(epoch) })
-	return x.guarded.Bound(), err
+	err := x.ask(func(g guardian.Group) (guardian.Group, error) { return g.StopPeerGrants(epoch) })
+	return x.guarded.PeerGrantLeft(), err
 }

@@ -69,7 +69,7 @@ func (n *node) ward(g forestall.GroupID) *ward {
 		return n.wards[i]
 	}
 	w, name := n.w, string(n.id)+" of "+string(g)
-	x := &ward{n: n, book: w.book(g), guarded: guardian.Group{}.Born(w.hash("guardian on " + name))}
+	x := &ward{n: n, book: w.book(g), guarded: guardian.Group{}.Init(w.hash("guardian on " + name))}
 	x.looks = w.beats("look on "+name, guardian.Tick, x.look)
 	x.renews = w.beats("lease on "+name, lease.Interval(w.cfg.LeaseTTL), func() bool { return x.keep() })
 	n.wards = append(n.wards, x)
@@ -90,7 +90,7 @@ func (n *node) clock() guardian.Clock {
 // stands reports whether d may write still, by its guardian's lease: what a router
 // knows before it passes an answer on.
 func (x *ward) stands(d forestall.ResourceID) bool {
-	g := x.guarded.Look(x.n.clock())
+	g := x.guarded.Advance(x.n.clock())
 	return g.Holder == d && g.Left() > 0
 }
 
@@ -102,7 +102,7 @@ func (x *ward) ask(f func(guardian.Group) (guardian.Group, error)) error {
 	if !x.n.alive(x.n.guard) {
 		return errAway
 	}
-	g := x.guarded.Look(x.n.clock())
+	g := x.guarded.Advance(x.n.clock())
 	next, err := f(g)
 	if err == nil {
 		g = next
@@ -159,7 +159,7 @@ func (x *ward) look() bool {
 	switch {
 	case !n.acts():
 	case n.alive(n.guard):
-		g := x.guarded.Look(n.clock())
+		g := x.guarded.Advance(n.clock())
 		if g.Holder != x.guarded.Holder {
 			n.w.say("%s: the lease of %s expired", n.id, x.guarded.Holder)
 		}
@@ -182,7 +182,7 @@ func (n *node) reborn(rebooted bool) {
 	n.guard = process{}
 	for _, x := range n.wards {
 		if rebooted {
-			x.guarded = x.file.Born(n.w.rng.Uint64())
+			x.guarded = x.file.Init(n.w.rng.Uint64())
 		}
 		x.watch()
 	}

@@ -15,23 +15,23 @@ import (
 // operatorDelay is how long the operator of Config.Operator takes to react.
 const operatorDelay = 15 * time.Second
 
-func (b *book) order(kind forestall.OperationKind) { b.request(scheduler.Asked{Kind: kind}) }
+func (b *book) order(kind forestall.OperationKind) { b.request(scheduler.Request{Kind: kind}) }
 
 // request starts a manual operation, subject to the same guards as the API.
-func (b *book) request(asked scheduler.Asked) {
+func (b *book) request(asked scheduler.Request) {
 	w, l := b.w, b.w.leader
 	g, ok := w.state.Group(b.id)
 	if !ok || l == nil || l.until > w.now {
 		return
 	}
 	asked.By, asked.Reason = "ann", "manual operation"
-	d := scheduler.Decide(scheduler.Ask(w.state, l.seen.View(w.state, w.time()), g, w.time(), asked))
+	d := scheduler.Decide(scheduler.NewRequestSnapshot(w.state, l.seen.View(w.state, w.time()), g, w.time(), asked))
 	if veto := scheduler.Binding(d); veto != nil {
 		w.say("manual %s refused by guard %s: %s", asked.Kind, veto.Name, veto.Value)
 		return
 	}
 	w.asked++
-	op := scheduler.StartAsked(d, asked, forestall.OperationID(fmt.Sprintf("ann-%d", w.asked)), w.state)
+	op := scheduler.StartRequested(d, asked, forestall.OperationID(fmt.Sprintf("ann-%d", w.asked)), w.state)
 	op.Step, op.StepSince = operation.FirstStep(op.Kind), w.time()
 	w.ask(fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})
 }
@@ -52,7 +52,7 @@ func (b *book) follow() {
 	name, recommended := strings.CutPrefix(d.Class, "recommend-")
 	kind := forestall.OperationKind(name)
 	if recommended && slices.Contains([]forestall.OperationKind{forestall.PreProvision, forestall.Failover, forestall.Switchover, forestall.Restart, forestall.Deprovision}, kind) {
-		b.request(scheduler.Asked{Kind: kind, Environment: d.Environment})
+		b.request(scheduler.Request{Kind: kind, Environment: d.Environment})
 	}
 }
 
@@ -68,7 +68,7 @@ func (b *book) rescue(d *database) {
 		}
 		return
 	}
-	asked := scheduler.Asked{Kind: forestall.Failover, AcceptDataLoss: true}
+	asked := scheduler.Request{Kind: forestall.Failover, AcceptDataLoss: true}
 	if n := b.last.node; n.off {
 		asked.PoweredOff = n.id
 	}

@@ -32,7 +32,7 @@ func (w *World) rest(until time.Duration) {
 		w.restless = w.now + worth/4
 		return
 	}
-	next = w.now + l.loop.Rests(w.time(), next-w.now)
+	next = w.now + l.loop.IdleFor(w.time(), next-w.now)
 	w.restless = next + worth
 	if next -= warm; next-w.now >= worth {
 		w.skip(next)
@@ -58,8 +58,8 @@ func (n *node) steady(l *leader) bool {
 		return false
 	}
 	for _, x := range n.wards {
-		g := x.guarded.Look(n.clock())
-		if g.Stopping != "" || g.Bound() > 0 || g.Holder != "" && (!speaks || !n.alive(n.guard) || x.lease == nil || x.lease.trying) {
+		g := x.guarded.Advance(n.clock())
+		if g.Stopping != "" || g.PeerGrantLeft() > 0 || g.Holder != "" && (!speaks || !n.alive(n.guard) || x.lease == nil || x.lease.trying) {
 			return false
 		}
 	}

@@ -16,7 +16,7 @@ type Story struct {
 	Seed     uint64                `json:"seed"`
 	LeaseTTL forestall.Duration    `json:"lease_ttl,omitempty"`
 	Places   []Place               `json:"places,omitempty"`
-	Rules    fsm.Rules             `json:"rules,omitempty"` // initial cluster feature version; 0 for the latest
+	Rules    fsm.FeatureVersion    `json:"rules,omitempty"` // initial cluster feature version; 0 for the latest
 	Specs    []forestall.GroupSpec `json:"specs"`
 	Faults   []Fault               `json:"faults"`
 	Operator bool                  `json:"operator,omitempty"` // see Config.Operator

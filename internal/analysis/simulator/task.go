@@ -16,7 +16,7 @@ import (
 // worker runs the tasks of one resource, in the order that act.Queue decides.
 type worker struct {
 	queue    act.Queue
-	standing act.Standing
+	standing act.TaskEffect
 	job      *job // nil while idle
 }
 

@@ -28,7 +28,7 @@ func (j *job) drive(ctx context.Context, ref drivers.Ref) (drivers.Result, error
 	case forestall.VerbActivate, forestall.VerbRestart:
 		return j.result(j.bringUp(ctx, ref))
 	case forestall.VerbReconfigure:
-		ref.How = forestall.Gracefully
+		ref.How = forestall.FenceGraceful
 		if _, err := j.fence(ctx, ref); err != nil {
 			return drivers.Result{}, err
 		}
@@ -223,7 +223,7 @@ func (b *book) byHand() bool {
 
 // fence stops the database. A graceful stop returns the final position.
 func (j *job) fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	w, d, graceful := j.n.w, j.db(), ref.How == forestall.Gracefully
+	w, d, graceful := j.n.w, j.db(), ref.How == forestall.FenceGraceful
 	err := j.spend(ctx, 5, 60)
 	if err == nil && graceful {
 		err = j.spend(ctx, 45, 340)

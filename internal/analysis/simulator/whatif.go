@@ -176,12 +176,12 @@ func (b *book) prepare() {
 			w.after(time.Duration(8+10*n)*time.Second, func() {
 				have := 0
 				for _, r := range w.state.ResourcesOf(b.id) {
-					if r.Environment == rule.Environment && !r.Carries() {
+					if r.Environment == rule.Environment && !r.IsActive() {
 						have++
 					}
 				}
 				if have <= n {
-					b.request(scheduler.Asked{Kind: forestall.PreProvision, Environment: rule.Environment})
+					b.request(scheduler.Request{Kind: forestall.PreProvision, Environment: rule.Environment})
 				}
 			})
 		}

@@ -21,9 +21,9 @@ type Config struct {
 	Seed     uint64
 	LeaseTTL time.Duration // default 4s
 	Specs    []forestall.GroupSpec
-	Writes   time.Duration // interval between writes to each group; default 500ms
-	Places   []Place       // default two nodes in east and three in west
-	Rules    fsm.Rules     // initial cluster feature version; default: the latest
+	Writes   time.Duration      // interval between writes to each group; default 500ms
+	Places   []Place            // default two nodes in east and three in west
+	Rules    fsm.FeatureVersion // initial cluster feature version; default: the latest
 	Faults   []Fault
 	Broken   Rule         // a safety mechanism to disable, if any
 	Awake    bool         // simulate idle time instead of skipping it

@@ -60,11 +60,11 @@ func StatusOf(spec forestall.GroupSpec, members []forestall.Resource, r forestal
 func surplus(spec forestall.GroupSpec, members []forestall.Resource, r forestall.Resource) []forestall.PendingChange {
 	active, want := 0, spec.WithDefaults().Instances
 	for _, m := range members {
-		if m.Carries() && m.Claim == "" {
+		if m.IsActive() && m.Claim == "" {
 			active++
 		}
 	}
-	if !r.Carries() || active <= want {
+	if !r.IsActive() || active <= want {
 		return nil
 	}
 	return []forestall.PendingChange{{Field: "instances", Detail: fmt.Sprintf("%d -> %d", active, want)}}
@@ -90,12 +90,12 @@ func misplaced(spec forestall.GroupSpec, r forestall.Resource) (pending []forest
 	}
 	const replace = "run forestall group standby add %s, then forestall group standby remove %s %s"
 	switch unlisted := tiers == nil && r.Environment != spec.Home; {
-	case r.Carries() && spec.Libvirt != nil && slices.Contains(spec.Libvirt.Migration.Environments, r.Environment):
-	case unlisted && r.Carries():
+	case r.IsActive() && spec.Libvirt != nil && slices.Contains(spec.Libvirt.Migration.Environments, r.Environment):
+	case unlisted && r.IsActive():
 		add("home", "%s -> %s; run forestall group failback %s", r.Environment, spec.Home, spec.ID)
 	case unlisted && len(spec.Standbys) > 0:
 		add("standbys", "no rule names environment %s; "+replace, r.Environment, spec.ID, spec.ID, r.ID)
-	case tiers != nil && !spec.Optimized() && !r.Carries() && !slices.Contains(tiers, r.Tier):
+	case tiers != nil && !spec.Optimized() && !r.IsActive() && !slices.Contains(tiers, r.Tier):
 		add("standbys", "tier %s -> %s; "+replace, r.Tier, tiers[0], spec.ID, spec.ID, r.ID)
 	}
 	return pending

@@ -232,7 +232,7 @@ var table = []row{
 	},
 	{
 		from:  "cmd/forestall/...",
-		may:   []string{".", "cmd/forestall/...", "api/client", "api/convert", "api/forestallpb", "internal/...", "sim/...", "scoring/...", "server/scheduler", "server/fsm", "drivers", "drivers/postgres", "agent/collect"},
+		may:   []string{".", "cmd/forestall/...", "api/client", "api/convert", "api/forestallpb", "internal/...", "scoring/...", "server/scheduler", "server/fsm", "drivers", "drivers/postgres", "agent/collect"},
 		third: []string{anyone},
 		why:   "the CLI uses the API, except for local subcommands: dev, simulate, backtest, snapshot inspect and preflight",
 	},
@@ -243,7 +243,19 @@ var table = []row{
 			"integrate/...", "api/...", "internal/...",
 		},
 		third: []string{anyone},
-		why:   "the simulator holds the whole cluster in one process, and nothing but cmd/forestall imports it",
+		why:   "test harnesses that hold a whole cluster in one process",
+	},
+	{
+		from:  "internal/analysis/simulator",
+		may:   []string{".", "agent/...", "server/...", "scoring/...", "routing", "internal/..."},
+		third: []string{anyone},
+		why:   "runs the production control logic against simulated databases, networks and clocks",
+	},
+	{
+		from:  "internal/analysis/backtest",
+		may:   []string{".", "agent/...", "server/...", "scoring/...", "probes", "internal/..."},
+		third: []string{anyone},
+		why:   "replays metrics through the detectors, scoring and planner that agents and the leader run",
 	},
 	{
 		from: "ui",
@@ -263,7 +275,7 @@ var table = []row{
 	},
 	{
 		from:  "test/faultlab/...",
-		may:   []string{".", "agent/...", "drivers/...", "probes/...", "scoring/...", "server/evidence", "server/scheduler", "internal/analysis/backtest", "test/...", "internal/..."},
+		may:   []string{".", "agent/...", "drivers/...", "probes/...", "scoring/...", "server/evidence", "server/scheduler", "test/...", "internal/..."},
 		third: []string{anyone},
 		why:   "records with the agent's collectors and probes, and replays with the product's scoring",
 	},

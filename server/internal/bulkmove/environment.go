@@ -88,7 +88,7 @@ func Survey(in Input, m fsm.Move) (records []fsm.GroupMove, steps []Step) {
 			i, records = len(records), append(records, in.newRecord(step.Group))
 		}
 		rec := in.measure(records[i])
-		if g, _ := in.State.Group(step.Group); step.State == Moved && m.State == fsm.MoveRunning && !rec.DownSince.IsZero() && operation.Lacking(in.State, g) > 0 {
+		if g, _ := in.State.Group(step.Group); step.State == Moved && m.State == fsm.MoveRunning && !rec.DownSince.IsZero() && operation.MissingSyncStandbys(in.State, g) > 0 {
 			step = in.awaitCommits(step, rec.DownSince)
 			steps[n] = step
 		}

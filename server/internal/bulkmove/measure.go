@@ -43,15 +43,15 @@ func (in Input) measure(rec fsm.GroupMove) fsm.GroupMove {
 	var failed, working []forestall.Resource
 	for _, r := range in.State.ResourcesOf(rec.Group) {
 		switch {
-		case r.Carries() && r.Health != forestall.Broken:
+		case r.IsActive() && r.Health != forestall.HealthFailed:
 			working = append(working, r)
-		case r.Carries(), running.Kind == forestall.Failover && r.ID == running.Source:
+		case r.IsActive(), running.Kind == forestall.Failover && r.ID == running.Source:
 			failed = append(failed, r)
 		}
 	}
 	promoted := rec.DataLoss != "" && len(working) == 1 && g.Spec.Capabilities().Sync.Standbys > 0
 	switch {
-	case promoted && operation.Lacking(in.State, g) > 0: // clients can connect, but cannot commit
+	case promoted && operation.MissingSyncStandbys(in.State, g) > 0: // clients can connect, but cannot commit
 		if rec.DownSince.IsZero() {
 			rec.DownSince = working[0].PhaseSince
 		}
@@ -71,7 +71,7 @@ func (in Input) measure(rec fsm.GroupMove) fsm.GroupMove {
 		rec.Downtime += forestall.Duration(max(0, working[0].HealthSince.Sub(rec.DownSince)))
 		rec.DownSince = time.Time{}
 	}
-	if len(working) == 0 && len(failed) == 1 && failed[0].Carries() && rec.Behind == nil {
+	if len(working) == 0 && len(failed) == 1 && failed[0].IsActive() && rec.Behind == nil {
 		rec.Behind = in.behind(failed[0])
 	}
 	return rec
@@ -134,7 +134,7 @@ func (in Input) count(rec fsm.GroupMove, g forestall.Group, op forestall.Operati
 	case op.State == forestall.Succeeded:
 		began := []time.Time{rec.DownSince, since}
 		if source, ok := in.State.Resource(op.Source); rec.DownSince.IsZero() && !in.othersServe(op) {
-			if began = append(began, op.CreatedAt); ok && source.Health == forestall.Broken {
+			if began = append(began, op.CreatedAt); ok && source.Health == forestall.HealthFailed {
 				began = append(began, in.failedAt(source))
 			}
 		}
@@ -160,7 +160,7 @@ func (in Input) count(rec fsm.GroupMove, g forestall.Group, op forestall.Operati
 // othersServe reports whether instances other than those of op are working.
 func (in Input) othersServe(op forestall.Operation) bool {
 	return slices.ContainsFunc(in.State.ResourcesOf(op.Group), func(r forestall.Resource) bool {
-		return r.Carries() && r.Health != forestall.Broken && r.ID != op.Source && r.ID != op.Destination
+		return r.IsActive() && r.Health != forestall.HealthFailed && r.ID != op.Source && r.ID != op.Destination
 	})
 }
 

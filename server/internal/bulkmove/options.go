@@ -82,7 +82,7 @@ func (m mover) environments() (tiers [][]forestall.EnvironmentID, _ *refusal) {
 	}
 	for _, on := range m.g.Spec.DependsOn {
 		step := m.steps[on]
-		at := cmp.Or(step.To, m.State.WhereIs(on))
+		at := cmp.Or(step.To, m.State.ActiveEnvironment(on))
 		switch {
 		case step.State == Blocked && !m.down:
 			return nil, &refusal{reason: fmt.Sprintf("it depends on %s, which is blocked", on), transient: step.Transient}
@@ -137,7 +137,7 @@ func (m mover) awaited() forestall.GroupID {
 // Standbys come first, and among them those with the most data.
 func (m mover) copies(environments []forestall.EnvironmentID, test func(forestall.Resource) bool) []forestall.Resource {
 	all := slices.DeleteFunc(m.State.ResourcesOf(m.g.Spec.ID), func(r forestall.Resource) bool {
-		return r.Carries() || !slices.Contains(environments, r.Environment) || !m.job.Admits(r.Environment, r.Node) || !test(r)
+		return r.IsActive() || !slices.Contains(environments, r.Environment) || !m.job.Admits(r.Environment, r.Node) || !test(r)
 	})
 	rank := func(r forestall.Resource) []int64 {
 		position, standby := m.received(r.ID), int64(0)
@@ -184,10 +184,10 @@ func (m mover) move(environments []forestall.EnvironmentID) (best option, why *r
 }
 
 // moves returns the requests that would move the source, in rounds of increasing harm.
-func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Asked {
+func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Request {
 	can := m.g.Spec.Capabilities()
-	base := scheduler.Asked{Kind: m.job.Planned, Alone: true}
-	if m.source.Carries() {
+	base := scheduler.Request{Kind: m.job.Planned, Alone: true}
+	if m.source.IsActive() {
 		base.Source = m.source.ID
 	}
 	if m.down {
@@ -199,11 +199,11 @@ func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Asked
 			}
 		}
 	}
-	var toStandby, toNode, lossy []scheduler.Asked
+	var toStandby, toNode, lossy []scheduler.Request
 	for _, r := range m.copies(environments, m.connected) {
 		a := base
 		a.Destination = r.ID
-		usable := r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.Broken
+		usable := r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed
 		if lastResort := m.down && can.HoldsData && fsm.Promotable(r); usable || lastResort {
 			toStandby = append(toStandby, a)
 			// The spec's consent covers only a standby that an automatic failover could promote.
@@ -223,9 +223,9 @@ func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Asked
 		}
 	}
 	if m.down {
-		return [][]scheduler.Asked{toStandby, toNode, lossy}
+		return [][]scheduler.Request{toStandby, toNode, lossy}
 	}
-	return [][]scheduler.Asked{toNode, toStandby}
+	return [][]scheduler.Request{toNode, toStandby}
 }
 
 // provision returns an operation that gives the group a standby in one of the environments.
@@ -248,17 +248,17 @@ func (m mover) provision(environments []forestall.EnvironmentID) (option, *refus
 	if why := m.immovable(); why != nil {
 		return option{}, why
 	}
-	var asks []scheduler.Asked
+	var asks []scheduler.Request
 	for _, r := range m.copies(environments, m.connected) {
 		retried := slices.ContainsFunc(attempts, func(op forestall.Operation) bool { return op.Destination == r.ID })
 		if m.g.Spec.WriterPolicy != forestall.Multi && !can.FixedMembers && !retried {
-			asks = append(asks, scheduler.Asked{Kind: forestall.PreProvision, Destination: r.ID})
+			asks = append(asks, scheduler.Request{Kind: forestall.PreProvision, Destination: r.ID})
 		}
 	}
 	var why *refusal
 	for _, e := range environments {
 		if named := slices.ContainsFunc(m.g.Spec.Standbys, func(r forestall.StandbyRule) bool { return r.Environment == e }); named || e == m.g.Spec.Home || can.FixedMembers {
-			asks = append(asks, scheduler.Asked{Kind: forestall.PreProvision, Environment: e})
+			asks = append(asks, scheduler.Request{Kind: forestall.PreProvision, Environment: e})
 		}
 	}
 	for _, a := range asks {
@@ -275,7 +275,7 @@ func (m mover) provision(environments []forestall.EnvironmentID) (option, *refus
 
 // immovable returns a refusal if the group could not move even with a new standby.
 func (m mover) immovable() *refusal {
-	a := scheduler.Asked{Kind: m.job.Planned, Source: m.source.ID, Alone: true}
+	a := scheduler.Request{Kind: m.job.Planned, Source: m.source.ID, Alone: true}
 	if m.down {
 		return nil
 	}
@@ -295,13 +295,13 @@ func blockedBy(g forestall.Guard) string {
 	return fmt.Sprintf("guard %s: %s (required: %s); to unblock: %s", g.Name, g.Value, g.Limit, g.Lifts)
 }
 
-func (m mover) decide(a scheduler.Asked) forestall.Decision {
+func (m mover) decide(a scheduler.Request) forestall.Decision {
 	a.By, a.Reason = m.job.By, m.job.Reason
-	return scheduler.Decide(scheduler.Ask(m.State, m.View, m.g, m.Now, a))
+	return scheduler.Decide(scheduler.NewRequestSnapshot(m.State, m.View, m.g, m.Now, a))
 }
 
 // check runs the planner's and the state machine's checks of a manual operation.
-func (m mover) check(a scheduler.Asked) (option, *refusal) {
+func (m mover) check(a scheduler.Request) (option, *refusal) {
 	a.By, a.Reason = m.job.By, m.job.Reason
 	d := m.decide(a)
 	if why := cmp.Or(m.repeats(a), m.unready(a, d), vetoes(d)); why != nil {
@@ -310,7 +310,7 @@ func (m mover) check(a scheduler.Asked) (option, *refusal) {
 	if !m.job.Admits(d.Environment, d.Node) || a.Environment != "" && d.Environment != a.Environment {
 		return option{}, refuse("no destination is available %s; add a standby there", m.job.Destination)
 	}
-	op := scheduler.StartAsked(d, a, forestall.OperationID(fmt.Sprintf("%s-%s-m%d", m.g.Spec.ID, d.Operation, m.index)), m.State)
+	op := scheduler.StartRequested(d, a, forestall.OperationID(fmt.Sprintf("%s-%s-m%d", m.g.Spec.ID, d.Operation, m.index)), m.State)
 	op.Step, op.StepSince, op.Restore = operation.FirstStep(a.Kind), m.Now, operation.RouteBeforeRestart(m.State, m.g)
 	next := option{op: op, commands: []fsm.Command{fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op}}}
 	trial := next.commands
@@ -337,7 +337,7 @@ func (in Input) try(actor string, commands ...fsm.Command) (fsm.State, error) {
 }
 
 // repeats refuses a move that this job has already tried. Clients would be interrupted again.
-func (m mover) repeats(a scheduler.Asked) *refusal {
+func (m mover) repeats(a scheduler.Request) *refusal {
 	for op := range m.State.History(m.g.Spec.ID) {
 		same := op.Kind == a.Kind && isMove(a.Kind) && (a.Destination != "" && op.Destination == a.Destination || a.Destination == "" && op.Environment == a.Environment)
 		if same && op.State.Final() && op.State != forestall.Succeeded && m.job.Tried(op) {
@@ -348,7 +348,7 @@ func (m mover) repeats(a scheduler.Asked) *refusal {
 }
 
 // unready refuses a switchover that an operator could start, but that would be rolled back.
-func (m mover) unready(a scheduler.Asked, d forestall.Decision) *refusal {
+func (m mover) unready(a scheduler.Request, d forestall.Decision) *refusal {
 	to, ok := m.State.Resource(a.Destination)
 	if !ok || a.Kind != m.job.Planned {
 		return nil

@@ -144,9 +144,9 @@ func (p *planner) ordered(groups []forestall.Group) []forestall.Group {
 func (p *planner) source(g forestall.Group) (source forestall.Resource) {
 	all := p.State.ResourcesOf(g.Spec.ID)
 	op, _ := p.State.Operation(g.Operation)
-	active := slices.ContainsFunc(all, forestall.Resource.Carries)
+	active := slices.ContainsFunc(all, forestall.Resource.IsActive)
 	for _, r := range all {
-		counts := r.Carries() || isMove(op.Kind) && r.ID == op.Source || !active && !isMove(op.Kind) && len(g.Route.Endpoints) > 0
+		counts := r.IsActive() || isMove(op.Kind) && r.ID == op.Source || !active && !isMove(op.Kind) && len(g.Route.Endpoints) > 0
 		if counts && p.job.Leaves(g.Spec, r) && (source.ID == "" || p.failed(r) && !p.failed(source)) {
 			source = r
 		}
@@ -162,7 +162,7 @@ func isMove(k forestall.OperationKind) bool {
 func (p *planner) failed(r forestall.Resource) bool {
 	node := p.View.Nodes[r.Node]
 	silent := !node.Connected && p.Now.Sub(later(node.Since, p.View.Since)) >= silentFor
-	return !r.Carries() || r.Health == forestall.Broken || silent
+	return !r.IsActive() || r.Health == forestall.HealthFailed || silent
 }
 
 func (p *planner) plan(g forestall.Group) Step {
@@ -214,7 +214,7 @@ func (p *planner) arrived(g forestall.Group) Step {
 	step := Step{State: Blocked, Detail: "it has no active instance; see forestall explain " + string(g.Spec.ID)}
 	var nodes []string
 	for _, r := range p.State.ResourcesOf(g.Spec.ID) {
-		if r.Carries() {
+		if r.IsActive() {
 			nodes = append(nodes, string(r.Node))
 			step = Step{State: Moved, To: r.Environment, Detail: "active on " + strings.Join(nodes, ", ")}
 		}

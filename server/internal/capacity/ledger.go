@@ -21,7 +21,7 @@ func currentRates(s fsm.State) map[forestall.EnvironmentID]*rate {
 	for _, h := range s.Hosts() {
 		price := h.HourlyCost()
 		for _, r := range s.ResourcesOn(h.ID) {
-			if r.Carries() {
+			if r.IsActive() {
 				price -= h.Size.SlotCost()
 			}
 		}

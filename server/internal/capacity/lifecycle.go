@@ -226,7 +226,7 @@ func (c *Controller) clearLost(ctx context.Context, h fsm.Host) {
 	s := c.State()
 	resources := s.ResourcesOn(h.ID)
 	needed := slices.ContainsFunc(resources, func(r forestall.Resource) bool {
-		healthy := slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool { return m.Carries() && m.Health == forestall.Healthy })
+		healthy := slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool { return m.IsActive() && m.Health == forestall.Healthy })
 		return !fsm.Reserve(r) || r.Claim != "" || !healthy
 	})
 	if needed || h.Kept != "" || len(resources) == 0 && s.HostUsers()[h.ID] != "" {
@@ -264,8 +264,8 @@ func (c *Controller) verify(ctx context.Context, o observation) {
 	h := o.Host
 	node, joined := c.State().Node(h.ID)
 	switch {
-	case c.recovering(), node.Recovery == forestall.Awaited:
-	case h.Kept == "" && (!joined || node.Recovery == forestall.Waived):
+	case c.recovering(), node.Recovery == forestall.NodeAwaited:
+	case h.Kept == "" && (!joined || node.Recovery == forestall.NodeExcluded):
 		h.Kept = missedRecovery
 		c.commit(ctx, fsm.PutHost{Host: h})
 	case c.connected(h.ID):

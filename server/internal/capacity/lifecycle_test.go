@@ -69,10 +69,10 @@ func (r *rig) newLeader() {
 		State: r.read, Commit: r.commit, Provider: r.call, CA: ca.CertificatePEM, Log: slog.New(slog.DiscardHandler),
 		Servers: func() []string { return []string{"server:7500"} },
 		View: func(s fsm.State, _ time.Time) scheduler.View {
-			v := scheduler.View{Nodes: map[forestall.NodeID]scheduler.NodeSeen{}}
+			v := scheduler.View{Nodes: map[forestall.NodeID]scheduler.NodeObservation{}}
 			for _, m := range r.existing() {
 				_, joined := s.Node(m.Host)
-				v.Nodes[m.Host] = scheduler.NodeSeen{Alive: joined, Connected: joined}
+				v.Nodes[m.Host] = scheduler.NodeObservation{Alive: joined, Connected: joined}
 			}
 			return v
 		},

@@ -170,7 +170,7 @@ func (m *model) risk(g forestall.Group, u fsm.Usage) (cost.Group, forestall.Envi
 		Irreplaceable: spec.WriterPolicy != forestall.Multi || spec.Capabilities().HoldsData || !automatic(p, forestall.PreProvision),
 	}
 	for _, r := range m.state.ResourcesOf(spec.ID) {
-		if r.Carries() {
+		if r.IsActive() {
 			active, in.Score = r.Environment, max(in.Score, sustained(m.view.Scores[r.ID], p))
 		}
 	}

@@ -27,7 +27,7 @@ func usageOf(s fsm.State, g forestall.Group, now time.Time) fsm.Usage {
 		if op.Sequence <= u.Counted {
 			continue
 		}
-		moved := op.State == forestall.Succeeded && op.Kind == forestall.Switchover && op.Foretold()
+		moved := op.State == forestall.Succeeded && op.Kind == forestall.Switchover && op.SourceWasPredicted()
 		if !op.State.Final() || moved && op.Outcome == nil && now.Sub(op.EndedAt) < outcomeWithin {
 			break
 		}

@@ -46,7 +46,7 @@ func newLeader(tb testing.TB, nodes int) *leaderFixture {
 			}},
 		)
 		g, _ := l.state.Group(group)
-		activating := step(fsm.T11, "", forestall.Activating, g.Epoch+1)
+		activating := step(fsm.TriggerActivate, "", forestall.Activating, g.Epoch+1)
 		activating.Health = ""
 		l.apply(
 			fsm.StartOperation{Operation: forestall.Operation{
@@ -54,10 +54,10 @@ func newLeader(tb testing.TB, nodes int) *leaderFixture {
 				State: forestall.Running, Step: "place", StepSince: l.now, RequestedBy: "planner", Reason: "test", CreatedAt: l.now,
 			}},
 			fsm.AddResource{Claim: op, Resource: forestall.Resource{ID: resource, Group: group, Node: node, Tier: forestall.Hot}},
-			step(fsm.T2, forestall.RoleStandby, forestall.Steady, g.Epoch),
+			step(fsm.TriggerReady, forestall.RoleStandby, forestall.Steady, g.Epoch),
 			fsm.CommitEpoch{Operation: op, Epoch: g.Epoch + 1, Proof: fsm.ProofMulti},
 			activating,
-			step(fsm.T11, forestall.RoleServing, forestall.Steady, g.Epoch+1),
+			step(fsm.TriggerActivate, forestall.RoleServing, forestall.Steady, g.Epoch+1),
 			fsm.EndOperation{ID: op, State: forestall.Succeeded},
 		)
 	}
@@ -198,7 +198,7 @@ func TestQuarantinedResourceRaisesNoForecastAlert(t *testing.T) {
 	f.Resource, f.Series = "g0-2", "memory.data"
 	l.report("n0", f)
 	l.want(updateEvery, AlertForecast, AlertImminent)
-	l.apply(fsm.Transition{Resource: "g0-2", Trigger: fsm.T18, Health: forestall.Broken, Phase: forestall.Quarantine, Operation: "op", Epoch: g.Epoch})
+	l.apply(fsm.Transition{Resource: "g0-2", Trigger: fsm.TriggerAbort, Health: forestall.HealthFailed, Phase: forestall.Quarantine, Operation: "op", Epoch: g.Epoch})
 	l.want(endAfter + 2*updateEvery)
 }
 

@@ -91,9 +91,9 @@ func (fleet Fleet) complete(f *forestallpb.SeriesForecast, q Query, now time.Tim
 		return f
 	}
 	switch {
-	case !slices.ContainsFunc(crossSite, forestall.Resource.Carries):
+	case !slices.ContainsFunc(crossSite, forestall.Resource.IsActive):
 		f.Plan = plan(fleet.Local, fleet.View, f, local, now)
-	case !slices.ContainsFunc(local, forestall.Resource.Carries):
+	case !slices.ContainsFunc(local, forestall.Resource.IsActive):
 		f.Plan = plan(fleet.CrossSite, nil, f, crossSite, now)
 	default:
 		a, b := plan(fleet.Local, fleet.View, f, local, now), plan(fleet.CrossSite, nil, f, crossSite, now)

@@ -36,7 +36,7 @@ func alertOnly(why string) action { return action{summary: alertOnlyPrefix + why
 func plan(s fsm.State, view viewer, f *forestallpb.SeriesForecast, affected []forestall.Resource, now time.Time) *forestallpb.ForecastPlan {
 	groups, all := map[string]int{}, action{automatic: true}
 	for _, r := range affected {
-		if r.Carries() {
+		if r.IsActive() {
 			a := actionFor(s, view, f, r, now)
 			groups[a.summary]++
 			all.standby, all.move, all.automatic = earlier(all.standby, a.standby), earlier(all.move, a.move), all.automatic && a.automatic

@@ -32,8 +32,8 @@ func TestPlanNamesCommandAndOmitsUselessMove(t *testing.T) {
 		view := func(fsm.State, forestall.GroupID, time.Time) scheduler.View {
 			return scheduler.View{
 				Scores: map[forestall.ResourceID]scheduler.Score{"g0-1": {Disk: scheduler.Disk{Size: 100 * gib, Free: 10 * gib}}},
-				Seen:   map[forestall.ResourceID]scheduler.Seen{"g0-1": {DataSize: 90 * gib}},
-				Nodes:  map[forestall.NodeID]scheduler.NodeSeen{"w": {Alive: true, Connected: true, DiskFree: c.free}},
+				Seen:   map[forestall.ResourceID]scheduler.Observation{"g0-1": {DataSize: 90 * gib}},
+				Nodes:  map[forestall.NodeID]scheduler.NodeObservation{"w": {Alive: true, Connected: true, DiskFree: c.free}},
 			}
 		}
 		f := l.disk(90*gib, 48*time.Hour, 0.9)

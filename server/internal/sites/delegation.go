@@ -16,7 +16,7 @@ func Assumption(local, log fsm.State, d fsm.Delegation, unqualified Rename) fsm.
 	remote := func(e forestall.EnvironmentID) bool { return log.DatacenterOf(e) != d.Datacenter }
 	spec.Standbys = slices.DeleteFunc(slices.Clone(spec.Standbys), func(r forestall.StandbyRule) bool { return remote(r.Environment) })
 	for _, r := range state.Resources {
-		if r.Carries() && remote(spec.Home) {
+		if r.IsActive() && remote(spec.Home) {
 			spec.Home = r.Environment
 		}
 	}

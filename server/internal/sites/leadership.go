@@ -19,7 +19,7 @@ func DemandOf(log fsm.State) Demand {
 		var active, standbys []string
 		for _, r := range log.ResourcesOf(g.Spec.ID) {
 			switch site := log.DatacenterOf(r.Environment); {
-			case r.Carries() && (r.Health != forestall.Broken || fsm.SiteOnly(g)):
+			case r.IsActive() && (r.Health != forestall.HealthFailed || fsm.SiteOnly(g)):
 				active = append(active, site)
 			case r.Role == forestall.RoleStandby:
 				standbys = with(standbys, site)

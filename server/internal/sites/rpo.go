@@ -32,7 +32,7 @@ func Expose(log fsm.State, g forestall.Group, now time.Time, data func(forestall
 	resources := log.ResourcesOf(g.Spec.ID)
 	var written forestall.Position
 	for _, r := range resources {
-		if r.Carries() {
+		if r.IsActive() {
 			e.Owners = with(e.Owners, log.DatacenterOf(r.Environment))
 			if d := data(r.ID); d != nil {
 				written = d.Received
@@ -48,7 +48,7 @@ func Expose(log fsm.State, g forestall.Group, now time.Time, data func(forestall
 		if e.Standbys = with(e.Standbys, site); slices.Contains(e.Owners, site) {
 			continue
 		}
-		if r.Phase == forestall.Steady && (r.Health == forestall.Healthy || r.Health == forestall.Unwell) {
+		if r.Phase == forestall.Steady && (r.Health == forestall.Healthy || r.Health == forestall.HealthDegraded) {
 			remote++
 		}
 		if d := data(r.ID); d != nil && d.Source != "" {
@@ -78,7 +78,7 @@ func Expose(log fsm.State, g forestall.Group, now time.Time, data func(forestall
 func revocable(log fsm.State, g forestall.Group) bool {
 	writer, ok := log.SteadyWriter(g.Spec.ID)
 	return !ok || slices.ContainsFunc(log.ResourcesOf(g.Spec.ID), func(m forestall.Resource) bool {
-		return log.DatacenterOf(m.Environment) != log.DatacenterOf(writer.Environment) && log.Withholds(writer, m.ID) == nil
+		return log.DatacenterOf(m.Environment) != log.DatacenterOf(writer.Environment) && log.CheckStopsWithoutGrants(writer, m.ID) == nil
 	})
 }
 

@@ -116,7 +116,7 @@ func TestRPOIsZeroOnlyIfEveryCommitLeavesTheDatacenter(t *testing.T) {
 	}
 	log = apply(t, log, fsm.ImportGroups{Transfer: tr})
 	for k, want := range []string{RPOLag, RPOLag, RPOZero} {
-		g.Sync.Held = forestall.Synchrony{K: k, Members: []forestall.ResourceID{"far", "near"}}
+		g.Sync.Held = forestall.SyncSet{K: k, Members: []forestall.ResourceID{"far", "near"}}
 		e := Expose(log, g, time.Now(), func(forestall.ResourceID) *forestall.DataState { return &forestall.DataState{Source: "writer"} })
 		if e.RPO != want || (e.Manual == "") != (want == RPOZero) {
 			t.Errorf("%s: %+v", g.Sync.Held, e)

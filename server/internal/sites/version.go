@@ -6,7 +6,7 @@ import "github.com/forestall/forestall/server/fsm"
 // lowest among its members' clusters, or nil if there is nothing to raise. A member that is
 // missing from versions holds the log back. The commands must be committed as one request,
 // which fails if a member has joined meanwhile.
-func RaiseVersion(log fsm.State, versions map[string]fsm.Rules) []fsm.Command {
+func RaiseVersion(log fsm.State, versions map[string]fsm.FeatureVersion) []fsm.Command {
 	lowest, c := fsm.Newest, log.Cluster()
 	for _, d := range log.Federation().Datacenters {
 		lowest = min(lowest, versions[d.Name])

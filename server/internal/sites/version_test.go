@@ -21,7 +21,7 @@ func TestLogVersionFollowsLowestMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, versions := range map[string]map[string]fsm.Rules{
+	for name, versions := range map[string]map[string]fsm.FeatureVersion{
 		"one datacenter is old":   {"east": newest, "west": old, "witness": newest},
 		"the witness is old":      {"east": newest, "west": newest, "witness": old},
 		"a member is unreachable": {"east": newest, "witness": newest},
@@ -31,7 +31,7 @@ func TestLogVersionFollowsLowestMember(t *testing.T) {
 		}
 	}
 
-	upgraded := map[string]fsm.Rules{"east": newest + 1, "west": newest + 1, "witness": newest + 1}
+	upgraded := map[string]fsm.FeatureVersion{"east": newest + 1, "west": newest + 1, "witness": newest + 1}
 	commands := RaiseVersion(log, upgraded)
 	raised, err := apply(log, commands...)
 	if err != nil || raised.Cluster().Rules != newest || raised.Cluster().LeaseTTL != 4*time.Second {

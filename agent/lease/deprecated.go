@@ -1,0 +1,23 @@
+package lease
+
+import (
+	"log/slog"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/guardian"
+)
+
+// This file keeps released names that have been replaced.
+
+// Deprecated: Use [ValidEpochs].
+type Standing = ValidEpochs
+
+// Deprecated: Use [NewValidEpochs].
+func NewStanding(ask Ask, holder Ask, clock func() guardian.Clock, log *slog.Logger) *ValidEpochs {
+	return NewValidEpochs(ask, holder, clock, log)
+}
+
+// Deprecated: Use Valid.
+func (s *ValidEpochs) Stands(group forestall.GroupID, epoch uint64) bool {
+	return s.Valid(group, epoch)
+}
