@@ -30,13 +30,24 @@ STEPS := deps generate-check build docs-check lint lint-ui check-tests compat si
 LONG  := deps build race fuzz bitrot mutants sim sim-availability sim-fleets storm replay upgrade-test clients smoke test-field jepsen
 LONG  += test-existing test-vm test-signals test-remedies test-precursors test-prediction test-cost test-packages test-monitoring test-security sim-federation jepsen-federation
 
-.PHONY: check-long fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help deps bench-deps build test race check-tests fuzz lint generate generate-check smoke clients demo demo-db bench-failover check
+.PHONY: check-long fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help help-all deps bench-deps build test race check-tests fuzz lint generate generate-check smoke clients demo demo-db bench-failover check
 .DEFAULT_GOAL := help
 
 include $(wildcard tools/make/*.mk)
 
-help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+# describe prints the targets that match a regular expression, with the text after their ##.
+describe = awk -F ':.*\#\# ' '$$1 ~ "^($(1))$$" && NF > 1 { printf "  %-$(2)s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+section  = echo '$(1):'; for target in $(2); do $(call describe,'"$$target"',12); done; echo
+
+help: ## List the most common targets
+	@$(call section,Build and install,deps build install package)
+	@$(call section,Generate,generate docs)
+	@$(call section,Test,test lint smoke sim check check-long)
+	@$(call section,Demonstrate and measure,demo demo-db bench-failover)
+	@echo "Run 'make help-all' to list every target."
+
+help-all: ## List every target
+	@$(call describe,[a-z0-9/-]+,28) | LC_ALL=C sort
 
 deps: tools/node_modules/.stamp ## Install build and test dependencies (non-interactive, safe to repeat)
 	@go version | awk '{ split(substr($$3, 3), v, "."); exit !(v[1] > 1 || v[2] >= 26) }' || \
@@ -251,7 +262,7 @@ bin/ahead:
 
 .PHONY: test-field test-field-short
 test-field: ## Follow the install guide, adopt a Debian PostgreSQL pair, then move it and lose a host under load (root)
-test-field-short: ## The same with a manual switchover instead of the predicted move
+test-field-short: ## Run test-field with a manual switchover instead of the predicted move
 test-field test-field-short: build
 	@tools/postgres.sh
 	@tools/apt-get.sh ip:iproute2 mkfs.ext4:e2fsprogs

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Usage: apt-get.sh COMMAND:PACKAGE...
-# Installs the Debian package of each command that is missing. Asks nothing;
-# where it may not or cannot install, it says what to install and fails.
+# Installs the Debian package of each missing command, without prompting. Without
+# apt-get or root access, it prints the packages to install and fails.
 set -euo pipefail
 
 packages=()

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs PostgreSQL 15 from Debian where it is missing. The tests start servers
-# of their own, so the package is kept from making and starting one of its own; a
-# machine that has the packages already is left as it is.
+# Installs PostgreSQL 15 from Debian if it is missing. The tests start their own
+# servers, so the package's default cluster is not created. An existing installation
+# is not changed.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
@@ -12,7 +12,7 @@ sudo=()
 if [ "$(id -u)" != 0 ]; then
 	sudo=(sudo -n)
 fi
-# Read by the package's own script, after its createcluster.conf.
+# The package's install script reads this directory after createcluster.conf.
 dir=/etc/postgresql-common/createcluster.d
 if [ ! -e /etc/postgresql-common/createcluster.conf ] && "${sudo[@]}" true 2>/dev/null; then
 	"${sudo[@]}" mkdir -p "$dir"

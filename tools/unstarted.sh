@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Usage: unstarted.sh COMMAND:PACKAGE:SERVICE...
-# Installs the Debian package of each server that is missing. Tests and benches
-# start servers of their own, so no service that a package brings is started, now
-# or at the next boot; a machine that has a package already is left as it is.
+# Installs the Debian package of each missing server. Tests and benchmarks start their
+# own servers, so the package's service is neither started nor enabled. Packages that
+# are already installed are not changed.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
@@ -17,7 +17,8 @@ sudo=()
 if [ "$(id -u)" != 0 ]; then
 	sudo=(sudo -n)
 fi
-# invoke-rc.d and deb-systemd-invoke ask this file (Debian Policy 9.3.3.1).
+# invoke-rc.d and deb-systemd-invoke run this file before they start a service
+# (Debian Policy 9.3.3.1).
 policy=/usr/sbin/policy-rc.d
 if [ ! -e "$policy" ] && "${sudo[@]}" true 2>/dev/null; then
 	trap '"${sudo[@]}" rm -f "$policy"' EXIT

@@ -23,7 +23,7 @@ test-packages-short: build ## Form a cluster under systemd from `make install`, 
 	go test -tags grpcnotrace,smoke -count=1 -v -short ./test/packages
 
 test-monitoring: ## Test against Prometheus, Alertmanager and the OpenTelemetry SDK
-test-monitoring-short: ## The same without the moves, the leader change and the forecast alert
+test-monitoring-short: ## Run test-monitoring without the moves, the leader change and the forecast alert
 test-monitoring test-monitoring-short: build
 	@tools/unstarted.sh /usr/bin/prometheus:prometheus:prometheus /usr/bin/prometheus-alertmanager:prometheus-alertmanager:prometheus-alertmanager
 	@tools/unstarted.sh /usr/bin/prometheus-node-exporter:prometheus-node-exporter:prometheus-node-exporter

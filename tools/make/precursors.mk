@@ -6,6 +6,6 @@ test-precursors: build ## Test that disk, kernel and NIC faults, error logs and 
 	@tools/apt-get.sh ip:iproute2 /usr/sbin/mkfs.ext4:e2fsprogs
 	$(PRECURSORS) ./test/precursors
 
-test-precursors-short: build ## The same without the symptoms that must last for minutes
+test-precursors-short: build ## Run test-precursors without the symptoms that must last for minutes
 	@tools/apt-get.sh ip:iproute2 /usr/sbin/mkfs.ext4:e2fsprogs
 	$(PRECURSORS) -short ./test/precursors

@@ -4,6 +4,6 @@ test-signals: build ## Test node scores, missing series, database limits and a m
 	@tools/apt-get.sh javac:default-jdk-headless
 	go test -tags grpcnotrace,smoke -count=1 -timeout=20m -v ./test/signals
 
-test-signals-short: build ## The same without the database limits and the heap leak
+test-signals-short: build ## Run test-signals without the database limits and the heap leak
 	@tools/apt-get.sh javac:default-jdk-headless
 	go test -tags grpcnotrace,smoke -count=1 -short ./test/signals
