@@ -92,12 +92,14 @@ func routes(t *testing.T, root string) (names []string) {
 }
 
 var (
-	commandSection = regexp.MustCompile(`(?ms)^Available Commands:\n.*?\n\n`)
+	commandSection = regexp.MustCompile(`(?m)^\w+ [Cc]ommands:\n(?:  .*\n)+`)
+	hiddenLine     = regexp.MustCompile(`(?m)^  forestall (\S+(?: \S+)*)  `)
 	commandLine    = regexp.MustCompile(`(?m)^  ([a-z-]+) `)
 	flagLine       = regexp.MustCompile(`(?m)^  (?:(-\w),|   ) (--[a-z0-9-]+)`)
 )
 
-// commands lists a CLI command's flags and subcommands, recursively, from its help.
+// commands lists a CLI command's flags and subcommands, recursively, from its help. It
+// includes the hidden commands, which the help topic older-forms lists.
 func commands(t *testing.T, root string, path ...string) []string {
 	help := output(t, root, "bin/forestall", append(slices.Clone(path), "--help")...)
 	command := strings.Join(path, " ")
@@ -108,8 +110,13 @@ func commands(t *testing.T, root string, path ...string) []string {
 			names = append(names, command+" "+m[1])
 		}
 	}
-	for _, m := range commandLine.FindAllStringSubmatch(commandSection.FindString(help), -1) {
+	for _, m := range commandLine.FindAllStringSubmatch(strings.Join(commandSection.FindAllString(help, -1), ""), -1) {
 		names = append(names, commands(t, root, append(slices.Clone(path), m[1])...)...)
+	}
+	if len(path) == 0 && strings.Contains(help, "forestall older-forms") {
+		for _, m := range hiddenLine.FindAllStringSubmatch(output(t, root, "bin/forestall", "help", "older-forms"), -1) {
+			names = append(names, commands(t, root, strings.Fields(m[1])...)...)
+		}
 	}
 	return names
 }
