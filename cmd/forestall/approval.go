@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/goccy/go-yaml"
 	"github.com/spf13/cobra"
@@ -16,24 +17,79 @@ import (
 )
 
 func (a *app) approval() *cobra.Command {
-	list := &cobra.Command{
-		Use: "list", Short: "List your requests and those that you can review", Example: "  forestall approval list",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			r, err := a.approvals(cmd.Context())
-			if err != nil {
-				return err
-			}
-			return a.show(r, func(w io.Writer) {
-				var rows [][]string
-				for _, x := range r.GetApprovals() {
-					rows = append(rows, []string{x.GetId(), x.GetRequester(), x.GetMethod(), x.GetTarget(), cmp.Or(x.GetApprover(), "(pending)"), stamp(x.GetExpiresAt())})
-				}
-				table(w, "REQUEST BY ACTION TARGET APPROVED-BY EXPIRES", rows)
-			})
-		},
-	}
-	return noun("approval", "Require and give a second person's approval for changes", "  forestall approval list", list, a.requireApproval(),
+	return noun("approval", "List everything that awaits approval, and review other users' changes", "  forestall approval list", a.approvalList(), a.requireApproval(),
 		a.review("approve", "Show a request and approve it; the requester then repeats the command"), a.review("reject", "Reject a request, or withdraw your own"))
+}
+
+func (a *app) approvalList() *cobra.Command {
+	c := &cobra.Command{
+		Use: "list", Short: "List the requests, proposed operations and paused rollouts that await approval", Example: "  forestall approval list",
+		Long: `Lists everything that waits for a person. Each kind has its own command:
+
+  a change that needs a second person  forestall approval approve REQUEST; the requester then repeats the change
+  an operation that was proposed       forestall operation approve OPERATION
+  a rollout that is paused             forestall rollout promote GROUP
+
+The requests are your own and those that you can review.`,
+	}
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		requests, err := a.approvals(cmd.Context())
+		if err != nil {
+			return err
+		}
+		operations, err := a.awaitingApproval(cmd.Context())
+		if err != nil {
+			return err
+		}
+		return a.showMerged(func(w io.Writer) { drawApprovals(w, requests.GetApprovals(), operations) },
+			requests, &forestallpb.ListOperationsResponse{Operations: operations})
+	}
+	return c
+}
+
+// awaitingApproval returns the proposed operations and the paused rollouts.
+func (a *app) awaitingApproval(ctx context.Context) (waiting []*forestallpb.Operation, err error) {
+	err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
+		return pages(func(token string) (string, error) {
+			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Running: true, PageToken: token})
+			for _, o := range r.GetOperations() {
+				if approveCommand(o) != "" {
+					waiting = append(waiting, o)
+				}
+			}
+			return r.GetNextPageToken(), err
+		})
+	})
+	return waiting, err
+}
+
+// approveCommand returns the command that lets o continue, or "" if o does not await approval.
+func approveCommand(o *forestallpb.Operation) string {
+	step, _, _ := strings.Cut(o.GetStep(), "-")
+	switch {
+	case o.GetState() == string(forestall.AwaitingApproval):
+		return "forestall operation approve " + o.GetId()
+	case o.GetState() == string(forestall.Running) && o.GetKind() == string(forestall.Rollout) && step == "pause":
+		return "forestall rollout promote " + o.GetGroup()
+	}
+	return ""
+}
+
+func drawApprovals(w io.Writer, requests []*forestallpb.ApprovalRequest, operations []*forestallpb.Operation) {
+	var requestRows, operationRows [][]string
+	for _, x := range requests {
+		requestRows = append(requestRows, []string{x.GetId(), x.GetRequester(), x.GetMethod(), x.GetTarget(), cmp.Or(x.GetApprover(), "(pending)"), stamp(x.GetExpiresAt())})
+	}
+	for _, o := range operations {
+		operationRows = append(operationRows, []string{o.GetId(), o.GetKind(), o.GetGroup(), age(o.GetCreatedAt()), o.GetRequestedBy(), approveCommand(o), o.GetReason()})
+	}
+	if len(requests) > 0 || len(operations) == 0 {
+		table(w, "REQUEST BY ACTION TARGET APPROVED-BY EXPIRES", requestRows)
+	}
+	if len(operations) > 0 {
+		fmt.Fprint(w, when(len(requests) > 0, "\n"))
+		table(w, "OPERATION KIND GROUP AGE BY TO-APPROVE REASON", operationRows)
+	}
 }
 
 func (a *app) approvals(ctx context.Context) (r *forestallpb.ListApprovalsResponse, err error) {

@@ -122,7 +122,7 @@ func (a *app) backtest() *cobra.Command {
 		})
 	}
 	input.extend(a, c, &data, &out)
-	c.AddCommand(a.backtestImport(), a.backtestAblation(), a.backtestSignals(), a.backtestShadow())
+	c.AddCommand(a.backtestImport(), researchTool(a.backtestAblation()), researchTool(a.backtestSignals()), researchTool(a.backtestShadow()))
 	return c
 }
 

@@ -28,7 +28,8 @@ func (a *app) datacenters() *cobra.Command {
 			return r, drawDatacenters(r), err
 		})
 	}
-	return noun("datacenter", "List and evacuate federated datacenters", "  forestall datacenter list\n  forestall datacenter evacuate east --dry-run", list, a.evacuate())
+	return noun("datacenter", "Evacuate a federated datacenter; forestall federation status lists them", "  forestall datacenter evacuate east --dry-run",
+		olderForm(list, "federation status"), a.evacuate())
 }
 
 func drawDatacenters(r *forestallpb.GetFederationResponse) string {

@@ -18,50 +18,41 @@ import (
 )
 
 func (a *app) explain() *cobra.Command {
-	return &cobra.Command{
-		Use: "explain GROUP|DECISION", Short: "Explain why Forestall is acting on a group, or why it is not", Example: "  forestall explain shop", Args: cobra.ExactArgs(1),
-		Long: "For a group, the first line is the most important fact now: a running operation, what blocks a recovery, or why\nthe group is unprotected. The planner's decision follows, with each guard's value, requirement and remedy.\nThe command also replays the decision from its stored inputs to verify that it is reproducible.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.Explain(ctx, &forestallpb.ExplainRequest{Subject: args[0]})
-				if err != nil {
+	c := &cobra.Command{
+		Use: "explain GROUP|DECISION", Short: "Explain why Forestall is acting on a group, or why it is not", Example: "  forestall explain shop\n  forestall explain shop --verbose", Args: cobra.ExactArgs(1),
+		Long: "For a group, the first line is the most important fact now: a running operation, what blocks a recovery, or why\nthe group is unprotected. The planner's decision follows, with each guard's value, requirement and remedy.\nThe command also replays the decision from its stored inputs to verify that it is reproducible.\n\n" +
+			"If the group is healthy and protected and nothing is pending, the details are shown only with --verbose.",
+	}
+	verbose := c.Flags().BoolP("verbose", "v", false, "show the decision, scores and recent operations even if the group needs no attention")
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			r, err := c.Explain(ctx, &forestallpb.ExplainRequest{Subject: args[0]})
+			if err != nil {
+				return err
+			}
+			var now situation
+			if a.output == "table" && r.GetDecision().GetGroup() == args[0] { // JSON and YAML have these facts in group describe
+				if now, err = readSituation(ctx, c, args[0]); err != nil {
 					return err
 				}
-				lately, summary := &forestallpb.GetGroupResponse{}, ""
-				if a.output == "table" && r.GetDecision().GetGroup() == args[0] { // not of one decision; JSON and YAML have it in group describe
-					if lately, err = c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: args[0]}); err != nil {
-						return err
+			}
+			return a.show(r, func(w io.Writer) {
+				if now.plan != nil {
+					fact, remedy := headline(now.group.GetGroup(), now.plan, now.running)
+					fmt.Fprintln(w, fact+when(remedy != "", "\nto fix: "+remedy))
+					if !*verbose && !now.needsAttention(r) {
+						fmt.Fprintf(w, "for the decision, scores and recent operations: forestall explain %s --verbose\n", args[0])
+						return
 					}
-					if summary, err = summarize(ctx, c, lately.GetGroup()); err != nil {
-						return err
-					}
+					fmt.Fprintln(w)
 				}
-				return a.show(r, func(w io.Writer) {
-					fmt.Fprint(w, summary)
-					a.drawExplanation(w, r)
-					drawRemedies(w, lately.GetGroup())
-					drawLately(w, lately)
-				})
+				a.drawExplanation(w, r)
+				drawRemedies(w, now.group.GetGroup())
+				drawLately(w, now.group)
 			})
-		},
+		})
 	}
-}
-
-// summarize returns the opening lines of explain. It asks the planner for a fresh
-// decision, because the stored one can have outdated values.
-func summarize(ctx context.Context, c *client.Client, g *forestallpb.Group) (string, error) {
-	plan, err := c.Plan(ctx, &forestallpb.PlanRequest{Group: g.GetSpec().GetId()})
-	if err != nil || len(plan.GetDecisions()) == 0 {
-		return "", err
-	}
-	var running *forestallpb.GetOperationResponse
-	if id := g.GetOperation(); id != "" {
-		if running, err = c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id}); err != nil {
-			return "", err
-		}
-	}
-	fact, remedy := headline(g, plan.GetDecisions()[0], running)
-	return fact + when(remedy != "", "\nto fix: "+remedy) + "\n\n", nil
+	return c
 }
 
 // recommended returns the command that carries out d, if d is a recommendation.
@@ -322,6 +313,15 @@ func (a *app) plan() *cobra.Command {
 	var file string
 	c := &cobra.Command{
 		Use: "plan [GROUP]", Short: "Show what the planner would do now, optionally with a modified spec", Example: "  forestall plan shop -f shop-new.yaml", Args: cobra.MaximumNArgs(1),
+		Long: `Shows what the planner would do now, optionally with a modified spec. Five commands preview a spec, and none of them
+changes the cluster:
+
+  COMMAND                INPUT             ANSWERS
+  group apply --dry-run  the live cluster  Is the spec valid, and how does each changed field take effect?
+  plan -f                the live cluster  What would the planner do now, and which guards would block it?
+  cost -f                the live cluster  What would the standbys cost?
+  simulate -f            simulated faults  How much downtime and data loss would each fault cause?
+  backtest --policy      recorded metrics  Which past failures would have been averted, with how many false positives?`,
 	}
 	c.Flags().StringVarP(&file, "filename", "f", "", "file with the group spec to evaluate")
 	c.RunE = func(cmd *cobra.Command, args []string) error {

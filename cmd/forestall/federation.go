@@ -23,7 +23,7 @@ const (
 )
 
 func (a *app) federation() *cobra.Command {
-	return noun("federation", "Join clusters in different datacenters",
+	return noun("federation", "Join clusters in different datacenters, and show their status",
 		"  forestall federation token west --share main\n  forestall federation join TOKEN --servers 10.0.1.1:7501 --share main\n  forestall federation status",
 		a.federationStatus(), a.federationToken(), a.federationJoin(), a.federationGrant(), a.federationLeave(), a.federationRecover())
 }

@@ -23,7 +23,7 @@ import (
 
 func (a *app) group() *cobra.Command {
 	return noun("group", "Configure, inspect and move availability groups", "  forestall group list",
-		a.groupList(), a.groupDescribe(), a.groupHistory(), a.groupApply(), a.groupDelete(), a.groupRelease(), a.groupAccept(), a.explain(),
+		a.groupList(), a.groupDescribe(), a.groupHistory(), a.groupApply(), a.groupDelete(), a.groupRelease(), a.groupAccept(), olderForm(a.explain(), "explain"),
 		a.start("switchover", "Move a working group to a standby without data loss", "--to shop-west-1", true),
 		a.start("failover", "Fence the active instance and promote a standby", "--to shop-west-1", true),
 		a.start("failback", "Move a group back to its home environment", "", true),

@@ -19,9 +19,50 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
+func (a *app) automation() *cobra.Command {
+	status := &cobra.Command{
+		Use: "status", Short: "List every pause, maintenance, kill switch and storm mode in effect", Example: "  forestall automation status",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.fresh})
+				if err != nil {
+					return err
+				}
+				return a.show(r, func(w io.Writer) { drawAutomation(w, r) })
+			})
+		},
+	}
+	a.reads(status)
+	c := noun("automation", "Show where automation is suspended, by whom and why", "  forestall automation status", status)
+	c.Long = `Four modes restrict automation. Manual operations work in all of them.
+
+  pause        starts no automatic operation, including failover
+  maintenance  also ignores downtime and restarts, for planned work
+  kill-switch  starts no automatic operation, and rolls back the running ones
+  storm        stops predictive moves; the leader enables it when many resources become unhealthy at once
+
+Enable and disable the first three with on and off, such as forestall pause on group shop --reason release.`
+	return c
+}
+
+func drawAutomation(w io.Writer, r *forestallpb.ListHoldsResponse) {
+	if len(r.GetHolds()) > 0 {
+		drawHolds(w, r.GetHolds())
+	} else {
+		fmt.Fprintln(w, "no pause, maintenance or kill switch is in effect")
+	}
+	if len(r.GetStorms()) > 0 {
+		fmt.Fprintln(w, "\nstorm mode")
+		drawStorms(w, r.GetStorms())
+	}
+}
+
 func (a *app) maintenance() *cobra.Command {
-	return noun("maintenance", "Suspend automation and failure detection for planned work", "  forestall maintenance start node node-3 --for 2h --reason 'new disk' --drain",
-		a.setHold("maintenance", "start", "maintenance", false), a.liftHold("maintenance", "stop", "maintenance"), a.holdList("maintenance", "maintenance"))
+	return noun("maintenance", "Suspend automation and failure detection for planned work", "  forestall maintenance on node node-3 --for 2h --reason 'new disk' --drain",
+		a.setHold("maintenance", "on", "maintenance", false), a.liftHold("maintenance", "off", "maintenance"),
+		olderForm(a.setHold("maintenance", "start", "maintenance", false), "maintenance on"),
+		olderForm(a.liftHold("maintenance", "stop", "maintenance"), "maintenance off"),
+		a.holdList("maintenance", "maintenance"))
 }
 
 func (a *app) pause() *cobra.Command {
@@ -130,7 +171,7 @@ func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 		if mode != string(forestall.Maintenance) {
 			a.leaves(cmd.Context(), c, kind, name)
 		}
-		return a.move(cmd.Context(), c, moves, "maintenance is enabled; forestall maintenance start "+strings.Join(args, " ")+" --drain moves the remaining groups")
+		return a.move(cmd.Context(), c, moves, "maintenance is enabled; forestall maintenance on "+strings.Join(args, " ")+" --drain moves the remaining groups")
 	}
 	return c
 }
@@ -190,7 +231,7 @@ func (a *app) liftHold(noun, verb, mode string) *cobra.Command {
 		kind, name := args[0], named(args)
 		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if _, err := c.LiftHold(ctx, &forestallpb.LiftHoldRequest{Mode: mode, Scope: kind, Name: name, Reason: reason, RequestId: rand.Text()}); errors.Is(err, forestall.ErrUnknown) {
-				return hint{err, "forestall " + noun + " list"}
+				return hint{err, "forestall automation status"}
 			} else if err != nil {
 				return err
 			}
@@ -201,6 +242,7 @@ func (a *app) liftHold(noun, verb, mode string) *cobra.Command {
 	return c
 }
 
+// holdList returns the hidden list command of one mode.
 func (a *app) holdList(noun, mode string) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List the scopes in which this mode is enabled", Example: "  forestall " + noun + " list",
@@ -222,7 +264,7 @@ func (a *app) holdList(noun, mode string) *cobra.Command {
 		},
 	}
 	a.reads(c)
-	return c
+	return olderForm(c, "automation status")
 }
 
 // over is what a hold is and what it is on.
@@ -289,7 +331,7 @@ func (a *app) storm() *cobra.Command {
 			return nil
 		})
 	}
-	return noun("storm", "Manage storm mode, which stops predictive moves when many resources are unhealthy", "  forestall storm list", list, clearing)
+	return noun("storm", "End storm mode, which stops predictive moves when many resources are unhealthy", clearing.Example, olderForm(list, "automation status"), clearing)
 }
 
 func drawStorms(w io.Writer, storms []*forestallpb.Storm) {

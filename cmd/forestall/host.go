@@ -30,7 +30,11 @@ func (a *app) host() *cobra.Command {
 			})
 		},
 	}
-	return noun("host", "Manage the hosts that an environment's provider creates", "  forestall host list", list, a.hostCreate(), a.hostDestroy())
+	c := noun("host", "Create and destroy machines through an environment's provider", "  forestall host list", list, a.hostCreate(), a.hostDestroy())
+	c.Long = "A host is a machine that an environment's provider creates and bills. It is listed here from the request until it is\n" +
+		"destroyed. Once its agent has joined, it is also a node of the same name. For the health and resources of any\n" +
+		"machine, including those that you installed yourself, use forestall node."
+	return c
 }
 
 func drawHosts(w io.Writer, hosts ...*forestallpb.ManagedHost) {

@@ -123,16 +123,29 @@ func (a *app) root() *cobra.Command {
 		}
 		return a.inDatacenter(cmd)
 	}
-	cmd.AddCommand(
-		a.federation(), a.datacenters(),
-		a.group(), a.environment(), a.resource(), a.operation(), a.rollout(), a.model(), a.node(), a.host(), a.cost(), a.forecast(), a.server(),
-		a.snapshot(), a.maintenance(), a.pause(), a.killSwitch(), a.storm(),
-		a.doctor(), a.preflight(), a.simulate(), a.backtest(), a.dev(), a.status(), a.events(), a.plan(), a.explain(), a.token(), a.login(), a.security(), a.approval(), a.audit(), a.ui(), a.config(), a.version(), completion(),
-	)
+	addSection(cmd, "Status", a.status(), a.explain(), a.events(), a.forecast(), a.doctor(), a.ui())
+	addSection(cmd, "Workload", a.group(), a.resource(), a.operation(), a.rollout(), a.approval())
+	addSection(cmd, "Automation", a.automation(), a.pause(), a.maintenance(), a.killSwitch(), a.storm())
+	addSection(cmd, "Infrastructure", a.environment(), a.node(), a.host(), a.server(), a.snapshot(), a.federation(), a.datacenters())
+	addSection(cmd, "Access", a.login(), a.token(), a.security(), a.audit())
+	addSection(cmd, "Planning", a.plan(), a.cost(), a.simulate(), a.backtest(), a.model(), a.preflight(), a.config())
+	addSection(cmd, "Other", a.dev(), a.version(), completion())
+	cmd.SetHelpCommandGroupID("Other")
+	cmd.AddCommand(olderFormsTopic(cmd))
 	cmd.CompletionOptions.DisableDefaultCmd = true // ours has an example
 	strict(cmd)
 	a.completeNames(cmd)
 	return cmd
+}
+
+// addSection adds commands to root, under one heading of its help. The generator of the CLI
+// reference and test/compat recognize a heading by the suffix "commands:".
+func addSection(root *cobra.Command, name string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: name, Title: name + " commands:"})
+	for _, c := range commands {
+		c.GroupID = name
+		root.AddCommand(c)
+	}
 }
 
 // strict makes every wrong number of arguments and unknown verb a usage error.
@@ -179,10 +192,10 @@ func meant(root *cobra.Command, args []string) string {
 		named := len(args) > 1 && strings.TrimSuffix(args[1], "s") == noun.Name()
 		for _, verb := range noun.Commands() {
 			if named && (verb.Name() == args[0] || verb.Name() == "list" && args[0] == "get") {
-				return verb.CommandPath()
+				return documentedPath(verb)
 			}
 			if verb.Name() == args[0] {
-				paths = append(paths, verb.CommandPath())
+				paths = append(paths, documentedPath(verb))
 			}
 		}
 	}

@@ -117,6 +117,7 @@ func TestWhatPeopleSee(t *testing.T) {
 		"server-list": {"server", "list"}, "storm-list": {"storm", "list"}, "model-list": {"model", "list"}, "model-describe": {"model", "describe", "a1b2c3d4"}, "node-describe": {"node", "describe", "node-1"}, "delete-stop-dry": {"group", "delete", "shop", "--stop", "--dry-run"}, "release-dry": {"group", "release", "shop", "--stop-standbys", "--dry-run"},
 		"pause-on-dry": {"pause", "on", "group", "shop", "--reason", "release", "--for", "1h", "--dry-run"}, "switchover-dry": {"group", "switchover", "shop", "--dry-run"},
 		"config-default": {"config", "default"}, "pause-on": {"pause", "on", "group", "shop", "--reason", "release", "--for", "1h"},
+		"help": {"--help"}, "older-forms": {"help", "older-forms"}, "automation-status": {"automation", "status"},
 		"token-create": {"token", "create", "--environment", "west"}, "apply": {"group", "apply", "-f", "testdata/shop.yaml"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -201,7 +202,10 @@ func TestExitCodesAndWhatToTry(t *testing.T) {
 		{args: []string{"group", "describe", "shoop"}, code: 3, says: []string{`"shoop"`, "try: forestall group list\n", "will not help"}},
 		{args: []string{"operation", "show", "op-0"}, code: 3, says: []string{"forestall operation show: operation \"op-0\"", "try: forestall operation list\n"}},
 		{args: []string{"operation", "watch", "op-0"}, code: 3, says: []string{"forestall operation watch: operation \"op-0\"", "try: forestall operation list\n"}},
-		{args: []string{"maintenance", "stop", "node", "node-1"}, code: 3, says: []string{"try: forestall maintenance list\n"}},
+		{args: []string{"maintenance", "stop", "node", "node-1"}, code: 3, says: []string{"try: forestall automation status\n"}},
+		{args: []string{"maintenance", "off", "node", "node-1"}, code: 3, says: []string{"try: forestall automation status\n"}},
+		{args: []string{"show", "operation", "op-1"}, code: 2, says: []string{"did you mean forestall operation describe?"}},
+		{args: []string{"get", "pauses"}, code: 2, says: []string{"did you mean forestall automation status?"}},
 		{args: []string{"node", "remove", "node-9", "--yes"}, code: 3, says: []string{"forestall node remove: node \"node-9\"", "try: forestall node list\n"}},
 		{args: []string{"token", "revoke", "0", "--yes"}, code: 3, says: []string{"try: forestall token list\n"}},
 		{args: []string{"events", "--group", "shoop"}, code: 3, says: []string{"try: forestall group list\n"}},
@@ -486,7 +490,7 @@ func TestEveryCommandHasAnExampleThatParses(t *testing.T) {
 	tree := (&app{}).root()
 	var each func(*cobra.Command)
 	each = func(c *cobra.Command) {
-		if c.Short == "" || c.Example == "" {
+		if c.Short == "" || c.Example == "" && !c.IsAdditionalHelpTopicCommand() {
 			t.Errorf("%s has no description or no example", c.CommandPath())
 		}
 		for line := range strings.Lines(c.Example) {

@@ -18,8 +18,8 @@ import (
 func (a *app) model() *cobra.Command {
 	return noun("model", "Inspect, train and select failure prediction models", "  forestall model list",
 		a.modelList(), a.modelDescribe(), a.modelAdd(), a.modelTrain(), a.modelUse(),
-		a.modelStand("promote", "Let a shadow model contribute to the Failure Score",
-			"A promoted trained/ model computes the score. A promoted learned/ model supplies its anomaly input.\nPromotion is refused until the model's\npredictions in this cluster are more precise than the active score's; forestall model describe shows what is\nmissing. A model whose precision drops is demoted automatically.",
+		a.modelStand("promote", "Let a shadow model contribute to the Failure Score, once it has proven more precise",
+			"A promoted trained/ model computes the score. A promoted learned/ model supplies its anomaly input.\nPromotion is refused until the model's predictions in this cluster are more precise than the active score's;\nforestall model describe shows what is missing. A model whose precision drops is demoted automatically.\nTo select a scoring model without these checks, run forestall model use.",
 			"higher precision", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
 				r, err := c.PromoteModel(ctx, &forestallpb.PromoteModelRequest{Version: version, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 				return r.GetModel(), err

@@ -42,8 +42,8 @@ func (a *app) modelTrain() *cobra.Command {
 }
 
 func (a *app) modelUse() *cobra.Command {
-	return a.modelStand("use", "Select the model that computes the Failure Score",
-		"MODEL is baseline/1 or a trained/ model from forestall model list. All other models go into shadow mode.\nUnlike promote, this needs no record in the cluster and is never reverted automatically.",
+	return a.modelStand("use", "Select the model that computes the Failure Score, without checking its precision",
+		"MODEL is baseline/1 or a trained/ model from forestall model list. All other models go into shadow mode.\nUnlike forestall model promote, this needs no record of predictions in the cluster and is never reverted automatically.",
 		"upgrade completed", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
 			r, err := c.Scoring.UseModel(ctx, &forestallpb.UseModelRequest{Version: version, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 			return r.GetModel(), err

@@ -15,7 +15,7 @@ import (
 
 func (a *app) operation() *cobra.Command {
 	return noun("operation", "Inspect, approve, cancel and label operations", "  forestall operation list --running",
-		a.operationList(), a.operationShow(), a.operationWatch(),
+		a.operationList(), a.operationDescribe("describe"), olderForm(a.operationDescribe("show"), "operation describe"), a.operationWatch(),
 		a.operationDo("approve", "Approve a proposed operation", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
 			r, err := c.ApproveOperation(ctx, &forestallpb.ApproveOperationRequest{Id: id, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 			return r.GetOperation(), err
@@ -97,9 +97,9 @@ func (a *app) operationList() *cobra.Command {
 	return c
 }
 
-func (a *app) operationShow() *cobra.Command {
+func (a *app) operationDescribe(verb string) *cobra.Command {
 	c := &cobra.Command{
-		Use: "show OPERATION", Short: "Show an operation with its steps", Example: "  forestall operation show op-7", Args: cobra.ExactArgs(1),
+		Use: verb + " OPERATION", Short: "Show an operation with its steps", Example: "  forestall operation " + verb + " op-7", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: args[0], Consistency: a.fresh})

@@ -203,6 +203,7 @@ func TestWithoutALeaderWhatAServerLastHeardCanBeRead(t *testing.T) {
 		{"events", "--since", "1h"},
 		{"pause", "list"},
 		{"storm", "list"},
+		{"automation", "status"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := shop(t)

@@ -55,6 +55,22 @@ func (a *app) show(m proto.Message, draw func(io.Writer)) error {
 	return err
 }
 
+// showMerged is like show for several messages, whose fields it prints as one object. No two of
+// them may set a field of the same name.
+func (a *app) showMerged(draw func(io.Writer), messages ...proto.Message) error {
+	fields := map[string]json.RawMessage{}
+	for _, m := range messages {
+		data, err := object(m)
+		if err != nil {
+			return err
+		}
+		if err := json.Unmarshal(data, &fields); err != nil {
+			return fmt.Errorf("format the response: %w", err)
+		}
+	}
+	return a.plain(fields, draw)
+}
+
 // object is m in JSON, as the API has it, but that the lists of an answer are
 // there when they are empty: who reads them must not have to ask first.
 func object(m proto.Message) ([]byte, error) {

@@ -158,7 +158,7 @@ func troubled(t *testing.T) *fakeapi.Server {
 	s.Put(forestall.Environment{ID: "north"})
 	for _, args := range [][]string{
 		{"pause", "on", "group", "shop", "--reason", "release"},
-		{"maintenance", "start", "node", "node-1", "--reason", "new disk", "--for", "2h"},
+		{"maintenance", "on", "node", "node-1", "--reason", "new disk", "--for", "2h"},
 		{"pause", "on", "environment", "north", "--reason", "none of the shop's business"},
 		{"kill-switch", "on", "fleet", "--reason", "it moved what it should not", "--yes"},
 	} {
@@ -196,7 +196,7 @@ func TestExplainLeadsWithRouteFaultWhenNoOperationRuns(t *testing.T) {
 func TestTroubleIsSeenAtAGlance(t *testing.T) {
 	for name, args := range map[string][]string{
 		"trouble-group-list": {"group", "list"}, "trouble-group-describe": {"group", "describe", "shop"}, "trouble-node-list": {"node", "list"},
-		"trouble-explain": {"explain", "shop"},
+		"trouble-explain": {"explain", "shop"}, "trouble-automation-status": {"automation", "status"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := cli(t.Context(), troubled(t), admin, "", false, args...)

@@ -162,7 +162,10 @@ func (a *app) node() *cobra.Command {
 		return err
 	})
 	remove.Flags().BoolVar(&lost, "lost", false, "confirm that the host is permanently lost, even if its resources still appear reachable")
-	return noun("node", "Manage nodes, the hosts that run an agent", "  forestall node list", list, a.nodeDescribe(), remove, a.nodeWaive())
+	c := noun("node", "Inspect and remove nodes, the machines that run an agent", "  forestall node list", list, a.nodeDescribe(), remove, a.nodeWaive())
+	c.Long = "A node is any machine whose agent has joined the cluster. Removing a node does not delete the machine. To create or\n" +
+		"destroy a machine through an environment's provider, use forestall host."
+	return c
 }
 
 func (a *app) nodeDescribe() *cobra.Command {

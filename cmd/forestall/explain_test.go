@@ -1,0 +1,100 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "github.com/forestall/forestall/api/forestallpb"
+)
+
+// healthyGroup holds the responses that explain reads for a healthy, protected group.
+type healthyGroup struct {
+	explanation *pb.ExplainResponse
+	response    *pb.GetGroupResponse
+	group       *pb.Group
+	plan        *pb.Decision
+}
+
+func newHealthyGroup() healthyGroup {
+	steady := func() *pb.Decision {
+		return &pb.Decision{Id: "d-1", Group: "db", Class: "steady", Planner: "plan-1", Reason: "score 1", Guards: []*pb.Guard{{Name: "cool-down"}}}
+	}
+	g := &pb.Group{
+		Spec: &pb.GroupSpec{Id: "db"}, State: "Active", ConfigStatus: "applied", Protection: &pb.Protection{State: "protected"},
+		Resources: []*pb.Resource{{Id: "db-1", Role: "writer", Health: "healthy"}, {Id: "db-2", Role: "standby", Health: "healthy"}, {Id: "db-0", Health: "failed", Phase: "quarantine"}},
+		Remedies:  []*pb.RemedyAttempt{{Result: "cured", At: timestamppb.Now()}},
+	}
+	lastWeek := timestamppb.New(time.Now().Add(-7 * 24 * time.Hour))
+	return healthyGroup{
+		explanation: &pb.ExplainResponse{Decision: steady(), Planner: "plan-1", Identical: true, Scores: []*pb.FailureScore{{Resource: "db-1", Percent: 1}, {Resource: "db-0", Stale: true}}},
+		response:    &pb.GetGroupResponse{Group: g, Operations: []*pb.Operation{{State: "succeeded", EndedAt: timestamppb.Now()}, {State: "failed", Error: "no space", EndedAt: lastWeek}}},
+		group:       g, plan: steady(),
+	}
+}
+
+func (h healthyGroup) explain(t *testing.T, args string) string {
+	t.Helper()
+	r := responses{
+		"Explain": h.explanation, "GetGroup": h.response, "Plan": &pb.PlanResponse{Decisions: []*pb.Decision{h.plan}},
+		"GetOperation": &pb.GetOperationResponse{Operation: &pb.Operation{Kind: "drill", State: "running"}},
+	}.run(t.Context(), "explain "+args)
+	r.says(t, 0)
+	return r.out
+}
+
+func TestExplainIsBriefForHealthyGroup(t *testing.T) {
+	const headline = "db is Active and protected; no action is needed\n"
+	h := newHealthyGroup()
+	if got := h.explain(t, "db"); got != headline+"for the decision, scores and recent operations: forestall explain db --verbose\n" {
+		t.Errorf("got %q", got)
+	}
+	for args, want := range map[string][]string{
+		"db --verbose": {headline + "\ngroup ", "db-1: score 1.0 %", "reproduces this decision", "recent operations"},
+		"d-1":          {"reproduces this decision"},
+		"db -o json":   {`"identical": true`, `"guards"`},
+	} {
+		got := h.explain(t, args)
+		for _, text := range want {
+			if !strings.Contains(got, text) {
+				t.Errorf("explain %s lacks %q:\n%s", args, text, got)
+			}
+		}
+	}
+}
+
+func TestExplainShowsDetailsIfGroupNeedsAttention(t *testing.T) {
+	for name, change := range map[string]func(healthyGroup){
+		"degraded":           func(h healthyGroup) { h.group.State = "Degraded" },
+		"stale state":        func(h healthyGroup) { h.group.Stale = true },
+		"route fault":        func(h healthyGroup) { h.group.RouteFaults = []*pb.RouteFault{{}} },
+		"reduced weight":     func(h healthyGroup) { h.explanation.LostWeights = []*pb.LostWeight{{}} },
+		"manual failover":    func(h healthyGroup) { h.group.Protection.State = "manual" },
+		"unknown protection": func(h healthyGroup) { h.group.Protection = nil },
+		"cross-site warning": func(h healthyGroup) { h.group.Protection.Exposure = "no witness" },
+		"pending restart":    func(h healthyGroup) { h.group.ConfigStatus = "pending_restart" },
+		"rejected config":    func(h healthyGroup) { h.group.Resources[1].Config = &pb.ConfigState{Error: "bad work_mem"} },
+		"recommendation":     func(h healthyGroup) { h.plan.Class = "recommend-switchover" },
+		"planned operation":  func(h healthyGroup) { h.plan.Operation = "migrate" },
+		"blocked decision":   func(h healthyGroup) { h.explanation.Decision.Class = "risk-move" },
+		"running operation":  func(h healthyGroup) { h.group.Operation = "op-1" },
+		"dependents moving":  func(h healthyGroup) { h.group.UnitMove = &pb.UnitMove{} },
+		"not yet accepted":   func(h healthyGroup) { h.group.Recovery = &pb.Recovery{} },
+		"being deleted":      func(h healthyGroup) { h.group.Deleting = true },
+		"replay differs":     func(h healthyGroup) { h.explanation.Identical = false },
+		"degraded standby":   func(h healthyGroup) { h.group.Resources[1].Health = "degraded" },
+		"failed standby":     func(h healthyGroup) { h.group.Resources[1].Health = "failed" },
+		"stale score":        func(h healthyGroup) { h.explanation.Scores[0].Stale = true },
+		"forecast failure":   func(h healthyGroup) { h.explanation.Scores[0].ToFailure = &pb.Forecast{} },
+		"failed operation":   func(h healthyGroup) { h.response.Operations[1].EndedAt = timestamppb.Now() },
+		"ineffective remedy": func(h healthyGroup) { h.group.Remedies[0].Result = "ineffective" },
+	} {
+		h := newHealthyGroup()
+		change(h)
+		if got := h.explain(t, "db"); !strings.Contains(got, "replay with planner") || strings.Contains(got, "--verbose") {
+			t.Errorf("%s: no details in:\n%s", name, got)
+		}
+	}
+}
