@@ -109,7 +109,7 @@ func FuzzDocuments(f *testing.F) {
 
 func TestDocumentedGroupsAreValid(t *testing.T) {
 	var dependent, fixed, degrading bool
-	for _, name := range []string{"services.md", "routing.md", "databases.md"} {
+	for _, name := range []string{"services.md", "routing.md", "databases.md", "redis.md"} {
 		page, err := os.ReadFile("../../../docs/" + name)
 		if err != nil {
 			t.Fatal(err)
