@@ -18,10 +18,10 @@ func (k *situation) adoptReplica(p proposal) proposal {
 		for _, place := range k.in.Places {
 			env := place.Environment.ID
 			for _, n := range place.Nodes {
-				if n.ID != replica.Node || k.mine(n.ID) > 0 || !n.Alive || !n.Connected || n.shuttingDown() || n.Used >= n.Slots || k.heldAt(env, n.ID) != nil {
+				if n.ID != replica.Node || k.resourcesOn(n.ID) > 0 || !n.Alive || !n.Connected || n.shuttingDown() || n.Used >= n.Slots || k.holdOnNode(env, n.ID) != nil {
 					continue
 				}
-				p.place, p.consented = k.try(env, forestall.Hot), true
+				p.place, p.consented = k.placeIn(env, forestall.Hot), true
 				p.place.node = n.ID
 				p.place.checks = append(p.place.checks, k.otherDomain(env))
 				p.why += fmt.Sprintf("; adopting the replica in %s on %s", replica.DataDir, n.ID)

@@ -8,7 +8,7 @@ import (
 
 func TestListedReplicaIsAdoptedWithoutFurtherConsent(t *testing.T) {
 	in := base()
-	in.Members = []Member{carrier("shop-1", "east", 20)}
+	in.Members = []Member{activeMember("shop-1", "east", 20)}
 	in.Members[0].Role, in.Members[0].Fenceable = forestall.RoleWriter, "the guardian"
 	in.Spec.Driver, in.Spec.WriterPolicy, in.Spec.Policy.Autonomy = "postgres", forestall.Single, forestall.Recommend
 	in.Spec.Standbys[0].When.Always = true

@@ -9,11 +9,10 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Assess returns the commands that follow from the leader's observations: changes of
-// health (T4 to T7, T17) and of standby readiness (T2, T3), the start and end of storm mode,
-// the results of remedies, and the withdrawal of outdated proposals. It returns none if nothing
-// changed. The caller must propose each command separately, so that a rejected one does not affect
-// the others.
+// Assess returns the commands that follow from the leader's observations: changes of health
+// and of standby readiness, the start and end of storm mode, the results of remedies, and the
+// withdrawal of outdated proposals. It returns none if nothing changed. The caller must
+// propose each command separately, so that a rejected one does not affect the others.
 func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
 	return AssessGroups(s, v, s.GroupIDs(), now)
 }
@@ -23,12 +22,13 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 	now = now.UTC().Round(0)
 	holds := s.HoldsAt(now)
 	policies := map[forestall.GroupID]forestall.Policy{}
-	all := make([]patient, 0, 2*len(groups))
-	// Somebody does the work, as its own agent just saw: whoever is lost must be in
-	// doubt before a standby that followed it has not been ready for a whole TTL.
+	all := make([]assessment, 0, 2*len(groups))
+	// Groups whose active instance was just reported as running by its own agent. Only half of
+	// evidenceTTL is allowed, so that a lost primary is noticed before its standby has been
+	// unready for a whole TTL.
 	writing := map[forestall.GroupID]bool{}
-	// What is handed back is not seen any more from then on, and has not failed. Where an
-	// older state was taken up, what there is may be something else.
+	// Groups that are not assessed. A group that is being released stops reporting, which is not
+	// a failure. After a state recovery, the stored resources may differ from the real ones.
 	released := map[forestall.GroupID]bool{}
 	holdsData := map[forestall.GroupID]bool{}
 	restarting := map[forestall.ResourceID]bool{} // planned downtime is not a failure
@@ -55,13 +55,13 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 		if released[r.Group] || restarting[r.ID] {
 			continue
 		}
-		one := patientOf(r, p, v, holds, now)
-		one.adrift, one.legacy, one.holdsData = !writing[r.Group], !s.Has(fsm.Availability), holdsData[r.Group]
-		if one.adrift && r.Role == forestall.RoleStandby {
+		a := newAssessment(r, p, v, holds, now)
+		a.writerUnconfirmed, a.legacy, a.holdsData = !writing[r.Group], !s.Has(fsm.Availability), holdsData[r.Group]
+		if a.writerUnconfirmed && r.Role == forestall.RoleStandby {
 			claim, _ := s.Operation(r.Claim)
-			one.heir = s.Successor(r, v.Seen[r.ID].Flushing || v.Seen[r.ID].CaughtUp) && (r.Claim == "" || moves(claim.Kind)) || moves(claim.Kind) && r.Phase == forestall.Steady
+			a.neededForFailover = s.Successor(r, v.Seen[r.ID].Flushing || v.Seen[r.ID].CaughtUp) && (r.Claim == "" || moves(claim.Kind)) || moves(claim.Kind) && r.Phase == forestall.Steady
 		}
-		all = append(all, one)
+		all = append(all, a)
 	}
 	var changes []fsm.Transition
 	for i := range all {
@@ -69,7 +69,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 			changes = append(changes, t)
 		}
 	}
-	out := stormsInTheWay(s, changes)
+	out := clearBlockingStorms(s, changes)
 	unblocked := len(out) > 0
 	for _, t := range changes {
 		out = append(out, t)
@@ -78,43 +78,43 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 		out = append(out, stormCommands(s, changes, holds, now)...)
 	}
 	for g := range s.GroupsIn(groups) {
-		out = append(out, judgeRemedies(s, v, g, now)...)
+		out = append(out, evaluateRemedies(s, v, g, now)...)
 		op, _ := s.Operation(g.Operation)
-		if g.UnitMove != nil && op.ForGroup != "" { // it is to follow, however well all of them are
+		if g.UnitMove != nil && op.ForGroup != "" { // a move with dependent groups continues even if all of them are healthy
 			continue
 		}
-		if why := stale(op, all); why != "" {
+		if why := withdrawalReason(op, all); why != "" {
 			out = append(out, fsm.EndOperation{ID: op.ID, State: forestall.Cancelled, Error: Withdrawn + why})
 		}
 	}
 	return out
 }
 
-// patient is a resource with all that its health depends on.
-type patient struct {
+// assessment holds a resource and all inputs that determine its health.
+type assessment struct {
 	forestall.Resource
-	heir   bool // a standby that is needed because its primary is down
-	legacy bool // see Status.Legacy
-	policy forestall.Policy
-	score  *Score
-	seen   *Observation
-	since  time.Time // when the leader began to collect; zero: not known
-	upheld bool      // maintenance: nothing bad is learned about it
-	adrift bool      // its group has a single writer, and that is not seen to work
-	now    time.Time
+	neededForFailover bool // a standby that is needed because its primary is down
+	legacy            bool // see Status.Legacy
+	policy            forestall.Policy
+	score             *Score
+	seen              *Observation
+	leaderSince       time.Time // when the leader began to collect evidence; zero if unknown
+	inMaintenance     bool      // faults are ignored during maintenance
+	writerUnconfirmed bool      // its group has a single writer that is not confirmed to be running
+	now               time.Time
 
 	holdsData bool // its group is a replicated database
 }
 
-func patientOf(r forestall.Resource, pol forestall.Policy, v View, holds []forestall.Hold, now time.Time) patient {
-	p := patient{Resource: r, policy: pol, since: v.Since, now: now}
-	if s, ok := v.Scores[r.ID]; ok && sane(s) {
+func newAssessment(r forestall.Resource, pol forestall.Policy, v View, holds []forestall.Hold, now time.Time) assessment {
+	p := assessment{Resource: r, policy: pol, leaderSince: v.Since, now: now}
+	if s, ok := v.Scores[r.ID]; ok && validScore(s) {
 		p.score = &s
 	}
 	if s, ok := v.Seen[r.ID]; ok {
 		p.seen = &s
 	}
-	p.upheld = inMaintenance(&r, holds, now)
+	p.inMaintenance = inMaintenance(&r, holds, now)
 	return p
 }
 
@@ -122,66 +122,69 @@ func inMaintenance(r *forestall.Resource, holds []forestall.Hold, now time.Time)
 	return slices.ContainsFunc(holds, func(h forestall.Hold) bool {
 		return h.Mode == forestall.Maintenance && (h.Until.IsZero() || h.Until.After(now)) &&
 			(h.Scope == forestall.ScopeFleet || h.Scope == forestall.ScopeGroup && h.Name == string(r.Group) ||
-				h.Scope == forestall.ScopeResource && h.Name == string(r.ID) || reaches(h, r.Environment, r.Node))
+				h.Scope == forestall.ScopeResource && h.Name == string(r.ID) || holdCovers(h, r.Environment, r.Node))
 	})
 }
 
-func (p *patient) scored() bool  { return p.score != nil && recent(p.score.At, p.now) }
-func (p *patient) visible() bool { return p.seen != nil && recent(p.seen.At, p.now) }
+func (p *assessment) scored() bool   { return p.score != nil && recent(p.score.At, p.now) }
+func (p *assessment) observed() bool { return p.seen != nil && recent(p.seen.At, p.now) }
 
-// silent: nothing fresh is known of it. What this leader never heard of counts
-// as silent only once it has listened for long enough.
-func (p *patient) silent() bool {
-	if p.scored() || p.visible() {
+// notReporting reports whether the resource has no fresh score or observation. A resource that
+// has never reported to this leader counts only after the leader's warm-up.
+func (p *assessment) notReporting() bool {
+	if p.scored() || p.observed() {
 		return false
 	}
-	return p.score != nil || p.seen != nil || !p.since.IsZero() && p.listened()
+	return p.score != nil || p.seen != nil || !p.leaderSince.IsZero() && p.leaderWarmedUp()
 }
 
-// listened: this leader has led for long enough that what it did not hear was
-// not said. True where it is not known since when it leads.
-func (p *patient) listened() bool { return p.now.Sub(p.since) > 2*evidenceTTL }
+// leaderWarmedUp reports whether this leader has collected evidence for long enough that a
+// missing report is meaningful. It is true if leaderSince is unknown.
+func (p *assessment) leaderWarmedUp() bool { return p.now.Sub(p.leaderSince) > 2*evidenceTTL }
 
-// gone: its own agent sees that the whole process set is gone, and it should run.
-func (p *patient) gone() bool {
+// exited reports whether the resource should be running, but its own agent reports that all
+// its processes have exited.
+func (p *assessment) exited() bool {
 	should := p.IsActive() || p.Role == forestall.RoleStandby && p.Tier == forestall.Hot || p.Phase == forestall.Quarantine || p.Phase == forestall.Baseline
-	// What was seen before the last change of health is what that change was for.
-	return p.visible() && p.seen.Running == "no" && should && p.seen.At.After(p.HealthSince)
+	// An observation from before the last change of health has already been acted on.
+	return p.observed() && p.seen.Running == "no" && should && p.seen.At.After(p.HealthSince)
 }
 
-// readOnly: it is the writer, and its own agent sees that it runs as a standby:
-// somebody started it by other means than ours.
-func (p *patient) readOnly() bool {
-	return p.Role == forestall.RoleWriter && p.Phase == forestall.Steady && p.visible() && p.seen.ReadOnly
+// readOnly reports whether the resource has the writer role but runs as a standby, according
+// to its own agent. That happens if it was started outside Forestall.
+func (p *assessment) readOnly() bool {
+	return p.Role == forestall.RoleWriter && p.Phase == forestall.Steady && p.observed() && p.seen.ReadOnly
 }
 
-// stuck: probes fail and none passes. What failed since before the resource came
-// to its phase, such as a server that was started again since, is given the grace
-// to be seen anew.
-func (p *patient) stuck() bool {
+// probesFailing reports whether some probes fail and none passes, or the resource is isolated.
+// Failures that began before the current phase, for example before a restart, are ignored for
+// the grace period.
+func (p *assessment) probesFailing() bool {
 	if !p.PhaseSince.IsZero() && p.seen != nil && p.seen.FailingSince.Before(p.PhaseSince) && p.now.Sub(p.PhaseSince) < p.policy.OnFailure.Grace.D() {
 		return false
 	}
-	return p.visible() && len(p.seen.FailingFrom) > 0 && (len(p.seen.PassingFrom) == 0 || p.seen.Isolated)
+	return p.observed() && len(p.seen.FailingFrom) > 0 && (len(p.seen.PassingFrom) == 0 || p.seen.Isolated)
 }
 
 // busyGrace is how long one command may block a server before it counts as hung.
 const busyGrace = time.Minute
 
-// down: enough vantage points have seen no progress for the grace. A writer that
-// commits for those who are in, and lets nobody new in for lack of CPU or of
-// connections, is overloaded: another one would be so too, and have lost them all.
-func (p *patient) down() bool {
+// failureConfirmed reports whether enough observers have seen the probes fail for the grace
+// period. A writer that still commits on existing sessions but rejects new ones, for lack of
+// CPU or connections, is only overloaded. A replacement would be overloaded too, and the
+// failover would drop those sessions.
+func (p *assessment) failureConfirmed() bool {
 	f := p.policy.OnFailure
 	if p.seen != nil && p.seen.Busy {
 		f.Grace = max(f.Grace, forestall.Duration(busyGrace))
 	}
-	return p.stuck() && (!p.seen.Commits || p.seen.Isolated) && len(p.seen.FailingFrom)+len(p.seen.Confirmed) >= f.Observers &&
+	return p.probesFailing() && (!p.seen.Commits || p.seen.Isolated) && len(p.seen.FailingFrom)+len(p.seen.Confirmed) >= f.Observers &&
 		!p.seen.FailingSince.IsZero() && p.now.Sub(p.seen.FailingSince) >= f.Grace.D()
 }
 
-// still says what speaks against a failure.
-func (p *patient) still() string {
+// livenessNote describes any evidence that the resource is still alive, as a suffix for a
+// reason.
+func (p *assessment) livenessNote() string {
 	if p.seen.Commits {
 		return "; existing sessions can still commit"
 	}
@@ -191,32 +194,32 @@ func (p *patient) still() string {
 	return ""
 }
 
-// suspect: k of m over the enter threshold, from two signals or a hard fault.
-// It ignores a standby that has just become ready, whose recent scores include the probes
-// that failed while it was starting.
-func (p *patient) suspect() bool {
+// suspect reports whether k of the last m scores reached the preprovision threshold, based on
+// two signals or a hard fault. It ignores a standby that has just become ready, whose recent
+// scores include the probes that failed while it was starting.
+func (p *assessment) suspect() bool {
 	if p.Role == forestall.RoleStandby && p.now.Sub(p.PhaseSince) < evidenceTTL {
 		return false
 	}
-	return p.scored() && (p.score.Signals >= 2 || p.score.Hard) && over(p.score, p.policy.PreProvision, p.policy.Suspicion)
+	return p.scored() && (p.score.Signals >= 2 || p.score.Hard) && sustainedAbove(p.score, p.policy.PreProvision, p.policy.Suspicion)
 }
 
-// clear: fresh, running, nothing fails, and below the exit threshold for the
-// hold-down.
-func (p *patient) clear() bool {
-	return p.scored() && p.visible() && !p.gone() && !p.readOnly() && !p.starting() && len(p.seen.FailingFrom) == 0 && below(p.score, p.policy)
+// cleared reports whether the resource has fresh reports, has not exited, fails no probe, and
+// has scored below the clear threshold for the hold-down.
+func (p *assessment) cleared() bool {
+	return p.scored() && p.observed() && !p.exited() && !p.readOnly() && !p.starting() && len(p.seen.FailingFrom) == 0 && belowClear(p.score, p.policy)
 }
 
-// holdDown is until when a recovered resource is not eligible: it doubles with
-// each flap, at most 32-fold.
-func (p *patient) holdDown() time.Time {
+// holdDown returns the time until which a recovered resource is not eligible as a destination.
+// The period doubles with each flap, up to a factor of 32.
+func (p *assessment) holdDown() time.Time {
 	return p.now.Add(p.policy.HoldDown.D() << min(p.Flaps, 5))
 }
 
-// assess is the transition that follows, if any. What is being provisioned,
-// activated or retired belongs to its operation, and so does the recovery of
-// what an operation is at.
-func (p *patient) assess() (fsm.Transition, bool) {
+// assess returns the resource's next transition, if any. While a resource is being
+// provisioned, activated or retired, its operation makes the transitions. The same applies to
+// the recovery of a failed resource that an operation has claimed.
+func (p *assessment) assess() (fsm.Transition, bool) {
 	t := fsm.Transition{Resource: p.ID}
 	to := func(trigger fsm.Trigger, h forestall.Health, format string, args ...any) (fsm.Transition, bool) {
 		t.Trigger, t.Health, t.Reason = trigger, h, fmt.Sprintf(format, args...)
@@ -228,47 +231,47 @@ func (p *patient) assess() (fsm.Transition, bool) {
 	case forestall.Activating, forestall.Retiring:
 		return t, false
 	}
-	long := p.now.Sub(p.HealthSince) >= p.policy.HoldDown.D()<<min(p.Flaps, 5)
+	holdDownOver := p.now.Sub(p.HealthSince) >= p.policy.HoldDown.D()<<min(p.Flaps, 5)
 	switch {
-	case p.gone() && !p.upheld && p.Health != forestall.HealthFailed:
+	case p.exited() && !p.inMaintenance && p.Health != forestall.HealthFailed:
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
 		return to(fsm.TriggerFail, forestall.HealthFailed, "its agent reports that all its processes have exited%s", because(p.seen.Why))
-	case p.readOnly() && !p.upheld && p.Claim == "" && p.Health != forestall.HealthFailed &&
-		p.seen.At.Sub(later(p.PhaseSince, p.HealthSince)) >= p.policy.OnFailure.Grace.D(): // what was seen before it became the writer is no news
+	case p.readOnly() && !p.inMaintenance && p.Claim == "" && p.Health != forestall.HealthFailed &&
+		p.seen.At.Sub(later(p.PhaseSince, p.HealthSince)) >= p.policy.OnFailure.Grace.D(): // ignore observations from before its promotion
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
 		return to(fsm.TriggerFail, forestall.HealthFailed, "it was started outside Forestall and is read-only")
-	case p.down() && !p.upheld && (p.Health == forestall.HealthDegraded || p.Health == forestall.Unknown):
+	case p.failureConfirmed() && !p.inMaintenance && (p.Health == forestall.HealthDegraded || p.Health == forestall.Unknown):
 		t.Observers = append(slices.Compact(slices.Sorted(slices.Values(p.seen.FailingFrom))), p.seen.Confirmed...)
 		return to(fsm.TriggerFail, forestall.HealthFailed, "failing for %s, observed by %s", p.now.Sub(p.seen.FailingSince).Round(100*time.Millisecond), names(t.Observers))
-	case p.IsActive() && p.Phase == forestall.Fencing && p.Health == forestall.Unknown && p.silent() && !p.upheld && !p.legacy:
+	case p.IsActive() && p.Phase == forestall.Fencing && p.Health == forestall.Unknown && p.notReporting() && !p.inMaintenance && !p.legacy:
 		// No node probes a primary that is being stopped.
 		return to(fsm.TriggerFail, forestall.HealthFailed, "its node stopped reporting while it was being stopped")
-	case p.Health == forestall.HealthFailed && p.canSucceed() && p.seen.At.After(p.HealthSince):
+	case p.Health == forestall.HealthFailed && p.canTakeOver() && p.seen.At.After(p.HealthSince):
 		return to(fsm.TriggerRecover, forestall.HealthDegraded, "running again, and needed because the primary is down")
-	case p.silent() && p.Health != forestall.Unknown && p.Health != forestall.HealthFailed:
+	case p.notReporting() && p.Health != forestall.Unknown && p.Health != forestall.HealthFailed:
 		return to(fsm.TriggerExpire, forestall.Unknown, "no reports for %s", evidenceTTL)
-	case p.Health == forestall.Healthy && !p.upheld && p.stuck():
-		return to(fsm.TriggerDegrade, forestall.HealthDegraded, "probes fail from %s%s", names(p.seen.FailingFrom), p.still())
-	case p.Health == forestall.Healthy && !p.upheld && p.Claim == "" && p.starting() && p.listened() && p.now.Sub(later(p.seen.ReadyAt, p.PhaseSince)) > 2*evidenceTTL:
+	case p.Health == forestall.Healthy && !p.inMaintenance && p.probesFailing():
+		return to(fsm.TriggerDegrade, forestall.HealthDegraded, "probes fail from %s%s", names(p.seen.FailingFrom), p.livenessNote())
+	case p.Health == forestall.Healthy && !p.inMaintenance && p.Claim == "" && p.starting() && p.leaderWarmedUp() && p.now.Sub(later(p.seen.ReadyAt, p.PhaseSince)) > 2*evidenceTTL:
 		return to(fsm.TriggerDegrade, forestall.HealthDegraded, "running, but not confirmed to accept writes%s", because(p.seen.Why))
-	case p.Health == forestall.Healthy && !p.upheld && p.suspect() && p.score.nearsOwnLimit():
+	case p.Health == forestall.Healthy && !p.inMaintenance && p.suspect() && p.score.nearsOwnLimit():
 		return to(fsm.TriggerDegrade, forestall.HealthDegraded, nearsLimit+"score %s%s", pct(p.score.Permille), because(p.score.Why))
-	case p.Health == forestall.Healthy && !p.upheld && p.suspect():
+	case p.Health == forestall.Healthy && !p.inMaintenance && p.suspect():
 		return to(fsm.TriggerDegrade, forestall.HealthDegraded, "score %s%s", pct(p.score.Permille), because(p.score.Why))
-	case p.Health == forestall.HealthDegraded && p.clear() && long:
+	case p.Health == forestall.HealthDegraded && p.cleared() && holdDownOver:
 		t.HoldDown = p.holdDown()
 		return to(fsm.TriggerClear, forestall.Healthy, "score %s, below the clear threshold %d for %s", pct(p.score.Permille), p.policy.Clear, p.policy.HoldDown)
-	case p.Health == forestall.HealthFailed && p.Claim == "" && p.clear() && p.running() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
+	case p.Health == forestall.HealthFailed && p.Claim == "" && p.cleared() && p.running() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
 		t.HoldDown = p.holdDown()
 		return to(fsm.TriggerRecover, forestall.Healthy, "running again, score %s", pct(p.score.Permille))
-	case p.Health == forestall.HealthFailed && p.Claim == "" && p.works() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
-		// As one that failed it would get no standby, which it needs now more than ever.
+	case p.Health == forestall.HealthFailed && p.Claim == "" && p.usableAgain() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
+		// While it is marked as failed it would get no standby, although it urgently needs one.
 		return to(fsm.TriggerRecover, forestall.HealthDegraded, "running again but not yet healthy, score %s", pct(p.score.Permille))
-	case p.Health == forestall.Unknown && stoppedStandby(&p.Resource) && !p.scored() && p.visible() && p.seen.Ready:
+	case p.Health == forestall.Unknown && stoppedStandby(&p.Resource) && !p.scored() && p.observed() && p.seen.Ready:
 		return to(fsm.TriggerRecover, forestall.Healthy, "reporting again")
-	case p.Health == forestall.Unknown && p.scored() && p.visible() && !p.gone() && (!p.starting() || p.now.Sub(p.HealthSince) > evidenceTTL):
+	case p.Health == forestall.Unknown && p.scored() && p.observed() && !p.exited() && (!p.starting() || p.now.Sub(p.HealthSince) > evidenceTTL):
 		t.HoldDown = p.now.Add(p.policy.HoldDown.D())
-		if p.stuck() || p.suspect() || p.starting() || p.score.WasDegraded && !below(p.score, p.policy) {
+		if p.probesFailing() || p.suspect() || p.starting() || p.score.WasDegraded && !belowClear(p.score, p.policy) {
 			return to(fsm.TriggerRecover, forestall.HealthDegraded, "reporting again but unhealthy, score %s", pct(p.score.Permille))
 		}
 		return to(fsm.TriggerRecover, forestall.Healthy, "reporting again, score %s", pct(p.score.Permille))
@@ -276,20 +279,20 @@ func (p *patient) assess() (fsm.Transition, bool) {
 	return p.lostReadiness()
 }
 
-// works reports whether a failed resource is usable again, whatever its score. A node that
-// is still cut off from it does not keep it failed.
-func (p *patient) works() bool {
+// usableAgain reports whether a failed resource can serve again, whatever its score. A node
+// that is still cut off from it does not keep it failed.
+func (p *assessment) usableAgain() bool {
 	return p.scored() && p.running() && (p.IsActive() || p.Role == forestall.RoleStandby && p.seen.Ready && p.score.Permille < p.policy.Clear*10) &&
 		!p.readOnly() && !p.starting() && len(p.seen.PassingFrom) > 0 &&
 		(len(p.seen.FailingFrom) == 0 || slices.Contains(p.seen.PassingFrom, p.Node) && !p.seen.Unreachable)
 }
 
-// canSucceed reports whether the resource is a running standby that a failover needs.
-func (p *patient) canSucceed() bool {
-	return p.heir && p.running() && p.seen.ReadOnly && !p.seen.Silent && !p.down()
+// canTakeOver reports whether the resource is a running standby that a failover needs.
+func (p *assessment) canTakeOver() bool {
+	return p.neededForFailover && p.running() && p.seen.ReadOnly && !p.seen.Silent && !p.failureConfirmed()
 }
 
-func (p *patient) running() bool { return p.visible() && p.seen.Running == "yes" }
+func (p *assessment) running() bool { return p.observed() && p.seen.Running == "yes" }
 
 // stoppedStandby reports whether r is a standby that does not run, and so may have no score.
 func stoppedStandby(r *forestall.Resource) bool {
@@ -303,14 +306,14 @@ func because(why string) string {
 	return ": " + why
 }
 
-// lostReadiness is T3: a standby whose agent says that it is not ready, for
-// longer than readiness lasts. A new leader knows of no readiness yet, and that
-// of an agent which comes to it after the others it learns last. One that cannot
-// follow because its writer is gone is just what is needed then.
-func (p *patient) lostReadiness() (fsm.Transition, bool) {
+// lostReadiness returns fsm.TriggerUnready for a standby that has been unready for longer than
+// evidenceTTL. It waits for a new leader's warm-up, because that leader has no readiness
+// reports yet and some agents reconnect late. It skips a standby whose primary may be down,
+// because the failover needs that standby.
+func (p *assessment) lostReadiness() (fsm.Transition, bool) {
 	// A frozen standby is not probed, so only this notices that its processes are gone.
-	checked := p.Tier == forestall.Hot || p.Tier == forestall.Warm && p.visible() && p.seen.Running == "no"
-	if p.Role != forestall.RoleStandby || p.Phase != forestall.Steady || !checked || p.Health == forestall.HealthFailed || p.upheld || p.adrift || p.Claim != "" || !p.visible() || p.seen.Ready || !p.listened() || p.now.Sub(later(p.seen.ReadyAt, p.ReadyAt)) <= evidenceTTL {
+	checked := p.Tier == forestall.Hot || p.Tier == forestall.Warm && p.observed() && p.seen.Running == "no"
+	if p.Role != forestall.RoleStandby || p.Phase != forestall.Steady || !checked || p.Health == forestall.HealthFailed || p.inMaintenance || p.writerUnconfirmed || p.Claim != "" || !p.observed() || p.seen.Ready || !p.leaderWarmedUp() || p.now.Sub(later(p.seen.ReadyAt, p.ReadyAt)) <= evidenceTTL {
 		return fsm.Transition{}, false
 	}
 	return fsm.Transition{
@@ -319,10 +322,10 @@ func (p *patient) lostReadiness() (fsm.Transition, bool) {
 	}, true
 }
 
-// readyAgain is T2 of a standby that had lost its readiness.
-func (p *patient) readyAgain() (fsm.Transition, bool) {
-	back := p.Role == forestall.RoleStandby && p.Claim == "" && p.visible() && p.seen.Ready && recent(p.seen.ReadyAt, p.now) && !p.gone() && !p.stuck()
-	if !back && p.canSucceed() {
+// readyAgain returns fsm.TriggerReady for a standby that has regained its readiness.
+func (p *assessment) readyAgain() (fsm.Transition, bool) {
+	back := p.Role == forestall.RoleStandby && p.Claim == "" && p.observed() && p.seen.Ready && recent(p.seen.ReadyAt, p.now) && !p.exited() && !p.probesFailing()
+	if !back && p.canTakeOver() {
 		return fsm.Transition{Resource: p.ID, Trigger: fsm.TriggerReady, ReadyAt: p.seen.At, Reason: "has the log of a primary that is down"}, true
 	}
 	if !back {
@@ -334,18 +337,18 @@ func (p *patient) readyAgain() (fsm.Transition, bool) {
 	}, true
 }
 
-// endangers: p is why op is to move anything.
-func (p *patient) endangers(op forestall.Operation) bool {
+// isReasonFor reports whether op was proposed because of this resource's risk.
+func (p *assessment) isReasonFor(op forestall.Operation) bool {
 	if op.ForGroup != "" {
 		return p.Group == op.ForGroup && p.IsActive()
 	}
 	return p.ID == op.Source
 }
 
-// stale says why a proposal that awaits approval no longer holds: a predictive
-// one when its source is well again, a drill when the group is not well, and
-// may need what it rehearses. Empty: it holds.
-func stale(op forestall.Operation, all []patient) string {
+// withdrawalReason explains why a proposal that awaits approval is outdated, or returns "".
+// For example, a predictive move is outdated when its source has recovered. A drill is
+// outdated when the group is unhealthy and may need the standby.
+func withdrawalReason(op forestall.Operation, all []assessment) string {
 	if op.State != forestall.AwaitingApproval || op.RequestedBy != fsm.ActorPlanner {
 		return ""
 	}
@@ -356,9 +359,9 @@ func stale(op forestall.Operation, all []patient) string {
 			return fmt.Sprintf("%s is not healthy enough for a drill: %s", p.ID, p.State())
 		case op.Kind == forestall.Deprovision && p.Group == op.Group && p.holdsData && p.IsActive() && (p.Health == forestall.HealthFailed || p.starting()):
 			return fmt.Sprintf("the primary %s is not serving, so the data on %s may be needed", p.ID, op.Destination)
-		case op.Kind == forestall.Remedy && p.ID == op.Source && p.listened() && (p.clear() || p.scored() && riskOf(p.score, op.Signal) == 0):
+		case op.Kind == forestall.Remedy && p.ID == op.Source && p.leaderWarmedUp() && (p.cleared() || p.scored() && riskOf(p.score, op.Signal) == 0):
 			return fmt.Sprintf("%s no longer puts %s at risk", op.Signal, p.ID)
-		case op.Predictive && op.Kind != forestall.Failback && p.endangers(op) && p.clear():
+		case op.Predictive && op.Kind != forestall.Failback && p.isReasonFor(op) && p.cleared():
 			return fmt.Sprintf("the score of %s is %s, below the clear threshold %d", p.ID, pct(p.score.Permille), p.policy.Clear)
 		}
 	}

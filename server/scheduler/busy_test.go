@@ -14,7 +14,7 @@ func TestBusyPrimaryFailsOnlyAfterAMinute(t *testing.T) {
 		want    bool
 	}{{false, 4 * time.Second, true}, {true, 7 * time.Second, false}, {true, 59 * time.Second, false}, {true, time.Minute, true}} {
 		in := database()
-		p := patient{Resource: in.Members[0].Resource, policy: in.Spec.Policy, now: noon, seen: &Observation{
+		p := assessment{Resource: in.Members[0].Resource, policy: in.Spec.Policy, now: noon, seen: &Observation{
 			Running: "yes", Busy: c.busy, At: noon, FailingFrom: []forestall.NodeID{"east-1", "west-1"}, FailingSince: noon.Add(-c.failing),
 		}}
 		p.Health = forestall.HealthDegraded
@@ -27,7 +27,7 @@ func TestBusyPrimaryFailsOnlyAfterAMinute(t *testing.T) {
 func TestBusyPrimaryIsNotMovedPredictively(t *testing.T) {
 	for _, busy := range []bool{false, true} {
 		in := base()
-		in.Members[0] = carrier("shop-1", "east", 950)
+		in.Members[0] = activeMember("shop-1", "east", 950)
 		in.Members[0].Seen.Busy = busy
 		if d := Decide(in); (d.Operation == forestall.Switchover) == busy {
 			t.Errorf("busy %t: %s", busy, d.Reason)

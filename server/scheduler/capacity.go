@@ -20,14 +20,14 @@ type Sizing struct {
 	Served map[string]int    `json:"served,omitempty"` // see fsm.Usage
 }
 
-// Supply describes the capacity that can still be added to a Place.
+// Supply describes the capacity that can still be added to an environment.
 type Supply struct {
 	Hourly  forestall.Money    `json:"hourly"`            // current spend
 	Boot    forestall.Duration `json:"boot,omitempty"`    // measured time until a new host connects
 	Blocked map[string]string  `json:"blocked,omitempty"` // by size: why no further host is available
 }
 
-// Demand is a placement that lacks nothing but a host.
+// Demand is a placement that is blocked only by a missing host.
 type Demand struct {
 	Environment forestall.EnvironmentID
 	Size        string
@@ -37,7 +37,7 @@ type Demand struct {
 
 // Demand returns the hosts that the planner is waiting for on behalf of g.
 func (s Survey) Demand(g forestall.Group) (Demand, bool) {
-	k := look(s.c.snap(g))
+	k := newSituation(s.c.snapshot(g))
 	k.choose()
 	return k.demand, k.demand.Slots > 0
 }
@@ -51,8 +51,8 @@ func Throughput(r forestall.StandbyRule, size forestall.HostSize, served map[str
 	return served[size.Name], true
 }
 
-// supply adds the provider's hosts and the environment's spend to p.
-func (c *census) supply(p *EnvironmentInfo) {
+// addSupply adds the provider's hosts and the environment's spend to p.
+func (c *fleetTotals) addSupply(p *EnvironmentInfo) {
 	if p.Provider == nil && p.SpendLimit == 0 {
 		return
 	}
@@ -91,9 +91,9 @@ func (c *census) supply(p *EnvironmentInfo) {
 	}
 }
 
-// size expresses the optimiser's target as permanent standby rules. The target's
+// applySizing expresses the optimiser's target as permanent standby rules. The target's
 // environment comes first, and the other rules remain as fallbacks.
-func (c *census) size(in *Snapshot) {
+func (c *fleetTotals) applySizing(in *Snapshot) {
 	u, ok := c.state.Usage(in.Spec.ID)
 	if !ok {
 		return
@@ -112,7 +112,7 @@ func (c *census) size(in *Snapshot) {
 	if count == 0 {
 		return
 	}
-	k := look(*in)
+	k := newSituation(*in)
 	if misfits := len(k.misfits()); len(k.standby)-misfits < count { // replace them before they are removed
 		count += min(misfits, count)
 	}
@@ -129,7 +129,7 @@ func (k *situation) misfits() (out []*Member) {
 	}
 	t := k.in.Sizing.Target
 	for _, m := range k.standby {
-		if size := k.site(m).Size; m.Tier != t.Tier || m.Environment == t.Environment && size != "" && t.Size != "" && size != t.Size {
+		if size := k.node(m).Size; m.Tier != t.Tier || m.Environment == t.Environment && size != "" && t.Size != "" && size != t.Size {
 			out = append(out, m)
 		}
 	}
@@ -154,7 +154,7 @@ func (k *situation) targetReason() string {
 // ruleFor returns the first rule for env, or the zero rule.
 func (k *situation) ruleFor(env forestall.EnvironmentID) forestall.StandbyRule {
 	for _, r := range k.in.Spec.Standbys {
-		if r.Environment == env && k.kind(r) {
+		if r.Environment == env && k.matchesKind(r) {
 			return r
 		}
 	}
@@ -238,13 +238,13 @@ func (k *situation) bootsTooSlowly(p *placement, forecast bool) bool {
 	if !forecast || k.source.Score == nil || k.source.Score.MedianMS <= 0 {
 		return false
 	}
-	return (k.place(p.env).Supply.Boot + k.in.Activation[p.tier]).D() > time.Duration(k.source.Score.MedianMS)*time.Millisecond
+	return (k.environment(p.env).Supply.Boot + k.in.Activation[p.tier]).D() > time.Duration(k.source.Score.MedianMS)*time.Millisecond
 }
 
 // environmentSpend returns the guard for the environment's spend limit, if one applies. A
 // provider's host is already paid for.
 func (k *situation) environmentSpend(p *placement) []forestall.Guard {
-	e := k.place(p.env)
+	e := k.environment(p.env)
 	if e == nil || e.Supply == nil || e.SpendLimit == 0 || p.size != "" || p.hourly == 0 {
 		return nil
 	}
@@ -270,21 +270,21 @@ func (k *situation) requestHost(d *forestall.Decision, p proposal, what string) 
 	}
 	d.Reason = fmt.Sprintf("waiting for a host of size %s to %s: %s", p.place.size, what, p.why)
 	failed := 0
-	for _, m := range k.carry {
+	for _, m := range k.active {
 		if m.Health == forestall.HealthFailed {
 			failed++
 		}
 	}
-	k.demand = Demand{p.place.env, p.place.size, max(1, failed, k.floor()-k.have()), fmt.Sprintf("for group %s: %s", k.in.Spec.ID, p.why)}
+	k.demand = Demand{p.place.env, p.place.size, max(1, failed, k.floor()-k.standbyCount()), fmt.Sprintf("for group %s: %s", k.in.Spec.ID, p.why)}
 }
 
 // tooSlow returns a failing guard if m cannot serve its share of the minimum request rate.
 func (k *situation) tooSlow(m *Member) (forestall.Guard, bool) {
-	rule, e := k.ruleFor(m.Environment), k.place(m.Environment)
+	rule, e := k.ruleFor(m.Environment), k.environment(m.Environment)
 	if rule.Minimum.RequestsPerSecond == 0 || e == nil {
 		return forestall.Guard{}, false
 	}
-	size, _ := e.Provider.Size(k.site(m).Size)
+	size, _ := e.Provider.Size(k.node(m).Size)
 	have, need := k.throughput(rule, size)
 	return guard("destination-minimum", have >= need, fmt.Sprintf("%s is known to serve %d requests per second", m.ID, have), fmt.Sprint("at least ", need),
 		"use a larger size, or declare requests_per_second on the size or the standby rule"), have < need
@@ -292,12 +292,12 @@ func (k *situation) tooSlow(m *Member) (forestall.Guard, bool) {
 
 // onDemand returns the protection of a service for which the optimiser keeps no standby.
 func (k *situation) onDemand() (forestall.Protection, bool) {
-	if !k.in.Spec.Optimized() || k.in.Spec.WriterPolicy != forestall.Multi || k.floor() > 0 || k.have() > 0 ||
+	if !k.in.Spec.Optimized() || k.in.Spec.WriterPolicy != forestall.Multi || k.floor() > 0 || k.standbyCount() > 0 ||
 		k.autonomy(proposal{kind: forestall.Failover}) != forestall.Auto {
 		return forestall.Protection{}, false
 	}
-	lost := look(withoutHost(k.in, k.source.Node))
-	for _, m := range lost.carry {
+	lost := newSituation(withoutHost(k.in, k.source.Node))
+	for _, m := range lost.active {
 		if p, blocked := lost.undetected(m); blocked {
 			return p, true
 		}

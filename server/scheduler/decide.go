@@ -32,7 +32,7 @@ type Draft struct {
 }
 
 func draft(in Snapshot) Draft {
-	d := look(in).choose()
+	d := newSituation(in).choose()
 	d.Group, d.At, d.Planner = in.Spec.ID, in.Now, Version
 	return Draft{d, in}
 }
@@ -40,7 +40,7 @@ func draft(in Snapshot) Draft {
 // Sealed returns the complete decision, including its ID and snapshot.
 func (d Draft) Sealed() forestall.Decision {
 	snapshot, err := json.Marshal(d.trimmed())
-	if err != nil { // a spec that no file can hold; never the reason to stop a leader
+	if err != nil { // no valid spec file causes this, and it must not crash the leader
 		return forestall.Decision{Group: d.Group, At: d.At, Planner: Version, Class: "unreadable", Reason: "cannot encode the planner's input: " + err.Error()}
 	}
 	sum := sha256.Sum256(snapshot)
@@ -48,11 +48,11 @@ func (d Draft) Sealed() forestall.Decision {
 	return d.Decision
 }
 
-// choose asks the cases in order. A case that yields lets later ones act when it
-// is vetoed itself, and has the last word when none of them wants to.
+// choose evaluates the policy rules in order. If a yielding rule is vetoed, later rules may
+// still act. If none of them proposes an action, the first vetoed decision is returned.
 func (k *situation) choose() forestall.Decision {
 	if k.in.Asked != nil {
-		return k.settle(forestall.ClassManual, k.askedVM(k.asked()))
+		return k.evaluate(forestall.ClassManual, k.requestedVMMove(k.requestedProposal()))
 	}
 	var vetoed *forestall.Decision
 	for _, c := range slices.Insert(k.withCommands(k.rules()), 0, k.shutdownRules()...) {
@@ -60,7 +60,7 @@ func (k *situation) choose() forestall.Decision {
 			continue
 		}
 		p := c.do(k)
-		d := k.settle(c.class, p)
+		d := k.evaluate(c.class, p)
 		switch {
 		case d.Operation != "" || !c.yields && (vetoed == nil || p.act):
 			return d
@@ -73,32 +73,32 @@ func (k *situation) choose() forestall.Decision {
 	panic("scheduler: no policy rule matched")
 }
 
-// proposal is what a case would do, and why. Without act it is what the case
-// considers only to show which guards stand in its way.
+// proposal is the operation that a policy rule suggests, and the reason. If act is false, it
+// is evaluated only to show which guards would block it.
 type proposal struct {
 	act        bool
 	kind       forestall.OperationKind
 	source     *Member
 	dest       *Member    // an existing resource
-	place      *placement // of a new one
-	beside     *placement // of the baseline that a rollout's is compared with
+	place      *placement // placement of a new resource
+	baseline   *placement // placement of a rollout's baseline instance
 	predictive bool
 	failback   bool              // a migration to the home environment
 	resume     bool              // a restart that only resumes a paused VM
 	handOver   bool              // the source's host is shutting down
 	consented  bool              // applying the spec was the consent
-	sake       forestall.GroupID // of the unit, for which it is done; empty: its own
+	forGroup   forestall.GroupID // the related group that causes this operation, if any
 	signal     string            // selects a remedy command
 	why        string
 }
 
-// settle turns a proposal into a decision: act when every guard holds.
-func (k *situation) settle(class string, p proposal) forestall.Decision {
+// evaluate turns a proposal into a decision, which has an operation only if all guards pass.
+func (k *situation) evaluate(class string, p proposal) forestall.Decision {
 	if p.place != nil && p.place.why != "" {
 		p.why += "; " + p.place.why
 	}
-	p.why += k.retinue(p) + k.blockedCommits(p)
-	d := forestall.Decision{Operation: p.kind, Autonomy: k.autonomy(p), Predictive: p.predictive, ForGroup: p.sake, Class: class, Reason: p.why}
+	p.why += k.describeFollowers(p) + k.blockedCommits(p)
+	d := forestall.Decision{Operation: p.kind, Autonomy: k.autonomy(p), Predictive: p.predictive, ForGroup: p.forGroup, Class: class, Reason: p.why}
 	k.explainRemedy(&p, &d)
 	if p.source != nil {
 		d.Source = p.source.Resource.ID
@@ -112,15 +112,15 @@ func (k *situation) settle(class string, p proposal) forestall.Decision {
 	if p.relocates() {
 		d.Destination = ""
 	}
-	if p.beside != nil {
-		d.BaselineNode = p.beside.node
+	if p.baseline != nil {
+		d.BaselineNode = p.baseline.node
 	}
-	d.Benefit, d.Cost = k.weigh(p)
+	d.Benefit, d.Cost = k.benefitAndCost(p)
 	var vetoes []forestall.Guard
 	checks := k.guardsFor(p)
 	d.Guards = make([]forestall.Guard, 0, len(checks))
-	for _, ask := range checks {
-		g := ask(k, p)
+	for _, run := range checks {
+		g := run(k, p)
 		if !g.OK && (k.in.Asked == nil || !overridable(g.Name)) {
 			vetoes = append(vetoes, g)
 		}
@@ -129,8 +129,8 @@ func (k *situation) settle(class string, p proposal) forestall.Decision {
 	switch {
 	case k.in.Asked == nil:
 	case len(vetoes) == 0:
-		p.why = k.override(p.why, d.Guards)
-	default: // what another guard bars: these would not
+		p.why = k.markOverridden(p.why, d.Guards)
+	default: // another guard blocks the request; show that the overridable ones would not
 		for i, g := range d.Guards {
 			if !g.OK && overridable(g.Name) {
 				d.Guards[i].Lifts = "no action needed: a manual operation overrides this guard"
@@ -161,8 +161,8 @@ func (k *situation) settle(class string, p proposal) forestall.Decision {
 	return d
 }
 
-// describe says a proposal in words, to follow "would". What is not found yet has
-// no name: the guards say what stands in its way.
+// describe returns a proposal as a verb phrase, such as "provision a standby". Resources and
+// nodes that have not been chosen get a generic name; the guards explain why.
 func (k *situation) describe(p proposal, d forestall.Decision) string {
 	if p.relocates() {
 		return describeMove(p)
@@ -173,7 +173,7 @@ func (k *situation) describe(p proposal, d forestall.Decision) string {
 		if p.place == nil && p.dest == nil {
 			return "provision a standby"
 		}
-		if k.fixed() {
+		if k.fixedMembers() {
 			return "adopt " + dest + " on " + cmp.Or(string(d.Node), "its node")
 		}
 		if p.dest != nil {
@@ -307,10 +307,10 @@ func Drafts(s fsm.State, v View, now time.Time) iter.Seq[Draft] {
 // dependent groups.
 func DraftsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Time) iter.Seq[Draft] {
 	return func(yield func(Draft) bool) {
-		c := count(s, v, now)
+		c := newFleetTotals(s, v, now)
 		for _, g := range c.byPriority(groups) {
-			d := draft(c.snap(g))
-			c.take(d.Decision)
+			d := draft(c.snapshot(g))
+			c.account(d.Decision)
 			if !yield(d) {
 				return
 			}
@@ -318,7 +318,7 @@ func DraftsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Time) it
 	}
 }
 
-// pct writes permille as percent: 865 is "86.5", 800 is "80".
+// pct formats permille as percent: 865 is "86.5", 800 is "80".
 func pct(permille int) string {
 	return strings.TrimSuffix(fmt.Sprintf("%d.%d", permille/10, permille%10), ".0")
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// base is a group that is about to be moved: shop-1 in east is at 86 for host
-// reasons, shop-2 in west is ready, and every guard holds.
+// base returns a group that is about to be moved: shop-1 in east has score 86 with cause host,
+// shop-2 in west is ready, and all guards pass.
 func base() Snapshot {
 	none := forestall.Duration(0)
 	spec := forestall.GroupSpec{
@@ -35,7 +35,7 @@ func base() Snapshot {
 	return Snapshot{
 		Planner: Version, Now: noon, Spec: spec,
 		Status:  Status{Epoch: 3, Routed: true, NextID: "shop-9"},
-		Members: []Member{carrier("shop-1", "east", 860), spare("shop-2", "west")},
+		Members: []Member{activeMember("shop-1", "east", 860), standbyMember("shop-2", "west")},
 		Places:  []EnvironmentInfo{where("east", site("east-1")), where("west", site("west-1"))},
 		Budgets: Budgets{Fleet: 50, PredictiveIn: map[forestall.EnvironmentID]int{}},
 	}
@@ -56,19 +56,19 @@ func member(id forestall.ResourceID, env forestall.EnvironmentID, permille int) 
 	}
 }
 
-func carrier(id forestall.ResourceID, env forestall.EnvironmentID, permille int) Member {
+func activeMember(id forestall.ResourceID, env forestall.EnvironmentID, permille int) Member {
 	m := member(id, env, permille)
 	m.Role = forestall.RoleServing
 	return m
 }
 
-func spare(id forestall.ResourceID, env forestall.EnvironmentID) Member {
+func standbyMember(id forestall.ResourceID, env forestall.EnvironmentID) Member {
 	m := member(id, env, 20)
 	m.Role = forestall.RoleStandby
 	return m
 }
 
-// The situations that the tests start from; each decides the operation named.
+// situations maps each kind of operation to a snapshot for which the planner starts it.
 var situations = map[forestall.OperationKind]func() Snapshot{
 	forestall.Switchover: base,
 	forestall.PreProvision: func() Snapshot {
@@ -89,12 +89,12 @@ var situations = map[forestall.OperationKind]func() Snapshot{
 	},
 	forestall.Deprovision: func() Snapshot {
 		in := base()
-		quieten(&in)
+		lowerScore(&in)
 		return in
 	},
 	forestall.Drill: func() Snapshot {
 		in := base()
-		quieten(&in)
+		lowerScore(&in)
 		in.Spec.Standbys[0].When.Always = true
 		age := forestall.Duration(30 * 24 * time.Hour)
 		in.Spec.Policy.DrillAge, in.Status.DrilledAt = &age, noon.Add(-15*24*time.Hour-time.Second)
@@ -102,8 +102,8 @@ var situations = map[forestall.OperationKind]func() Snapshot{
 	},
 	forestall.Failback: func() Snapshot {
 		in := base()
-		quieten(&in)
-		in.Members = []Member{spare("shop-2", "east"), carrier("shop-3", "west", 20)}
+		lowerScore(&in)
+		in.Members = []Member{standbyMember("shop-2", "east"), activeMember("shop-3", "west", 20)}
 		in.Status.MovedAt = noon.Add(-2 * time.Hour)
 		return in
 	},
@@ -113,9 +113,9 @@ func killed(in *Snapshot) {
 	in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Seen.PassingFrom = forestall.HealthFailed, "no", nil
 }
 
-func quieten(in *Snapshot) { in.Members[0] = carrier("shop-1", "east", 20) }
+func lowerScore(in *Snapshot) { in.Members[0] = activeMember("shop-1", "east", 20) }
 
-func TestEachSituationIsActedOn(t *testing.T) {
+func TestEachFixtureStartsItsOperation(t *testing.T) {
 	for kind, in := range situations {
 		if d := Decide(in()); d.Operation != kind || d.Vetoed() != nil {
 			t.Errorf("want %s, decided %s (%s): %s", kind, d.Operation, d.Class, d.Reason)
@@ -123,7 +123,7 @@ func TestEachSituationIsActedOn(t *testing.T) {
 	}
 }
 
-func TestEveryGuardVetoesAlone(t *testing.T) {
+func TestEachGuardBlocksIndependently(t *testing.T) {
 	source, dest := func(in *Snapshot) *Member { return &in.Members[0] }, func(in *Snapshot) *Member { return &in.Members[1] }
 	held := func(scope forestall.ScopeKind, name string) func(*Snapshot) {
 		return func(in *Snapshot) {
@@ -148,7 +148,7 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 	}
 	fleet := func(in *Snapshot) { in.Budgets.Predictive = 1 }
 	reactive := func(in *Snapshot) { in.Budgets.Reactive, in.Status.LegacyRecovery = 5, true }
-	const move, buy, flee, again, drop, home, drill = forestall.Switchover, forestall.PreProvision, forestall.Failover, forestall.Restart, forestall.Deprovision, forestall.Failback, forestall.Drill
+	const move, provision, failover, restart, remove, failback, drill = forestall.Switchover, forestall.PreProvision, forestall.Failover, forestall.Restart, forestall.Deprovision, forestall.Failback, forestall.Drill
 	for _, c := range []struct {
 		kind   forestall.OperationKind
 		guard  string
@@ -188,7 +188,7 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 		{move, "destination-ready", func(in *Snapshot) {
 			dest(in).Seen.FailingFrom, dest(in).Seen.PassingFrom = []forestall.NodeID{"east-1"}, nil
 		}},
-		{flee, "destination-ready", func(in *Snapshot) { dest(in).Health = forestall.Unknown }},
+		{failover, "destination-ready", func(in *Snapshot) { dest(in).Health = forestall.Unknown }},
 		{move, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Alive = false }},
 		{move, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Connected = false }},
 		{move, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Slots = 0 }},
@@ -201,7 +201,7 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 			dest(in).Seen.Probed, dest(in).Seen.Passed = 1000, 989
 		}},
 		{move, "destination-minimum", func(in *Snapshot) { in.Spec.Standbys[0].Minimum.Availability = 99 }},
-		{home, "destination-minimum", func(in *Snapshot) {
+		{failback, "destination-minimum", func(in *Snapshot) {
 			in.Spec.Standbys[0].Minimum.Availability = 99
 			source(in).Seen.Probed, source(in).Seen.Passed = 100, 50
 		}},
@@ -219,57 +219,57 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 			in.Spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{move: forestall.Observe}
 		}},
 
-		{buy, "prediction", func(in *Snapshot) { in.Spec.Policy.Prediction = "off" }},
-		{buy, "freshness", func(in *Snapshot) { source(in).Score.At = noon.Add(-6 * time.Second) }},
-		{buy, "cause", func(in *Snapshot) { source(in).Score.Cause = forestall.CauseWorkload }},
-		{buy, "retry", failed(buy)},
-		{buy, "hold", held(forestall.ScopeGroup, "shop")},
-		{drop, "storm", storm(0)},
-		{drop, "storm", storm(1)},
-		{buy, "budget-domain", predictive("east")},
-		{buy, "budget-fleet", fleet},
-		{buy, "benefit", func(in *Snapshot) { in.Spec.Policy.Benefit.OutageCost = 10 }},
-		{buy, "environment-capacity", func(in *Snapshot) { in.Places[1].Capacity, in.Places[1].Used = 3, 3 }},
-		{buy, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Used = 4 }},
-		{buy, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Alive = false }},
-		{buy, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Connected = false }},
-		{buy, "destination-capacity", held(forestall.ScopeNode, "west-1")},
-		{buy, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes = nil; in.Places[1].Capacity = 5 }},
-		{buy, "failure-domain", func(in *Snapshot) { in.Places[1].FailureDomain = []string{"eu", "east", "rack-2"} }},
-		{buy, "spend", func(in *Snapshot) { in.Spec.Policy.SpendLimit = 99 }},
-		{buy, "in-time", func(in *Snapshot) {
+		{provision, "prediction", func(in *Snapshot) { in.Spec.Policy.Prediction = "off" }},
+		{provision, "freshness", func(in *Snapshot) { source(in).Score.At = noon.Add(-6 * time.Second) }},
+		{provision, "cause", func(in *Snapshot) { source(in).Score.Cause = forestall.CauseWorkload }},
+		{provision, "retry", failed(provision)},
+		{provision, "hold", held(forestall.ScopeGroup, "shop")},
+		{remove, "storm", storm(0)},
+		{remove, "storm", storm(1)},
+		{provision, "budget-domain", predictive("east")},
+		{provision, "budget-fleet", fleet},
+		{provision, "benefit", func(in *Snapshot) { in.Spec.Policy.Benefit.OutageCost = 10 }},
+		{provision, "environment-capacity", func(in *Snapshot) { in.Places[1].Capacity, in.Places[1].Used = 3, 3 }},
+		{provision, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Used = 4 }},
+		{provision, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Alive = false }},
+		{provision, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Connected = false }},
+		{provision, "destination-capacity", held(forestall.ScopeNode, "west-1")},
+		{provision, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes = nil; in.Places[1].Capacity = 5 }},
+		{provision, "failure-domain", func(in *Snapshot) { in.Places[1].FailureDomain = []string{"eu", "east", "rack-2"} }},
+		{provision, "spend", func(in *Snapshot) { in.Spec.Policy.SpendLimit = 99 }},
+		{provision, "in-time", func(in *Snapshot) {
 			source(in).Score.MedianMS, in.Activation = 9_000, map[forestall.Tier]forestall.Duration{forestall.Hot: forestall.Duration(10 * time.Second)}
 		}},
-		{buy, "autonomy", observe},
+		{provision, "autonomy", observe},
 
-		{flee, "still-failing", func(in *Snapshot) {
+		{failover, "still-failing", func(in *Snapshot) {
 			source(in).Seen.Running, source(in).Seen.PassingFrom = "yes", []forestall.NodeID{"west-1"}
 		}},
-		{flee, "still-failing", func(in *Snapshot) { source(in).Seen.At = noon.Add(-6 * time.Second) }},
-		{flee, "still-failing", func(in *Snapshot) { source(in).Seen = nil }},
-		{flee, "operation", func(in *Snapshot) { // it must ask as well, so it cannot displace what asks already
+		{failover, "still-failing", func(in *Snapshot) { source(in).Seen.At = noon.Add(-6 * time.Second) }},
+		{failover, "still-failing", func(in *Snapshot) { source(in).Seen = nil }},
+		{failover, "operation", func(in *Snapshot) { // a failover that needs approval cannot preempt another proposal
 			in.Status.Operation = &RunningOperation{ID: "op-1", Kind: move, State: forestall.AwaitingApproval, RequestedBy: "planner"}
 			in.Spec.Policy.Autonomy = forestall.Approve
 		}},
-		{flee, "retry", failed(flee)},
-		{flee, "hold", held(forestall.ScopeResource, "shop-1")},
-		{flee, "budget-reactive", reactive},
-		{flee, "writer-policy", single},
-		{flee, "destination-ready", func(in *Snapshot) { dest(in).Seen.Ready = false }},
-		{flee, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Alive = false }},
-		{flee, "destination-hold-down", func(in *Snapshot) { dest(in).HoldDownUntil, in.Status.Legacy = noon.Add(time.Second), true }},
-		{flee, "autonomy", observe},
+		{failover, "retry", failed(failover)},
+		{failover, "hold", held(forestall.ScopeResource, "shop-1")},
+		{failover, "budget-reactive", reactive},
+		{failover, "writer-policy", single},
+		{failover, "destination-ready", func(in *Snapshot) { dest(in).Seen.Ready = false }},
+		{failover, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Alive = false }},
+		{failover, "destination-hold-down", func(in *Snapshot) { dest(in).HoldDownUntil, in.Status.Legacy = noon.Add(time.Second), true }},
+		{failover, "autonomy", observe},
 
-		{again, "retry", refused(again)},
-		{again, "hold", held(forestall.ScopeNode, "east-1")},
-		{again, "autonomy", observe},
+		{restart, "retry", refused(restart)},
+		{restart, "hold", held(forestall.ScopeNode, "east-1")},
+		{restart, "autonomy", observe},
 
-		{drop, "retry", failed(drop)},
-		{drop, "hold", held(forestall.ScopeFleet, "")},
-		{drop, "destination-hold-down", func(in *Snapshot) { dest(in).HoldDownUntil = noon.Add(time.Second) }},
-		{drop, "autonomy", observe},
+		{remove, "retry", failed(remove)},
+		{remove, "hold", held(forestall.ScopeFleet, "")},
+		{remove, "destination-hold-down", func(in *Snapshot) { dest(in).HoldDownUntil = noon.Add(time.Second) }},
+		{remove, "autonomy", observe},
 
-		{drill, "retry", func(in *Snapshot) { // three in a row: four hours
+		{drill, "retry", func(in *Snapshot) { // three consecutive failures give a delay of four hours
 			in.Attempts = []Attempt{{Kind: drill, Failures: 3, EndedAt: noon.Add(-4*time.Hour + time.Second)}}
 		}},
 		{drill, "retry", func(in *Snapshot) {
@@ -286,32 +286,32 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 		{drill, "autonomy", observe},
 		{drill, "autonomy", func(in *Snapshot) { in.Spec.Policy.Autonomy = forestall.Recommend }},
 
-		{home, "cool-down", func(in *Snapshot) { in.Status.CoolDownUntil = noon.Add(time.Second) }},
-		{home, "retry", failed(home)},
-		{home, "hold", held(forestall.ScopeGroup, "shop")},
-		{home, "window", func(in *Snapshot) { in.Spec.Policy.Failback.Mode = "scheduled" }},
-		{home, "storm", storm(1)},
-		{home, "budget-domain", predictive("west")},
-		{home, "budget-fleet", fleet},
-		{home, "writer-policy", single},
-		{home, "destination-ready", func(in *Snapshot) { source(in).Seen.Ready = false }},
-		{home, "destination-capacity", func(in *Snapshot) { in.Places[0].Nodes[0].Connected = false }},
-		{home, "destination-hold-down", func(in *Snapshot) { source(in).HoldDownUntil = noon.Add(time.Second) }},
-		{home, "destination-quiet", func(in *Snapshot) { *source(in) = spare("shop-2", "east"); source(in).Score.Recent[3] = 300 }},
-		{home, "drill-age", func(in *Snapshot) { // and the rehearsal that would lift it failed a moment ago
+		{failback, "cool-down", func(in *Snapshot) { in.Status.CoolDownUntil = noon.Add(time.Second) }},
+		{failback, "retry", failed(failback)},
+		{failback, "hold", held(forestall.ScopeGroup, "shop")},
+		{failback, "window", func(in *Snapshot) { in.Spec.Policy.Failback.Mode = "scheduled" }},
+		{failback, "storm", storm(1)},
+		{failback, "budget-domain", predictive("west")},
+		{failback, "budget-fleet", fleet},
+		{failback, "writer-policy", single},
+		{failback, "destination-ready", func(in *Snapshot) { source(in).Seen.Ready = false }},
+		{failback, "destination-capacity", func(in *Snapshot) { in.Places[0].Nodes[0].Connected = false }},
+		{failback, "destination-hold-down", func(in *Snapshot) { source(in).HoldDownUntil = noon.Add(time.Second) }},
+		{failback, "destination-quiet", func(in *Snapshot) { *source(in) = standbyMember("shop-2", "east"); source(in).Score.Recent[3] = 300 }},
+		{failback, "drill-age", func(in *Snapshot) { // the drill that would unblock it has just failed
 			age := forestall.Duration(time.Hour)
 			in.Spec.Policy.DrillAge = &age
 			in.Attempts = []Attempt{{Kind: forestall.Drill, Failures: 1, EndedAt: noon.Add(-time.Minute)}}
 		}},
-		{home, "autonomy", func(in *Snapshot) {
-			in.Spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{home: forestall.Observe}
+		{failback, "autonomy", func(in *Snapshot) {
+			in.Spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{failback: forestall.Observe}
 		}},
 	} {
 		in := situations[c.kind]()
 		c.change(&in)
-		if c.kind == flee { // otherwise a blocked failover leads to a restart
+		if c.kind == failover { // otherwise a blocked failover leads to a restart
 			in.Members[0].Restarts, in.Members[0].RestartedAt = 9, noon
-			in.Attempts = append(in.Attempts, Attempt{Kind: again, EndedAt: noon})
+			in.Attempts = append(in.Attempts, Attempt{Kind: restart, EndedAt: noon})
 		}
 		d := Decide(in)
 		var vetoes []string
@@ -319,7 +319,7 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 			if !g.OK {
 				vetoes = append(vetoes, g.Name)
 				if g.Lifts == "" || g.Value == "" {
-					t.Errorf("%s of %s does not say what it saw and what would lift it: %+v", g.Name, c.kind, g)
+					t.Errorf("guard %s of %s lacks a value or a remedy: %+v", g.Name, c.kind, g)
 				}
 			}
 		}
@@ -329,17 +329,17 @@ func TestEveryGuardVetoesAlone(t *testing.T) {
 	}
 }
 
-// Each pair of cases that can hold together, the one that must win first.
-func TestOrder(t *testing.T) {
+// Each row has two policy rules that can match together, with the expected winner first.
+func TestPolicyRuleOrder(t *testing.T) {
 	always := func(in *Snapshot) { in.Spec.Standbys[0].When.Always = true }
-	lonely := func(in *Snapshot) { in.Members = in.Members[:1] }
+	withoutStandby := func(in *Snapshot) { in.Members = in.Members[:1] }
 	running := func(in *Snapshot) {
 		in.Status.Operation = &RunningOperation{ID: "op-1", Kind: forestall.Redirect, State: forestall.Running}
 	}
 	proposed := func(in *Snapshot) {
 		in.Status.Operation = &RunningOperation{ID: "op-1", Kind: forestall.Switchover, State: forestall.AwaitingApproval, RequestedBy: "planner"}
 	}
-	quiet := func(in *Snapshot) { quieten(in) }
+	quiet := func(in *Snapshot) { lowerScore(in) }
 	off := func(in *Snapshot) { in.Spec.Policy.Prediction = "off" }
 	old := func(in *Snapshot) { in.Members[0].Score.At = noon.Add(-time.Minute) }
 	cause := func(c forestall.CauseClass) func(*Snapshot) {
@@ -349,21 +349,21 @@ func TestOrder(t *testing.T) {
 		in.Members[0].Score.MedianMS, in.Activation = 9_000, map[forestall.Tier]forestall.Duration{forestall.Hot: forestall.Duration(10 * time.Second)}
 	}
 	quarantined := func(in *Snapshot) {
-		m := spare("shop-0", "east")
+		m := standbyMember("shop-0", "east")
 		m.Role, m.Phase = forestall.RoleNone, forestall.Quarantine
 		in.Members = append(in.Members, m)
 	}
 	broken := func(in *Snapshot) {
-		m := spare("shop-4", "west")
+		m := standbyMember("shop-4", "west")
 		m.Health, m.Seen.Ready, m.Seen.Running = forestall.HealthFailed, false, "no"
 		in.Members = append(in.Members, m)
 	}
 	away := func(in *Snapshot) {
-		in.Members[0] = carrier("shop-1", "west", 20)
+		in.Members[0] = activeMember("shop-1", "west", 20)
 		in.Status.MovedAt = noon.Add(-2 * time.Hour)
 	}
-	called := func(in *Snapshot) { in.Unit = &Unit{Move: &forestall.UnitMove{To: "west", Group: "orders"}} }
-	beside := func(leaves forestall.EnvironmentID) func(*Snapshot) {
+	unitMoves := func(in *Snapshot) { in.Unit = &Unit{Move: &forestall.UnitMove{To: "west", Group: "orders"}} }
+	relatedLeaves := func(leaves forestall.EnvironmentID) func(*Snapshot) {
 		return func(in *Snapshot) {
 			in.Unit = &Unit{After: []RelatedGroup{{Group: "web", At: "east", Risk: "web-1", Leaves: leaves}}}
 		}
@@ -381,31 +381,31 @@ func TestOrder(t *testing.T) {
 		{"place", "no-carrier", []func(*Snapshot){empty}},
 		{"failed-restart", "failed-move", []func(*Snapshot){killed}},
 		{"failed-restart", "failed-move", []func(*Snapshot){killed, proposed}},
-		{"failed-restart", "failed-no-standby", []func(*Snapshot){killed, lonely}},
+		{"failed-restart", "failed-no-standby", []func(*Snapshot){killed, withoutStandby}},
 		{"failed-move", "failed-no-standby", []func(*Snapshot){killed, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
-		{"failed-irreplaceable", "failed-no-standby", []func(*Snapshot){killed, lonely, single, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
+		{"failed-irreplaceable", "failed-no-standby", []func(*Snapshot){killed, withoutStandby, single, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
 		{"failed-move", "stale", []func(*Snapshot){killed, old, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
-		{"failed-no-standby", "floor", []func(*Snapshot){killed, lonely, always, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
+		{"failed-no-standby", "floor", []func(*Snapshot){killed, withoutStandby, always, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
 		{"failed-again", "failed-move", []func(*Snapshot){killed, single, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
 		{"failed-move", "standby-failed", []func(*Snapshot){killed, broken, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
-		{"failed-restart", "follow", []func(*Snapshot){killed, called}},
-		{"follow", "floor", []func(*Snapshot){called, always, quiet, lonely}},
-		{"follow", "prediction-off", []func(*Snapshot){called, off}},
-		{"follow", "risk-move", []func(*Snapshot){called}},
-		{"go-along", "floor", []func(*Snapshot){beside("west"), always, quiet, lonely}},
-		{"go-along", "prepare-along", []func(*Snapshot){beside("west"), quiet, lonely}},
-		{"prepared", "prepare-along", []func(*Snapshot){beside(""), lonely, func(in *Snapshot) {
-			in.Members[0], in.Spec.Standbys[0].When.Score = carrier("shop-1", "east", 500), 70
+		{"failed-restart", "follow", []func(*Snapshot){killed, unitMoves}},
+		{"follow", "floor", []func(*Snapshot){unitMoves, always, quiet, withoutStandby}},
+		{"follow", "prediction-off", []func(*Snapshot){unitMoves, off}},
+		{"follow", "risk-move", []func(*Snapshot){unitMoves}},
+		{"go-along", "floor", []func(*Snapshot){relatedLeaves("west"), always, quiet, withoutStandby}},
+		{"go-along", "prepare-along", []func(*Snapshot){relatedLeaves("west"), quiet, withoutStandby}},
+		{"prepared", "prepare-along", []func(*Snapshot){relatedLeaves(""), withoutStandby, func(in *Snapshot) {
+			in.Members[0], in.Spec.Standbys[0].When.Score = activeMember("shop-1", "east", 500), 70
 		}}},
-		{"prepare-along", "retire", []func(*Snapshot){beside(""), quiet, lonely, quarantined}},
-		{"rejoin", "floor", []func(*Snapshot){single, always, lonely, quiet, quarantined}},
-		{"rejoin", "standby-failed", []func(*Snapshot){single, quiet, lonely, broken}},
-		{"rejoin", "retire", []func(*Snapshot){single, quiet, lonely, quarantined}},
-		{"floor", "risk-provision", []func(*Snapshot){always, lonely, func(in *Snapshot) {
+		{"prepare-along", "retire", []func(*Snapshot){relatedLeaves(""), quiet, withoutStandby, quarantined}},
+		{"rejoin", "floor", []func(*Snapshot){single, always, withoutStandby, quiet, quarantined}},
+		{"rejoin", "standby-failed", []func(*Snapshot){single, quiet, withoutStandby, broken}},
+		{"rejoin", "retire", []func(*Snapshot){single, quiet, withoutStandby, quarantined}},
+		{"floor", "risk-provision", []func(*Snapshot){always, withoutStandby, func(in *Snapshot) {
 			in.Spec.Standbys = append(in.Spec.Standbys, forestall.StandbyRule{Environment: "west", Tier: forestall.Hot, Count: 1})
 		}}},
-		{"floor", "prediction-off", []func(*Snapshot){always, lonely, off}},
-		{"floor", "standby-failed", []func(*Snapshot){always, lonely, quiet, broken}},
+		{"floor", "prediction-off", []func(*Snapshot){always, withoutStandby, off}},
+		{"floor", "standby-failed", []func(*Snapshot){always, withoutStandby, quiet, broken}},
 		{"prediction-off", "stale", []func(*Snapshot){off, old}},
 		{"prediction-off", "workload", []func(*Snapshot){off, cause(forestall.CauseWorkload)}},
 		{"prediction-off", "risk-move", []func(*Snapshot){off}},
@@ -416,33 +416,33 @@ func TestOrder(t *testing.T) {
 		{"sensor", "risk-move", []func(*Snapshot){cause(forestall.CauseSensor)}},
 		{"risk-move", "prepared", nil},
 		{"risk-move", "standby-failed", []func(*Snapshot){broken}},
-		{"too-late", "risk-provision", []func(*Snapshot){lonely, late}},
-		{"risk-provision", "prepared", []func(*Snapshot){lonely}},
-		{"prepared", "standby-failed", []func(*Snapshot){broken, func(in *Snapshot) { in.Members[0] = carrier("shop-1", "east", 500) }}},
+		{"too-late", "risk-provision", []func(*Snapshot){withoutStandby, late}},
+		{"risk-provision", "prepared", []func(*Snapshot){withoutStandby}},
+		{"prepared", "standby-failed", []func(*Snapshot){broken, func(in *Snapshot) { in.Members[0] = activeMember("shop-1", "east", 500) }}},
 		{"standby-failed", "standby-outdated", []func(*Snapshot){quiet, broken, released}},
 		{"standby-outdated", "scale-down", []func(*Snapshot){quiet, released}},
 		{"standby-failed", "scale-down", []func(*Snapshot){quiet, broken}},
 		{"scale-down", "retire", []func(*Snapshot){quiet, quarantined}},
 		{"retire", "failback-prepare", []func(*Snapshot){quarantined, away, func(in *Snapshot) { in.Members = slices.Delete(in.Members, 1, 2) }}},
-		{"failback-prepare", "failback", []func(*Snapshot){away, lonely}},
+		{"failback-prepare", "failback", []func(*Snapshot){away, withoutStandby}},
 		{"failback", "drill", []func(*Snapshot){away, func(in *Snapshot) {
-			in.Members[1] = spare("shop-2", "east")
+			in.Members[1] = standbyMember("shop-2", "east")
 			in.Spec.Policy.DrillAge, in.Status.DrilledAt = new(forestall.Duration(time.Hour)), noon.Add(-40*time.Minute)
 		}}},
 		{"drill", "steady", []func(*Snapshot){quiet, always, func(in *Snapshot) { in.Spec.Policy.DrillAge = new(forestall.Duration(time.Hour)) }}},
-		{"failback", "steady", []func(*Snapshot){away, func(in *Snapshot) { in.Members[1] = spare("shop-2", "east") }}},
+		{"failback", "steady", []func(*Snapshot){away, func(in *Snapshot) { in.Members[1] = standbyMember("shop-2", "east") }}},
 	} {
 		in := base()
 		for _, change := range c.changes {
 			change(&in)
 		}
-		k := look(in)
+		k := newSituation(in)
 		holds := map[string]bool{}
 		for _, r := range policy() {
 			holds[r.class] = r.when(k)
 		}
 		if !holds[c.winner] || !holds[c.loser] {
-			t.Errorf("%s before %s: they do not hold together here (%t, %t)", c.winner, c.loser, holds[c.winner], holds[c.loser])
+			t.Errorf("%s before %s: the rules do not both match (%t, %t)", c.winner, c.loser, holds[c.winner], holds[c.loser])
 		}
 		if d := Decide(in); d.Class != c.winner {
 			t.Errorf("%s before %s: decided %s: %s", c.winner, c.loser, d.Class, d.Reason)
@@ -450,30 +450,30 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-func TestStandbysOfAnOldReleaseAreReplacedAndNeverFewer(t *testing.T) {
+func TestOutdatedStandbysAreReplacedWithoutReducingCount(t *testing.T) {
 	for _, c := range []struct {
 		name         string
 		always       bool
-		spares, most int // standbys, and how many there are at a time at most
+		spares, most int // initial and maximum number of standbys
 		steps        string
 	}{
-		{"one that a rule keeps", true, 1, 2, "pre-provision deprovision"},
-		{"one that a person added", false, 1, 2, "pre-provision deprovision"},
-		{"two", true, 2, 4, "pre-provision pre-provision deprovision deprovision"},
+		{"permanent standby", true, 1, 2, "pre-provision deprovision"},
+		{"manually added standby", false, 1, 2, "pre-provision deprovision"},
+		{"two standbys", true, 2, 4, "pre-provision pre-provision deprovision deprovision"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			in := base()
-			quieten(&in)
+			lowerScore(&in)
 			in.Spec.Standbys[0].When.Always, in.Spec.Standbys[0].Count = c.always, c.spares
 			in.Members = in.Members[:1]
 			for i := range c.spares {
-				m := spare(forestall.ResourceID(fmt.Sprint("old-", i)), "west")
+				m := standbyMember(forestall.ResourceID(fmt.Sprint("old-", i)), "west")
 				m.Artifact = "1.0"
 				in.Members = append(in.Members, m)
 			}
 			in.Status.Artifact = "1.1"
 			if d := Decide(in); d.Class == "standby-outdated" {
-				t.Errorf("while the work is done by another release than the group names: %s", d.Reason)
+				t.Errorf("replaced while the active instance runs another release than the spec: %s", d.Reason)
 			}
 			in.Members[0].Artifact = "1.1"
 			var steps []string
@@ -482,7 +482,7 @@ func TestStandbysOfAnOldReleaseAreReplacedAndNeverFewer(t *testing.T) {
 				if i := slices.IndexFunc(in.Members, func(m Member) bool { return m.Resource.ID == d.Destination }); i >= 0 {
 					in.Members = slices.Delete(in.Members, i, i+1)
 				} else {
-					m := spare(forestall.ResourceID(fmt.Sprint("new-", len(steps))), d.Environment)
+					m := standbyMember(forestall.ResourceID(fmt.Sprint("new-", len(steps))), d.Environment)
 					m.Artifact = "1.1"
 					in.Members = append(in.Members, m)
 				}
@@ -497,10 +497,10 @@ func TestStandbysOfAnOldReleaseAreReplacedAndNeverFewer(t *testing.T) {
 	}
 }
 
-func TestTheWorkGoesRatherToTheReleaseThatRuns(t *testing.T) {
+func TestSwitchoverPrefersStandbyOfCurrentRelease(t *testing.T) {
 	in := base()
 	in.Members[0].Artifact, in.Status.Artifact = "1.1", "1.1"
-	old, fresh := spare("shop-2", "west"), spare("shop-3", "west")
+	old, fresh := standbyMember("shop-2", "west"), standbyMember("shop-3", "west")
 	old.Artifact, fresh.Artifact, fresh.Score.Permille = "1.0", "1.1", old.Score.Permille+10
 	in.Members = append(in.Members[:1], old, fresh)
 	if d := Decide(in); d.Operation != forestall.Switchover || d.Destination != "shop-3" {
@@ -508,13 +508,13 @@ func TestTheWorkGoesRatherToTheReleaseThatRuns(t *testing.T) {
 	}
 }
 
-func TestWhenACaseDoesNotHold(t *testing.T) {
+func TestPolicyRuleConditions(t *testing.T) {
 	always := func(n int) func(*Snapshot) {
 		return func(in *Snapshot) {
 			in.Spec.Standbys[0].When.Always, in.Spec.Standbys[0].Count = true, n
 		}
 	}
-	rehearsing := func(in *Snapshot) {
+	drilling := func(in *Snapshot) {
 		in.Status.Operation = &RunningOperation{ID: "op-1", Kind: forestall.Drill, State: forestall.Running, RequestedBy: "ann"}
 		in.Members[1].Claim = "op-1"
 	}
@@ -524,47 +524,47 @@ func TestWhenACaseDoesNotHold(t *testing.T) {
 		class  string
 		does   forestall.OperationKind
 	}{
-		"a standby that passes as often as its rule wants": {forestall.Switchover, []func(*Snapshot){func(in *Snapshot) {
+		"a standby meets its minimum availability": {forestall.Switchover, []func(*Snapshot){func(in *Snapshot) {
 			in.Spec.Standbys[0].Minimum.Availability = 98.9
 			in.Members[1].Seen.Probed, in.Members[1].Seen.Passed = 1000, 989
 		}}, "risk-move", forestall.Switchover},
-		"a failover does not ask how often":               {forestall.Failover, []func(*Snapshot){func(in *Snapshot) { in.Spec.Standbys[0].Minimum.Availability = 99 }}, "failed-move", forestall.Failover},
-		"half the drill age is not over":                  {forestall.Drill, []func(*Snapshot){func(in *Snapshot) { in.Status.DrilledAt = noon.Add(-15 * 24 * time.Hour) }}, "steady", ""},
-		"nobody asks for drills":                          {forestall.Drill, []func(*Snapshot){func(in *Snapshot) { in.Spec.Policy.DrillAge = new(forestall.Duration(0)) }}, "steady", ""},
-		"what cannot move needs no drill":                 {forestall.Drill, []func(*Snapshot){func(in *Snapshot) { in.Spec.WriterPolicy = forestall.Single }}, "steady", ""},
-		"no drill past preprovision":                      {forestall.Drill, []func(*Snapshot){func(in *Snapshot) { in.Members[0] = carrier("shop-1", "east", 500) }}, "prepared", ""},
-		"a drill runs by itself under approve":            {forestall.Drill, []func(*Snapshot){func(in *Snapshot) { in.Spec.Policy.Autonomy = forestall.Approve }}, "drill", forestall.Drill},
-		"no failover asks how old the drill is":           {forestall.Failover, []func(*Snapshot){func(in *Snapshot) { in.Spec.Policy.DrillAge = new(forestall.Duration(time.Hour)) }}, "failed-move", forestall.Failover},
-		"a drill is let run":                              {forestall.Drill, []func(*Snapshot){rehearsing}, "operation-running", ""},
-		"a drill does not bar a failover":                 {forestall.Failover, []func(*Snapshot){rehearsing}, "failed-move", forestall.Failover},
-		"nor a restart":                                   {forestall.Restart, []func(*Snapshot){rehearsing}, "failed-restart", forestall.Restart},
-		"nor a move":                                      {forestall.Switchover, []func(*Snapshot){rehearsing}, "risk-move", forestall.Switchover},
-		"a standby is kept while its carrier is not well": {forestall.Deprovision, []func(*Snapshot){func(in *Snapshot) { in.Members[0].Health = forestall.HealthDegraded }}, "steady", ""},
-		"and for min-keep":                                {forestall.Deprovision, []func(*Snapshot){func(in *Snapshot) { in.Members[1].PhaseSince = noon.Add(-29 * time.Minute) }}, "steady", ""},
-		"and while the score is not clear":                {forestall.Deprovision, []func(*Snapshot){func(in *Snapshot) { in.Members[0].Score.Recent[9] = 200 }}, "steady", ""},
-		"and as the floor":                                {forestall.Deprovision, []func(*Snapshot){always(1)}, "steady", ""},
-		"an overload is no time to copy data":             {forestall.PreProvision, []func(*Snapshot){always(1), func(in *Snapshot) { in.Members[0].Score.Cause = forestall.CauseWorkload }}, "workload", ""},
-		"a move comes before a second standby":            {forestall.Switchover, []func(*Snapshot){always(2)}, "risk-move", forestall.Switchover},
-		"home only after the soak":                        {forestall.Failback, []func(*Snapshot){func(in *Snapshot) { in.Status.MovedAt = noon.Add(-59 * time.Second) }}, "steady", ""},
-		"home only when the policy says so":               {forestall.Failback, []func(*Snapshot){func(in *Snapshot) { in.Spec.Policy.Failback.Mode = "manual" }}, "scale-down", forestall.Deprovision},
-		"home not into a storm":                           {forestall.Failback, []func(*Snapshot){func(in *Snapshot) { in.Places[0].Storm = true }}, "steady", ""},
-		"a restart that failed is followed by a move":     {forestall.Restart, []func(*Snapshot){func(in *Snapshot) { in.Attempts = []Attempt{{Kind: forestall.Restart, Failures: 1, EndedAt: noon}} }}, "failed-move", forestall.Failover},
-		"a restart that must ask is not waited for": {forestall.Restart, []func(*Snapshot){func(in *Snapshot) {
+		"a failover ignores minimum availability":        {forestall.Failover, []func(*Snapshot){func(in *Snapshot) { in.Spec.Standbys[0].Minimum.Availability = 99 }}, "failed-move", forestall.Failover},
+		"no drill before half of drill_age":              {forestall.Drill, []func(*Snapshot){func(in *Snapshot) { in.Status.DrilledAt = noon.Add(-15 * 24 * time.Hour) }}, "steady", ""},
+		"drills are disabled":                            {forestall.Drill, []func(*Snapshot){func(in *Snapshot) { in.Spec.Policy.DrillAge = new(forestall.Duration(0)) }}, "steady", ""},
+		"no drill for a group that cannot move":          {forestall.Drill, []func(*Snapshot){func(in *Snapshot) { in.Spec.WriterPolicy = forestall.Single }}, "steady", ""},
+		"no drill past preprovision":                     {forestall.Drill, []func(*Snapshot){func(in *Snapshot) { in.Members[0] = activeMember("shop-1", "east", 500) }}, "prepared", ""},
+		"a drill runs automatically under approve":       {forestall.Drill, []func(*Snapshot){func(in *Snapshot) { in.Spec.Policy.Autonomy = forestall.Approve }}, "drill", forestall.Drill},
+		"a failover ignores drill_age":                   {forestall.Failover, []func(*Snapshot){func(in *Snapshot) { in.Spec.Policy.DrillAge = new(forestall.Duration(time.Hour)) }}, "failed-move", forestall.Failover},
+		"a running drill continues":                      {forestall.Drill, []func(*Snapshot){drilling}, "operation-running", ""},
+		"a drill does not block a failover":              {forestall.Failover, []func(*Snapshot){drilling}, "failed-move", forestall.Failover},
+		"a drill does not block a restart":               {forestall.Restart, []func(*Snapshot){drilling}, "failed-restart", forestall.Restart},
+		"a drill does not block a switchover":            {forestall.Switchover, []func(*Snapshot){drilling}, "risk-move", forestall.Switchover},
+		"a standby is kept while the source is degraded": {forestall.Deprovision, []func(*Snapshot){func(in *Snapshot) { in.Members[0].Health = forestall.HealthDegraded }}, "steady", ""},
+		"a standby is kept for min_keep":                 {forestall.Deprovision, []func(*Snapshot){func(in *Snapshot) { in.Members[1].PhaseSince = noon.Add(-29 * time.Minute) }}, "steady", ""},
+		"a standby is kept while the score is elevated":  {forestall.Deprovision, []func(*Snapshot){func(in *Snapshot) { in.Members[0].Score.Recent[9] = 200 }}, "steady", ""},
+		"a permanent standby is kept":                    {forestall.Deprovision, []func(*Snapshot){always(1)}, "steady", ""},
+		"no provisioning during an overload":             {forestall.PreProvision, []func(*Snapshot){always(1), func(in *Snapshot) { in.Members[0].Score.Cause = forestall.CauseWorkload }}, "workload", ""},
+		"a move comes before a second standby":           {forestall.Switchover, []func(*Snapshot){always(2)}, "risk-move", forestall.Switchover},
+		"failback only after the soak":                   {forestall.Failback, []func(*Snapshot){func(in *Snapshot) { in.Status.MovedAt = noon.Add(-59 * time.Second) }}, "steady", ""},
+		"no automatic failback in manual mode":           {forestall.Failback, []func(*Snapshot){func(in *Snapshot) { in.Spec.Policy.Failback.Mode = "manual" }}, "scale-down", forestall.Deprovision},
+		"no failback into storm mode":                    {forestall.Failback, []func(*Snapshot){func(in *Snapshot) { in.Places[0].Storm = true }}, "steady", ""},
+		"a restart that failed is followed by a move":    {forestall.Restart, []func(*Snapshot){func(in *Snapshot) { in.Attempts = []Attempt{{Kind: forestall.Restart, Failures: 1, EndedAt: noon}} }}, "failed-move", forestall.Failover},
+		"an automatic failover precedes a restart that needs approval": {forestall.Restart, []func(*Snapshot){func(in *Snapshot) {
 			in.Spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Restart: forestall.Approve}
 		}}, "failed-move", forestall.Failover},
-		"no restart through an agent that is away": {forestall.Restart, []func(*Snapshot){func(in *Snapshot) { in.Places[0].Nodes[0].Connected = false }}, "failed-move", forestall.Failover},
+		"no restart through a disconnected agent": {forestall.Restart, []func(*Snapshot){func(in *Snapshot) { in.Places[0].Nodes[0].Connected = false }}, "failed-move", forestall.Failover},
 		"a standby that is not ready counts for a hold-down": {forestall.PreProvision, []func(*Snapshot){func(in *Snapshot) {
-			m := spare("shop-2", "west")
+			m := standbyMember("shop-2", "west")
 			m.Phase, m.PhaseSince, m.Seen.Ready = forestall.Provisioning, noon.Add(-9*time.Second), false
 			in.Members = append(in.Members, m)
 		}}, "prepared", ""},
-		"and not for longer": {forestall.PreProvision, []func(*Snapshot){func(in *Snapshot) {
-			m := spare("shop-2", "west")
+		"an unready standby is replaced after the hold-down": {forestall.PreProvision, []func(*Snapshot){func(in *Snapshot) {
+			m := standbyMember("shop-2", "west")
 			m.Phase, m.PhaseSince, m.Seen.Ready = forestall.Provisioning, noon.Add(-10*time.Second), false
 			in.Members = append(in.Members, m)
 		}}, "risk-provision", forestall.PreProvision},
-		"what failed is retired on its own agent's word only": {forestall.Deprovision, []func(*Snapshot){always(1), func(in *Snapshot) {
-			m := spare("shop-4", "west")
+		"a failed standby is removed only with a fresh report": {forestall.Deprovision, []func(*Snapshot){always(1), func(in *Snapshot) {
+			m := standbyMember("shop-4", "west")
 			m.Health, m.Seen.Ready, m.Seen.At = forestall.HealthFailed, false, noon.Add(-6*time.Second)
 			in.Members = append(in.Members, m)
 		}}, "steady", ""},
@@ -579,11 +579,11 @@ func TestWhenACaseDoesNotHold(t *testing.T) {
 	}
 }
 
-func TestAVetoedCaseThatYieldsLetsALaterOneAct(t *testing.T) {
-	in := situations[forestall.Deprovision]() // a standby too many
+func TestVetoedYieldingRuleLetsLaterRuleAct(t *testing.T) {
+	in := situations[forestall.Deprovision]() // has a surplus standby
 	in.Spec.Standbys = append(in.Spec.Standbys, forestall.StandbyRule{Environment: "north", When: forestall.StandbyWhen{Always: true}, Count: 3, Tier: forestall.Hot})
 	in.Members = append(in.Members, func() Member {
-		m := spare("shop-0", "east")
+		m := standbyMember("shop-0", "east")
 		m.Role, m.Phase = forestall.RoleNone, forestall.Quarantine
 		return m
 	}())
@@ -592,11 +592,11 @@ func TestAVetoedCaseThatYieldsLetsALaterOneAct(t *testing.T) {
 	}
 	in.Members = in.Members[:2]
 	if d := Decide(in); d.Class != "floor" || d.Operation != "" {
-		t.Errorf("nothing else wants to act, so the floor has the last word: %s: %s", d.Class, d.Reason)
+		t.Errorf("no other rule acts, so the vetoed floor decision must be returned: %s: %s", d.Class, d.Reason)
 	}
 }
 
-func TestRecommendSaysItAndApproveAsks(t *testing.T) {
+func TestRecommendAndApproveAutonomyDecisions(t *testing.T) {
 	in := base()
 	in.Spec.Policy.Autonomy = forestall.Recommend
 	d := Decide(in)
@@ -605,7 +605,7 @@ func TestRecommendSaysItAndApproveAsks(t *testing.T) {
 	}
 	in.Places[1].Storm = true
 	if d := Decide(in); d.Class != "risk-move" || d.Operation != "" {
-		t.Errorf("what another guard vetoes is not recommended: %s %q", d.Class, d.Operation)
+		t.Errorf("a vetoed operation must not be recommended: %s %q", d.Class, d.Operation)
 	}
 	in = base()
 	in.Spec.Policy.Autonomy = forestall.Approve
@@ -614,7 +614,7 @@ func TestRecommendSaysItAndApproveAsks(t *testing.T) {
 	}
 }
 
-func TestPlacesWithTheFirstRuleThatFitsOnTheLeastLoadedNode(t *testing.T) {
+func TestPlacementUsesFirstFittingRuleAndLeastLoadedNode(t *testing.T) {
 	in := situations[forestall.PreProvision]()
 	in.Spec.Standbys = []forestall.StandbyRule{
 		{Environment: "north", Tier: forestall.Hot, Count: 1},
@@ -636,16 +636,16 @@ func TestPlacesWithTheFirstRuleThatFitsOnTheLeastLoadedNode(t *testing.T) {
 		t.Errorf("a tie goes to the first id: %s", d.Node)
 	}
 	in.Members = append(in.Members, func() Member {
-		m := spare("shop-3", "west")
-		m.Health, m.Claim = forestall.HealthFailed, "op-7" // no standby, but on west-1
+		m := standbyMember("shop-3", "west")
+		m.Health, m.Claim = forestall.HealthFailed, "op-7" // not a usable standby, but occupies west-1
 		return m
 	}())
 	if d := Decide(in); d.Node != "west-3" {
-		t.Errorf("not beside another one of the group: %s", d.Node)
+		t.Errorf("want a node without another resource of the group: %s", d.Node)
 	}
 }
 
-func TestATierThatWouldBeTooLateIsReplacedByAHotOne(t *testing.T) {
+func TestSlowTierIsUpgradedToHotBeforePredictedFailure(t *testing.T) {
 	in := situations[forestall.PreProvision]()
 	in.Spec.Standbys[0].Tier = forestall.Cold
 	in.Members[0].Score.LowerMS, in.Members[0].Score.MedianMS = 20_000, 30_000
@@ -661,9 +661,9 @@ func TestATierThatWouldBeTooLateIsReplacedByAHotOne(t *testing.T) {
 	}
 }
 
-func TestMovesTheCarrierMostInTroubleToTheBestStandby(t *testing.T) {
+func TestWorstInstanceMovesToBestStandby(t *testing.T) {
 	in := base()
-	in.Members = []Member{carrier("shop-1", "east", 820), carrier("shop-2", "east", 910), spare("shop-3", "west"), spare("shop-4", "west"), spare("shop-5", "west")}
+	in.Members = []Member{activeMember("shop-1", "east", 820), activeMember("shop-2", "east", 910), standbyMember("shop-3", "west"), standbyMember("shop-4", "west"), standbyMember("shop-5", "west")}
 	in.Members[2].Seen.Ready = false
 	in.Members[4].Score.Permille = 10
 	if d := Decide(in); d.Source != "shop-2" || d.Destination != "shop-5" {
@@ -676,19 +676,19 @@ func TestMovesTheCarrierMostInTroubleToTheBestStandby(t *testing.T) {
 	killed(&in)
 	in.Spec.Policy.OnFailure.Action = "move"
 	if d := Decide(in); d.Source != "shop-1" || d.Operation != forestall.Failover {
-		t.Errorf("one that failed comes first: %s of %s", d.Operation, d.Source)
+		t.Errorf("the failed instance must come first: %s of %s", d.Operation, d.Source)
 	}
 }
 
-func TestNewStandbysCopyFromTheHealthiestCarrier(t *testing.T) {
+func TestNewStandbyCopiesFromHealthiestInstance(t *testing.T) {
 	in := base()
-	in.Members = []Member{carrier("shop-1", "east", 860), carrier("shop-2", "east", 30)}
+	in.Members = []Member{activeMember("shop-1", "east", 860), activeMember("shop-2", "east", 30)}
 	if d := Decide(in); d.Operation != forestall.PreProvision || d.Source != "shop-2" {
 		t.Errorf("%s from %s", d.Operation, d.Source)
 	}
 }
 
-func TestAPassingPeakIsNotActedOn(t *testing.T) {
+func TestTransientScorePeakIsIgnored(t *testing.T) {
 	in := base()
 	in.Members[0].Score.Permille, in.Members[0].Score.Recent = 790, []int{790, 860, 860, 860, 860}
 	if d := Decide(in); d.Operation != "" {
@@ -705,7 +705,7 @@ func TestAPassingPeakIsNotActedOn(t *testing.T) {
 	}
 }
 
-func TestNobodyCarriesTheWork(t *testing.T) {
+func TestGroupWithoutActiveInstance(t *testing.T) {
 	in := base()
 	in.Members = in.Members[1:]
 	if d := Decide(in); d.Class != "no-carrier" || d.Operation != forestall.Failover || d.Destination != "shop-2" || d.Source != "" {
@@ -717,7 +717,7 @@ func TestNobodyCarriesTheWork(t *testing.T) {
 	}
 }
 
-func TestAPlacementNeedsARoom(t *testing.T) {
+func TestFirstPlacementRequiresCapacity(t *testing.T) {
 	in := base()
 	in.Members, in.Status.Routed = nil, false
 	in.Spec.Policy.Autonomy = forestall.Recommend
@@ -730,27 +730,27 @@ func TestAPlacementNeedsARoom(t *testing.T) {
 	}
 }
 
-func TestAServerThatIsToBeAdoptedIsPlacedWhereItRunsOrNowhere(t *testing.T) {
+func TestAdoptedServerIsPlacedOnlyOnItsNode(t *testing.T) {
 	in := base()
 	in.Members, in.Status.Routed = nil, false
 	in.Spec.Driver, in.Spec.WriterPolicy, in.Spec.Postgres = "postgres", forestall.Single, &forestall.PostgresSpec{Adopt: &forestall.AdoptSpec{Node: "east-2", DataDir: "/data"}}
 	if d := Decide(in); d.Operation != "" || d.Vetoed() == nil || d.Vetoed().Name != "adoption" {
-		t.Errorf("its node is not there: %s %+v", d.Reason, d.Vetoed())
+		t.Errorf("missing node: %s %+v", d.Reason, d.Vetoed())
 	}
-	// The node has more on it than the other.
+	// The node to adopt has more load than the other node.
 	in.Places[0].Nodes = append(in.Places[0].Nodes, NodeInfo{ID: "east-2", Slots: 4, Used: 3, Alive: true, Connected: true})
 	if d := Decide(in); d.Operation != forestall.PreProvision || d.Node != "east-2" || d.Source != "" || !strings.Contains(d.Reason, "with data directory /data") {
 		t.Errorf("%s on %s: %s", d.Operation, d.Node, d.Reason)
 	}
 	in.Places[0].Nodes[1].Connected = false
 	if d := Decide(in); d.Operation != "" || d.Vetoed().Name != "destination-capacity" {
-		t.Errorf("its agent is silent: %s", d.Reason)
+		t.Errorf("disconnected agent: %s", d.Reason)
 	}
 	in.Asked = &Request{By: "alice", Reason: "by hand", Kind: forestall.PreProvision, Environment: "west"}
 	if d := Decide(in); d.Operation != "" || d.Node != "" {
-		t.Errorf("by hand, elsewhere: %s on %s", d.Operation, d.Node)
+		t.Errorf("manual request for another environment: %s on %s", d.Operation, d.Node)
 	}
-	in.Asked, in.Members = nil, []Member{carrier("shop-1", "east", 20)}
+	in.Asked, in.Members = nil, []Member{activeMember("shop-1", "east", 20)}
 	in.Members[0].Role, in.Members[0].Fenceable = forestall.RoleWriter, "the guardian"
 	in.Spec.Standbys[0].When.Always = true
 	if d := Decide(in); d.Operation != forestall.PreProvision || d.Environment != "west" {
@@ -758,29 +758,29 @@ func TestAServerThatIsToBeAdoptedIsPlacedWhereItRunsOrNowhere(t *testing.T) {
 	}
 }
 
-func TestFurtherInstancesAreFilledAtHome(t *testing.T) {
+func TestMissingInstancesArePlacedInHomeEnvironment(t *testing.T) {
 	in := base()
-	quieten(&in)
+	lowerScore(&in)
 	in.Spec.Instances, in.Members = 2, in.Members[:1]
 	if d := Decide(in); d.Class != "place" || d.Source != "shop-1" || d.Environment != "east" {
 		t.Errorf("%+v", d)
 	}
-	in.Members = append(in.Members, carrier("shop-2", "east", 20))
+	in.Members = append(in.Members, activeMember("shop-2", "east", 20))
 	if d := Decide(in); d.Class != "steady" {
-		t.Errorf("it is there: %s", d.Reason)
+		t.Errorf("with all instances active: %s", d.Reason)
 	}
 }
 
-func TestFurtherInstancesWaitForNoHoldDownUnlessThereWasARisk(t *testing.T) {
+func TestScaleUpSkipsHoldDownUnlessScoreWasElevated(t *testing.T) {
 	in := base()
-	quieten(&in)
+	lowerScore(&in)
 	in.Spec.Instances, in.Members = 2, in.Members[:1]
 	young := in.Members[0].Score
 	for _, c := range []struct {
 		recent []int
 		class  string
 	}{
-		{[]int{20, 20, 20, 20}, "steady"}, // too little is known
+		{[]int{20, 20, 20, 20}, "steady"}, // too few scores
 		{[]int{20, 20, 20, 20, 20}, "place"},
 		{[]int{20, 20, 20, 20, 20, 900}, "steady"},
 	} {
@@ -790,26 +790,26 @@ func TestFurtherInstancesWaitForNoHoldDownUnlessThereWasARisk(t *testing.T) {
 	}
 }
 
-func TestALostInstanceIsReplacedAtHomeFromOneThatIsLeft(t *testing.T) {
+func TestLostInstanceIsReplacedByCopyOfSurvivor(t *testing.T) {
 	in := base()
 	killed(&in)
-	in.Places[0].Nodes[0].Connected = false // nobody could start it again there
+	in.Places[0].Nodes[0].Connected = false // prevents a restart in place
 	in.Places[0].Nodes = append(in.Places[0].Nodes, NodeInfo{ID: "east-2", Slots: 4, Alive: true, Connected: true})
 	in.Spec.Instances, in.Spec.Standbys = 2, nil
-	in.Members[1] = carrier("shop-2", "east", 20)
+	in.Members[1] = activeMember("shop-2", "east", 20)
 	d := Decide(in)
 	if d.Class != "failed-no-standby" || d.Operation != forestall.PreProvision || d.Source != "shop-2" || d.Node != "east-2" {
 		t.Errorf("%s %s from %s on %q: %s", d.Class, d.Operation, d.Source, d.Node, d.Reason)
 	}
 	in.Members[1].Node = "east-2"
-	in.Members = append(in.Members, spare("shop-3", "east"))
+	in.Members = append(in.Members, standbyMember("shop-3", "east"))
 	in.Members[2].Node = "east-2"
 	if d := Decide(in); d.Class != "failed-move" || d.Destination != "shop-3" {
-		t.Errorf("what was bought takes its place: %s: %s", d.Class, d.Reason)
+		t.Errorf("the new standby must take over: %s: %s", d.Class, d.Reason)
 	}
 	in.Members[2].Phase, in.Members[2].PhaseSince, in.Members[2].Node = forestall.Provisioning, noon, "east-2"
 	if d := Decide(in); d.Operation != "" || !strings.Contains(d.Reason, "not ready") && !strings.Contains(d.Reason, "yet: shop-3") {
-		t.Errorf("one is enough: %s: %s", d.Class, d.Reason)
+		t.Errorf("a second replacement must not be provisioned: %s: %s", d.Class, d.Reason)
 	}
 	in.Members = in.Members[:1]
 	if d := Decide(in); d.Operation != "" {
@@ -817,7 +817,7 @@ func TestALostInstanceIsReplacedAtHomeFromOneThatIsLeft(t *testing.T) {
 	}
 }
 
-func TestRetriesWaitLongerEachTime(t *testing.T) {
+func TestRetriesBackOffExponentially(t *testing.T) {
 	for _, c := range []struct {
 		failures int
 		ago      time.Duration
@@ -831,7 +831,7 @@ func TestRetriesWaitLongerEachTime(t *testing.T) {
 	}
 }
 
-func TestADecisionComesOutAgainByteForByte(t *testing.T) {
+func TestRerunReproducesDecisionExactly(t *testing.T) {
 	for kind, in := range situations {
 		d := Decide(in())
 		stored, err := json.Marshal(d)
@@ -849,12 +849,12 @@ func TestADecisionComesOutAgainByteForByte(t *testing.T) {
 		}
 		back.Reason += "!"
 		if _, same, _ := Rerun(back); same {
-			t.Errorf("%s: another reason passes for the same", kind)
+			t.Errorf("%s: a changed reason was reported as identical", kind)
 		}
 	}
 }
 
-func TestRerunRefusesWhatItDoesNotKnow(t *testing.T) {
+func TestRerunRejectsUnknownVersionsAndMalformedSnapshots(t *testing.T) {
 	d := Decide(base())
 	for name, change := range map[string]func(*forestall.Decision){
 		"plan/0": func(d *forestall.Decision) { d.Planner = "plan/0" },
@@ -875,7 +875,7 @@ func TestRerunRefusesWhatItDoesNotKnow(t *testing.T) {
 	}
 }
 
-func TestOnlyAChangeOfOperationClassOrFirstVetoIsRecorded(t *testing.T) {
+func TestChangedComparesOperationClassAndFirstVeto(t *testing.T) {
 	d := Decide(base())
 	in := base()
 	in.Now = in.Now.Add(time.Second)
@@ -893,7 +893,7 @@ func TestOnlyAChangeOfOperationClassOrFirstVetoIsRecorded(t *testing.T) {
 		t.Error("another first veto is a change")
 	}
 	if e := d; !Changed(d, func() forestall.Decision { e.Planner = "plan/0"; return e }()) {
-		t.Error("what another planner decided could not be explained")
+		t.Error("another planner version is a change")
 	}
 	if e := d; Changed(d, e) || !Changed(d, func() forestall.Decision { e.Class = "steady"; return e }()) {
 		t.Error("the class is compared")
@@ -911,7 +911,7 @@ func FuzzDecodeSnapshot(f *testing.F) {
 		}
 		d := Decide(in)
 		if _, same, err := Rerun(d); d.Class != "unreadable" && (err != nil || !same) {
-			t.Errorf("%v: not the same again", err)
+			t.Errorf("%v: the decision is not reproducible", err)
 		}
 	})
 }

@@ -23,8 +23,8 @@ func (k *situation) commitsBlocked() bool {
 // remote returns the active instances and standbys outside the source's failure domain,
 // including those that are being provisioned or are expected to recover.
 func (k *situation) remote() []*Member {
-	returning := slices.DeleteFunc(slices.Concat(k.lost, k.broken), func(m *Member) bool { return !k.recovering(m) })
-	return slices.DeleteFunc(slices.Concat(k.carry, k.standby, k.coming, returning), func(m *Member) bool { return k.shared(m.Environment) })
+	returning := slices.DeleteFunc(slices.Concat(k.unready, k.failedStandbys), func(m *Member) bool { return !k.recovering(m) })
+	return slices.DeleteFunc(slices.Concat(k.active, k.standby, k.provisioning, returning), func(m *Member) bool { return k.inSourceDomain(m.Environment) })
 }
 
 // permanentRules returns the rules that keep standbys whatever the score.
@@ -35,7 +35,7 @@ func (k *situation) permanentRules() []forestall.StandbyRule {
 // inOneDomain reports whether a group with permanent standbys would be lost entirely with the
 // failure domain of its source.
 func (k *situation) inOneDomain() bool {
-	return len(k.standby) > 0 && !k.countsPerSite() && !slices.ContainsFunc(k.standby, func(m *Member) bool { return !k.shared(m.Environment) }) &&
+	return len(k.standby) > 0 && !k.countsPerSite() && !slices.ContainsFunc(k.standby, func(m *Member) bool { return !k.inSourceDomain(m.Environment) }) &&
 		len(k.remote()) == 0 && len(k.permanentRules()) > 0
 }
 

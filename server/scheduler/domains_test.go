@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestStandbyPlacementYieldsOnlyWhileCommitsAreBlocked(t *testing.T) {
+func TestStandbySharesFailureDomainOnlyWhileCommitsAreBlocked(t *testing.T) {
 	type change = func(*Snapshot)
 	strict := func(in *Snapshot) { in.Spec.Postgres.SyncPolicy = "" }
 	westLost := func(in *Snapshot) { in.Members, in.Places[1].Nodes[0].Connected = in.Members[:1], false }
@@ -20,7 +20,7 @@ func TestStandbyPlacementYieldsOnlyWhileCommitsAreBlocked(t *testing.T) {
 	}
 	besidePrimary := func(in *Snapshot) { in.Members[1].Environment, in.Members[1].Node = "east", "east-2" }
 	second := func(in *Snapshot) {
-		in.Members = append(in.Members, spare("shop-3", "west"))
+		in.Members = append(in.Members, standbyMember("shop-3", "west"))
 		for i := range in.Members[1:] {
 			in.Members[i+1].PhaseSince, in.Members[i+1].ReadyAt = noon.Add(-2*time.Hour), noon.Add(time.Duration(i-2)*time.Hour)
 		}
@@ -54,9 +54,9 @@ func TestStandbyPlacementYieldsOnlyWhileCommitsAreBlocked(t *testing.T) {
 
 func TestFrozenStandbyWithoutProcessesLosesItsReadiness(t *testing.T) {
 	for ready, want := range map[bool]forestall.Phase{true: "", false: forestall.Provisioning} {
-		m := spare("shop-2", "west")
+		m := standbyMember("shop-2", "west")
 		m.Tier, m.ReadyAt, m.Seen = forestall.Warm, noon.Add(-time.Minute), &Observation{Running: "no", Ready: ready, At: noon}
-		p := patient{Resource: m.Resource, policy: base().Spec.Policy, score: m.Score, seen: m.Seen, now: noon}
+		p := assessment{Resource: m.Resource, policy: base().Spec.Policy, score: m.Score, seen: m.Seen, now: noon}
 		if got, _ := p.assess(); got.Phase != want {
 			t.Errorf("ready: %t: %+v", ready, got)
 		}
@@ -64,7 +64,7 @@ func TestFrozenStandbyWithoutProcessesLosesItsReadiness(t *testing.T) {
 }
 
 func TestFailoverAvoidsAStandbyThatDidNotStart(t *testing.T) {
-	for want, others := range map[string][]Member{"failover shop-3": {spare("shop-3", "west")}, "pre-provision shop-9": nil} {
+	for want, others := range map[string][]Member{"failover shop-3": {standbyMember("shop-3", "west")}, "pre-provision shop-9": nil} {
 		in := base()
 		killed(&in)
 		in.Status.FreshStart, in.Places[0].Nodes[0].Connected = true, false
@@ -77,7 +77,7 @@ func TestFailoverAvoidsAStandbyThatDidNotStart(t *testing.T) {
 	}
 }
 
-func TestLostInstanceDoesNotHideACrashedOne(t *testing.T) {
+func TestCrashedInstanceIsRestartedDespiteLostInstance(t *testing.T) {
 	in := base()
 	killed(&in)
 	crashed := in.Members[0]

@@ -24,7 +24,7 @@ const (
 // environmentGuards returns the guards that an operator's choices about whole environments add
 // to an automatic move.
 func (k *situation) environmentGuards(p proposal) []check {
-	from, to := k.place(envOf(p.source)), k.place(target(p))
+	from, to := k.environment(envOf(p.source)), k.environment(target(p))
 	switch {
 	case k.in.Asked != nil:
 	case p.kind == forestall.Failover && from != nil && from.Failover == forestall.Approve:
@@ -44,7 +44,7 @@ func inService(_ *situation, p proposal) forestall.Guard {
 // that environment is known to have outlived the source.
 func environmentApproved(k *situation, p proposal) forestall.Guard {
 	const limit = "a host that still reports, or an operator's approval"
-	m, e := p.source, k.place(p.source.Environment)
+	m, e := p.source, k.environment(p.source.Environment)
 	failed := m.HealthSince
 	if m.Seen != nil && !m.Seen.FailingSince.IsZero() && m.Seen.FailingSince.Before(failed) {
 		failed = m.Seen.FailingSince
@@ -53,7 +53,7 @@ func environmentApproved(k *situation, p proposal) forestall.Guard {
 	switch {
 	case e.Evacuated:
 		return guard(GuardEnvironmentApproval, true, fmt.Sprintf("an operator has failed over %s", e.ID), limit, "")
-	case k.gone(m) && k.site(m).Connected && !k.site(m).Late:
+	case k.exited(m) && k.node(m).Connected && !k.node(m).Late:
 		return guard(GuardEnvironmentApproval, true, fmt.Sprintf("the agent on %s reported the failure", m.Node), limit, "")
 	case e.Survivors == 0:
 		return guard(GuardEnvironmentApproval, false, fmt.Sprintf("all hosts of %s are lost or have only just returned, and it has failover: approve", e.ID), limit, approve)
@@ -63,7 +63,7 @@ func environmentApproved(k *situation, p proposal) forestall.Guard {
 }
 
 // noteEnvironment adds what environmentGuards needs to p.
-func (c *census) noteEnvironment(p *EnvironmentInfo) {
+func (c *fleetTotals) noteEnvironment(p *EnvironmentInfo) {
 	p.Evacuated = c.state.Evacuated(p.ID)
 	if p.Failover != forestall.Approve {
 		return

@@ -30,7 +30,7 @@ func (k *situation) preempts(op *RunningOperation, p proposal) bool {
 // interrupted returns the running move if it has fenced the primary and not yet promoted
 // another one.
 func (k *situation) interrupted() *RunningOperation {
-	if op := k.in.Status.Operation; op != nil && op.NoReturn && len(k.carry) == 0 {
+	if op := k.in.Status.Operation; op != nil && op.NoReturn && len(k.active) == 0 {
 		return op
 	}
 	return nil
@@ -39,23 +39,23 @@ func (k *situation) interrupted() *RunningOperation {
 // failoverTarget returns the default destination of a manual failover: the best standby
 // whose node is connected, or else the connected resource that is likely to have the most data.
 func (k *situation) failoverTarget(p proposal) *Member {
-	best := k.best(forestall.Failover, p.source)
-	if !k.manual(p) || k.in.Spec.WriterPolicy == forestall.Multi || best != nil && k.site(best).Connected {
+	best := k.bestStandby(forestall.Failover, p.source)
+	if !k.manual(p) || k.in.Spec.WriterPolicy == forestall.Multi || best != nil && k.node(best).Connected {
 		return best
 	}
-	former := slices.SortedStableFunc(slices.Values(k.quar), func(a, b *Member) int { return b.PhaseSince.Compare(a.PhaseSince) })
+	former := slices.SortedStableFunc(slices.Values(k.quarantined), func(a, b *Member) int { return b.PhaseSince.Compare(a.PhaseSince) })
 	var promoting []*Member
 	for i, m := range k.in.Members {
 		if m.Phase == forestall.Activating || m.Phase == forestall.Fencing {
 			promoting = append(promoting, &k.in.Members[i])
 		}
 	}
-	all := slices.Concat(k.standby, k.lost, k.coming, k.broken, promoting, former)
+	all := slices.Concat(k.standby, k.unready, k.provisioning, k.failedStandbys, promoting, former)
 	if k.interrupted() != nil {
 		all = slices.Concat(former, promoting, all)
 	}
 	for _, m := range all {
-		if fsm.Promotable(m.Resource) && k.site(m).Connected {
+		if fsm.Promotable(m.Resource) && k.node(m).Connected {
 			return m
 		}
 	}
@@ -67,7 +67,7 @@ func (k *situation) failoverTarget(p proposal) *Member {
 func promotable(k *situation, p proposal) forestall.Guard {
 	m := p.dest
 	if m == nil || !k.manual(p) || k.in.Spec.WriterPolicy == forestall.Multi {
-		return standbyThere(k, p)
+		return standbyValid(k, p)
 	}
 	return guard("destination", fsm.Promotable(m.Resource), fmt.Sprintf("%s is %s", m.Resource.ID, m.State()),
 		"a standby or a former primary", "choose another resource with --to")
@@ -107,7 +107,7 @@ func lossless(k *situation, p proposal) forestall.Guard {
 	}
 	n := 0
 	for i, other := range k.in.Members {
-		if slices.Contains(held.Members, other.Resource.ID) && k.seen(&k.in.Members[i]) && other.Seen.Running == "yes" {
+		if slices.Contains(held.Members, other.Resource.ID) && k.observed(&k.in.Members[i]) && other.Seen.Running == "yes" {
 			n++
 		}
 	}
@@ -127,11 +127,11 @@ func fenceable(k *situation, p proposal) forestall.Guard {
 		return guard(name, false, fmt.Sprintf("%s has a node that is reporting, or this group is not active there", off), limit, "omit --powered-off, or name the primary's datacenter after it is powered off")
 	case i < 0:
 		return guard(name, false, fmt.Sprintf("node %s hosts no resource of this group", off), limit, "pass the primary's node to --powered-off")
-	case k.site(&k.in.Members[i]).Connected:
+	case k.node(&k.in.Members[i]).Connected:
 		return guard(name, false, fmt.Sprintf("node %s is not powered off: its agent is reporting", off), limit, "omit --powered-off")
 	}
 	if k.in.Spec.WriterPolicy == forestall.Multi {
-		return writers(k, p)
+		return writerPolicy(k, p)
 	}
 	i = slices.IndexFunc(k.in.Members, func(m Member) bool {
 		return m.IsActive() || m.Phase == forestall.Activating || m.Phase == forestall.Fencing
@@ -141,7 +141,7 @@ func fenceable(k *situation, p proposal) forestall.Guard {
 	}
 	m := &k.in.Members[i]
 	switch {
-	case k.site(m).Connected && (k.in.Spec.Capabilities().Fenceable || m.Fenceable != ""):
+	case k.node(m).Connected && (k.in.Spec.Capabilities().Fenceable || m.Fenceable != ""):
 		return guard(name, true, fmt.Sprintf("the agent on %s stops %s", m.Node, m.Resource.ID), limit, "")
 	case m.Node == off:
 		return guard(name, true, fmt.Sprintf("%s confirmed that %s is powered off", k.in.Asked.By, off), limit, "")
@@ -149,7 +149,7 @@ func fenceable(k *situation, p proposal) forestall.Guard {
 		return guard(name, true, fmt.Sprintf("%s stops when its lease expires", m.Resource.ID), limit, "")
 	case k.powerFence(m) != "":
 		return guard(name, true, k.powerFence(m), limit, "")
-	case k.site(m).Connected:
+	case k.node(m).Connected:
 		return guard(name, false, "driver "+k.in.Spec.Driver+" cannot stop "+string(m.Resource.ID), limit, fmt.Sprintf("configure a fence device, or power off %s and repeat the command with --powered-off %[1]s", m.Node))
 	}
 	return guard(name, false, fmt.Sprintf("%s is unreachable, and lease expiry does not prove that %s has stopped", m.Node, m.Resource.ID), limit,
@@ -158,7 +158,7 @@ func fenceable(k *situation, p proposal) forestall.Guard {
 
 // powerFence describes the working fence device of the node of m, or returns "".
 func (k *situation) powerFence(m *Member) string {
-	if agent := k.site(m).Fence; agent != "" {
+	if agent := k.node(m).Fence; agent != "" {
 		return agent + " powers off " + string(m.Node)
 	}
 	return ""
@@ -200,8 +200,8 @@ type Streak struct {
 	EndedAt     time.Time            `json:"ended_at"`    // when the last one ended
 }
 
-// extend adds an ended operation to the streaks, of which each instance has its own.
-func extend(streaks []Streak, op forestall.Operation) []Streak {
+// extendStreaks adds an ended operation to the streaks, of which each instance has its own.
+func extendStreaks(streaks []Streak, op forestall.Operation) []Streak {
 	if op.Kind != forestall.Failover || op.State != forestall.Succeeded || op.RequestedBy != fsm.ActorPlanner {
 		return streaks
 	}
@@ -225,7 +225,7 @@ func backOff(k *situation, p proposal) forestall.Guard {
 	if i < 0 || k.in.Streaks[i].Count < freeFailovers || m.HealthSince.Sub(k.in.Streaks[i].EndedAt) >= helpedAfter {
 		return guard(name, true, "no repeated failovers", "", "")
 	}
-	if m.Seen == nil || m.Seen.Silent || m.Seen.Isolated || !k.site(m).Connected || k.in.Spec.Capabilities().HoldsData && k.gone(m) {
+	if m.Seen == nil || m.Seen.Silent || m.Seen.Isolated || !k.node(m).Connected || k.in.Spec.Capabilities().HoldsData && k.exited(m) {
 		return guard(name, true, "not applied to a lost or isolated host, or a crashed database", "", "")
 	}
 	s := k.in.Streaks[i]
@@ -252,4 +252,4 @@ func (k *situation) unprobed(p proposal) bool {
 		m.Tier == forestall.Hot && len(m.Seen.PassingFrom) == 0 && k.in.Now.Sub(m.PhaseSince) < evidenceTTL
 }
 
-func (k *situation) running(m *Member) bool { return k.seen(m) && m.Seen.Running == "yes" }
+func (k *situation) running(m *Member) bool { return k.observed(m) && m.Seen.Running == "yes" }

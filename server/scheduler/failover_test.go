@@ -12,7 +12,7 @@ import (
 // syncPair returns a healthy PostgreSQL primary shop-1 with a synchronous standby shop-2.
 func syncPair() Snapshot {
 	in := base()
-	quieten(&in)
+	lowerScore(&in)
 	in.Spec.Driver, in.Spec.WriterPolicy = "postgres", forestall.Single
 	in.Spec.Postgres = &forestall.PostgresSpec{Sync: 1, SyncPolicy: "degrade_after 30s"}
 	in.Spec.Standbys[0].When.Always = true
@@ -70,7 +70,7 @@ func TestIsolatedPrimaryIsReplaced(t *testing.T) {
 		Confirmed: []forestall.NodeID{"the leader"}, Isolated: true,
 	}
 	primary.Health = forestall.HealthDegraded
-	p := patient{Resource: primary.Resource, policy: in.Spec.Policy, seen: primary.Seen, now: noon}
+	p := assessment{Resource: primary.Resource, policy: in.Spec.Policy, seen: primary.Seen, now: noon}
 	change, _ := p.assess()
 	if primary.Health = change.Health; len(change.Observers) != 2 {
 		t.Fatalf("%+v", change)
@@ -138,7 +138,7 @@ func TestRepeatedFailoversBackOff(t *testing.T) {
 	for i, delay := range []time.Duration{0, 15 * time.Second, 30 * time.Second, time.Minute, 2 * time.Minute, 4 * time.Minute, backOffMax, backOffMax} {
 		in := situations[forestall.Failover]()
 		in.Members[0].ID = forestall.ResourceID(fmt.Sprint("r", i+1))
-		streaks = extend(streaks, forestall.Operation{
+		streaks = extendStreaks(streaks, forestall.Operation{
 			Kind: forestall.Failover, State: forestall.Succeeded, RequestedBy: fsm.ActorPlanner, CreatedAt: noon, EndedAt: noon.Add(-delay),
 			Source: forestall.ResourceID(fmt.Sprint("r", i)), Destination: in.Members[0].ID,
 		})

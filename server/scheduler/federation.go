@@ -38,8 +38,8 @@ func federationOf(s fsm.State, g forestall.Group) *Federation {
 func (k *situation) datacenter(m *Member) string { return k.datacenterOf(m.Environment) }
 
 func (k *situation) datacenterOf(e forestall.EnvironmentID) string {
-	if p := k.place(e); k.in.Federation != nil && p != nil {
-		return path(*p)[0]
+	if p := k.environment(e); k.in.Federation != nil && p != nil {
+		return failureDomain(*p)[0]
 	}
 	return ""
 }
@@ -58,7 +58,7 @@ func (k *situation) countsPerSite() bool { return k.in.Federation != nil && !k.i
 
 // ruleSite returns the datacenter in which a rule currently places its standbys.
 func (k *situation) ruleSite(r forestall.StandbyRule) string {
-	if k.shared(r.Environment) {
+	if k.inSourceDomain(r.Environment) {
 		return k.datacenterOf(k.in.Spec.Home)
 	}
 	return k.datacenterOf(r.Environment)
@@ -68,7 +68,7 @@ func (k *situation) ruleSite(r forestall.StandbyRule) string {
 func (k *situation) siteFloor(site string) (n int) {
 	largest := map[string]int{}
 	for _, r := range k.in.Spec.Standbys {
-		if named := k.datacenterOf(r.Environment); r.When.Always && k.kind(r) && k.ruleSite(r) == site && r.Count > largest[named] {
+		if named := k.datacenterOf(r.Environment); r.When.Always && k.matchesKind(r) && k.ruleSite(r) == site && r.Count > largest[named] {
 			n, largest[named] = n+r.Count-largest[named], r.Count
 		}
 	}
@@ -88,7 +88,7 @@ func (k *situation) allSiteFloors() (n int) {
 
 // wantsBack reports whether the group, or the datacenter of m, lacks a standby that m could be.
 func (k *situation) wantsBack(m *Member) bool {
-	return k.have() < max(1, k.floor()) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) < 0
+	return k.standbyCount() < max(1, k.floor()) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) < 0
 }
 
 // superseded reports whether the group and the datacenter of m have enough ready standbys without m.
@@ -100,20 +100,20 @@ func (k *situation) superseded(m *Member) bool {
 
 // siteSurplus returns how many standbys a datacenter has beyond its floor.
 func (k *situation) siteSurplus(site string) int {
-	all := slices.Concat(k.standby, k.coming, slices.DeleteFunc(slices.Concat(k.lost, k.broken), func(m *Member) bool { return !k.recovering(m) }))
+	all := slices.Concat(k.standby, k.provisioning, slices.DeleteFunc(slices.Concat(k.unready, k.failedStandbys), func(m *Member) bool { return !k.recovering(m) }))
 	return len(slices.DeleteFunc(all, func(m *Member) bool { return k.datacenter(m) != site })) - k.siteFloor(site)
 }
 
 // needsStandby reports whether a rule has fewer standbys than it asks for, or can provide
 // a synchronous standby that the group lacks.
 func (k *situation) needsStandby(r forestall.StandbyRule) bool {
-	if r.When.Always && r.Tier != forestall.Warm && k.have() < k.in.Spec.Capabilities().Sync.Standbys {
+	if r.When.Always && r.Tier != forestall.Warm && k.standbyCount() < k.in.Spec.Capabilities().Sync.Standbys {
 		return true
 	}
 	if k.countsPerSite() && r.When.Always {
 		return k.siteSurplus(k.ruleSite(r)) < 0
 	}
-	return k.have() < r.Count
+	return k.standbyCount() < r.Count
 }
 
 // floorStatus describes the standbys that a permanent rule lacks.
@@ -121,7 +121,7 @@ func (k *situation) floorStatus(r forestall.StandbyRule) string {
 	if site := k.ruleSite(r); k.countsPerSite() {
 		return fmt.Sprintf("the group has %d of %d permanent standbys in %s", k.siteFloor(site)+k.siteSurplus(site), k.siteFloor(site), site)
 	}
-	return fmt.Sprintf("the group has %d of %d permanent standbys", k.have(), max(r.Count, k.in.Spec.Capabilities().Sync.Standbys))
+	return fmt.Sprintf("the group has %d of %d permanent standbys", k.standbyCount(), max(r.Count, k.in.Spec.Capabilities().Sync.Standbys))
 }
 
 // crossSite checks a move to another datacenter.
@@ -135,7 +135,7 @@ func crossSite(k *situation, p proposal) forestall.Guard {
 	case manual && asked == nil:
 		return guard(name, false, "the federation has no witness, so a failover to "+to+" is manual", "a witness or a third datacenter",
 			"run forestall group failover "+string(k.in.Spec.ID)+", or add a witness")
-	case manual && k.in.Spec.WriterPolicy != forestall.Multi && !k.site(p.source).Connected && asked.PoweredOff != p.source.Node:
+	case manual && k.in.Spec.WriterPolicy != forestall.Multi && !k.node(p.source).Connected && asked.PoweredOff != p.source.Node:
 		return guard(name, false, fmt.Sprintf("without a witness, %s keeps writing while its datacenter is unreachable", p.source.Resource.ID), "a primary that has stopped",
 			k.powerOffAdvice(p.source))
 	}

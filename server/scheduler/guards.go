@@ -12,10 +12,10 @@ import (
 	"github.com/forestall/forestall/scoring/cost"
 )
 
-// check is one named predicate on what is proposed.
+// check evaluates one guard for a proposal.
 type check func(*situation, proposal) forestall.Guard
 
-// guard makes a Guard; what would lift it is said only where it vetoes.
+// guard builds a Guard. The remedy in lifts is kept only if the guard fails.
 func guard(name string, ok bool, value, limit, lifts string) forestall.Guard {
 	if ok {
 		lifts = ""
@@ -25,16 +25,20 @@ func guard(name string, ok bool, value, limit, lifts string) forestall.Guard {
 
 const guardAutonomy = "autonomy"
 
-// destination are the guards about where a move would go (T8).
-func destination() []check {
-	return []check{ready, room, healthier, rested, minimum}
+// destinationGuards returns the guards for the destination of a predictive move
+// (fsm.TriggerDrain).
+func destinationGuards() []check {
+	return []check{destinationReady, destinationCapacity, destinationHealthier, destinationHoldDown, destinationMinimum}
 }
 
-// survivor are those that still count when the source has failed already.
-func survivor() []check { return []check{ready, room, rested} }
+// failoverTargetGuards returns the destination guards that still apply after the source has
+// failed.
+func failoverTargetGuards() []check {
+	return []check{destinationReady, destinationCapacity, destinationHoldDown}
+}
 
-// guardsFor are all guards of a kind of operation, in the order in which they
-// are shown. Autonomy comes last: where only it vetoes, the rest is in order.
+// guardsFor returns all guards of a proposal, in display order. Autonomy follows the
+// operation's own guards, so that it is the first veto only if they all pass.
 func (k *situation) guardsFor(p proposal) []check {
 	all := append(k.environmentGuards(p), k.guardsOf(p)...)
 	if k.startsOn(p) != "" {
@@ -46,14 +50,14 @@ func (k *situation) guardsFor(p proposal) []check {
 	if k.needsLeaseProof(p) {
 		all = append(all, leaseProof)
 	}
-	if k.fixed() && p.kind != "" {
+	if k.fixedMembers() && p.kind != "" {
 		all = append([]check{supported}, all...)
 	}
-	if k.glass() != nil && p.kind != "" {
-		all = append([]check{decided}, all...)
+	if k.breakGlassMember() != nil && p.kind != "" {
+		all = append([]check{breakGlassResolved}, all...)
 	}
 	if k.in.Status.Recovery != "" && p.kind != "" {
-		all = append([]check{accepted}, all...)
+		all = append([]check{recoveryAccepted}, all...)
 	}
 	return all
 }
@@ -65,46 +69,46 @@ func (k *situation) guardsOf(p proposal) []check {
 	if p.relocates() {
 		return k.vmGuards(p)
 	}
-	var joint []check
-	if k.joint(p) {
-		joint = []check{together}
+	var unitGuards []check
+	if k.movesUnit(p) {
+		unitGuards = []check{unitOrder}
 	}
 	if k.in.Asked != nil {
-		return append(k.askedGuards(p), joint...)
+		return append(k.requestGuards(p), unitGuards...)
 	}
 	var all []check
 	switch p.kind {
 	case "":
 		return []check{operation}
 	case forestall.Switchover:
-		if p.sake != "" {
-			all = slices.Concat([]check{operation}, joint, following())
+		if p.forGroup != "" {
+			all = slices.Concat([]check{operation}, unitGuards, followerGuards())
 			switch {
-			case k.begins(p):
-				all = append(all, prediction, coolDown, window, drilled)
-			case k.in.Unit.Move.Failover: // else it is one hop, of which this is a part
+			case k.startsUnitMove(p):
+				all = append(all, prediction, coolDown, window, recentlyDrilled)
+			case k.in.Unit.Move.Failover: // otherwise this is part of one joint move, whose first step checked the cool-down
 				all = append(all, coolDown)
 			}
 			break
 		}
 		all = slices.Concat(
-			[]check{prediction, suspicion, freshness, cause, operation}, joint, []check{coolDown, retry, hold, window, storm, budgetDomain, budgetFleet, writers},
-			destination(), []check{waited, drilled, benefit},
+			[]check{prediction, suspicion, freshness, cause, operation}, unitGuards, []check{coolDown, retry, hold, window, storm, budgetDomain, budgetFleet, writerPolicy},
+			destinationGuards(), []check{syncStandbysRemain, recentlyDrilled, benefit},
 		)
-		if _, series := k.cureFor(p); series != "" {
-			all = slices.Insert(all, 4, cures) // before the guards that only delay
+		if _, series := k.remedyGuardFor(p); series != "" {
+			all = slices.Insert(all, 4, moveRemovesRisk) // before the guards that only delay
 		}
 	case forestall.Remedy:
 		all = []check{prediction, operation, commandMayHelp, retry, hold}
 	case forestall.Failback:
-		all = slices.Concat([]check{operation}, joint, []check{coolDown, retry, hold, window, storm, budgetDomain, budgetFleet, writers, ready, room, rested, quiet, minimum, waited, drilled})
+		all = slices.Concat([]check{operation}, unitGuards, []check{coolDown, retry, hold, window, storm, budgetDomain, budgetFleet, writerPolicy, destinationReady, destinationCapacity, destinationHoldDown, destinationQuiet, destinationMinimum, syncStandbysRemain, recentlyDrilled})
 	case forestall.Failover:
-		all = slices.Concat([]check{operation, stillFailing, retry, backOff, hold}, k.inTurn(), []check{writers, kept, ready, room})
+		all = slices.Concat([]check{operation, stillFailing, retry, backOff, hold}, k.failoverOrderGuards(), []check{writerPolicy, keepsAcknowledgedWrites, destinationReady, destinationCapacity})
 		if k.in.Status.Legacy {
-			all = append(all, rested)
+			all = append(all, destinationHoldDown)
 		}
 	case forestall.Restart:
-		all = []check{operation, stillFailing, retry, hold} // moves nothing: draws on no budget
+		all = []check{operation, stillFailing, retry, hold} // a restart moves nothing, so it uses no budget
 	case forestall.PreProvision:
 		all = []check{operation, retry, hold}
 		if p.predictive {
@@ -123,22 +127,22 @@ func (k *situation) guardsOf(p proposal) []check {
 			}
 		}
 	case forestall.Deprovision:
-		all = []check{operation, freshness, retry, hold, rested}
+		all = []check{operation, freshness, retry, hold, destinationHoldDown}
 		if k.source == nil {
-			all = []check{operation, retry, hold, rested}
+			all = []check{operation, retry, hold, destinationHoldDown}
 		}
 		if slices.Contains(k.standby, p.dest) && !k.failed() {
 			all = append(all, storm)
 		}
 	case forestall.Drill:
-		all = []check{operation, retry, hold, budgetDrill, allWell, ready, room, rested}
+		all = []check{operation, retry, hold, budgetDrill, allHealthy, destinationReady, destinationCapacity, destinationHoldDown}
 	}
 	return append(all, autonomous)
 }
 
 func autonomous(k *situation, p proposal) forestall.Guard {
 	a := k.autonomy(p)
-	if p.consented && a == forestall.Observe { // with more it is done: applying the group was the consent
+	if p.consented && a == forestall.Observe { // any higher autonomy acts, because applying the spec was the consent
 		setting := "policy.autonomy"
 		if k.pol.AutonomyFor[p.kind] != "" {
 			setting += "_for." + string(p.kind)
@@ -148,8 +152,9 @@ func autonomous(k *situation, p proposal) forestall.Guard {
 	return guard(guardAutonomy, a == forestall.Auto || a == forestall.Approve, string(a), "approve or auto", fmt.Sprintf("set policy.autonomy_for.%s to approve or auto", p.kind))
 }
 
-// glass is what a person made the writer while no server answered.
-func (k *situation) glass() *Member {
+// breakGlassMember returns the member that an operator promoted with break-glass while the
+// servers were unreachable, or nil.
+func (k *situation) breakGlassMember() *Member {
 	i := slices.IndexFunc(k.in.Members, func(m Member) bool { return m.Seen != nil && m.Seen.Glass != "" })
 	if i < 0 {
 		return nil
@@ -157,17 +162,18 @@ func (k *situation) glass() *Member {
 	return &k.in.Members[i]
 }
 
-// decided: two may have written, and only a person knows whose writes are to be kept
-// (docs/adr/0115).
-func decided(k *situation, p proposal) forestall.Guard {
-	m, group := k.glass(), k.in.Spec.ID
+// breakGlassResolved blocks operations after a break-glass promotion. Two primaries may have
+// accepted writes, and an operator must choose which writes to keep (docs/adr/0115).
+func breakGlassResolved(k *situation, p proposal) forestall.Guard {
+	m, group := k.breakGlassMember(), k.in.Spec.ID
 	ok := k.in.Asked != nil && p.dest != nil && p.dest.Resource.ID == m.Resource.ID && (p.kind == forestall.Failover || p.kind == forestall.Deprovision)
 	return guard("break-glass", ok, m.Seen.Glass, "an operator's decision on which writes to keep", fmt.Sprintf(
 		"run forestall group failover %s --to %s --accept-data-loss to keep its writes, or forestall group standby remove %s %s to discard them", group, m.Resource.ID, group, m.Resource.ID))
 }
 
-// accepted: what is known of the group is older than what runs (docs/adr/0150).
-func accepted(k *situation, _ proposal) forestall.Guard {
+// recoveryAccepted blocks operations after a state recovery, because the stored state may be
+// older than the running group (docs/adr/0150).
+func recoveryAccepted(k *situation, _ proposal) forestall.Guard {
 	return guard("recovery", false, k.in.Status.Recovery, "an operator's acceptance of the running state", "forestall group accept "+string(k.in.Spec.ID))
 }
 
@@ -175,30 +181,31 @@ func prediction(k *situation, _ proposal) forestall.Guard {
 	return guard("prediction", k.pol.Prediction != "off", k.pol.Prediction, "on", "set policy.prediction to on")
 }
 
-// suspicion is k of m: at activate for a move, at a rule's threshold for a standby.
+// suspicion requires k of the last m scores to reach a threshold: policy.activate for a move,
+// and the standby rule's threshold for a new standby.
 func suspicion(k *situation, p proposal) forestall.Guard {
 	percent := k.pol.Activate
 	if p.kind == forestall.PreProvision {
 		percent = k.pol.PreProvision
-		for i, r := range k.wanted() {
+		for i, r := range k.triggeredRules() {
 			if t := k.threshold(r); i == 0 || t < percent {
 				percent = t
 			}
 		}
 	}
-	n := hits(k.source.Score, percent, k.pol.Suspicion.M)
+	n := countAtOrAbove(k.source.Score, percent, k.pol.Suspicion.M)
 	value := fmt.Sprintf("%d of the last %d s at %d or above", n, k.pol.Suspicion.M, percent)
 	if s := k.source.Score; s != nil {
 		value += ", now " + pct(s.Permille)
 	}
-	return guard("suspicion", over(k.source.Score, percent, k.pol.Suspicion), value, fmt.Sprintf("at least %d s", k.pol.Suspicion.K), fmt.Sprintf("the score must be at least %d for %d s", percent, k.pol.Suspicion.K))
+	return guard("suspicion", sustainedAbove(k.source.Score, percent, k.pol.Suspicion), value, fmt.Sprintf("at least %d s", k.pol.Suspicion.K), fmt.Sprintf("the score must be at least %d for %d s", percent, k.pol.Suspicion.K))
 }
 
 func freshness(k *situation, _ proposal) forestall.Guard {
 	value := "unknown"
 	if s := k.source.Score; s != nil {
 		value = "the latest report is " + k.in.Now.Sub(s.At).Round(100*time.Millisecond).String() + " old"
-		if !sane(*s) {
+		if !validScore(*s) {
 			value = "the score is out of range"
 		}
 	}
@@ -206,7 +213,7 @@ func freshness(k *situation, _ proposal) forestall.Guard {
 }
 
 func cause(k *situation, p proposal) forestall.Guard {
-	if k.seen(k.source) && k.source.Seen.Busy {
+	if k.observed(k.source) && k.source.Seen.Busy {
 		return guard("cause", false, "the server is busy", "host", "wait for the running command to end; a move would abort it")
 	}
 	if k.cause() == forestall.CauseHost && k.source.Score.AnomalyOnly && p.kind != forestall.PreProvision {
@@ -227,7 +234,7 @@ func operation(k *situation, p proposal) forestall.Guard {
 	switch {
 	case op == nil:
 		return guard("operation", true, "none", "one operation at a time", "")
-	case p.act && k.givesWay(op, p) && (k.autonomy(p) == forestall.Auto || op.Kind == forestall.Remedy):
+	case p.act && k.yieldsTo(op, p) && (k.autonomy(p) == forestall.Auto || op.Kind == forestall.Remedy):
 		return guard("operation", true, string(op.Kind)+" "+string(op.ID)+" will be cancelled", "one operation at a time", "")
 	}
 	lifts := "wait for the end of " + string(op.ID)
@@ -246,33 +253,34 @@ func coolDown(k *situation, _ proposal) forestall.Guard {
 	return guard("cool-down", left == 0, left.Round(time.Second).String()+" left", k.pol.CoolDown.Short()+" since the last move", "wait until the cool-down ends at "+until.UTC().Format(time.RFC3339)+", or start the operation manually")
 }
 
-// retryAfter is the pause after the first attempt that did not succeed; it
-// doubles with each further one, up to the patience. Moves begin at the
-// hold-down instead: a destination that was found wanting needs time.
+// retryAfter is the delay after the first failed attempt. It doubles with each further
+// failure, up to maxRetryDelay. Moves start with the hold-down instead, because a destination
+// that failed needs time to recover.
 const retryAfter = 5 * time.Second
 
-// retryWithin is how long a failure is remembered, and how long the pauses may
-// become, at the least: a short cool-down is no leave to try in a loop.
+// retryWithin is the lower limit both for how long a failure is remembered and for the maximum
+// retry delay. It prevents a retry loop when the cool-down is short.
 const retryWithin = time.Minute
 
-// patience is for how long a person's no stands, and the longest pause between
-// attempts: one cool-down, or for drills the time in which one is due.
-func patience(kind forestall.OperationKind, p forestall.Policy) time.Duration {
+// maxRetryDelay returns the longest delay between attempts, which is also how long an
+// operator's cancellation suppresses a proposal. It is the cool-down or, for drills, the
+// interval at which they are due if that is longer.
+func maxRetryDelay(kind forestall.OperationKind, p forestall.Policy) time.Duration {
 	if kind == forestall.Drill && p.DrillAge != nil {
 		return max(p.CoolDown.D(), p.DrillAge.D()/2)
 	}
 	return p.CoolDown.D()
 }
 
-// retry keeps what failed from being tried in a loop, and a person's no in force.
+// retry backs off after failed attempts, and keeps an operator's cancellation in effect.
 func retry(k *situation, p proposal) forestall.Guard {
-	a, full := k.attempt(p.kind), patience(p.kind, k.pol)
+	a, full := k.attempt(p.kind), maxRetryDelay(p.kind, k.pol)
 	ago := k.in.Now.Sub(a.EndedAt)
 	upkeep := p.kind == forestall.PreProvision || p.kind == forestall.Deprovision
 	if upkeep && k.failed() && a.EndedAt.Before(k.source.HealthSince) {
 		return guard("retry", true, "no attempt since the failure", "", "")
 	}
-	if p.kind == forestall.Restart && len(k.carry) > 1 && !a.Refused { // each instance has its own delay
+	if p.kind == forestall.Restart && len(k.active) > 1 && !a.Refused { // each instance has its own delay
 		ago = k.in.Now.Sub(p.source.RestartedAt)
 	}
 	if a.Refused {
@@ -286,10 +294,10 @@ func retry(k *situation, p proposal) forestall.Guard {
 	switch p.kind {
 	case forestall.Switchover, forestall.Failback, forestall.Migrate:
 		wait = max(wait, k.pol.HoldDown.D())
-	case forestall.Drill: // nothing is at stake meanwhile but the rehearsal
+	case forestall.Drill: // only the drill itself is delayed
 		wait = k.pol.CoolDown.D()
 	default:
-		if k.fixed() { // adoption is cheap, and should follow soon after a repair
+		if k.fixedMembers() { // adoption is cheap, and should follow soon after a repair
 			full = retryWithin
 		}
 	}
@@ -304,9 +312,9 @@ func retry(k *situation, p proposal) forestall.Guard {
 }
 
 func hold(k *situation, p proposal) forestall.Guard {
-	h := k.held(p.source, p.dest)
+	h := k.holdOn(p.source, p.dest)
 	if h == nil && p.place != nil {
-		h = k.heldAt(p.place.env, p.place.node)
+		h = k.holdOnNode(p.place.env, p.place.node)
 	}
 	if h == nil {
 		return guard("hold", true, "none", "none", "")
@@ -331,7 +339,7 @@ func window(k *situation, _ proposal) forestall.Guard {
 
 func storm(k *situation, p proposal) forestall.Guard {
 	for _, env := range []forestall.EnvironmentID{envOf(cmp.Or(p.source, k.source)), target(p)} {
-		if e := k.place(env); e != nil && e.Storm {
+		if e := k.environment(env); e != nil && e.Storm {
 			return guard("storm", false, "storm mode in "+string(env), "none", "wait until its resources have been stable for "+forestall.Duration(stormWindow).Short()+", or run forestall storm clear "+string(env))
 		}
 	}
@@ -352,7 +360,7 @@ func target(p proposal) forestall.EnvironmentID {
 	return envOf(p.dest)
 }
 
-// The budgets are checked on the state after the action.
+// budgetDomain, like the other budget guards, counts the proposed operation too.
 func budgetDomain(k *situation, p proposal) forestall.Guard {
 	env := cmp.Or(envOf(p.source), k.in.Spec.Home)
 	return budget("budget-domain", k.in.Budgets.PredictiveIn[env]+1, domainLimit, "predictive operations in "+string(env))
@@ -366,18 +374,17 @@ func budgetReactive(k *situation, _ proposal) forestall.Guard {
 	return budget("budget-reactive", k.in.Budgets.Reactive+1, reactiveLimit(k.in.Budgets.Fleet), "reactive operations in the fleet")
 }
 
-// budgetDrill: a rehearsal loads its host, and one domain's hosts must not all be
-// loaded at once. It draws on no budget of the state machine's, so that it never
-// keeps a move waiting.
+// budgetDrill limits concurrent drills, so that they do not load all hosts of a failure domain
+// at once. Drills use none of the state machine's budgets, so they never delay a move.
 func budgetDrill(k *situation, p proposal) forestall.Guard {
 	env := envOf(p.dest)
 	return budget("budget-drill", k.in.Budgets.DrillsIn[env]+1, domainLimit, "drills in "+string(env))
 }
 
-// allWell: a rehearsal is for quiet times, when nothing of the group is in trouble.
-func allWell(k *situation, _ proposal) forestall.Guard {
+// allHealthy allows a drill only while all of the group's resources are healthy.
+func allHealthy(k *situation, _ proposal) forestall.Guard {
 	limit := fmt.Sprintf("all resources healthy, and active ones below the clear threshold %d for %s", k.pol.Clear, k.pol.HoldDown)
-	for _, m := range slices.Concat(k.carry, k.standby, k.broken, k.lost) {
+	for _, m := range slices.Concat(k.active, k.standby, k.failedStandbys, k.unready) {
 		if m.Health != forestall.Healthy || m.Phase != forestall.Steady {
 			return guard("all-well", false, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, "wait until it recovers")
 		}
@@ -386,17 +393,17 @@ func allWell(k *situation, _ proposal) forestall.Guard {
 	if k.scored(k.source) {
 		value = "score " + pct(k.source.Score.Permille)
 	}
-	return guard("all-well", k.calm(), value, limit, "wait until the score stays low")
+	return guard("all-well", k.stablyHealthy(), value, limit, "wait until the score stays low")
 }
 
 func budget(name string, after, limit int, what string) forestall.Guard {
 	return guard(name, after <= limit, fmt.Sprintf("%s, including this one: %d", what, after), fmt.Sprint("at most ", limit), "wait for another operation to end")
 }
 
-func writers(k *situation, p proposal) forestall.Guard {
+func writerPolicy(k *situation, p proposal) forestall.Guard {
 	w := k.in.Spec.WriterPolicy
 	if m := k.source; w == forestall.Single && p.kind == forestall.Failover && k.pol.OnControlLoss == forestall.KeepWriting && m != nil && k.powerFence(m) == "" &&
-		(m.Seen == nil || m.Seen.Running != "yes" && m.Seen.Running != "no" && (m.Seen.Silent || !k.site(m).Connected)) {
+		(m.Seen == nil || m.Seen.Running != "yes" && m.Seen.Running != "no" && (m.Seen.Silent || !k.node(m).Connected)) {
 		return guard("writer-policy", false, "on_control_loss is keep_writing and the agent of "+string(m.Resource.ID)+" is not reporting, so it may still accept writes", "a primary that its agent can stop", "restart the agent, or power off its host and run forestall group failover with --powered-off")
 	}
 	if k.source == nil && !k.in.Status.LegacyRecovery && !k.in.Spec.Capabilities().HoldsData && !slices.ContainsFunc(k.in.Members, unfenced) {
@@ -420,21 +427,22 @@ func writers(k *situation, p proposal) forestall.Guard {
 	return guard("writer-policy", w == forestall.Multi || by != "", value, "writer_policy multi, or a primary that stops when its lease expires", "set writer_policy: multi for a stateless service; otherwise fix the fencing problem that the agent reports, configure a fence device for the node, or fail over manually")
 }
 
-// fencedByAgent is guard writer-policy for a listed member that only its agent can fence, such
-// as one with storage to unmount.
+// fencedByAgent is the "writer-policy" guard for a listed member that only its agent can
+// fence, such as one with storage to unmount.
 func (k *situation) fencedByAgent(m *Member) forestall.Guard {
 	const name, limit = "writer-policy", "a primary that can be fenced"
-	if k.site(m).Connected && k.seen(m) && !m.Seen.Silent {
+	if k.node(m).Connected && k.observed(m) && !m.Seen.Silent {
 		return guard(name, true, fmt.Sprintf("the agent on %s stops %s", m.Node, m.ID), limit, "")
 	}
 	return guard(name, false, fmt.Sprintf("without the agent on %s or a fence device, nothing proves that %s has stopped and released its storage", m.Node, m.ID), limit,
 		fmt.Sprintf("configure fencing for %[1]s in server.yaml; if it is lost, power it off and run forestall group failover %s --powered-off %[1]s", m.Node, k.in.Spec.ID))
 }
 
-// kept: a failover that nobody asked for loses no acknowledged write, unless the
-// group's file says of failovers themselves that they are automatic: what a
-// standby has not received is lost, and no lag seen before says how much (rule 3).
-func kept(k *situation, p proposal) forestall.Guard {
+// keepsAcknowledgedWrites checks that an automatic failover loses no acknowledged write
+// (safety rule 3). With asynchronous replication, the spec must accept the loss by setting
+// autonomy_for.failover explicitly: writes that no standby has received are lost, and the last
+// observed lag does not bound them.
+func keepsAcknowledgedWrites(k *situation, p proposal) forestall.Guard {
 	const name, limit = "acknowledged-writes", "no data loss"
 	can, held := k.in.Spec.Capabilities(), k.in.Status.Held
 	switch {
@@ -443,8 +451,8 @@ func kept(k *situation, p proposal) forestall.Guard {
 	case k.lostItsData():
 		return guard(name, true, "the primary held its data only in memory, so the standbys have all that is left", limit, "")
 	case can.Sync.Standbys == 0:
-		said := k.pol.AutonomyFor[forestall.Failover] != "" || k.autonomy(p) != forestall.Auto
-		return guard(name, said, "replication is asynchronous, so writes that no standby has received would be lost", limit, "run forestall group failover with --accept-data-loss; for automatic failover, set postgres.sync, or accept the loss with policy.autonomy_for.failover: auto")
+		lossAccepted := k.pol.AutonomyFor[forestall.Failover] != "" || k.autonomy(p) != forestall.Auto
+		return guard(name, lossAccepted, "replication is asynchronous, so writes that no standby has received would be lost", limit, "run forestall group failover with --accept-data-loss; for automatic failover, set postgres.sync, or accept the loss with policy.autonomy_for.failover: auto")
 	case held.K == 0:
 		return guard(name, false, "no standby is confirmed to have all acknowledged writes", limit, "wait for a standby to catch up, or run forestall group failover with --accept-data-loss")
 	}
@@ -458,10 +466,10 @@ func kept(k *situation, p proposal) forestall.Guard {
 		"bring one of these standbys back, or run forestall group failover with --accept-data-loss")
 }
 
-// waited: the next writer of a group that acknowledges nothing without its standbys
-// finds as many as it must wait for. The one before follows by itself, unless a hold
-// bars that.
-func waited(k *situation, p proposal) forestall.Guard {
+// syncStandbysRemain checks that the new primary of a strictly synchronous group will have
+// enough standbys to commit. The former primary counts, because it rejoins automatically
+// unless a hold prevents that.
+func syncStandbysRemain(k *situation, p proposal) forestall.Guard {
 	const name = "synchrony"
 	sync := k.in.Spec.Capabilities().Sync
 	if sync.Standbys == 0 {
@@ -472,7 +480,7 @@ func waited(k *situation, p proposal) forestall.Guard {
 	}
 	n := 0
 	for _, m := range append(slices.Clone(k.standby), p.source) {
-		if m != nil && m != p.dest && k.held(m) == nil {
+		if m != nil && m != p.dest && k.holdOn(m) == nil {
 			n++
 		}
 	}
@@ -480,20 +488,20 @@ func waited(k *situation, p proposal) forestall.Guard {
 		"add a standby or set sync_policy: degrade_after; otherwise commits on the new primary would block")
 }
 
-// stillFailing: a failure is acted on only while fresh evidence says so.
+// stillFailing requires fresh evidence of the failure.
 func stillFailing(k *situation, p proposal) forestall.Guard {
 	m := p.source
-	if p.kind == forestall.PreProvision { // its source is who has the data
+	if p.kind == forestall.PreProvision { // p.source is the instance to copy from, not the failed one
 		m = k.source
 	}
 	value, ok := "no recent reports", false
 	switch {
 	case m == nil:
 		return guard("still-failing", true, "the group has no active instance", "", "")
-	case !k.seen(m):
+	case !k.observed(m):
 	case m.Seen.Isolated:
 		value, ok = "unreachable from "+names(slices.Concat(m.Seen.FailingFrom, m.Seen.Confirmed)), true
-	case k.leftStarting(m):
+	case k.stuckStarting(m):
 		value, ok = "it does not accept writes after its restart", true
 	case len(m.Seen.PassingFrom) > 0 && m.Seen.Running != "no":
 		value = "probes pass from " + names(m.Seen.PassingFrom)
@@ -507,27 +515,27 @@ func stillFailing(k *situation, p proposal) forestall.Guard {
 	return guard("still-failing", ok, value, "a failure observed within "+evidenceTTL.String(), "wait until probes confirm the failure or the resource recovers, or fail over manually")
 }
 
-func ready(k *situation, p proposal) forestall.Guard {
+func destinationReady(k *situation, p proposal) forestall.Guard {
 	m, value, ok := p.dest, "no standby", false
 	switch {
 	case m == nil:
 	case m.Role != forestall.RoleStandby || m.Phase != forestall.Steady || m.Health == forestall.HealthFailed || m.Health == forestall.Unknown:
 		value = fmt.Sprintf("%s is %s (health: %s)", m.Resource.ID, m.State(), m.Health)
-	case m.Claim != "" && !k.released(m, p):
+	case m.Claim != "" && !k.claimYields(m, p):
 		value = fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim)
-	case !k.seen(m):
+	case !k.observed(m):
 		value = fmt.Sprintf("no recent report about %s", m.Resource.ID)
-	case m.Seen.Running == "no" && (m.Tier == forestall.Hot || !m.Seen.Ready || m.Tier == forestall.Warm && !k.fixed() && k.in.Spec.Kind != forestall.VM): // a warm process is frozen, not stopped
+	case m.Seen.Running == "no" && (m.Tier == forestall.Hot || !m.Seen.Ready || m.Tier == forestall.Warm && !k.fixedMembers() && k.in.Spec.Kind != forestall.VM): // a warm process is frozen, not stopped
 		value = fmt.Sprintf("%s is not running", m.Resource.ID)
 	case k.unprobed(p):
 		value = fmt.Sprintf("%s has not passed a probe yet", m.Resource.ID)
 	case len(failingProbes(p)) > 0:
 		value = fmt.Sprintf("probes of %s fail from %s", m.Resource.ID, names(m.Seen.FailingFrom))
-	case k.behind(m, p) && p.source == nil:
+	case k.missedCurrentPrimary(m, p) && p.source == nil:
 		value = fmt.Sprintf("%s has not replicated from the last primary", m.Resource.ID)
-	case k.behind(m, p):
+	case k.missedCurrentPrimary(m, p):
 		value = fmt.Sprintf("%s has not replicated from %s since that primary was promoted", m.Resource.ID, p.source.Resource.ID)
-	case k.needed(m, p):
+	case k.replicatedUntilFailure(m, p):
 		value, ok = fmt.Sprintf("%s is running and was replicating until the primary failed", m.Resource.ID), true
 	case !m.Seen.Ready || !recent(m.Seen.ReadyAt, k.in.Now):
 		value = fmt.Sprintf("%s is not ready: %s", m.Resource.ID, cmp.Or(m.Seen.Why, "no recent readiness check"))
@@ -537,50 +545,53 @@ func ready(k *situation, p proposal) forestall.Guard {
 	return guard("destination-ready", ok, value, "ready within the last "+evidenceTTL.String(), "add or repair a standby, and wait until it is ready")
 }
 
-// needed: a standby that could follow as long as there was somebody to follow
-// (else T3 had taken it out of steady). What it has, its operation compares.
-func (k *situation) needed(m *Member, p proposal) bool {
+// replicatedUntilFailure reports whether m is a running standby in a single writer's failover.
+// It must have replicated until the primary failed, or fsm.TriggerUnready would have moved it
+// out of the steady phase. The operation compares the replication positions.
+func (k *situation) replicatedUntilFailure(m *Member, p proposal) bool {
 	return p.kind == forestall.Failover && k.in.Spec.WriterPolicy != forestall.Multi && m.Seen.Running == "yes"
 }
 
-// behind: only a person may give up what the present writer acknowledged. Where commits
-// wait for standbys it is known who has them.
-func (k *situation) behind(m *Member, p proposal) bool {
+// missedCurrentPrimary reports whether an automatic failover to m would lose writes because m
+// has not replicated from the current primary. Only an operator may accept that loss. With
+// synchronous replication, the synchronous standby set decides instead.
+func (k *situation) missedCurrentPrimary(m *Member, p proposal) bool {
 	return p.kind == forestall.Failover && k.in.Asked == nil && k.in.Status.Held.K == 0 && !m.StaleSince.IsZero() && m.Tier != forestall.Cold
 }
 
-// released: the claim is that of an operation which gives way.
-func (k *situation) released(m *Member, p proposal) bool {
+// claimYields reports whether m is claimed by an operation that p would preempt.
+func (k *situation) claimYields(m *Member, p proposal) bool {
 	op := k.in.Status.Operation
-	return op != nil && op.ID == m.Claim && k.givesWay(op, p)
+	return op != nil && op.ID == m.Claim && k.yieldsTo(op, p)
 }
 
-// not says word, or that it is not so.
-func not(so bool, word string) string {
-	if so {
+// negateUnless returns word if ok is true, and otherwise "not " followed by word.
+func negateUnless(ok bool, word string) string {
+	if ok {
 		return word
 	}
 	return "not " + word
 }
 
-// room: the destination's host answers and is not overcommitted.
-func room(k *situation, p proposal) forestall.Guard {
+// destinationCapacity checks that the destination's host is reachable and not overcommitted.
+func destinationCapacity(k *situation, p proposal) forestall.Guard {
 	if p.dest == nil {
 		return guard("destination-capacity", false, "no standby", "a standby", "add a standby")
 	}
-	if moves(p.kind) && k.seen(p.dest) && p.dest.Seen.Unattended {
+	if moves(p.kind) && k.observed(p.dest) && p.dest.Seen.Unattended {
 		return guard("destination-capacity", true, fmt.Sprintf("%s works without the agent on %s", p.dest.ID, p.dest.Node), "alive, connected, not overcommitted", "")
 	}
-	n := k.site(p.dest)
+	n := k.node(p.dest)
 	if n.shuttingDown() {
 		return shutdownVeto(n.ID)
 	}
-	value := fmt.Sprintf("%s uses %d of %d slots and is %s and %s", p.dest.Node, n.Used, n.Slots, not(n.Alive, "alive"), not(n.Connected, "connected"))
+	value := fmt.Sprintf("%s uses %d of %d slots and is %s and %s", p.dest.Node, n.Used, n.Slots, negateUnless(n.Alive, "alive"), negateUnless(n.Connected, "connected"))
 	return guard("destination-capacity", n.Alive && n.Connected && (n.Used <= n.Slots || p.kind == forestall.Failover), value, "alive, connected, not overcommitted", "bring the node back, or free a slot on it")
 }
 
-// healthier by the margin, by a fresh score of its own: unknown is not healthy.
-func healthier(k *situation, p proposal) forestall.Guard {
+// destinationHealthier requires a fresh destination score that is lower than the source's by
+// policy.margin. An unknown score fails the guard.
+func destinationHealthier(k *situation, p proposal) forestall.Guard {
 	lifts := "add a healthier standby"
 	score, known := k.destinationScore(p.dest)
 	if p.dest == nil || p.source == nil || !known || p.source.Score == nil || p.dest.Health != forestall.Healthy {
@@ -597,9 +608,9 @@ func healthier(k *situation, p proposal) forestall.Guard {
 	return guard("destination-healthier", by >= k.pol.Margin*10, fmt.Sprintf("its score is %s points below that of %s", pct(max(0, by)), p.source.Resource.ID), fmt.Sprintf("at least %d points", k.pol.Margin), lifts)
 }
 
-// minimum: the standby's probes pass as often as its rule wants. It is no reason
-// to let a failure stand: a failover only prefers one that meets it.
-func minimum(k *situation, p proposal) forestall.Guard {
+// destinationMinimum checks the standby against its rule's minimum throughput and probe
+// availability. It never blocks a failover, which only prefers a standby that meets it.
+func destinationMinimum(k *situation, p proposal) forestall.Guard {
 	if p.dest == nil {
 		return guard("destination-minimum", false, "no standby", "a standby", "add a standby")
 	}
@@ -609,7 +620,7 @@ func minimum(k *situation, p proposal) forestall.Guard {
 	}
 	want := 0.0
 	for _, r := range k.in.Spec.Standbys {
-		if k.kind(r) && !r.Optimize && (r.Environment == p.dest.Environment || p.dest.Environment == k.in.Spec.Home) {
+		if k.matchesKind(r) && !r.Optimize && (r.Environment == p.dest.Environment || p.dest.Environment == k.in.Spec.Home) {
 			want = max(want, r.Minimum.Availability)
 		}
 	}
@@ -624,15 +635,16 @@ func minimum(k *situation, p proposal) forestall.Guard {
 	case probed <= 0:
 		return guard("destination-minimum", false, "the standby has no probe results yet", limit, "wait until its probes pass")
 	}
-	// Compared in millionths of a percent, so that every machine rounds alike.
+	// Compare in millionths of a percent, so that all machines round the same way.
 	ok := int64(passed)*100_000_000 >= int64(math.Round(want*1e6))*int64(probed)
 	return guard("destination-minimum", ok, fmt.Sprintf("%d of %d probes of %s passed", passed, probed, p.dest.Resource.ID), limit, "wait for more probes to pass, or add a more reliable standby")
 }
 
-// quiet: where the work returns to is well by itself, not only by comparison.
-func quiet(k *situation, p proposal) forestall.Guard {
+// destinationQuiet requires a destination that is healthy in absolute terms, not only
+// healthier than the source.
+func destinationQuiet(k *situation, p proposal) forestall.Guard {
 	score, known := k.destinationScore(p.dest)
-	ok := known && p.dest.Health == forestall.Healthy && score < 10*k.pol.Clear && (!k.scored(p.dest) || below(p.dest.Score, k.pol))
+	ok := known && p.dest.Health == forestall.Healthy && score < 10*k.pol.Clear && (!k.scored(p.dest) || belowClear(p.dest.Score, k.pol))
 	value := "no recent score"
 	if known {
 		value = "score " + pct(score)
@@ -640,7 +652,7 @@ func quiet(k *situation, p proposal) forestall.Guard {
 	return guard("destination-quiet", ok, value, fmt.Sprintf("healthy, and below the clear threshold %d for %s", k.pol.Clear, k.pol.HoldDown), "wait until the score stays low")
 }
 
-func rested(k *situation, p proposal) forestall.Guard {
+func destinationHoldDown(k *situation, p proposal) forestall.Guard {
 	if p.dest == nil {
 		return guard("destination-hold-down", false, "no standby", "a standby", "add a standby")
 	}
@@ -648,8 +660,9 @@ func rested(k *situation, p proposal) forestall.Guard {
 	return guard("destination-hold-down", left == 0, left.Round(time.Second).String()+" left", "0s", "wait; the standby was unhealthy a short time ago")
 }
 
-// drilled is asked of auto only: a person who approves has looked.
-func drilled(k *situation, p proposal) forestall.Guard {
+// recentlyDrilled requires a passed drill within policy.drill_age. It applies only under
+// autonomy auto, because otherwise an operator reviews the move.
+func recentlyDrilled(k *situation, p proposal) forestall.Guard {
 	age := k.pol.DrillAge
 	if k.autonomy(p) != forestall.Auto || age == nil || *age == 0 {
 		return guard("drill-age", true, "not required", "", "")
@@ -668,6 +681,6 @@ func drilled(k *situation, p proposal) forestall.Guard {
 }
 
 func benefit(k *situation, p proposal) forestall.Guard {
-	b, c := k.weigh(p)
+	b, c := k.benefitAndCost(p)
 	return guard("benefit", cost.Worth(b, c), fmt.Sprintf("expected to save %s", b), fmt.Sprintf("more than the cost of %s", c), "wait for a higher score, or adjust policy.benefit")
 }

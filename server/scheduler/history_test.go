@@ -10,8 +10,8 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// rehearsed is another operation of the group, done by hand in no time.
-func (w *world) rehearsed() {
+// runManualDrill adds a short, successful manual drill to the group's history.
+func (w *world) runManualDrill() {
 	w.now = w.now.Add(5 * time.Second)
 	w.ops++
 	id := forestall.OperationID(fmt.Sprintf("zz-%d", w.ops))
@@ -20,10 +20,10 @@ func (w *world) rehearsed() {
 	w.must(fsm.EndOperation{ID: id, State: forestall.Succeeded})
 }
 
-// turnedBack is a leader whose clock is behind that of the one before.
-func (w *world) turnedBack(by time.Duration) {
+// stepClockBack simulates a new leader whose clock is behind that of the previous leader.
+func (w *world) stepClockBack(by time.Duration) {
 	w.now = w.now.Add(-by)
-	for _, s := range w.sights {
+	for _, s := range w.reports {
 		s.score.At, s.seen.At = w.now, w.now
 	}
 	for id, s := range w.v.Scores {
@@ -32,7 +32,7 @@ func (w *world) turnedBack(by time.Duration) {
 	}
 }
 
-const ripe = `group shop standby=west:always allow=switchover:approve
+const awaitingApproval = `group shop standby=west:always allow=switchover:approve
 carrier shop-1 east-1
 see shop-1 score=5
 tick 1
@@ -43,27 +43,27 @@ see shop-1 score=90 cause=host
 tick 4
 `
 
-func TestAPersonsNoHoldsWhenTheClockIsTurnedBack(t *testing.T) {
+func TestOperatorRejectionSurvivesClockStepBack(t *testing.T) {
 	for _, back := range []time.Duration{0, 2 * time.Minute} {
 		w := newWorld(t)
-		w.play(ripe)
+		w.play(awaitingApproval)
 		if len(w.s.RunningOperations()) != 1 {
 			t.Fatalf("nothing was proposed\n%s", w.out.String())
 		}
 		w.play("cancel\n")
-		w.rehearsed()
-		w.turnedBack(back)
+		w.runManualDrill()
+		w.stepClockBack(back)
 		w.out.Reset()
 		w.play("tick 5\n")
 		if len(w.s.RunningOperations()) > 0 {
-			t.Errorf("turned back by %s: asked again 10 s after a person said no\n%s", back, w.out.String())
+			t.Errorf("clock set back by %s: proposed again 10 s after an operator cancelled it\n%s", back, w.out.String())
 		}
 	}
 }
 
-func TestAnAttemptThatGaveWayWasNotRefused(t *testing.T) {
+func TestPreemptedProposalIsProposedAgain(t *testing.T) {
 	w := newWorld(t)
-	w.play(ripe)
+	w.play(awaitingApproval)
 	proposed := w.s.RunningOperations()[0]
 	w.must(fsm.StartOperation{Operation: forestall.Operation{ID: "by-hand", Kind: forestall.Deprovision, Group: "shop", State: forestall.Running, Step: "x", RequestedBy: "ann"}})
 	w.must(fsm.EndOperation{ID: "by-hand", State: forestall.Succeeded})
@@ -72,11 +72,11 @@ func TestAnAttemptThatGaveWayWasNotRefused(t *testing.T) {
 	}
 	w.play("tick 2\n")
 	if len(w.s.RunningOperations()) != 1 {
-		t.Errorf("it is not asked again\n%s", w.out.String())
+		t.Errorf("the switchover was not proposed again\n%s", w.out.String())
 	}
 }
 
-func TestADrillThatAwaitsApprovalBarsNoMoveAndIsWithdrawn(t *testing.T) {
+func TestUnapprovedDrillIsWithdrawnForSwitchover(t *testing.T) {
 	for _, allow := range []string{"", " allow=switchover:approve"} {
 		w := newWorld(t)
 		w.play("group shop standby=west:always drill=20m allow=drill:approve" + allow + "\ncarrier shop-1 east-1\nsee shop-1 score=5\ntick 1\ndone\nsee shop-2 score=2\ntick 12\napprove\ndone\nlater 11m\ntick 34\n")
@@ -91,28 +91,28 @@ func TestADrillThatAwaitsApprovalBarsNoMoveAndIsWithdrawn(t *testing.T) {
 	}
 }
 
-func TestInstancesAreNotBoughtWhileTheWorkIsAway(t *testing.T) {
+func TestNoScaleUpOutsideHomeEnvironment(t *testing.T) {
 	w := newWorld(t)
 	w.play("group shop instances=1\ncarrier shop-1 west-1\nsee shop-1 score=5\ntick 15\ngroup shop instances=2\ntick 60\n")
 	if n := len(w.s.ResourcesOf("shop")); n != 1 {
-		t.Errorf("a person moved it, and the planner holds %d resources\n%s", n, w.out.String())
+		t.Errorf("the group has %d resources after a manual move, want 1\n%s", n, w.out.String())
 	}
 }
 
-// However it came to be there, what is at home beside the carriers counts.
-func TestAnIdleResourceAtHomeIsNotBoughtTwice(t *testing.T) {
+// Any idle resource in the home environment counts, whatever its origin.
+func TestIdleResourceCountsTowardMissingInstances(t *testing.T) {
 	for name, change := range map[string]func(*Member){
 		"standby": func(*Member) {},
-		"coming": func(m *Member) {
+		"provisioning": func(m *Member) {
 			m.Role, m.Phase, m.Claim = forestall.RoleNone, forestall.Provisioning, "op-0"
 		},
-		"lost":   func(m *Member) { m.Role, m.Phase = forestall.RoleNone, forestall.Provisioning },
-		"broken": func(m *Member) { m.Health = forestall.HealthFailed },
+		"unready": func(m *Member) { m.Role, m.Phase = forestall.RoleNone, forestall.Provisioning },
+		"failed":  func(m *Member) { m.Health = forestall.HealthFailed },
 	} {
 		in := base()
-		quieten(&in)
+		lowerScore(&in)
 		in.Spec.Instances, in.Spec.Standbys, in.Members = 2, nil, in.Members[:1]
-		m := spare("shop-3", "east")
+		m := standbyMember("shop-3", "east")
 		change(&m)
 		in.Members = append(in.Members, m)
 		if d := Decide(in); d.Operation == forestall.PreProvision || !strings.Contains(d.Reason, "1 of 2 instances") && d.Operation == "" {
@@ -125,14 +125,14 @@ func TestAnIdleResourceAtHomeIsNotBoughtTwice(t *testing.T) {
 	}
 }
 
-func TestAnInstanceThatCannotBePlacedBarsNothingElse(t *testing.T) {
-	in := situations[forestall.Deprovision]() // a standby too many
+func TestBlockedPlacementDoesNotBlockOtherOperations(t *testing.T) {
+	in := situations[forestall.Deprovision]() // has a surplus standby
 	in.Spec.Instances, in.Places[0].Nodes[0].Connected = 2, false
 	if d := Decide(in); d.Operation != forestall.Deprovision {
 		t.Errorf("%s: %s", d.Class, d.Reason)
 	}
 	in.Members = in.Members[:1]
 	if d := Decide(in); d.Class != "place" || d.Operation != "" || d.Vetoed() == nil {
-		t.Errorf("nothing else wants to act, so it has the last word: %s: %s", d.Class, d.Reason)
+		t.Errorf("no other rule acts, so the vetoed placement must be returned: %s: %s", d.Class, d.Reason)
 	}
 }

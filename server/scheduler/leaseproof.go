@@ -46,14 +46,14 @@ func leaseProof(k *situation, p proposal) forestall.Guard {
 	const limit = "a primary that can be stopped"
 	m := p.source
 	revokes := func(other Member) bool {
-		return slices.Contains(k.in.Federation.Grants.From, other.Resource.ID) && k.site(&other).Connected
+		return slices.Contains(k.in.Federation.Grants.From, other.Resource.ID) && k.node(&other).Connected
 	}
 	delegate := k.in.Federation.Delegate
-	reachable := slices.ContainsFunc(k.in.Members, func(other Member) bool { return k.datacenter(&other) == delegate && k.site(&other).Connected })
+	reachable := slices.ContainsFunc(k.in.Members, func(other Member) bool { return k.datacenter(&other) == delegate && k.node(&other).Connected })
 	switch {
 	case delegate != "" && !reachable && !k.in.Federation.DelegateOff:
 		return guard(guardLeaseProof, false, fmt.Sprintf("%s may keep writing, or %s may have promoted another standby", m.Resource.ID, delegate), limit, k.powerOffAdvice(m))
-	case k.site(m).Connected || slices.ContainsFunc(k.in.Members, revokes):
+	case k.node(m).Connected || slices.ContainsFunc(k.in.Members, revokes):
 		return guard(guardLeaseProof, true, "a connected agent can end the lease of "+string(m.Resource.ID), limit, "")
 	case k.in.Asked != nil && k.in.Asked.PoweredOff == m.Node:
 		return guard(guardLeaseProof, true, fmt.Sprintf("%s confirmed that %s is powered off", k.in.Asked.By, m.Node), limit, "")
@@ -71,7 +71,7 @@ func (k *situation) powerOffAdvice(m *Member) string {
 
 // resolvePoweredOff replaces the confirmation that a datacenter is powered off with one for the node
 // of the group's active resource there. It does not if a node of that datacenter is reporting.
-func (c *census) resolvePoweredOff(in *Snapshot) {
+func (c *fleetTotals) resolvePoweredOff(in *Snapshot) {
 	off := in.Asked.PoweredOff
 	if in.Federation == nil || !strings.HasPrefix(string(off), fsm.PoweredOffDatacenter) {
 		return
@@ -88,7 +88,7 @@ func (c *census) resolvePoweredOff(in *Snapshot) {
 	}
 }
 
-// withoutLeaseProof describes a group whose failover only guard lease-proof would block.
+// withoutLeaseProof describes a group whose failover only the "lease-proof" guard would block.
 func withoutLeaseProof(d forestall.Decision) forestall.Protection {
 	if d.Autonomy == forestall.Auto {
 		return unprotected(guardLeaseProof, "the primary has not confirmed its standbys yet, so its lease could not be revoked", "wait for the next lease renewals")

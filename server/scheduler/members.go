@@ -19,7 +19,7 @@ type Adoptee struct {
 }
 
 // adoptees locates the listed members of a group that have no resource yet.
-func (c *census) adoptees(spec forestall.GroupSpec) (all []Adoptee) {
+func (c *fleetTotals) adoptees(spec forestall.GroupSpec) (all []Adoptee) {
 	for _, m := range spec.Members() {
 		if _, adopted := c.state.Resource(m.ID); adopted {
 			continue
@@ -35,8 +35,8 @@ func (c *census) adoptees(spec forestall.GroupSpec) (all []Adoptee) {
 	return all
 }
 
-// fixed reports whether the spec lists the group's members.
-func (k *situation) fixed() bool { return k.in.Spec.Capabilities().FixedMembers }
+// fixedMembers reports whether the spec lists the group's members.
+func (k *situation) fixedMembers() bool { return k.in.Spec.Capabilities().FixedMembers }
 
 // rules returns the policy for the group. With fixed members, the rules that create and
 // remove resources are replaced by adoption.
@@ -44,7 +44,7 @@ func (k *situation) rules() []rule {
 	if first := k.vmPolicy(); first != nil {
 		return append(first, policy()...)
 	}
-	if !k.fixed() {
+	if !k.fixedMembers() {
 		return policy()
 	}
 	var all []rule
@@ -52,11 +52,11 @@ func (k *situation) rules() []rule {
 		switch r.class {
 		case "place":
 			// A move that can start now goes first.
-			free := k.source != nil && !k.failed() && !k.urgent() || !slices.ContainsFunc(k.standby, k.mayTakeOver)
-			all = append(all, rule{"adopt", true, func(k *situation) bool { return free && !k.restartable() && k.enlist().act }, (*situation).enlist})
+			free := k.source != nil && !k.failed() && !k.moveDue() || !slices.ContainsFunc(k.standby, k.mayTakeOver)
+			all = append(all, rule{"adopt", true, func(k *situation) bool { return free && !k.restartable() && k.adoptMember().act }, (*situation).adoptMember})
 		case "failed-no-standby":
 			all = append(all,
-				rule{"unlisted", true, func(k *situation) bool { return !k.urgent() && k.unlisted() != nil }, (*situation).forget},
+				rule{"unlisted", true, func(k *situation) bool { return !k.moveDue() && k.unlisted() != nil }, (*situation).removeUnlisted},
 				rule{r.class, false, r.when, (*situation).awaitRepair})
 		case "failed-irreplaceable":
 			if !k.in.Spec.Capabilities().Unmanaged {
@@ -75,10 +75,10 @@ func (k *situation) mayTakeOver(m *Member) bool {
 	return !k.failed() && k.source != nil || k.usable(m) || k.reporting(m) && k.in.Now.Sub(m.PhaseSince) < evidenceTTL
 }
 
-// enlist adopts a listed member, or returns one to its standby tier. It takes the one with
+// adoptMember adopts a listed member, or returns one to its standby tier. It takes the one with
 // the fewest failed attempts, so that a broken member does not block the others. Listing a
 // member was the consent.
-func (k *situation) enlist() proposal {
+func (k *situation) adoptMember() proposal {
 	var options []proposal
 	for _, standbys := range []bool{false, true} {
 		for _, a := range k.in.Adoptees {
@@ -87,9 +87,9 @@ func (k *situation) enlist() proposal {
 			}
 		}
 	}
-	for _, m := range slices.Concat(k.quar, k.broken, k.lost, k.standby) {
+	for _, m := range slices.Concat(k.quarantined, k.failedStandbys, k.unready, k.standby) {
 		listed, ok := k.in.Spec.Member(m.Resource)
-		if !ok || m.Claim != "" || !k.seen(m) || m.Seen.Silent || !k.site(m).Connected {
+		if !ok || m.Claim != "" || !k.observed(m) || m.Seen.Silent || !k.node(m).Connected {
 			continue
 		}
 		if why := k.rejoinReason(m, listed); why != "" {
@@ -101,13 +101,14 @@ func (k *situation) enlist() proposal {
 	if len(options) == 0 {
 		return proposal{kind: forestall.PreProvision}
 	}
-	p := slices.MinFunc(options, func(a, b proposal) int { return cmp.Compare(k.setbacks(a), k.setbacks(b)) })
+	p := slices.MinFunc(options, func(a, b proposal) int { return cmp.Compare(k.failureRank(a), k.failureRank(b)) })
 	p.act, p.kind, p.consented = true, forestall.PreProvision, true
 	return p
 }
 
-// setbacks ranks a proposal of enlist by its failed attempts. A blocked one comes last.
-func (k *situation) setbacks(p proposal) int {
+// failureRank ranks a proposal of adoptMember by its failed attempts. A blocked one comes
+// last.
+func (k *situation) failureRank(p proposal) int {
 	if !hold(k, p).OK || p.place != nil && p.place.node == "" {
 		return k.attempt(forestall.PreProvision).Failures + 1
 	}
@@ -126,26 +127,26 @@ func (k *situation) tierFor(standby bool, tier forestall.Tier) forestall.Tier {
 }
 
 func (k *situation) shortOfInstances() bool {
-	return len(k.carry) > 0 && len(k.carry) < k.in.Spec.Instances
+	return len(k.active) > 0 && len(k.active) < k.in.Spec.Instances
 }
 
 // rejoinReason explains why an inactive member should be provisioned again now, or
 // returns "".
 func (k *situation) rejoinReason(m *Member, listed forestall.ListedMember) string {
 	can, asked := k.in.Spec.Capabilities(), k.in.Asked != nil
-	resets := !can.Unmanaged && (listed.Tier != forestall.Hot || k.gone(m)) // the driver stops or starts it
+	resets := !can.Unmanaged && (listed.Tier != forestall.Hot || k.exited(m)) // the driver stops or starts it
 	switch {
 	case m.Phase == forestall.Quarantine && can.HoldsData && !asked:
 		// Only an operator knows whether a former primary replicates from the new one.
 	case m.Phase == forestall.Quarantine:
 		needed := asked || k.source == nil || k.failed()
-		rested := k.in.Now.Sub(m.PhaseSince) >= k.pol.HoldDown.D()
-		if (needed || rested) && (resets || m.Seen.Ready && (needed || m.Health == forestall.Healthy)) {
+		holdDownOver := k.in.Now.Sub(m.PhaseSince) >= k.pol.HoldDown.D()
+		if (needed || holdDownOver) && (resets || m.Seen.Ready && (needed || m.Health == forestall.Healthy)) {
 			return fmt.Sprintf("it has been in quarantine for %s", k.age(m.PhaseSince))
 		}
 	case m.Role != forestall.RoleStandby:
 	case !listed.Standby && k.shortOfInstances() && m.Seen.Ready:
-		return fmt.Sprintf("%d of %d instances are active", len(k.carry), k.in.Spec.Instances)
+		return fmt.Sprintf("%d of %d instances are active", len(k.active), k.in.Spec.Instances)
 	case m.Tier != listed.Tier:
 		return fmt.Sprintf("it is a %s standby, and the spec asks for %s", m.Tier, listed.Tier)
 	case resets && (!m.Seen.Ready || m.Health == forestall.HealthFailed) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL:
@@ -169,15 +170,15 @@ func (k *situation) unresponsive(m *Member) bool {
 func (k *situation) placeAdoptee(a Adoptee) *placement {
 	p := &placement{id: a.ID, env: a.Environment, tier: k.tierFor(a.Standby, a.Tier)}
 	var fit []NodeInfo
-	if e := k.place(a.Environment); e != nil && (e.Capacity == 0 || e.Used < e.Capacity) {
+	if e := k.environment(a.Environment); e != nil && (e.Capacity == 0 || e.Used < e.Capacity) {
 		fit = slices.DeleteFunc(slices.Clone(e.Nodes), func(n NodeInfo) bool {
-			return !n.Connected || n.shuttingDown() || n.Used >= n.Slots || a.Node != "" && n.ID != a.Node || a.Node == "" && k.heldAt(a.Environment, n.ID) != nil
+			return !n.Connected || n.shuttingDown() || n.Used >= n.Slots || a.Node != "" && n.ID != a.Node || a.Node == "" && k.holdOnNode(a.Environment, n.ID) != nil
 		})
 	}
 	value := cmp.Or(string(a.Node), "every node in "+string(a.Environment)) + " is disconnected or full"
 	if len(fit) > 0 {
 		p.node = slices.MinFunc(fit, func(a, b NodeInfo) int {
-			return cmp.Or(cmp.Compare(k.mine(a.ID), k.mine(b.ID)), cmp.Compare(a.Used, b.Used), cmp.Compare(a.ID, b.ID))
+			return cmp.Or(cmp.Compare(k.resourcesOn(a.ID), k.resourcesOn(b.ID)), cmp.Compare(a.Used, b.Used), cmp.Compare(a.ID, b.ID))
 		}).ID
 		value = string(p.node) + " has a free slot"
 	}
@@ -185,27 +186,27 @@ func (k *situation) placeAdoptee(a Adoptee) *placement {
 	return p
 }
 
-// onlyWatches reports whether p adopts a member without changing it, which autonomy
+// onlyMonitors reports whether p adopts a member without changing it, which autonomy
 // observe allows. A single writer with a standby would be put under a lease.
-func (k *situation) onlyWatches(p proposal) bool {
+func (k *situation) onlyMonitors(p proposal) bool {
 	s := k.in.Spec
-	return k.fixed() && p.consented && (p.place != nil || p.kind == forestall.Deprovision && !s.Capabilities().RoleCommands) &&
+	return k.fixedMembers() && p.consented && (p.place != nil || p.kind == forestall.Deprovision && !s.Capabilities().RoleCommands) &&
 		(s.Capabilities().Unmanaged || s.WriterPolicy == forestall.Multi || len(s.Members()) == 1)
 }
 
 // unlisted returns an inactive resource that the spec no longer lists, or whose adoption
 // was interrupted.
 func (k *situation) unlisted() *Member {
-	for _, m := range slices.Concat(k.standby, k.quar, k.broken, k.lost) {
+	for _, m := range slices.Concat(k.standby, k.quarantined, k.failedStandbys, k.unready) {
 		_, listed := k.in.Spec.Member(m.Resource)
-		if m.Claim == "" && k.site(m).Connected && (!listed || m.Role == forestall.RoleNone && m.Phase == forestall.Provisioning) {
+		if m.Claim == "" && k.node(m).Connected && (!listed || m.Role == forestall.RoleNone && m.Phase == forestall.Provisioning) {
 			return m
 		}
 	}
 	return nil
 }
 
-func (k *situation) forget() proposal {
+func (k *situation) removeUnlisted() proposal {
 	return proposal{act: true, kind: forestall.Deprovision, dest: k.unlisted(), consented: true, why: "it does not match an entry in the group spec"}
 }
 
@@ -221,8 +222,8 @@ func (k *situation) missingStandby(reason string) forestall.Protection {
 	switch {
 	case len(k.in.Spec.Members()) == k.in.Spec.Instances:
 		remedy = "list a member with standby: true in the spec's " + k.in.Spec.Driver + " section"
-	case len(k.quar) > 0:
-		remedy = fmt.Sprintf("once %s can be a standby again, run forestall group standby add %s", k.quar[0].ID, id)
+	case len(k.quarantined) > 0:
+		remedy = fmt.Sprintf("once %s can be a standby again, run forestall group standby add %s", k.quarantined[0].ID, id)
 	}
 	return unprotected("destination-ready", reason+because(k.attempt(forestall.PreProvision).Why), remedy)
 }

@@ -46,7 +46,7 @@ func TestPlansForListedMembers(t *testing.T) {
 		in := base()
 		in.Spec.Driver, in.Spec.Standbys = "external", nil
 		in.Spec.External = &forestall.ExternalSpec{Endpoints: []forestall.ExternalEndpoint{{Name: "1", Address: "a:80"}, {Name: "2", Address: "b:80", Standby: true}}}
-		in.Members[0] = carrier("shop-1", "east", 20)
+		in.Members[0] = activeMember("shop-1", "east", 20)
 		in.Members[0].Address, in.Members[1].Address, in.Members[1].Tier = "a:80", "b:80", forestall.Hot
 		for _, change := range c.changes {
 			change(&in)
@@ -60,12 +60,12 @@ func TestPlansForListedMembers(t *testing.T) {
 func TestUnitWithStorageNeedsItsAgentOrAFenceDevice(t *testing.T) {
 	in := base()
 	in.Spec.Driver, in.Spec.Standbys, in.Spec.WriterPolicy = "systemd", nil, forestall.Single
-	in.Members[0] = carrier("shop-1", "east", 20)
+	in.Members[0] = activeMember("shop-1", "east", 20)
 	writer, standby := &in.Members[0], &in.Members[1]
 	writer.Role, writer.Fenceable, writer.Address, writer.Seen.PassingFrom = forestall.RoleWriter, "", "a:80", []forestall.NodeID{"peer 1", "peer 2"}
 	standby.Address = "b:80"
 	in.Spec.Systemd = &forestall.SystemdSpec{Units: []forestall.SystemdUnit{{Name: "1", Node: writer.Node, Port: 80}, {Name: "2", Node: standby.Node, Port: 80, Standby: true}}}
-	if g := writers(look(in), proposal{kind: forestall.Switchover}); !g.OK {
+	if g := writerPolicy(newSituation(in), proposal{kind: forestall.Switchover}); !g.OK {
 		t.Errorf("with its agent: %+v", g)
 	}
 	if p := protection(in); p.State != forestall.Unprotected || !strings.Contains(p.Remedy, "configure fencing") {
@@ -82,7 +82,7 @@ func TestStaleStandbyIsNotReadyInAGroupWithoutAPrimary(t *testing.T) {
 	in.Members = in.Members[1:]
 	standby := &in.Members[0]
 	standby.StaleSince, standby.Tier = in.Now.Add(-time.Minute), forestall.Hot
-	if g := ready(look(in), proposal{kind: forestall.Failover, dest: standby}); g.OK || !strings.Contains(g.Value, "has not replicated") {
+	if g := destinationReady(newSituation(in), proposal{kind: forestall.Failover, dest: standby}); g.OK || !strings.Contains(g.Value, "has not replicated") {
 		t.Errorf("%+v", g)
 	}
 }
@@ -91,7 +91,7 @@ func TestSlowStandbyUnitGetsTimeToStartAfterItsRestart(t *testing.T) {
 	for ago, want := range map[time.Duration]forestall.OperationKind{0: forestall.PreProvision, 2 * time.Minute: "", hangDelayMax: forestall.PreProvision} {
 		in := base()
 		in.Spec.Driver, in.Spec.Standbys = "systemd", nil
-		in.Members[0] = carrier("shop-1", "east", 20)
+		in.Members[0] = activeMember("shop-1", "east", 20)
 		active, standby := &in.Members[0], &in.Members[1]
 		active.Address, standby.Address, standby.Tier = "a:80", "b:80", forestall.Hot
 		standby.Phase, standby.PhaseSince, standby.Seen.Ready = forestall.Provisioning, in.Now.Add(-time.Hour), false

@@ -13,7 +13,7 @@ import (
 const dependencyWait = time.Minute
 
 // byPriority returns the existing groups among ids, highest priority first.
-func (c *census) byPriority(ids []forestall.GroupID) []forestall.Group {
+func (c *fleetTotals) byPriority(ids []forestall.GroupID) []forestall.Group {
 	groups := slices.Collect(c.state.GroupsIn(ids))
 	priority := c.state.Priorities(c.units)
 	if slices.ContainsFunc(groups, func(g forestall.Group) bool { return priority(g) != 0 }) {
@@ -33,7 +33,7 @@ func (k *situation) failingOver() bool {
 	case k.failed():
 		return k.choose().Operation == forestall.Failover
 	default: // hosts that were lost together are detected a moment apart
-		return k.seen(m) && len(m.Seen.FailingFrom) > 0 && len(m.Seen.PassingFrom) == 0 && k.in.Now.Sub(m.Seen.FailingSince) < k.pol.OnFailure.Grace.D()+evidenceTTL
+		return k.observed(m) && len(m.Seen.FailingFrom) > 0 && len(m.Seen.PassingFrom) == 0 && k.in.Now.Sub(m.Seen.FailingSince) < k.pol.OnFailure.Grace.D()+evidenceTTL
 	}
 }
 
@@ -41,15 +41,15 @@ func (k *situation) failingOver() bool {
 // does not wait for a dependency that cannot fail over, or for longer than dependencyWait.
 func afterDependencies(k *situation, p proposal) forestall.Guard {
 	const limit = "dependencies fail over first"
-	first := k.kin(func(o RelatedGroup) bool { return o.FailingOver && slices.Contains(k.in.Spec.DependsOn, o.Group) })
+	first := k.findRelated(func(o RelatedGroup) bool { return o.FailingOver && slices.Contains(k.in.Spec.DependsOn, o.Group) })
 	if first == nil || p.source == nil || k.in.Now.Sub(p.source.HealthSince) >= dependencyWait {
 		return guard("unit", true, "no dependency to wait for", limit, "")
 	}
 	return guard("unit", false, string(first.Group)+" is failing over", limit, "wait; this delay ends "+forestall.Duration(dependencyWait).Short()+" after the failure")
 }
 
-// inTurn returns the guards that decide when a failover may start.
-func (k *situation) inTurn() (all []check) {
+// failoverOrderGuards returns the guards that decide when a failover may start.
+func (k *situation) failoverOrderGuards() (all []check) {
 	if k.in.Status.LegacyRecovery {
 		all = append(all, budgetReactive)
 	}

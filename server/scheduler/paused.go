@@ -11,7 +11,7 @@ const ClassPaused = "failed-paused"
 
 // pauseOf returns why m is paused, if its agent has just reported that.
 func (k *situation) pauseOf(m *Member) forestall.PauseCause {
-	if !k.seen(m) || m.Seen.Silent {
+	if !k.observed(m) || m.Seen.Silent {
 		return ""
 	}
 	return m.Seen.Paused
@@ -22,7 +22,7 @@ func (k *situation) pauseOf(m *Member) forestall.PauseCause {
 func (k *situation) pauseRule() rule {
 	cause := k.pauseOf(k.source)
 	resumes := cause == forestall.PausedByIOError && k.autonomy(proposal{kind: forestall.Restart}) == forestall.Auto
-	return rule{ClassPaused, resumes && !k.unique(), func(k *situation) bool { return k.failed() && cause != "" }, func(k *situation) proposal {
+	return rule{ClassPaused, resumes && !k.singleVM(), func(k *situation) bool { return k.failed() && cause != "" }, func(k *situation) proposal {
 		m := k.source
 		manually := fmt.Sprintf("run virsh resume %s on %s", m.VM.Domain, m.Node)
 		switch {

@@ -10,8 +10,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// placement is where a new resource would go. Empty node: nowhere, and checks
-// say why.
+// placement is the location of a new resource. If node is empty, no node fits, and checks
+// explains why.
 type placement struct {
 	id     forestall.ResourceID // of a listed member; empty for a new resource
 	env    forestall.EnvironmentID
@@ -19,16 +19,16 @@ type placement struct {
 	tier   forestall.Tier
 	size   string // of the host, if a provider creates it
 	hourly forestall.Money
-	late   bool   // it would be ready only after the failure
-	why    string // it is not where the rule says
+	late   bool   // the standby would be ready only after the predicted failure
+	why    string // explains a deviation from the standby rule
 	risky  bool   // the node has a high score
 	checks []forestall.Guard
 }
 
-// placeBy is the placement of the first rule that fits; when none does, that of
-// the first rule, with what stands in its way. A rule for the failure domain in
-// which the work is now provides at home instead, and where home is unfit, for
-// another rule's environment. Rules must not be empty.
+// placeBy returns the placement of the first standby rule that fits. If none fits, it returns
+// that of the first rule, with its failing guards. A rule for the source's own failure domain
+// uses the home environment instead or, if that does not fit, another rule's environment.
+// rules must not be empty.
 func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *placement {
 	type option struct {
 		rule forestall.StandbyRule
@@ -37,35 +37,35 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 	var options, further []option
 	for _, r := range rules {
 		switch home := k.in.Spec.Home; {
-		case !k.shared(r.Environment):
+		case !k.inSourceDomain(r.Environment):
 			options = append(options, option{r, r.Environment})
 			continue
-		case k.shared(home):
+		case k.inSourceDomain(home):
 			options = append(options, option{r, r.Environment})
 		default:
 			options = append(options, option{r, home})
 		}
 		for _, other := range k.in.Spec.Standbys {
-			if !k.shared(other.Environment) && k.ruleSite(other) == k.ruleSite(r) {
+			if !k.inSourceDomain(other.Environment) && k.ruleSite(other) == k.ruleSite(r) {
 				further = append(further, option{r, other.Environment})
 			}
 		}
 	}
 	var first, slow, risky *placement
 	for _, o := range append(options, further...) {
-		p := k.try(o.env, o.rule.Tier)
+		p := k.placeIn(o.env, o.rule.Tier)
 		p.checks = append(p.checks, k.otherDomain(o.env), k.spend(p.hourly))
 		p.checks = append(p.checks, k.environmentSpend(p)...)
 		if forecast {
 			p.checks = append(p.checks, k.inTime(p))
-			if g, series := k.cure(p.node, nil); series != "" {
+			if g, series := k.remedyGuard(p.node, nil); series != "" {
 				p.checks = append(p.checks, g)
 			}
 		}
 		if o.env != o.rule.Environment {
 			p.why = fmt.Sprintf("the standby rule for %s uses %s instead while the group is active in %s", o.rule.Environment, o.env, k.source.Environment)
 		}
-		e := k.place(o.env)
+		e := k.environment(o.env)
 		if !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady }) {
 			switch {
 			case k.bootsTooSlowly(p, forecast):
@@ -86,19 +86,20 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 // hasCopy reports whether a node already hosts a standby with the group's data. A second
 // copy would fail with the first, and cannot use the same port.
 func (k *situation) hasCopy(n forestall.NodeID) bool {
-	return k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(slices.Concat(k.standby, k.coming), func(m *Member) bool { return m.Node == n })
+	return k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(slices.Concat(k.standby, k.provisioning), func(m *Member) bool { return m.Node == n })
 }
 
-// placeHome is a placement in the group's home: what carries the work belongs
-// to no standby rule.
-func (k *situation) placeHome() *placement { return k.try(k.in.Spec.Home, forestall.Hot) }
+// placeHome returns a placement in the group's home environment. Standby rules do not apply to
+// active instances.
+func (k *situation) placeHome() *placement { return k.placeIn(k.in.Spec.Home, forestall.Hot) }
 
-// try looks for the node in env on which not two attempts failed just now (its disk may
-// be full), then that is least at risk, then that has fewest of the group's resources, then fewest failures, then is
-// least loaded, then comes first by id.
-func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *placement {
+// placeIn selects a node in env. In order of priority, it prefers a node without two recent
+// failed attempts (its disk may be full), more disk space if the source's disk is filling, a
+// lower node score, fewer of the group's resources, fewer failed attempts, tighter packing of
+// a provider's hosts, less load, and a lower ID.
+func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *placement {
 	p := &placement{env: env, tier: tier}
-	e := k.place(env)
+	e := k.environment(env)
 	if e == nil {
 		p.checks = append(p.checks, guard("destination-capacity", false, "no such environment", string(env), "create the environment "+string(env)))
 		return p
@@ -107,7 +108,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 	slots, limit := e.Omitted.Slots, e.Capacity
 	var held []NodeInfo
 	fit := make([]NodeInfo, 0, len(e.Nodes))
-	only, there := k.runsOn(), false
+	only, there := k.adoptionNode(), false
 	for _, n := range e.Nodes {
 		slots += n.Slots
 		there = there || n.ID == only
@@ -117,13 +118,13 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 		case k.source != nil && k.source.Node == n.ID && (k.in.Spec.WriterPolicy != forestall.Multi || k.failed() && k.in.Asked == nil): // it would fail with the source
 		case !suits(n, sizes):
 		case k.occupied(n.ID), k.hasCopy(n.ID):
-		case k.heldAt(e.Environment.ID, n.ID) != nil:
+		case k.holdOnNode(e.Environment.ID, n.ID) != nil:
 			held = append(held, n)
 		default:
 			fit = append(fit, n)
 		}
 	}
-	if len(fit) == 0 && k.in.Asked != nil { // a hold keeps automation off, not people
+	if len(fit) == 0 && k.in.Asked != nil { // a hold restricts automation, not operators
 		fit = held
 	}
 	if len(fit) == 0 && len(sizes) > 0 && only == "" {
@@ -138,7 +139,7 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 			failed[n]++
 		}
 		best := slices.MinFunc(fit, func(a, b NodeInfo) int {
-			return cmp.Or(cmp.Compare(max(1, failed[a.ID]), max(1, failed[b.ID])), k.lacksRoom(a)-k.lacksRoom(b), cmp.Compare(a.Risk, b.Risk), cmp.Compare(k.mine(a.ID), k.mine(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(packing(a), packing(b)), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
+			return cmp.Or(cmp.Compare(max(1, failed[a.ID]), max(1, failed[b.ID])), k.lacksRoom(a)-k.lacksRoom(b), cmp.Compare(a.Risk, b.Risk), cmp.Compare(k.resourcesOn(a.ID), k.resourcesOn(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(packing(a), packing(b)), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
 		})
 		p.node, p.size = best.ID, best.Size
 		p.noteRisk(fit)
@@ -154,17 +155,18 @@ func (k *situation) try(env forestall.EnvironmentID, tier forestall.Tier) *place
 	return p
 }
 
-// runsOn is the one node on which the group can begin, since its data is there: a
-// server that is to be adopted. Empty: any, or the work has begun.
-func (k *situation) runsOn() forestall.NodeID {
+// adoptionNode returns the node of the existing server that a new group adopts. The group must
+// start there, because its data is there. It returns "" if any node will do or the group
+// already has an active instance.
+func (k *situation) adoptionNode() forestall.NodeID {
 	if adopt := k.in.Spec.Capabilities().Adopt; adopt != nil && k.source == nil {
 		return adopt.Node
 	}
 	return ""
 }
 
-// mine is how many of the group's resources a node has.
-func (k *situation) mine(n forestall.NodeID) int {
+// resourcesOn counts the group's resources on a node.
+func (k *situation) resourcesOn(n forestall.NodeID) int {
 	c := 0
 	for _, m := range k.in.Members {
 		if m.Node == n {
@@ -174,45 +176,48 @@ func (k *situation) mine(n forestall.NodeID) int {
 	return c
 }
 
-// shared: env is known to be of the failure domain in which the work is.
-func (k *situation) shared(env forestall.EnvironmentID) bool {
+// inSourceDomain reports whether env is known to share the source's failure domain.
+func (k *situation) inSourceDomain(env forestall.EnvironmentID) bool {
 	if k.source == nil {
 		return false
 	}
-	dst, src := k.place(env), k.place(k.source.Environment)
+	dst, src := k.environment(env), k.environment(k.source.Environment)
 	if dst == nil || src == nil {
 		return false
 	}
-	a, b := path(*src), path(*dst)
+	a, b := failureDomain(*src), failureDomain(*dst)
 	n := min(len(a), len(b))
 	return slices.Equal(a[:n], b[:n])
 }
 
-// otherDomain: a standby that fails with its source is none.
+// otherDomain requires a standby outside the source's failure domain, so that the two do not
+// fail together.
 func (k *situation) otherDomain(env forestall.EnvironmentID) forestall.Guard {
 	if k.source == nil {
 		return guard("failure-domain", true, "the group has no active instance", "", "")
 	}
-	dst, src := k.place(env), k.place(k.source.Environment)
+	dst, src := k.environment(env), k.environment(k.source.Environment)
 	if dst == nil || src == nil {
 		return guard("failure-domain", false, "not known", "a different failure domain from the source", "create the environment "+string(env))
 	}
-	return guard("failure-domain", !k.shared(env), strings.Join(path(*dst), "/"), "outside "+strings.Join(path(*src), "/"), "use an environment in another failure domain in the standby rule")
+	return guard("failure-domain", !k.inSourceDomain(env), strings.Join(failureDomain(*dst), "/"), "outside "+strings.Join(failureDomain(*src), "/"), "use an environment in another failure domain in the standby rule")
 }
 
-// path is a place's failure domain from large to small; itself when not given.
-func path(p EnvironmentInfo) []string {
+// failureDomain returns an environment's failure domain path, largest unit first. The default
+// is the environment's ID.
+func failureDomain(p EnvironmentInfo) []string {
 	if len(p.FailureDomain) == 0 {
 		return []string{string(p.Environment.ID)}
 	}
 	return p.FailureDomain
 }
 
-// spend: what all standbys cost per hour, with the new one.
+// spend checks the hourly cost of all standbys, including the new one, against
+// policy.spend_limit.
 func (k *situation) spend(hourly forestall.Money) forestall.Guard {
 	total := hourly
-	for _, m := range slices.Concat(k.standby, k.coming, k.lost, k.broken) {
-		total += k.hourly(m.Environment, m.Tier, k.site(m).Size)
+	for _, m := range slices.Concat(k.standby, k.provisioning, k.unready, k.failedStandbys) {
+		total += k.hourly(m.Environment, m.Tier, k.node(m).Size)
 	}
 	limit := k.pol.SpendLimit
 	if limit == 0 {
@@ -224,15 +229,15 @@ func (k *situation) spend(hourly forestall.Money) forestall.Guard {
 // hourly is the price of a standby in env.
 func (k *situation) hourly(env forestall.EnvironmentID, tier forestall.Tier, size string) forestall.Money {
 	e := forestall.Environment{ID: env}
-	if p := k.place(env); p != nil {
+	if p := k.environment(env); p != nil {
 		e = p.Environment
 	}
 	return k.in.Spec.StandbyPrice(e, tier, size)
 }
 
-// inTime compares the time to activate with the forecast. Past the lower bound
-// it is late but worth trying up to the median, with a hot standby if that is
-// what it takes; past that, only the reactive path is left.
+// inTime compares the provisioning time with the forecast. A standby that would miss the
+// forecast's lower bound is still worth provisioning if it is ready before the median, and is
+// upgraded to the hot tier if necessary. Otherwise only a reactive failover remains.
 func (k *situation) inTime(p *placement) forestall.Guard {
 	const keep = "keep a permanent standby (standbys: when: {always: true}); a new one would not be ready before the predicted failure"
 	s := k.source.Score
@@ -257,26 +262,26 @@ func (k *situation) inTime(p *placement) forestall.Guard {
 	return guard("in-time", !p.late, value, "less than the median time to failure, "+left(s.MedianMS).String(), keep)
 }
 
-// best is the standby to move to by an operation of the given kind: the one with
-// fewest vetoes, then of the release that runs, then the lowest score, then the first by id. Nil when there is
-// none, in env if one is given.
-func (k *situation) best(kind forestall.OperationKind, source *Member, env ...forestall.EnvironmentID) *Member {
-	all, checks := k.standby, destination()
+// bestStandby selects the destination of an operation, from env if that is given. It prefers
+// fewer vetoes, the same datacenter, the current release, a lower node score, a lower score,
+// and a lower ID. It returns nil if there is no standby.
+func (k *situation) bestStandby(kind forestall.OperationKind, source *Member, env ...forestall.EnvironmentID) *Member {
+	all, checks := k.standby, destinationGuards()
 	if len(env) > 0 {
-		all = k.at(env[0])
+		all = k.standbysIn(env[0])
 	}
 	if kind == forestall.Failover || kind == forestall.Drill {
-		checks = append(survivor(), minimum)
+		checks = append(failoverTargetGuards(), destinationMinimum)
 	}
-	if k.joint(proposal{kind: kind}) {
-		checks = append(checks, together)
+	if k.movesUnit(proposal{kind: kind}) {
+		checks = append(checks, unitOrder)
 	}
 	vetoes := func(m *Member) (n int) {
-		if g, series := k.cure(m.Node, m); kind == forestall.Switchover && series != "" && !g.OK {
+		if g, series := k.remedyGuard(m.Node, m); kind == forestall.Switchover && series != "" && !g.OK {
 			n++
 		}
-		for _, ask := range checks {
-			if !ask(k, proposal{kind: kind, source: source, dest: m}).OK {
+		for _, evaluate := range checks {
+			if !evaluate(k, proposal{kind: kind, source: source, dest: m}).OK {
 				n++
 			}
 		}
@@ -289,7 +294,7 @@ func (k *situation) best(kind forestall.OperationKind, source *Member, env ...fo
 		return n
 	}
 	release := func(m *Member) int {
-		if k.old(m) {
+		if k.runsOldRelease(m) {
 			return 1
 		}
 		return 0
@@ -298,7 +303,7 @@ func (k *situation) best(kind forestall.OperationKind, source *Member, env ...fo
 		return nil
 	}
 	return slices.MinFunc(all, func(a, b *Member) int {
-		return cmp.Or(cmp.Compare(vetoes(a), vetoes(b)), k.distance(source, a)-k.distance(source, b), release(a)-release(b), k.site(a).Risk-k.site(b).Risk, cmp.Compare(k.scoreOf(a), k.scoreOf(b)), cmp.Compare(a.Resource.ID, b.Resource.ID))
+		return cmp.Or(cmp.Compare(vetoes(a), vetoes(b)), k.distance(source, a)-k.distance(source, b), release(a)-release(b), k.node(a).Risk-k.node(b).Risk, cmp.Compare(k.scoreOf(a), k.scoreOf(b)), cmp.Compare(a.Resource.ID, b.Resource.ID))
 	})
 }
 
@@ -315,17 +320,17 @@ func (k *situation) destinationScore(m *Member) (permille int, known bool) {
 	switch {
 	case k.scored(m):
 		return m.Score.Permille, true
-	case m != nil && stoppedStandby(&m.Resource) && k.seen(m) && m.Seen.Ready:
-		return 10 * k.site(m).Risk, true
+	case m != nil && stoppedStandby(&m.Resource) && k.observed(m) && m.Seen.Ready:
+		return 10 * k.node(m).Risk, true
 	}
 	return 0, false
 }
 
-// held is the first hold that reaches the group, its home or any of the members.
-func (k *situation) held(ms ...*Member) *forestall.Hold {
+// holdOn returns the first hold that covers the group, its home environment or any of ms.
+func (k *situation) holdOn(ms ...*Member) *forestall.Hold {
 	for i, h := range k.in.Holds {
 		for _, m := range ms {
-			if m != nil && (reaches(h, m.Environment, m.Node) || h.Scope == forestall.ScopeResource && h.Name == string(m.Resource.ID)) {
+			if m != nil && (holdCovers(h, m.Environment, m.Node) || h.Scope == forestall.ScopeResource && h.Name == string(m.Resource.ID)) {
 				return &k.in.Holds[i]
 			}
 		}
@@ -336,16 +341,16 @@ func (k *situation) held(ms ...*Member) *forestall.Hold {
 	return nil
 }
 
-// heldAt is the first hold that reaches a node, whatever is on it.
-func (k *situation) heldAt(env forestall.EnvironmentID, node forestall.NodeID) *forestall.Hold {
+// holdOnNode returns the first hold that covers a node or its environment.
+func (k *situation) holdOnNode(env forestall.EnvironmentID, node forestall.NodeID) *forestall.Hold {
 	for i, h := range k.in.Holds {
-		if reaches(h, env, node) {
+		if holdCovers(h, env, node) {
 			return &k.in.Holds[i]
 		}
 	}
 	return nil
 }
 
-func reaches(h forestall.Hold, env forestall.EnvironmentID, node forestall.NodeID) bool {
+func holdCovers(h forestall.Hold, env forestall.EnvironmentID, node forestall.NodeID) bool {
 	return h.Scope == forestall.ScopeEnvironment && h.Name == string(env) || h.Scope == forestall.ScopeNode && h.Name == string(node)
 }

@@ -20,7 +20,7 @@ func TestEverySynchronousStandbyIsProvisionedAndKept(t *testing.T) {
 	if d := Decide(in); d.Operation != forestall.PreProvision || d.Node != "north-1" {
 		t.Errorf("with one standby: %q on %q, want a new standby on north-1: %s", d.Operation, d.Node, d.Reason)
 	}
-	in.Members = append(in.Members, spare("shop-3", "north"))
+	in.Members = append(in.Members, standbyMember("shop-3", "north"))
 	if d := Decide(in); d.Operation != "" {
 		t.Errorf("with two standbys: %s, want no operation: %s", d.Operation, d.Reason)
 	}

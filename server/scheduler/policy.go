@@ -11,77 +11,79 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// rule is one case of the policy. Its class names the reason of a decision.
+// rule is one rule of the planner's policy. Its class becomes the Class of the decision.
 type rule struct {
 	class  string
-	yields bool // when it is vetoed, later cases are asked as well
+	yields bool // if the rule is vetoed, later rules are evaluated too
 	when   func(*situation) bool
 	do     func(*situation) proposal
 }
 
-// policy is what the planner does, in order: the first case that holds wins.
-// TestOrder pins each pair of neighbours that can hold together.
+// policy returns the planner's rules in order of priority; the first match wins.
+// TestPolicyRuleOrder covers each pair of neighbouring rules that can match together.
 func policy() []rule {
 	return []rule{
-		{"operation-running", false, (*situation).busy, (*situation).awaitOperation},
-		{"place", true, (*situation).unplaced, (*situation).placeFirst},
-		{"no-carrier", false, func(k *situation) bool { return k.source == nil }, (*situation).reviveGroup},
+		{"operation-running", false, (*situation).blockedByOperation, (*situation).awaitOperation},
+		{"place", true, (*situation).needsInstance, (*situation).placeFirst},
+		{"no-carrier", false, func(k *situation) bool { return k.source == nil }, (*situation).recoverGroup},
 		{"failed-restart", false, (*situation).restartable, (*situation).restart},
-		{"failed-irreplaceable", true, (*situation).irreplaceable, (*situation).revive},
+		{"failed-irreplaceable", true, (*situation).irreplaceable, (*situation).restartIrreplaceable},
 		{"failed-again", true, (*situation).keepsCrashing, (*situation).restartAgain},
 		{ClassHung, true, (*situation).mustBeKilled, (*situation).killAndRestart},
 		{"failed-move", false, (*situation).hasSuccessor, (*situation).failover},
-		{"quarantine-full", true, func(k *situation) bool { return k.overflow() != nil && !k.urgent() }, (*situation).trimQuarantine},
+		{"quarantine-full", true, func(k *situation) bool { return k.overflow() != nil && !k.moveDue() }, (*situation).trimQuarantine},
 		{"failed-no-standby", false, (*situation).failed, (*situation).replace},
-		{"follow", true, (*situation).called, (*situation).follow},
-		{"go-along", true, func(k *situation) bool { return k.leaver() != nil }, (*situation).goAlong},
-		{"rejoin", true, func(k *situation) bool { return k.stray() != nil && !k.urgent() }, (*situation).rejoin},
-		{"quarantine-in-the-way", true, func(k *situation) bool { return k.inTheWay() != nil && !k.urgent() }, (*situation).makeRoom},
+		{"follow", true, (*situation).unitMovesElsewhere, (*situation).followUnit},
+		{"go-along", true, func(k *situation) bool { return k.departingGroup() != nil }, (*situation).moveWithUnit},
+		{"rejoin", true, func(k *situation) bool { return k.rejoinCandidate() != nil && !k.moveDue() }, (*situation).rejoin},
+		{"quarantine-in-the-way", true, func(k *situation) bool { return k.slotBlocker() != nil && !k.moveDue() }, (*situation).makeRoom},
 		{"floor", true, func(k *situation) bool {
-			return k.floorGap() != nil && !k.urgent() && !k.foreign() && !k.awaitsRejoin()
+			return k.floorGap() != nil && !k.moveDue() && !k.riskNotFromHost() && !k.awaitsRejoin()
 		}, (*situation).keepFloor},
-		{"prediction-off", false, func(k *situation) bool { return k.pol.Prediction == "off" && k.risky() }, (*situation).consider},
-		{"stale", false, func(k *situation) bool { return !k.scored(k.source) }, (*situation).consider},
-		{"workload", false, func(k *situation) bool { return k.risky() && k.cause() == forestall.CauseWorkload }, (*situation).consider},
-		{"path", false, func(k *situation) bool { return k.risky() && k.cause() == forestall.CausePath }, (*situation).consider},
-		{"sensor", false, func(k *situation) bool { return k.risky() && k.cause() != forestall.CauseHost }, (*situation).consider},
-		{"risk-move", false, (*situation).urgent, (*situation).consider},
-		{"too-late", false, (*situation).tooLate, (*situation).consider},
-		{"risk-provision", false, func(k *situation) bool { return k.wanted() != nil }, (*situation).consider},
-		{"prepared", false, (*situation).risky, (*situation).standReady},
-		{"prepare-along", true, (*situation).unprepared, (*situation).prepareAlong},
-		{"standby-failed", true, func(k *situation) bool { return k.remains() != nil }, (*situation).retireFailed},
-		{"standby-outdated", true, func(k *situation) bool { return k.calm() && !k.called() && k.outdated() != nil }, (*situation).renew},
+		{"prediction-off", false, func(k *situation) bool { return k.pol.Prediction == "off" && k.atRisk() }, (*situation).predictiveProposal},
+		{"stale", false, func(k *situation) bool { return !k.scored(k.source) }, (*situation).predictiveProposal},
+		{"workload", false, func(k *situation) bool { return k.atRisk() && k.cause() == forestall.CauseWorkload }, (*situation).predictiveProposal},
+		{"path", false, func(k *situation) bool { return k.atRisk() && k.cause() == forestall.CausePath }, (*situation).predictiveProposal},
+		{"sensor", false, func(k *situation) bool { return k.atRisk() && k.cause() != forestall.CauseHost }, (*situation).predictiveProposal},
+		{"risk-move", false, (*situation).moveDue, (*situation).predictiveProposal},
+		{"too-late", false, (*situation).tooLate, (*situation).predictiveProposal},
+		{"risk-provision", false, func(k *situation) bool { return k.triggeredRules() != nil }, (*situation).predictiveProposal},
+		{"prepared", false, (*situation).atRisk, (*situation).waitWithStandby},
+		{"prepare-along", true, (*situation).lacksStandbyForUnit, (*situation).provisionForUnit},
+		{"standby-failed", true, func(k *situation) bool { return k.unusableStandby() != nil }, (*situation).retireFailed},
+		{"standby-outdated", true, func(k *situation) bool {
+			return k.stablyHealthy() && !k.unitMovesElsewhere() && k.outdatedStandby() != nil
+		}, (*situation).replaceOutdated},
 		{"scale-down", true, func(k *situation) bool { return k.surplus() != nil }, (*situation).scaleDown},
-		{"retire", true, func(k *situation) bool { return k.forensicsOver() != nil }, (*situation).retireSource},
-		{"failback-prepare", true, func(k *situation) bool { return k.homeward() && len(k.at(k.in.Spec.Home)) == 0 }, (*situation).prepareHome},
-		{"failback", true, (*situation).homeward, (*situation).goHome},
-		{"drill", true, (*situation).rusty, (*situation).rehearse},
-		{"steady", false, func(*situation) bool { return true }, (*situation).rest},
+		{"retire", true, func(k *situation) bool { return k.expiredQuarantine() != nil }, (*situation).retireSource},
+		{"failback-prepare", true, func(k *situation) bool { return k.failbackDue() && len(k.standbysIn(k.in.Spec.Home)) == 0 }, (*situation).provisionAtHome},
+		{"failback", true, (*situation).failbackDue, (*situation).failback},
+		{"drill", true, (*situation).drillDue, (*situation).drill},
+		{"steady", false, func(*situation) bool { return true }, (*situation).steady},
 	}
 }
 
-// busy: the group's operation goes first; if its source fails, it escalates by
-// itself. Only a proposal of the planner's own gives way to a failure, and a
-// drill to whatever is in earnest.
-func (k *situation) busy() bool {
+// blockedByOperation reports whether the planner must wait for the group's running operation,
+// which escalates on its own if its source fails. Only an operation that yieldsTo a repair is
+// ended by a failure. A drill yields to any failure, risk or repair.
+func (k *situation) blockedByOperation() bool {
 	op := k.in.Status.Operation
 	switch {
 	case op == nil, op.Kind == forestall.Remedy: // see awaitsCommand
 		return false
 	case op.Kind == forestall.Drill:
-		return k.source != nil && !k.failed() && !k.risky() && k.stray() == nil && len(k.broken)+len(k.lost) == 0
+		return k.source != nil && !k.failed() && !k.atRisk() && k.rejoinCandidate() == nil && len(k.failedStandbys)+len(k.unready) == 0
 	}
 	repair := proposal{}
 	if len(k.standby) > 0 || k.restartable() || k.irreplaceable() || k.keepsCrashing() || k.mustBeKilled() {
 		repair.kind = forestall.Failover
 	}
-	return !(k.failed() && k.givesWay(op, repair))
+	return !(k.failed() && k.yieldsTo(op, repair))
 }
 
-// givesWay reports that op does not stand in the way of p: the state machine
-// ends it in the entry in which p's operation begins.
-func (k *situation) givesWay(op *RunningOperation, p proposal) bool {
+// yieldsTo reports whether p may preempt op. The state machine then ends op in the same log
+// entry that starts the operation of p.
+func (k *situation) yieldsTo(op *RunningOperation, p proposal) bool {
 	if op.Kind == forestall.Remedy {
 		return fsm.PreemptsRemedy(op.Kind, p.kind)
 	}
@@ -99,89 +101,91 @@ func (k *situation) awaitOperation() proposal {
 	return proposal{why: fmt.Sprintf("%s %s is running", op.Kind, op.ID)}
 }
 
-// unplaced: nothing has ever carried the work, or fewer carry it at home than
-// the spec wants, and those are well.
-func (k *situation) unplaced() bool {
+// needsInstance reports whether the group has never had an active instance, or has fewer than
+// the spec requires at home while the existing ones are healthy.
+func (k *situation) needsInstance() bool {
 	if len(k.in.Members) == 0 {
 		return !k.in.Status.Routed && k.in.Status.MovedAt.IsZero()
 	}
-	return k.missing() > 0 && k.quiet()
+	return k.missingInstances() > 0 && k.healthyThroughout()
 }
 
-// missing is how many instances home lacks. It asks what the saga asks that lets
-// one serve, or each would end as a standby and another would be bought.
-func (k *situation) missing() int {
-	carriers := make([]forestall.Resource, len(k.carry))
-	for i, m := range k.carry {
-		carriers[i] = m.Resource
+// missingInstances returns how many active instances the home environment lacks. It must use
+// the same function as the provisioning operation. Otherwise each new instance would end up as
+// a standby, and the planner would provision another.
+func (k *situation) missingInstances() int {
+	active := make([]forestall.Resource, len(k.active))
+	for i, m := range k.active {
+		active[i] = m.Resource
 	}
-	return fsm.MissingInstances(k.in.Spec, carriers)
+	return fsm.MissingInstances(k.in.Spec, active)
 }
 
-// placeFirst buys an instance at home, which its saga lets serve at once.
-// Applying the spec was the consent. What is there beside the carriers was
-// bought for that and has not come to serve: it goes first, or is put to use.
+// placeFirst provisions an instance in the home environment, which the operation activates
+// immediately. Applying the spec was the consent. Idle resources at home count as earlier
+// attempts, and must be activated or removed first.
 func (k *situation) placeFirst() proposal {
 	why := "the group is new and has no active instance yet"
-	if k.runsOn() != "" && k.virtual() {
-		why += "; adopting the running domain on " + string(k.runsOn())
-	} else if k.runsOn() != "" {
-		why += fmt.Sprintf("; adopting the running server on %s with data directory %s", k.runsOn(), k.in.Spec.Capabilities().Adopt.DataDir)
+	if k.adoptionNode() != "" && k.isVM() {
+		why += "; adopting the running domain on " + string(k.adoptionNode())
+	} else if k.adoptionNode() != "" {
+		why += fmt.Sprintf("; adopting the running server on %s with data directory %s", k.adoptionNode(), k.in.Spec.Capabilities().Adopt.DataDir)
 	}
 	if k.source != nil {
-		why = fmt.Sprintf("%d of %d instances are active", len(k.carry), k.in.Spec.Instances)
-		idle := slices.DeleteFunc(slices.Concat(k.standby, k.coming, k.lost, k.broken), func(m *Member) bool { return m.Environment != k.in.Spec.Home })
-		if len(idle) >= k.missing() {
+		why = fmt.Sprintf("%d of %d instances are active", len(k.active), k.in.Spec.Instances)
+		idle := slices.DeleteFunc(slices.Concat(k.standby, k.provisioning, k.unready, k.failedStandbys), func(m *Member) bool { return m.Environment != k.in.Spec.Home })
+		if len(idle) >= k.missingInstances() {
 			return proposal{why: fmt.Sprintf("%s; idle resources in %s must be activated or removed before more are provisioned: %s", why, k.in.Spec.Home, names(ids(idle)))}
 		}
 	}
 	return proposal{act: true, kind: forestall.PreProvision, source: k.source, place: k.placeHome(), consented: true, why: why}
 }
 
-// restartable: the source's process is gone, its agent is there to start it
-// again, and the policy wants that or there is nothing better. A restart that
-// failed, or that must ask where a move need not, is no better.
+// restartable reports whether the failed source should be restarted in place. Its process must
+// have exited, its agent must be connected, and either the policy prefers a restart or no
+// standby can take over. A failover is preferred if a restart has already failed, or if the
+// failover has more autonomy.
 func (k *situation) restartable() bool {
 	if k.in.Spec.Capabilities().Unmanaged || k.erasedByRestart() != nil {
 		return false
 	}
-	if !k.failed() || !k.gone(k.source) && !k.readOnly(k.source) || !k.site(k.source).Connected || k.site(k.source).shuttingDown() || k.source.Restarts >= k.pol.OnFailure.Restarts {
+	if !k.failed() || !k.exited(k.source) && !k.readOnly(k.source) || !k.node(k.source).Connected || k.node(k.source).shuttingDown() || k.source.Restarts >= k.pol.OnFailure.Restarts {
 		return false
 	}
-	freer := rank(k.autonomy(proposal{kind: forestall.Failover})) > rank(k.autonomy(proposal{kind: forestall.Restart}))
-	return !k.hasSuccessor() || k.pol.OnFailure.Action == "restart" && k.attempt(forestall.Restart).Failures == 0 && !freer
+	failoverMoreAutonomous := rank(k.autonomy(proposal{kind: forestall.Failover})) > rank(k.autonomy(proposal{kind: forestall.Restart}))
+	return !k.hasSuccessor() || k.pol.OnFailure.Action == "restart" && k.attempt(forestall.Restart).Failures == 0 && !failoverMoreAutonomous
 }
 
-// irreplaceable: what failed has data that nobody else has, so that nobody may take
-// its place unasked, and its host works. Whatever the policy prefers, it is then
-// started again, less often the oftener that was in vain.
+// irreplaceable reports whether the failed source has data that no standby has, so that it
+// cannot be replaced automatically, and its host is up. It is then restarted whatever the
+// policy prefers, with a back-off.
 func (k *situation) irreplaceable() bool {
-	if k.in.Spec.WriterPolicy == forestall.Multi || !k.failed() || !k.gone(k.source) && !k.readOnly(k.source) || !k.site(k.source).Connected || k.erasedByRestart() != nil {
+	if k.in.Spec.WriterPolicy == forestall.Multi || !k.failed() || !k.exited(k.source) && !k.readOnly(k.source) || !k.node(k.source).Connected || k.erasedByRestart() != nil {
 		return false
 	}
-	apart := k.in.Spec.Capabilities().Sync.Standbys == 0 && !k.abreast()
-	return (len(k.standby) == 0 || apart || !kept(k, proposal{kind: forestall.Failover}).OK || k.in.Spec.Capabilities().HoldsData && k.cornered()) &&
+	standbysLag := k.in.Spec.Capabilities().Sync.Standbys == 0 && !k.standbyWasReplicating()
+	return (len(k.standby) == 0 || standbysLag || !keepsAcknowledgedWrites(k, proposal{kind: forestall.Failover}).OK || k.in.Spec.Capabilities().HoldsData && k.replacementBlocked()) &&
 		k.in.Now.Sub(k.attempt(forestall.Restart).EndedAt) >= k.restartDelay()
 }
 
-// abreast: a standby followed the source until that failed. One that did not lacks all
-// that was acknowledged since.
-func (k *situation) abreast() bool {
+// standbyWasReplicating reports whether a standby replicated from the source until the source
+// failed. A standby that stopped earlier lacks the writes acknowledged since then.
+func (k *situation) standbyWasReplicating() bool {
 	return slices.ContainsFunc(k.standby, func(m *Member) bool {
 		return m.Seen != nil && k.source.HealthSince.Sub(m.Seen.ReadyAt) <= evidenceTTL && m.StaleSince.IsZero()
 	})
 }
 
-func (k *situation) revive() proposal {
+func (k *situation) restartIrreplaceable() proposal {
 	return proposal{act: true, kind: forestall.Restart, source: k.source, why: k.failure() + "; no standby is confirmed to have its acknowledged writes, so it restarts on its own data"}
 }
 
 func (k *situation) failure() string {
 	m := k.source
 	switch {
-	case k.gone(m):
+	case k.exited(m):
 		return fmt.Sprintf("%s failed: all its processes have exited", m.Resource.ID)
-	case k.leftStarting(m):
+	case k.stuckStarting(m):
 		return fmt.Sprintf("%s failed and does not accept writes after its restart%s", m.Resource.ID, because(m.Seen.Why))
 	case k.readOnly(m):
 		return fmt.Sprintf("%s failed: it was started outside Forestall and is read-only", m.Resource.ID)
@@ -197,60 +201,62 @@ func (k *situation) restart() proposal {
 }
 
 func (k *situation) failover() proposal {
-	return proposal{act: true, kind: forestall.Failover, source: k.source, dest: k.best(forestall.Failover, k.source), why: k.failure()}
+	return proposal{act: true, kind: forestall.Failover, source: k.source, dest: k.bestStandby(forestall.Failover, k.source), why: k.failure()}
 }
 
-// donor is the carrier whose data a new standby copies: the best of the others
-// where there are any, since copying must not hasten a failure.
-func (k *situation) donor() *Member {
+// copySource returns the active instance from which a new standby copies its data. It selects
+// the healthiest one, so that the copy's load does not hasten a failure.
+func (k *situation) copySource() *Member {
 	best := k.source
-	for _, m := range k.carry {
-		if k.trouble(m) < k.trouble(best) {
+	for _, m := range k.active {
+		if k.severity(m) < k.severity(best) {
 			best = m
 		}
 	}
 	return best
 }
 
-// stray is what could follow the present writer and does not: a standby that is
-// not ready, or failed; or, while fewer stand by than there should, what is in
-// quarantine. After some tries in a row that failed it is left to be replaced.
-func (k *situation) stray() *Member {
-	writes := k.source != nil && k.source.Health != forestall.HealthFailed && k.source.Phase == forestall.Steady && k.seen(k.source) && k.source.Seen.Running == "yes"
-	if k.in.Spec.WriterPolicy == forestall.Multi || !writes || !k.dispensable() {
+// rejoinCandidate returns a member that could replicate from the current primary but does not:
+// an unready or failed standby or, while the group lacks standbys, a quarantined resource. A
+// member whose rejoin has failed repeatedly is skipped, so that it is replaced.
+func (k *situation) rejoinCandidate() *Member {
+	primaryRuns := k.source != nil && k.source.Health != forestall.HealthFailed && k.source.Phase == forestall.Steady && k.observed(k.source) && k.source.Seen.Running == "yes"
+	if k.in.Spec.WriterPolicy == forestall.Multi || !primaryRuns || !k.mayDiscardData() {
 		return nil
 	}
-	all := slices.Concat(k.lost, k.broken)
-	all = append(all, slices.DeleteFunc(slices.Clone(k.quar), func(m *Member) bool {
-		return k.sharesHost(m) || !k.wantsBack(m) && (!k.inOneDomain() && !k.lacksHotStandby() || k.shared(m.Environment))
+	all := slices.Concat(k.unready, k.failedStandbys)
+	all = append(all, slices.DeleteFunc(slices.Clone(k.quarantined), func(m *Member) bool {
+		return k.sharesHost(m) || !k.wantsBack(m) && (!k.inOneDomain() && !k.lacksHotStandby() || k.inSourceDomain(m.Environment))
 	})...)
 	for _, m := range k.rejoinOrder(all) {
-		// One that fails again and again is tried at the pace of a standby that lost
+		// Retry a member that keeps failing at most once per evidenceTTL, like a standby that lost
 		// its readiness.
-		rested := m.Health != forestall.HealthFailed || m.Phase == forestall.Quarantine || k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= evidenceTTL
-		rested = rested || k.gone(m) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL
-		if m.Claim == "" && k.seen(m) && !m.Seen.Silent && k.site(m).Connected && !k.site(m).shuttingDown() && rested && k.repairable(m) && !k.partitioned(m) {
+		retryDue := m.Health != forestall.HealthFailed || m.Phase == forestall.Quarantine || k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= evidenceTTL
+		retryDue = retryDue || k.exited(m) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL
+		if m.Claim == "" && k.observed(m) && !m.Seen.Silent && k.node(m).Connected && !k.node(m).shuttingDown() && retryDue && k.repairable(m) && !k.partitioned(m) {
 			return m
 		}
 	}
 	return nil
 }
 
-// rejoin has it follow. That is what the group had before, so nobody is asked.
+// rejoin makes the rejoinCandidate a standby. That restores the group's earlier topology, so
+// it needs no approval.
 func (k *situation) rejoin() proposal {
-	m := k.stray()
+	m := k.rejoinCandidate()
 	return proposal{
 		act: true, kind: forestall.PreProvision, source: k.source, dest: m, consented: true,
 		why: fmt.Sprintf("%s is the primary, and %s is not replicating from it", k.source.Resource.ID, m.Resource.ID),
 	}
 }
 
-// foreign: what is seen is not the host's fault; provisioning would add load.
-func (k *situation) foreign() bool {
+// riskNotFromHost reports whether the source is at risk for a cause other than its host.
+// Provisioning would then only add load.
+func (k *situation) riskNotFromHost() bool {
 	return k.suspect(k.source, k.pol.PreProvision) && k.cause() != forestall.CauseHost
 }
 
-// floorGap are the rules whose floor is not reached.
+// floorGap returns the permanent standby rules that are not satisfied.
 func (k *situation) floorGap() []forestall.StandbyRule {
 	if k.inOneDomain() {
 		return k.permanentRules()
@@ -258,76 +264,78 @@ func (k *situation) floorGap() []forestall.StandbyRule {
 	if k.lacksHotStandby() {
 		return k.hotRules()
 	}
-	return k.unmet(func(r forestall.StandbyRule) bool { return r.When.Always })
+	return k.unmetRules(func(r forestall.StandbyRule) bool { return r.When.Always })
 }
 
 func (k *situation) keepFloor() proposal {
 	rules := k.floorGap()
-	p := proposal{act: true, kind: forestall.PreProvision, source: k.donor(), place: k.placeBy(rules, false), why: k.floorStatus(rules[0]) + k.targetReason()}
+	p := proposal{act: true, kind: forestall.PreProvision, source: k.copySource(), place: k.placeBy(rules, false), why: k.floorStatus(rules[0]) + k.targetReason()}
 	switch {
-	case k.commitsBlocked() && k.have() < k.in.Spec.Capabilities().Sync.Standbys:
+	case k.commitsBlocked() && k.standbyCount() < k.in.Spec.Capabilities().Sync.Standbys:
 		p.place, p.why = k.placeReplacement(rules), p.why+"; commits are waiting for one"
-	case k.inOneDomain() && k.have() >= k.floor():
+	case k.inOneDomain() && k.standbyCount() >= k.floor():
 		p.why = "all standbys are in the failure domain of " + string(k.source.Resource.ID)
 	}
 	return k.adoptReplica(p)
 }
 
-// consider is the predictive path: to move where the score is past activate and
-// there is a standby, else to buy one. Several cases ask it, so that the ones
-// that only wait show the guards of what they wait with.
-func (k *situation) consider() proposal {
-	p := proposal{act: k.risky() || k.urgent(), source: k.source, predictive: true}
-	if rules := k.wanted(); rules != nil && !k.urgent() {
+// predictiveProposal proposes a switchover if the score has reached policy.activate and a
+// standby exists, and otherwise a new standby if a rule calls for one. Rules that only wait
+// use it too, so that their decisions show the guards of the pending operation.
+func (k *situation) predictiveProposal() proposal {
+	p := proposal{act: k.atRisk() || k.moveDue(), source: k.source, predictive: true}
+	if rules := k.triggeredRules(); rules != nil && !k.moveDue() {
 		p.kind, p.place = forestall.PreProvision, k.placeForRisk(rules)
-		p.source = k.donor()
-		p.why = k.score("preprovision", k.threshold(rules[0]))
+		p.source = k.copySource()
+		p.why = k.describeScore("preprovision", k.threshold(rules[0]))
 		return p
 	}
-	p.kind, p.dest = forestall.Switchover, k.best(forestall.Switchover, k.source)
-	p.why = k.score("activate", k.pol.Activate)
+	p.kind, p.dest = forestall.Switchover, k.bestStandby(forestall.Switchover, k.source)
+	p.why = k.describeScore("activate", k.pol.Activate)
 	if s := k.source.Score; s != nil && !k.scored(k.source) {
 		p.why = fmt.Sprintf("the latest report about %s is from %s", k.source.Resource.ID, s.At.Format(time.TimeOnly))
 	}
 	return p
 }
 
-// tooLate: a standby is wanted, and none could be ready before the failure.
+// tooLate reports whether a standby is needed but could not be ready before the predicted
+// failure.
 func (k *situation) tooLate() bool {
-	rules := k.wanted()
+	rules := k.triggeredRules()
 	return rules != nil && k.placeBy(rules, true).late
 }
 
-// standReady waits with a standby, or with none to be had.
-func (k *situation) standReady() proposal {
-	p := k.consider()
+// waitWithStandby takes no action at an elevated score, and explains the state of the
+// standbys.
+func (k *situation) waitWithStandby() proposal {
+	p := k.predictiveProposal()
 	p.act = false
-	p.why = k.score("preprovision", k.pol.PreProvision) + "; "
+	p.why = k.describeScore("preprovision", k.pol.PreProvision) + "; "
 	switch n := len(k.standby); {
 	case n > 0:
 		p.why += fmt.Sprintf("ready standbys: %s; a switchover starts at score %d", names(ids(k.standby)), k.pol.Activate)
-	case k.have() > 0:
-		p.why += "not ready yet: " + names(ids(slices.Concat(k.coming, k.lost, k.broken)))
+	case k.standbyCount() > 0:
+		p.why += "not ready yet: " + names(ids(slices.Concat(k.provisioning, k.unready, k.failedStandbys)))
 	default:
 		p.why += "no standby rule applies at this score"
 	}
 	return p
 }
 
-// remains is a standby that failed, or is no longer ready, and has stayed so for
-// the hold-down; or what a saga that gave up left behind. Its agent must say so.
-func (k *situation) remains() *Member {
-	if !k.dispensable() {
+// unusableStandby returns a standby that has been failed or unready for the hold-down, or a
+// resource left behind by an aborted operation. It requires a fresh report about the resource.
+func (k *situation) unusableStandby() *Member {
+	if !k.mayDiscardData() {
 		return nil
 	}
-	for _, m := range slices.Concat(k.broken, k.lost) {
+	for _, m := range slices.Concat(k.failedStandbys, k.unready) {
 		// A database's standby keeps its data while it can be repaired or receives every commit,
 		// until it is replaced.
-		useful := k.repairable(m) || k.seen(m) && m.Seen.Flushing
+		useful := k.repairable(m) || k.observed(m) && m.Seen.Flushing
 		if k.in.Spec.Capabilities().HoldsData && m.Role == forestall.RoleStandby && useful && !k.superseded(m) {
 			continue
 		}
-		if m.Claim == "" && k.seen(m) && (!m.Seen.Ready || len(failingProbes(proposal{dest: m})) > 0) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= k.pol.HoldDown.D() {
+		if m.Claim == "" && k.observed(m) && (!m.Seen.Ready || len(failingProbes(proposal{dest: m})) > 0) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= k.pol.HoldDown.D() {
 			return m
 		}
 	}
@@ -335,55 +343,56 @@ func (k *situation) remains() *Member {
 }
 
 func (k *situation) retireFailed() proposal {
-	m := k.remains()
+	m := k.unusableStandby()
 	return proposal{
 		act: true, kind: forestall.Deprovision, dest: m,
 		why: fmt.Sprintf("standby %s has been unusable for %s: %s", m.Resource.ID, k.age(later(m.HealthSince, m.PhaseSince)), cmp.Or(m.Reason, string(m.State()))),
 	}
 }
 
-// surplus is the standby to give up: beyond the floor, nothing asks for it and
-// MinKeep is over. The one that has been ready for the longest goes last.
+// surplus returns a standby to remove: one above the floor that is no longer needed and has
+// been kept for policy.min_keep. The standby that has been ready longest is removed last.
 func (k *situation) surplus() *Member {
-	if !k.calm() || len(k.standby) <= k.floor() || k.called() || k.endangered() != nil || !k.dispensable() {
+	if !k.stablyHealthy() || len(k.standby) <= k.floor() || k.unitMovesElsewhere() || k.relatedAtRisk() != nil || !k.mayDiscardData() {
 		return nil
 	}
 	var pick *Member
 	for _, m := range k.removable() {
-		kept := k.away() && k.returns() && m.Environment == k.in.Spec.Home
+		kept := k.awayFromHome() && k.autoFailback() && m.Environment == k.in.Spec.Home
 		if m.Claim != "" || kept || k.lastRemote(m) || k.lastHot(m) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) <= 0 || k.in.Now.Sub(later(m.PhaseSince, m.ReadyAt)) < k.pol.MinKeep.D() {
 			continue
 		}
-		if pick == nil || k.old(m) && !k.old(pick) || k.old(m) == k.old(pick) && m.ReadyAt.After(pick.ReadyAt) {
+		if pick == nil || k.runsOldRelease(m) && !k.runsOldRelease(pick) || k.runsOldRelease(m) == k.runsOldRelease(pick) && m.ReadyAt.After(pick.ReadyAt) {
 			pick = m
 		}
 	}
 	return pick
 }
 
-// old reports that m is of another release than all that carries the work: to move
-// there would bring that release back. Where carriers differ a rollout is not over yet.
-func (k *situation) old(m *Member) bool {
+// runsOldRelease reports whether m runs another release than all active instances, so that a
+// move to it would bring that release back. It is false during a rollout, while the active
+// instances differ.
+func (k *situation) runsOldRelease(m *Member) bool {
 	other := func(m *Member) bool { return m.Artifact != k.in.Status.Artifact }
-	return k.in.Spec.WriterPolicy == forestall.Multi && k.in.Status.Artifact != "" && other(m) && !slices.ContainsFunc(k.carry, other)
+	return k.in.Spec.WriterPolicy == forestall.Multi && k.in.Status.Artifact != "" && other(m) && !slices.ContainsFunc(k.active, other)
 }
 
-// outdated is a standby of an old release that nobody works on.
-func (k *situation) outdated() *Member {
+// outdatedStandby returns an unclaimed standby that runs an old release.
+func (k *situation) outdatedStandby() *Member {
 	for _, m := range k.standby {
-		if m.Claim == "" && k.old(m) {
+		if m.Claim == "" && k.runsOldRelease(m) {
 			return m
 		}
 	}
 	return nil
 }
 
-// renew replaces standbys of an old release. There are never fewer than before: each
-// of them goes only when as many of the new release stand by.
-func (k *situation) renew() proposal {
-	m, outdated := k.outdated(), 0
+// replaceOutdated replaces standbys of an old release without reducing the number of standbys.
+// It removes one only when there are at least as many standbys of the new release.
+func (k *situation) replaceOutdated() proposal {
+	m, outdated := k.outdatedStandby(), 0
 	for _, s := range k.standby {
-		if k.old(s) {
+		if k.runsOldRelease(s) {
 			outdated++
 		}
 	}
@@ -391,7 +400,7 @@ func (k *situation) renew() proposal {
 	if len(k.standby) >= 2*outdated && len(k.standby) > k.floor() {
 		return proposal{act: true, kind: forestall.Deprovision, dest: m, consented: true, why: why}
 	}
-	return proposal{act: true, kind: forestall.PreProvision, source: k.donor(), place: k.try(m.Environment, m.Tier), consented: true, why: why}
+	return proposal{act: true, kind: forestall.PreProvision, source: k.copySource(), place: k.placeIn(m.Environment, m.Tier), consented: true, why: why}
 }
 
 func (k *situation) scaleDown() proposal {
@@ -402,11 +411,11 @@ func (k *situation) scaleDown() proposal {
 	}
 }
 
-// forensicsOver is a quarantined resource whose time is over, while the work is
-// carried well elsewhere.
-func (k *situation) forensicsOver() *Member {
-	for _, m := range k.quar {
-		if m.Claim == "" && k.calm() && k.dispensable() && k.in.Now.Sub(m.PhaseSince) >= k.pol.MinKeep.D() {
+// expiredQuarantine returns a resource that has been in quarantine for policy.min_keep,
+// provided that the active instances are healthy.
+func (k *situation) expiredQuarantine() *Member {
+	for _, m := range k.quarantined {
+		if m.Claim == "" && k.stablyHealthy() && k.mayDiscardData() && k.in.Now.Sub(m.PhaseSince) >= k.pol.MinKeep.D() {
 			return m
 		}
 	}
@@ -414,60 +423,61 @@ func (k *situation) forensicsOver() *Member {
 }
 
 func (k *situation) retireSource() proposal {
-	m := k.forensicsOver()
+	m := k.expiredQuarantine()
 	return proposal{act: true, kind: forestall.Deprovision, dest: m, why: fmt.Sprintf("%s has been in quarantine for %s", m.Resource.ID, k.age(m.PhaseSince))}
 }
 
-// homeward: the policy brings the work home by itself, and its time has come.
-func (k *situation) homeward() bool {
-	home := k.place(k.in.Spec.Home)
-	return k.returns() && k.away() && k.calm() && home != nil && !home.Storm &&
+// failbackDue reports whether the policy fails back automatically and the conditions for that
+// are met.
+func (k *situation) failbackDue() bool {
+	home := k.environment(k.in.Spec.Home)
+	return k.autoFailback() && k.awayFromHome() && k.stablyHealthy() && home != nil && !home.Storm &&
 		k.in.Now.Sub(k.in.Status.MovedAt) >= k.pol.Failback.Soak.D()
 }
 
-func (k *situation) prepareHome() proposal {
+func (k *situation) provisionAtHome() proposal {
 	return proposal{
-		act: true, kind: forestall.PreProvision, source: k.donor(), place: k.placeHome(),
+		act: true, kind: forestall.PreProvision, source: k.copySource(), place: k.placeHome(),
 		why: fmt.Sprintf("the group moved away from %s %s ago, and a failback needs a standby there", k.in.Spec.Home, k.age(k.in.Status.MovedAt)),
 	}
 }
 
-func (k *situation) goHome() proposal {
-	src := k.astray()
+func (k *situation) failback() proposal {
+	src := k.failbackSource()
 	return proposal{
-		act: true, kind: forestall.Failback, source: src, dest: k.best(forestall.Failback, src, k.in.Spec.Home), predictive: true,
+		act: true, kind: forestall.Failback, source: src, dest: k.bestStandby(forestall.Failback, src, k.in.Spec.Home), predictive: true,
 		why: fmt.Sprintf("%s is healthy again, and the group moved away %s ago", k.in.Spec.Home, k.age(k.in.Status.MovedAt)),
 	}
 }
 
-// rusty reports whether a drill is due. That is at half of drill_age, which leaves time to
+// drillDue reports whether a drill is due. That is at half of drill_age, which leaves time to
 // fix one that fails. A single writer's drill copies its data, so it is planned only if
 // automatic predictive moves depend on it.
-func (k *situation) rusty() bool {
+func (k *situation) drillDue() bool {
 	age := k.pol.DrillAge
 	needed := k.in.Spec.WriterPolicy == forestall.Multi ||
-		(k.source.Fenceable != "" || k.powerFence(k.source) != "") && k.calm() && k.pol.Prediction != "off" && k.autonomy(proposal{kind: forestall.Switchover}) == forestall.Auto
+		(k.source.Fenceable != "" || k.powerFence(k.source) != "") && k.stablyHealthy() && k.pol.Prediction != "off" && k.autonomy(proposal{kind: forestall.Switchover}) == forestall.Auto
 	return age != nil && *age > 0 && len(k.standby) > 0 && needed &&
 		k.in.Now.Sub(k.in.Status.DrilledAt) > age.D()/2
 }
 
-func (k *situation) rehearse() proposal {
+func (k *situation) drill() proposal {
 	last := "the group has never passed a drill"
 	if at := k.in.Status.DrilledAt; !at.IsZero() {
 		last = "the last passed drill was " + k.age(at).String() + " ago"
 	}
 	return proposal{
-		act: true, kind: forestall.Drill, dest: k.best(forestall.Drill, nil),
+		act: true, kind: forestall.Drill, dest: k.bestStandby(forestall.Drill, nil),
 		why: fmt.Sprintf("%s, more than half of drill_age %s", last, k.pol.DrillAge.Short()),
 	}
 }
 
-func (k *situation) rest() proposal {
-	p := k.consider()
+func (k *situation) steady() proposal {
+	p := k.predictiveProposal()
 	p.act = false
-	p.why = k.score("activate", k.pol.Activate)
-	for _, m := range k.carry {
-		if part := k.avoided(m); part >= 500 { // less is everyday life
+	p.why = k.describeScore("activate", k.pol.Activate)
+	for _, m := range k.active {
+		if part := k.weightReduction(m); part >= 500 { // smaller reductions are normal
 			p.why += fmt.Sprintf("; routers reduced the weight of %[2]s by %[1]s %% because it performs worse than the other instances", pct(part), m.Resource.ID)
 		}
 	}

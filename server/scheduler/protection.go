@@ -13,10 +13,10 @@ import (
 // Survey evaluates how groups would respond to a failure, against one state and view.
 // It computes the fleet totals once, so each group costs about as much as one planner
 // decision. A Survey is not safe for concurrent use.
-type Survey struct{ c *census }
+type Survey struct{ c *fleetTotals }
 
 // NewSurvey returns a Survey of s and v at now.
-func NewSurvey(s fsm.State, v View, now time.Time) Survey { return Survey{count(s, v, now)} }
+func NewSurvey(s fsm.State, v View, now time.Time) Survey { return Survey{newFleetTotals(s, v, now)} }
 
 // Protection reports whether g would survive the loss of its active host now. It marks
 // that host as lost in the planner's input, then runs the real failure detector and the
@@ -25,7 +25,7 @@ func (s Survey) Protection(g forestall.Group) forestall.Protection {
 	if g.Deleting {
 		return forestall.Protection{}
 	}
-	p := protection(s.c.snap(g))
+	p := protection(s.c.snapshot(g))
 	if p.State == forestall.Protected && s.awaitsConfirmation(g) {
 		return unprotected("", "the primary has not confirmed its new standby yet, so its lease could not be revoked", "wait for the next lease renewals")
 	}
@@ -39,8 +39,8 @@ func (s Survey) Protection(g forestall.Group) forestall.Protection {
 	return p
 }
 
-// awaitsConfirmation reports whether the writer of g may still believe that it is alone.
-// Under failsafe it would then keep writing without servers or peers.
+// awaitsConfirmation reports whether the writer of g may not know about any of its standbys
+// yet. Under failsafe it would then keep writing without servers or peers.
 func (s Survey) awaitsConfirmation(g forestall.Group) bool {
 	state := s.c.state
 	return g.Spec.Leased() && slices.ContainsFunc(state.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool {
@@ -55,8 +55,8 @@ const drillGrace = 15 * time.Minute
 // DrillProblem explains why a failed or overdue drill blocks predictive moves of g. It
 // returns "" if none does.
 func (s Survey) DrillProblem(g forestall.Group) string {
-	k := look(s.c.snap(g))
-	if g.Deleting || k.pol.Prediction == "off" || len(k.standby) == 0 || drilled(k, proposal{kind: forestall.Switchover, predictive: true}).OK {
+	k := newSituation(s.c.snapshot(g))
+	if g.Deleting || k.pol.Prediction == "off" || len(k.standby) == 0 || recentlyDrilled(k, proposal{kind: forestall.Switchover, predictive: true}).OK {
 		return ""
 	}
 	var last forestall.Operation
@@ -79,10 +79,10 @@ func unprotected(guard, reason, remedy string) forestall.Protection {
 }
 
 func protection(in Snapshot) forestall.Protection {
-	k := look(in)
+	k := newSituation(in)
 	var hosts []forestall.NodeID
-	for _, m := range k.carry {
-		if m.Health != forestall.HealthFailed && k.site(m).Connected && !slices.Contains(hosts, m.Node) {
+	for _, m := range k.active {
+		if m.Health != forestall.HealthFailed && k.node(m).Connected && !slices.Contains(hosts, m.Node) {
 			hosts = append(hosts, m.Node)
 		}
 	}
@@ -91,11 +91,11 @@ func protection(in Snapshot) forestall.Protection {
 		return forestall.Protection{State: forestall.Protected, Reason: fmt.Sprintf("instances are active on %d hosts", len(hosts))}
 	case k.source == nil && in.Status.Routed:
 		return unprotected("", "the group has no active instance", "see forestall explain "+string(in.Spec.ID))
-	case k.source == nil && k.unique():
+	case k.source == nil && k.singleVM():
 		return unprotected("", "the VM is not active yet", "see forestall explain "+string(in.Spec.ID))
 	case k.source == nil:
 		return k.incomplete("no instance is active yet")
-	case len(k.standby) == 0 && !k.unique() && !in.Spec.Capabilities().SharedStorage:
+	case len(k.standby) == 0 && !k.singleVM() && !in.Spec.Capabilities().SharedStorage:
 		if p, ok := k.onDemand(); ok {
 			return p
 		}
@@ -108,15 +108,15 @@ func protection(in Snapshot) forestall.Protection {
 func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 	alone := needsApprovalWithout(in, node)
 	in = withoutHost(in, node)
-	k := look(in)
-	for _, m := range k.carry {
+	k := newSituation(in)
+	for _, m := range k.active {
 		if p, blocked := k.undetected(m); blocked && m.Node == node {
 			return p
 		}
 		m.Health = forestall.HealthFailed
 	}
-	if k = look(in); len(k.standby) == 0 && !k.virtual() {
-		if k.fixed() {
+	if k = newSituation(in); len(k.standby) == 0 && !k.isVM() {
+		if k.fixedMembers() {
 			return unprotected("destination-ready", fmt.Sprintf("the active member and every standby depend on node %s", node), "give a standby another node in the group spec")
 		}
 		return unprotected("destination-ready", fmt.Sprintf("every standby is on the active host, %s", node), "add a standby on another host: forestall group standby add "+string(in.Spec.ID)+" --environment ENVIRONMENT")
@@ -132,7 +132,7 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 		return unprotected(veto.Name, fmt.Sprintf("failover would be blocked by guard %s: %s", veto.Name, veto.Value), k.prevention(veto))
 	case veto == nil && d.Operation != forestall.Failover:
 		return unprotected("", "the planner would not fail over: "+d.Reason, "see forestall explain "+string(in.Spec.ID))
-	case sync.Standbys > 0 && !waited(k, proposal{dest: k.standby[0]}).OK:
+	case sync.Standbys > 0 && !syncStandbysRemain(k, proposal{dest: k.standby[0]}).OK:
 		return unprotected("synchrony",
 			fmt.Sprintf("after a failover to %s, commits would block until a standby is back (sync: %d, sync_policy: strict)", d.Destination, sync.Standbys),
 			"add a standby, or set postgres.sync_policy: degrade_after 5s")
@@ -199,12 +199,12 @@ func withoutHost(in Snapshot, node forestall.NodeID) Snapshot {
 
 // undetected reports whether the failure detector would miss the loss of m's host, and why.
 func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
-	p := patientOf(m.Resource, k.pol, View{}, k.in.Holds, k.in.Now)
+	p := newAssessment(m.Resource, k.pol, View{}, k.in.Holds, k.in.Now)
 	p.seen, p.legacy = m.Seen, k.in.Status.Legacy
 	switch t, _ := p.assess(); {
 	case t.Health == forestall.HealthFailed || m.Seen == nil:
 		return forestall.Protection{}, false
-	case p.upheld:
+	case p.inMaintenance:
 		return unprotected("hold", fmt.Sprintf("%s is in maintenance, so failures are ignored", m.ID), "end the maintenance; see forestall maintenance list"), true
 	case len(m.Seen.FailingFrom) == 0:
 		return unprotected("observers", fmt.Sprintf("no other node reports probe results for %s, so the loss of %s would not be detected", m.ID, m.Node),
@@ -219,7 +219,7 @@ func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
 // reports what would leave the group exposed once they exist, so that the first apply of
 // a spec reveals it.
 func (k *situation) incomplete(reason string) forestall.Protection {
-	if k.fixed() {
+	if k.fixedMembers() {
 		return k.missingStandby(reason)
 	}
 	const guard = "destination-ready"
@@ -227,15 +227,15 @@ func (k *situation) incomplete(reason string) forestall.Protection {
 	if k.source == nil && k.in.Spec.Instances > 1 {
 		return unprotected("", reason, "wait for the instances to start")
 	}
-	if unready := slices.Concat(k.lost, k.broken); len(unready) > 0 {
+	if unready := slices.Concat(k.unready, k.failedStandbys); len(unready) > 0 {
 		m := unready[0]
 		return unprotected(guard, fmt.Sprintf("%s; %s is %s%s", reason, m.ID, m.State(), because(m.Reason)), "repair the standby; see forestall resource describe "+string(m.ID))
 	}
-	if k.floor() == 0 && len(k.coming) == 0 {
+	if k.floor() == 0 && len(k.provisioning) == 0 {
 		return unprotected(guard, reason+", and the spec keeps no permanent standby", "add a rule with when: {always: true} to standbys")
 	}
 	remedy := "wait for provisioning; forestall explain " + id + " shows its progress"
-	if a := k.autonomy(proposal{kind: forestall.PreProvision}); a != forestall.Auto && (k.source == nil || len(k.coming) == 0) {
+	if a := k.autonomy(proposal{kind: forestall.PreProvision}); a != forestall.Auto && (k.source == nil || len(k.provisioning) == 0) {
 		return unprotected(guard, fmt.Sprintf("%s, and autonomy %s does not add standbys automatically", reason, a),
 			"set policy.autonomy: auto, or run forestall group standby add "+id)
 	}

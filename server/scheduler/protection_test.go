@@ -37,8 +37,8 @@ func TestProtectionNamesTheReasonAndTheRemedy(t *testing.T) {
 	}
 }
 
-// A bad file cannot be rolled back. After it has broken the standby, a second restart
-// must not take it to the last working instance.
+// A bad configuration file cannot be rolled back. After it has broken the standby, a second
+// restart must not apply it to the last working instance.
 func TestRollingRestartIsRefusedWhileTheStandbyIsDown(t *testing.T) {
 	in := base()
 	in.Asked = &Request{By: "admin", Reason: "test", Kind: forestall.RollingRestart}

@@ -7,10 +7,10 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Quiet reports whether the observations of a group call for nothing: every resource is
-// healthy and reporting, passes its probes and scores below all thresholds. Assess has
-// no command for a quiet group. Its plan changes only with the state or with time, as
-// when a drill becomes due.
+// Quiet reports whether the observations of a group require no action: every resource is
+// healthy and reporting, passes its probes and scores below all thresholds. Assess has no
+// command for a quiet group. Its plan changes only with the state or with time, as when a
+// drill becomes due.
 func Quiet(s fsm.State, v View, g forestall.Group, now time.Time) bool {
 	if g.Operation != "" || g.Recovery != nil || g.UnitMove != nil || hasPendingRemedy(g) {
 		return false

@@ -37,7 +37,7 @@ func (k *situation) stateless() bool {
 // usable reports whether a failover could activate standby m now.
 func (k *situation) usable(m *Member) bool {
 	p := proposal{act: true, kind: forestall.Failover, source: k.source, dest: m}
-	return ready(k, p).OK && room(k, p).OK && (k.held(m) == nil || k.held(k.source) != nil) && !k.failedToActivate(m)
+	return destinationReady(k, p).OK && destinationCapacity(k, p).OK && (k.holdOn(m) == nil || k.holdOn(k.source) != nil) && !k.failedToActivate(m)
 }
 
 // failedToActivate reports whether a recent failover to m did not succeed. Nothing else shows
@@ -50,7 +50,7 @@ func (k *situation) failedToActivate(m *Member) bool {
 
 // rebuildable reports whether a new instance could have all the data of a standby.
 func (k *situation) rebuildable() bool {
-	return k.in.Status.FreshStart || k.in.Spec.WriterPolicy == forestall.Multi && !k.fixed() && k.donor().Health != forestall.HealthFailed
+	return k.in.Status.FreshStart || k.in.Spec.WriterPolicy == forestall.Multi && !k.fixedMembers() && k.copySource().Health != forestall.HealthFailed
 }
 
 // standbysUnusable reports whether none of the standbys can take over, and a new instance
@@ -76,22 +76,22 @@ func (k *situation) failsAlike(m *Member) bool {
 
 // reporting reports whether the agent of m is reporting on time.
 func (k *situation) reporting(m *Member) bool {
-	n := k.site(m)
+	n := k.node(m)
 	return n.Connected && !n.Late
 }
 
 // absent reports whether m is a standby on a node that has stopped reporting, and should no
 // longer count. No node probes a stopped standby, so it never becomes Failed.
 func (k *situation) absent(m *Member) bool {
-	return m.Health == forestall.Unknown && !k.site(m).Connected && !k.in.Spec.Capabilities().HoldsData && !k.fixed() &&
+	return m.Health == forestall.Unknown && !k.node(m).Connected && !k.in.Spec.Capabilities().HoldsData && !k.fixedMembers() &&
 		k.in.Now.Sub(m.HealthSince) >= k.pol.HoldDown.D()
 }
 
 // replace provisions an instance to which the failed source can fail over.
 func (k *situation) replace() proposal {
-	p := proposal{kind: forestall.PreProvision, source: k.donor(), why: k.failure() + "; no standby is ready"}
-	pending := slices.DeleteFunc(slices.Concat(k.lost, k.broken), func(m *Member) bool { return !k.recovering(m) })
-	pending = append(pending, k.coming...)
+	p := proposal{kind: forestall.PreProvision, source: k.copySource(), why: k.failure() + "; no standby is ready"}
+	pending := slices.DeleteFunc(slices.Concat(k.unready, k.failedStandbys), func(m *Member) bool { return !k.recovering(m) })
+	pending = append(pending, k.provisioning...)
 	rules := k.standbyRules()
 	switch {
 	case k.in.Spec.Capabilities().HoldsData:
@@ -108,9 +108,9 @@ func (k *situation) replace() proposal {
 		p.why += ", and another instance has the data"
 	}
 	// Replacements that do not work either must not use up the slots.
-	useless := slices.DeleteFunc(slices.Concat(k.standby, k.lost, k.broken), func(m *Member) bool { return !k.reporting(m) || m.Claim != "" || k.held(m) != nil })
+	useless := slices.DeleteFunc(slices.Concat(k.standby, k.unready, k.failedStandbys), func(m *Member) bool { return !k.reporting(m) || m.Claim != "" || k.holdOn(m) != nil })
 	if p.place.node == "" && k.stateless() {
-		useless = append(useless, slices.DeleteFunc(slices.Clone(k.quar), func(m *Member) bool { return !k.reporting(m) || m.Node == k.source.Node })...)
+		useless = append(useless, slices.DeleteFunc(slices.Clone(k.quarantined), func(m *Member) bool { return !k.reporting(m) || m.Node == k.source.Node })...)
 	}
 	if full := p.place.node == "" && p.place.size == ""; k.rebuildable() && (len(useless) > max(1, k.floor()) || len(useless) > 0 && full) {
 		oldest := slices.MinFunc(useless, func(a, b *Member) int { return a.PhaseSince.Compare(b.PhaseSince) })
@@ -123,8 +123,8 @@ func (k *situation) replace() proposal {
 // ReplacementNode returns a node other than lost on which the planner could provision or repair
 // a successor for the failed writer of g, or "".
 func ReplacementNode(s fsm.State, v View, g forestall.Group, lost forestall.NodeID, now time.Time) forestall.NodeID {
-	k := look(NewSnapshot(s, v, g, now))
-	if !k.fixed() {
+	k := newSituation(NewSnapshot(s, v, g, now))
+	if !k.fixedMembers() {
 		if p := k.placeReplacement(k.standbyRules()); p.node != "" && p.node != lost && !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK }) {
 			return p.node
 		}
@@ -141,14 +141,14 @@ func ReplacementNode(s fsm.State, v View, g forestall.Group, lost forestall.Node
 func (k *situation) databaseRemedy() string {
 	why := ", and a new one cannot be copied from a failed primary; "
 	switch erased := k.erasedByRestart(); {
-	case !k.site(k.source).Connected:
-		why += "bring " + string(k.source.Node) + " back" + k.absentHeirs()
+	case !k.node(k.source).Connected:
+		why += "bring " + string(k.source.Node) + " back" + k.absentSyncStandbys()
 	case erased != nil:
 		why += "a restart would erase the data on " + names(ids(erased)) + "; discard that data with forestall group standby remove"
 	default:
 		why += "check its probes and network, or run forestall group restart " + string(k.in.Spec.ID)
 	}
-	if len(k.lost)+len(k.broken)+len(k.quar) > 0 {
+	if len(k.unready)+len(k.failedStandbys)+len(k.quarantined) > 0 {
 		why += ", or promote another copy with forestall group failover " + string(k.in.Spec.ID) + " --accept-data-loss"
 	}
 	return why
@@ -156,7 +156,7 @@ func (k *situation) databaseRemedy() string {
 
 // standbyRules returns the rules for the group's kind.
 func (k *situation) standbyRules() []forestall.StandbyRule {
-	return slices.DeleteFunc(slices.Clone(k.in.Spec.Standbys), func(r forestall.StandbyRule) bool { return !k.kind(r) })
+	return slices.DeleteFunc(slices.Clone(k.in.Spec.Standbys), func(r forestall.StandbyRule) bool { return !k.matchesKind(r) })
 }
 
 // placeReplacement prefers the placement that the rules give a standby. If that has no node
@@ -167,7 +167,7 @@ func (k *situation) placeReplacement(rules []forestall.StandbyRule) *placement {
 		options = append(options, k.placeBy(rules, false))
 	}
 	for _, r := range append([]forestall.StandbyRule{{Environment: k.in.Spec.Home}}, rules...) {
-		p := k.try(r.Environment, forestall.Hot)
+		p := k.placeIn(r.Environment, forestall.Hot)
 		p.checks = append(append(p.checks, k.spend(p.hourly)), k.environmentSpend(p)...)
 		options = append(options, p)
 	}
@@ -190,7 +190,7 @@ func (k *situation) placeReplacement(rules []forestall.StandbyRule) *placement {
 // there, and may be killed without losing data.
 func (k *situation) hung() bool {
 	m, can := k.source, k.in.Spec.Capabilities()
-	if k.in.Status.LegacyRecovery || !k.failed() || can.Unmanaged || can.Volatile || k.virtual() || !k.reporting(m) || !k.seen(m) {
+	if k.in.Status.LegacyRecovery || !k.failed() || can.Unmanaged || can.Volatile || k.isVM() || !k.reporting(m) || !k.observed(m) {
 		return false
 	}
 	if s := m.Seen; s.Silent || s.Running == "no" || s.ReadOnly || s.Commits || len(s.PassingFrom) > 0 || len(s.FailingFrom) == 0 {
@@ -208,22 +208,22 @@ func (k *situation) restartDelay() time.Duration {
 		return min(retryAfter<<min(max(n-k.pol.OnFailure.Restarts, 0), 10), outageDelayMax)
 	case k.in.Spec.Capabilities().HoldsData:
 		return databaseHungFor
-	case k.source.RestartedAt.Before(k.source.HealthSince) && !slices.ContainsFunc(slices.Concat(k.standby, k.lost, k.broken), k.failsAlike):
+	case k.source.RestartedAt.Before(k.source.HealthSince) && !slices.ContainsFunc(slices.Concat(k.standby, k.unready, k.failedStandbys), k.failsAlike):
 		return min(hungFor<<min(max(n-k.pol.OnFailure.Restarts, 0), 10), hangDelayMax)
 	}
 	return min(hangDelayFirst<<min(max(n-1, 0), 10), hangDelayMax)
 }
 
-// cornered reports whether neither a failover nor a replacement can start, for a reason that
+// replacementBlocked reports whether neither a failover nor a replacement can start, for a reason that
 // would not also block a restart.
-func (k *situation) cornered() bool {
+func (k *situation) replacementBlocked() bool {
 	p := k.replace
 	switch {
 	case slices.ContainsFunc(k.standby, func(m *Member) bool { return k.in.Now.Sub(m.PhaseSince) < evidenceTTL }):
 		return false
 	case k.hasSuccessor():
 		p = k.failover
-	case k.fixed():
+	case k.fixedMembers():
 		return true
 	}
 	next := p()
@@ -237,13 +237,13 @@ func (k *situation) cornered() bool {
 // interrupt the provisioning of a replacement.
 func (k *situation) lastResort() bool {
 	op := k.in.Status.Operation
-	return k.failed() && (op == nil || op.CreatedAt.Before(k.source.HealthSince)) && k.cornered()
+	return k.failed() && (op == nil || op.CreatedAt.Before(k.source.HealthSince)) && k.replacementBlocked()
 }
 
 // keepsCrashing reports whether a crashed service should be restarted beyond
 // on_failure.restarts, or despite on_failure.action. For a database, see irreplaceable.
 func (k *situation) keepsCrashing() bool {
-	return k.failed() && !k.in.Spec.Capabilities().Unmanaged && !k.in.Spec.Capabilities().HoldsData && k.gone(k.source) && k.reporting(k.source) &&
+	return k.failed() && !k.in.Spec.Capabilities().Unmanaged && !k.in.Spec.Capabilities().HoldsData && k.exited(k.source) && k.reporting(k.source) &&
 		k.in.Now.Sub(k.source.RestartedAt) >= k.restartDelay() && k.lastResort()
 }
 
@@ -251,7 +251,8 @@ func (k *situation) restartAgain() proposal {
 	return proposal{act: true, kind: forestall.Restart, source: k.source, why: k.failure() + "; nothing can replace it now"}
 }
 
-// mustBeKilled reports whether a hung source has had its time to recover.
+// mustBeKilled reports whether a hung source has failed to recover within the restart delay,
+// and cannot be replaced.
 func (k *situation) mustBeKilled() bool {
 	return k.hung() && k.in.Now.Sub(later(k.source.HealthSince, k.source.RestartedAt)) >= k.restartDelay() && k.lastResort()
 }

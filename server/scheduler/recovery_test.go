@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestFailedGroupHasNoDeadEnd(t *testing.T) {
+func TestRecoveryActionForFailedGroup(t *testing.T) {
 	type change = func(*Snapshot)
 	crashed := func(restarts int) change {
 		return func(in *Snapshot) { killed(in); in.Members[0].Restarts = restarts }
@@ -43,7 +43,7 @@ func TestFailedGroupHasNoDeadEnd(t *testing.T) {
 		"cold standby":          {[]change{lost, func(in *Snapshot) { in.Members[1].Tier, in.Members[1].Seen.Running = forestall.Cold, "no" }}, "failover west-1"},
 		"overcommitted standby": {[]change{lost, func(in *Snapshot) { in.Places[1].Nodes[0].Used = 9 }}, "failover west-1"},
 		"standby in maintenance, another is free": {[]change{lost, host(1, "west-2"), func(in *Snapshot) {
-			in.Members = append(in.Members, spare("shop-3", "west"))
+			in.Members = append(in.Members, standbyMember("shop-3", "west"))
 			in.Members[2].Node, in.Holds = "west-2", []forestall.Hold{{Mode: forestall.Maintenance, Scope: forestall.ScopeNode, Name: "west-1"}}
 		}}, "failover west-2"},
 		"failure during a provisioning": {[]change{lost, func(in *Snapshot) {
@@ -108,7 +108,7 @@ func TestUselessReplacementsDoNotAccumulate(t *testing.T) {
 func TestStoppedStandbyOnALostHostIsReplaced(t *testing.T) {
 	for age, want := range map[time.Duration]forestall.OperationKind{9 * time.Second: "", 10 * time.Second: forestall.PreProvision} {
 		in := base()
-		quieten(&in)
+		lowerScore(&in)
 		in.Spec.Standbys[0].When.Always = true
 		in.Members[1].Tier, in.Members[1].Health, in.Members[1].HealthSince, in.Members[1].Seen = forestall.Cold, forestall.Unknown, noon.Add(-age), nil
 		in.Places[1].Nodes = []NodeInfo{{ID: "west-1", Slots: 4}, {ID: "west-2", Slots: 4, Alive: true, Connected: true}}
@@ -132,7 +132,7 @@ func TestColdStandbyTakesAPredictiveMove(t *testing.T) {
 
 func TestHoldDownIsMeasuredFromTheLastElevatedScore(t *testing.T) {
 	for ago, want := range map[time.Duration]forestall.Health{9 * time.Minute: "", 10 * time.Minute: forestall.Healthy} {
-		p := well()
+		p := healthyAssessment()
 		p.policy.HoldDown, p.Health, p.score.ElevatedAt = forestall.Duration(10*time.Minute), forestall.HealthDegraded, noon.Add(-ago)
 		if got, _ := p.assess(); got.Health != want {
 			t.Errorf("%s later: %+v", ago, got)
@@ -142,8 +142,8 @@ func TestHoldDownIsMeasuredFromTheLastElevatedScore(t *testing.T) {
 
 func TestReportingGapKeepsTheHysteresis(t *testing.T) {
 	for degraded, want := range map[bool]forestall.Health{false: forestall.Healthy, true: forestall.HealthDegraded} {
-		p := well()
-		p.Health, p.score = forestall.Unknown, carrier("shop-1", "east", 300).Score
+		p := healthyAssessment()
+		p.Health, p.score = forestall.Unknown, activeMember("shop-1", "east", 300).Score
 		p.score.WasDegraded = degraded
 		if got, _ := p.assess(); got.Health != want {
 			t.Errorf("degraded before the gap: %t: %+v", degraded, got)
@@ -155,7 +155,7 @@ func TestQuarantineMakesRoomForAPermanentStandby(t *testing.T) {
 	for used, want := range map[int]forestall.OperationKind{3: forestall.PreProvision, 4: forestall.Deprovision} {
 		in := base()
 		in.Spec.Standbys[0].When.Always, in.Places[0].Nodes[0].Used = true, used
-		in.Members = []Member{member("shop-1", "east", 0), carrier("shop-2", "west", 20)}
+		in.Members = []Member{member("shop-1", "east", 0), activeMember("shop-2", "west", 20)}
 		m := &in.Members[0]
 		m.Role, m.Phase, m.PhaseSince, m.Health = forestall.RoleNone, forestall.Quarantine, noon, forestall.HealthFailed
 		if d := Decide(in); d.Operation != want {

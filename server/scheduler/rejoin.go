@@ -34,13 +34,13 @@ func (k *situation) rejoinOrder(waiting []*Member) []*Member {
 // not rejoin soon loses its readiness, and a former primary waits only until the new one serves.
 func (k *situation) awaitsRejoin() bool {
 	stale := func(m *Member) bool { return !m.StaleSince.IsZero() && m.Tier == forestall.Hot && k.running(m) }
-	return k.in.Spec.Capabilities().HoldsData && (slices.ContainsFunc(k.standby, stale) || len(k.quar) > 0 && !k.dispensable())
+	return k.in.Spec.Capabilities().HoldsData && (slices.ContainsFunc(k.standby, stale) || len(k.quarantined) > 0 && !k.mayDiscardData())
 }
 
-// asksRejoin reports whether an operator wants an existing copy to become a standby again.
-func (k *situation) asksRejoin() bool {
+// requestsRejoin reports whether an operator wants an existing copy to become a standby again.
+func (k *situation) requestsRejoin() bool {
 	a := k.in.Asked
-	return a.Kind == forestall.PreProvision && a.Destination != "" && k.in.Spec.WriterPolicy != forestall.Multi && !k.fixed()
+	return a.Kind == forestall.PreProvision && a.Destination != "" && k.in.Spec.WriterPolicy != forestall.Multi && !k.fixedMembers()
 }
 
 // rejoinable checks the destination of a manual rejoin, which discards the writes that only that copy has.
@@ -49,13 +49,13 @@ func rejoinable(k *situation, p proposal) forestall.Guard {
 	switch m := p.dest; {
 	case m == nil:
 		return guard(name, false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, "specify one of the group's resources")
-	case k.source == nil || k.failed() || !k.dispensable():
+	case k.source == nil || k.failed() || !k.mayDiscardData():
 		return guard(name, false, "the primary is not serving, so the data on "+string(m.ID)+" may be needed", limit, "repair the primary, or fail over")
 	case m.Phase == forestall.Quarantine && k.sharesHost(m):
 		return guard(name, false, string(m.Node)+" already has a copy of the data", limit, "add a new standby")
 	default:
-		ok := slices.Contains(slices.Concat(k.quar, k.lost, k.broken), m) && k.site(m).Connected
-		return guard(name, ok, string(m.ID)+" is "+string(m.State())+", and its agent is "+not(k.site(m).Connected, "connected"), limit, "add a new standby")
+		ok := slices.Contains(slices.Concat(k.quarantined, k.unready, k.failedStandbys), m) && k.node(m).Connected
+		return guard(name, ok, string(m.ID)+" is "+string(m.State())+", and its agent is "+negateUnless(k.node(m).Connected, "connected"), limit, "add a new standby")
 	}
 }
 

@@ -20,7 +20,7 @@ func TestRunningStandbyRejoinsBeforeFailedCopy(t *testing.T) {
 	} {
 		in := synchronous(forestall.StrictSync)
 		in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
-		failed, standby := spare("shop-0", "east"), spare("shop-2", "west")
+		failed, standby := standbyMember("shop-0", "east"), standbyMember("shop-2", "west")
 		failed.Role, failed.Phase, failed.Seen.Running, failed.Seen.Ready = forestall.RoleNone, c.failed, "no", false
 		failed.Node, standby.Phase = "east-2", c.standby
 		other := in.Places[0].Nodes[0]
@@ -39,7 +39,7 @@ func TestRunningStandbyRejoinsBeforeFailedCopy(t *testing.T) {
 func TestNewCopyIsNotPlacedBesideAnother(t *testing.T) {
 	in := synchronous(forestall.StrictSync)
 	in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
-	standby := spare("shop-2", "west")
+	standby := standbyMember("shop-2", "west")
 	in.Members = append(in.Members[:1], standby)
 	for i := range in.Places {
 		if p := &in.Places[i]; p.Environment.ID == "west" {
@@ -55,7 +55,7 @@ func TestSurvivingStandbyRejoinsBeforeNewCopy(t *testing.T) {
 	for reported, want := range map[bool]string{true: "rejoin", false: "steady"} {
 		in := synchronous(forestall.StrictSync)
 		in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
-		standby := spare("shop-2", "west")
+		standby := standbyMember("shop-2", "west")
 		standby.StaleSince, standby.Seen.Ready = noon.Add(-time.Second), !reported
 		in.Members = append(in.Members[:1], standby)
 		if d := Decide(in); d.Class != want {
@@ -67,7 +67,7 @@ func TestSurvivingStandbyRejoinsBeforeNewCopy(t *testing.T) {
 func TestReplacedCopyDoesNotRejoinBesideItsReplacement(t *testing.T) {
 	in := synchronous(forestall.StrictSync)
 	in.Spec.Standbys[0].When.Always = true
-	replaced := spare("shop-2", "east")
+	replaced := standbyMember("shop-2", "east")
 	replaced.Role, replaced.Phase, replaced.Node = forestall.RoleNone, forestall.Quarantine, in.Members[0].Node
 	in.Members = append(in.Members[:1], replaced)
 	if d := Decide(in); d.Class != "floor" {

@@ -60,7 +60,7 @@ func checkRemedyCases(t *testing.T, cases map[string]remedyCase) {
 	}
 }
 
-func TestMoveMustFitCause(t *testing.T) {
+func TestMoveIsBlockedUnlessItRemovesRisk(t *testing.T) {
 	copying := func(data, free int64) func(*Snapshot) {
 		return func(in *Snapshot) {
 			noStandby(in)
@@ -115,7 +115,7 @@ func TestIneffectiveMoveIsSuspended(t *testing.T) {
 	})
 }
 
-func TestCommandComesFirstAndLeavesTime(t *testing.T) {
+func TestRemedyCommandRunsBeforeMoveWhileTimeRemains(t *testing.T) {
 	disk := func(changes ...func(*Snapshot)) Snapshot {
 		return atRisk(DiskSeries, append([]func(*Snapshot){withCommand}, changes...)...)
 	}
@@ -150,7 +150,7 @@ func TestCommandComesFirstAndLeavesTime(t *testing.T) {
 		"before the move":        {disk(), run, "run the command for disk on shop-1"},
 		"workload, without rule": {disk(workload), run, ""},
 		"another signal":         {atRisk("memory.heap", withCommand), move, ""},
-		"on a standby":           {disk(quieten, func(in *Snapshot) { in.Members[1].Score = atRisk(DiskSeries).Members[0].Score }), run, "on shop-2"},
+		"on a standby":           {disk(lowerScore, func(in *Snapshot) { in.Members[1].Score = atRisk(DiskSeries).Members[0].Score }), run, "on shop-2"},
 		"needs approval":         {disk(autonomy(run, forestall.Approve)), run, "approval needed"},
 		"only recommended":       {disk(workload, autonomy(run, forestall.Recommend)), "", "recommendation: run the command"},
 		"recommended, auto move": {disk(autonomy(run, forestall.Recommend)), move, "the command for disk is blocked by guard autonomy"},
@@ -164,7 +164,7 @@ func TestCommandComesFirstAndLeavesTime(t *testing.T) {
 		"unapproved, copy is due":      {disk(running(forestall.AwaitingApproval, time.Hour), slowCopy, longTerm, left(2*time.Hour)), forestall.PreProvision, ""},
 		"running, failure":             {disk(running(forestall.Running, 0), moveOnFailure), forestall.Failover, ""},
 		"running, failure to approve":  {disk(running(forestall.Running, 0), moveOnFailure, func(in *Snapshot) { in.Spec.Policy.Autonomy = forestall.Approve }), forestall.Failover, "approval needed"},
-		"running, and the risk is low": {disk(running(forestall.Running, 0), quieten), "", "is running"},
+		"running, and the risk is low": {disk(running(forestall.Running, 0), lowerScore), "", "is running"},
 
 		"effect is awaited":       {disk(command(5*time.Second, forestall.RemedyPending)), "", "for the effect of op"},
 		"no time for the effect":  {disk(command(5*time.Second, forestall.RemedyPending), left(50*time.Second)), move, ""},
@@ -191,10 +191,10 @@ func TestRemedyResultFollowsRisk(t *testing.T) {
 		"move, risk stayed away":      {forestall.RemedyNewProcess, time.Hour, "memory.heap", 100, forestall.RemedyCured},
 		"move, risk is rising slowly": {forestall.RemedyNewProcess, time.Hour, "memory.heap", 500, forestall.RemedyUnknown},
 	} {
-		m := carrier("shop-2", "west", c.score)
+		m := activeMember("shop-2", "west", c.score)
 		m.Score.Risks = []Risk{{Series: c.series, Permille: c.score}}
-		p := patient{Resource: m.Resource, score: m.Score, policy: forestall.GroupSpec{}.WithDefaults().Policy, now: noon}
-		if got, why := p.judge(forestall.RemedyAttempt{Signal: "memory.heap", Remedy: c.kind, At: noon.Add(-c.age)}); got != c.want {
+		p := assessment{Resource: m.Resource, score: m.Score, policy: forestall.GroupSpec{}.WithDefaults().Policy, now: noon}
+		if got, why := p.evaluateRemedy(forestall.RemedyAttempt{Signal: "memory.heap", Remedy: c.kind, At: noon.Add(-c.age)}); got != c.want {
 			t.Errorf("%s: got %s (%s), want %s", name, got, why, c.want)
 		}
 	}

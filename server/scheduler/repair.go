@@ -59,7 +59,7 @@ func (k *situation) hungStandby(m *Member) bool {
 // case only the probe is at fault; more would use up its tries and discard good data.
 func (k *situation) partitioned(m *Member) bool {
 	reconnects := m.Role == forestall.RoleStandby && m.Health != forestall.HealthFailed && m.StaleSince.IsZero() && k.running(m)
-	return k.in.Spec.Capabilities().HoldsData && k.source != nil && k.seen(k.source) && slices.Contains(k.source.Seen.FailingFrom, m.Node) &&
+	return k.in.Spec.Capabilities().HoldsData && k.source != nil && k.observed(k.source) && slices.Contains(k.source.Seen.FailingFrom, m.Node) &&
 		(reconnects || k.failedRejoins(m) > 0)
 }
 
@@ -67,7 +67,7 @@ func (k *situation) partitioned(m *Member) bool {
 // replacement is provisioned yet.
 func (k *situation) recovering(m *Member) bool {
 	can := k.in.Spec.Capabilities()
-	connected, lately := k.site(m).Connected, k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) < k.pol.HoldDown.D()
+	connected, lately := k.node(m).Connected, k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) < k.pol.HoldDown.D()
 	switch {
 	case can.HoldsData && !connected: // the host may be rebooting, but blocked commits cannot wait for it
 		return lately && (can.Sync.Degrades || len(k.standby) >= can.Sync.Standbys)
@@ -88,7 +88,7 @@ func (k *situation) recovering(m *Member) bool {
 // occupied reports whether a node holds a copy of the group's data that is out of service
 // and must be repaired or removed before another copy is placed there.
 func (k *situation) occupied(n forestall.NodeID) bool {
-	return k.in.Asked == nil && k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(slices.Concat(k.lost, k.broken, k.quar), func(m *Member) bool {
+	return k.in.Asked == nil && k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(slices.Concat(k.unready, k.failedStandbys, k.quarantined), func(m *Member) bool {
 		return m.Node == n && (m.Phase != forestall.Quarantine || k.repairable(m))
 	})
 }
@@ -100,12 +100,12 @@ func (k *situation) quarantineLimit() int { return k.in.Spec.Instances + 2 }
 // overflow returns the oldest quarantined resource if there are more than the limit. A
 // database's copy is discarded only while a healthy primary and a standby exist.
 func (k *situation) overflow() *Member {
-	if len(k.quar) <= k.quarantineLimit() || k.in.Spec.Capabilities().HoldsData && (!k.calm() || !k.dispensable() || len(k.standby) == 0) {
+	if len(k.quarantined) <= k.quarantineLimit() || k.in.Spec.Capabilities().HoldsData && (!k.stablyHealthy() || !k.mayDiscardData() || len(k.standby) == 0) {
 		return nil
 	}
 	var oldest *Member
-	for _, m := range k.quar {
-		if m.Claim == "" && k.site(m).Connected && (oldest == nil || m.PhaseSince.Before(oldest.PhaseSince)) {
+	for _, m := range k.quarantined {
+		if m.Claim == "" && k.node(m).Connected && (oldest == nil || m.PhaseSince.Before(oldest.PhaseSince)) {
 			oldest = m
 		}
 	}
@@ -115,18 +115,18 @@ func (k *situation) overflow() *Member {
 func (k *situation) trimQuarantine() proposal {
 	return proposal{
 		act: true, kind: forestall.Deprovision, dest: k.overflow(),
-		why: fmt.Sprintf("%d resources are in quarantine, and the limit is %d", len(k.quar), k.quarantineLimit()),
+		why: fmt.Sprintf("%d resources are in quarantine, and the limit is %d", len(k.quarantined), k.quarantineLimit()),
 	}
 }
 
-// inTheWay returns a failed instance of a multi-writer group that is quarantined in a full
+// slotBlocker returns a failed instance of a multi-writer group that is quarantined in a full
 // environment. The standby of any group may need its slot, which matters more than an investigation.
-func (k *situation) inTheWay() *Member {
+func (k *situation) slotBlocker() *Member {
 	if k.in.Spec.WriterPolicy != forestall.Multi || k.source == nil || k.source.Health != forestall.Healthy {
 		return nil
 	}
-	for _, m := range k.quar {
-		if m.Health == forestall.HealthFailed && m.Claim == "" && k.reporting(m) && k.place(m.Environment).full() {
+	for _, m := range k.quarantined {
+		if m.Health == forestall.HealthFailed && m.Claim == "" && k.reporting(m) && k.environment(m.Environment).full() {
 			return m
 		}
 	}
@@ -139,6 +139,6 @@ func (p *EnvironmentInfo) full() bool {
 }
 
 func (k *situation) makeRoom() proposal {
-	m := k.inTheWay()
+	m := k.slotBlocker()
 	return proposal{act: true, kind: forestall.Deprovision, dest: m, why: fmt.Sprintf("%s has failed and is in quarantine, and %s has no free slot", m.ID, m.Environment)}
 }

@@ -11,7 +11,7 @@ import (
 func allRunning(k *situation, p proposal) forestall.Guard {
 	const name, limit = "members", "running, with connected agents"
 	group := k.in.Spec.ID
-	if len(k.carry) == 0 {
+	if len(k.active) == 0 {
 		return guard(name, false, "the group has no active instance", limit, fmt.Sprintf("see forestall explain %s", group))
 	}
 	if k.in.Asked.Source != "" && p.source == nil {
@@ -23,12 +23,13 @@ func allRunning(k *situation, p proposal) forestall.Guard {
 		switch {
 		case m.IsActive() && m.Health == forestall.HealthFailed:
 			return guard(name, false, fmt.Sprintf("%s has failed", m.ID), limit, fmt.Sprintf("run forestall group restart %s --from %s first", group, m.ID))
-		case chosen && m.Role != forestall.RoleNone && m.Phase == forestall.Steady && !k.site(m).Connected:
+		case chosen && m.Role != forestall.RoleNone && m.Phase == forestall.Steady && !k.node(m).Connected:
 			return guard(name, false, fmt.Sprintf("the agent on %s, which runs %s, is not connected", m.Node, m.ID), limit, "start that agent, or restart the other resources one by one with --from")
 		}
 	}
-	// A missing member may be the victim of the configuration that the rest would now get.
-	if k.in.Asked.Source == "" && (len(k.carry) < k.in.Spec.Instances || len(k.standby) < max(k.floor(), min(1, len(k.broken)+len(k.lost)))) {
+	// A missing member may have been broken by the configuration that the restart would apply to
+	// the others.
+	if k.in.Asked.Source == "" && (len(k.active) < k.in.Spec.Instances || len(k.standby) < max(k.floor(), min(1, len(k.failedStandbys)+len(k.unready)))) {
 		return guard(name, false, "an instance or a standby is missing or not ready", limit, "repair or add it first, or restart single resources with --from")
 	}
 	return guard(name, true, "all are running", limit, "")

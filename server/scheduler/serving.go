@@ -18,27 +18,27 @@ func (s *Observation) writes() bool {
 
 // starting reports whether the resource is a database's primary that is running but is not
 // confirmed to accept writes.
-func (p *patient) starting() bool {
+func (p *assessment) starting() bool {
 	return p.holdsData && p.Role == forestall.RoleWriter && p.running() && !p.seen.writes()
 }
 
-// dispensable reports whether the planner may remove or overwrite a copy of the group's
+// mayDiscardData reports whether the planner may remove or overwrite a copy of the group's
 // data. That requires a primary that serves. Its agent's test commit counts as a passing
 // probe, because other commits may be waiting for the standby that needs the repair.
-func (k *situation) dispensable() bool {
+func (k *situation) mayDiscardData() bool {
 	m := k.source
 	if !k.in.Spec.Capabilities().HoldsData {
 		return true
 	}
-	if m == nil || m.Health == forestall.HealthFailed || m.Phase != forestall.Steady || !k.seen(m) || !m.Seen.writes() {
+	if m == nil || m.Health == forestall.HealthFailed || m.Phase != forestall.Steady || !k.observed(m) || !m.Seen.writes() {
 		return false
 	}
 	return m.Seen.Commits || len(m.Seen.PassingFrom) > 0 || len(m.Seen.FailingFrom) == 0
 }
 
-// leftStarting reports whether a restart of the failed primary m ended before m served,
+// stuckStarting reports whether a restart of the failed primary m ended before m served,
 // and m still does not.
-func (k *situation) leftStarting(m *Member) bool {
+func (k *situation) stuckStarting(m *Member) bool {
 	a := k.attempt(forestall.Restart)
 	return k.in.Spec.Capabilities().HoldsData && k.running(m) && !m.Seen.writes() && a.Failures > 0 && !a.EndedAt.Before(m.HealthSince)
 }
@@ -55,21 +55,21 @@ func failsOverAfterRestart(in Snapshot) bool {
 		return false
 	}
 	in.Status.Operation = nil
-	in.Attempts = attempted(slices.Clone(in.Attempts), forestall.Operation{Kind: op.Kind, State: forestall.FailedOperation, EndedAt: in.Now})
-	k := look(in)
-	if k.source == nil || in.Spec.Capabilities().Sync.Standbys == 0 && !k.abreast() {
+	in.Attempts = addAttempt(slices.Clone(in.Attempts), forestall.Operation{Kind: op.Kind, State: forestall.FailedOperation, EndedAt: in.Now})
+	k := newSituation(in)
+	if k.source == nil || in.Spec.Capabilities().Sync.Standbys == 0 && !k.standbyWasReplicating() {
 		return false
 	}
 	d := k.choose()
 	return d.Operation == forestall.Failover && d.Autonomy == forestall.Auto
 }
 
-// absentHeirs names the disconnected hosts of synchronous standbys as a further way to
+// absentSyncStandbys names the disconnected hosts of synchronous standbys as a further way to
 // recover without data loss. It returns "" if there are none.
-func (k *situation) absentHeirs() string {
+func (k *situation) absentSyncStandbys() string {
 	var hosts []forestall.NodeID
 	for i := range k.in.Members {
-		if m := &k.in.Members[i]; slices.Contains(k.in.Status.Held.Members, m.Resource.ID) && !k.site(m).Connected {
+		if m := &k.in.Members[i]; slices.Contains(k.in.Status.Held.Members, m.Resource.ID) && !k.node(m).Connected {
 			hosts = append(hosts, m.Node)
 		}
 	}

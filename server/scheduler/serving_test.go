@@ -29,7 +29,7 @@ func TestCopyIsKeptUnlessThePrimaryServes(t *testing.T) {
 	quarantined := func(ids ...forestall.ResourceID) func(*Snapshot) {
 		return func(in *Snapshot) {
 			for _, id := range ids {
-				m := spare(id, "east")
+				m := standbyMember(id, "east")
 				m.Role, m.Phase = forestall.RoleNone, forestall.Quarantine
 				in.Members = append(in.Members, m)
 			}
@@ -70,7 +70,7 @@ func TestFlushingStandbyIsKeptUntilItIsReplaced(t *testing.T) {
 	if d := Decide(in); d.Operation == forestall.Deprovision {
 		t.Errorf("the only synchronous standby is removed: %s", d.Reason)
 	}
-	in.Members = append(in.Members, spare("shop-3", "west"))
+	in.Members = append(in.Members, standbyMember("shop-3", "west"))
 	if d := Decide(in); d.Operation != forestall.Deprovision || d.Destination != "shop-2" {
 		t.Errorf("with a replacement, decided %s: %s", d.Class, d.Reason)
 	}
@@ -89,7 +89,7 @@ func TestStandbyRejoinsWhileCommitsWaitForIt(t *testing.T) {
 func TestPrimaryIsNotHealthyUntilItAcceptsWrites(t *testing.T) {
 	for _, health := range []forestall.Health{forestall.HealthFailed, forestall.Unknown, forestall.HealthDegraded, forestall.Healthy} {
 		for _, name := range []string{"serving", "loading", "only listens"} {
-			p := well()
+			p := healthyAssessment()
 			p.Role, p.Health, p.holdsData = forestall.RoleWriter, health, true
 			want := forestall.Healthy
 			if change := notServing[name]; change != nil {
@@ -112,15 +112,15 @@ func TestPrimaryIsNotHealthyUntilItAcceptsWrites(t *testing.T) {
 func TestProposedRemovalIsWithdrawnWhenThePrimaryFails(t *testing.T) {
 	op := forestall.Operation{Kind: forestall.Deprovision, Group: "shop", State: forestall.AwaitingApproval, RequestedBy: fsm.ActorPlanner, Destination: "shop-2"}
 	for health, want := range map[forestall.Health]bool{forestall.Healthy: false, forestall.HealthFailed: true} {
-		p := well()
+		p := healthyAssessment()
 		p.Role, p.Health, p.holdsData = forestall.RoleWriter, health, true
-		if why := stale(op, []patient{p}); strings.Contains(why, "not serving") != want {
+		if why := withdrawalReason(op, []assessment{p}); strings.Contains(why, "not serving") != want {
 			t.Errorf("%s: %q", health, why)
 		}
 	}
 }
 
-func TestLostPrimaryPointsToItsAbsentSynchronousStandby(t *testing.T) {
+func TestLostPrimaryReasonNamesDisconnectedSyncStandby(t *testing.T) {
 	in := synchronous(forestall.StrictSync)
 	killed(&in)
 	in.Status.Held = forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2"}}
@@ -134,9 +134,9 @@ func TestRejoinThatThePrimaryPreventedDoesNotCount(t *testing.T) {
 	for prefix, want := range map[string]bool{"": false, fsm.PrimaryNotServing: true} {
 		in := redisPair()
 		for range rejoinTries {
-			in.Attempts = attempted(in.Attempts, forestall.Operation{Kind: forestall.PreProvision, State: forestall.FailedOperation, Destination: "shop-2", Error: prefix + "no data"})
+			in.Attempts = addAttempt(in.Attempts, forestall.Operation{Kind: forestall.PreProvision, State: forestall.FailedOperation, Destination: "shop-2", Error: prefix + "no data"})
 		}
-		if got := look(in).repairable(&in.Members[1]); got != want {
+		if got := newSituation(in).repairable(&in.Members[1]); got != want {
 			t.Errorf("prefix %q: repairable %t", prefix, got)
 		}
 	}

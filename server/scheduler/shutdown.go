@@ -14,9 +14,9 @@ func (k *situation) shutdownRules() []rule {
 	switch m := k.leaving(""); {
 	case k.failed() && k.returned() && k.mayStart(k.resume()):
 		return []rule{{"host-returned", true, func(*situation) bool { return true }, (*situation).resume}}
-	case m != nil && !k.failed() && k.site(m).HandsOver && k.mayStart(k.handOver(m)):
+	case m != nil && !k.failed() && k.node(m).HandsOver && k.mayStart(k.handOver(m)):
 		// A blocked hand-over yields only to the repair of a standby, which may unblock it.
-		return []rule{{fsm.ClassShutdown, k.stray() != nil, func(*situation) bool { return true }, func(k *situation) proposal { return k.handOver(m) }}}
+		return []rule{{fsm.ClassShutdown, k.rejoinCandidate() != nil, func(*situation) bool { return true }, func(k *situation) proposal { return k.handOver(m) }}}
 	}
 	return nil
 }
@@ -29,8 +29,8 @@ func (n NodeInfo) shuttingDown() bool { return !n.ShutdownSince.IsZero() }
 // leaving returns a working active instance whose host is shutting down, or nil. If node is not
 // empty, only that host counts.
 func (k *situation) leaving(node forestall.NodeID) *Member {
-	for _, m := range k.carry {
-		if m.Health != forestall.HealthFailed && (node == "" || m.Node == node) && k.site(m).shuttingDown() && !(m.Seen != nil && m.Seen.StoppedByShutdown) {
+	for _, m := range k.active {
+		if m.Health != forestall.HealthFailed && (node == "" || m.Node == node) && k.node(m).shuttingDown() && !(m.Seen != nil && m.Seen.StoppedByShutdown) {
 			return m
 		}
 	}
@@ -45,21 +45,21 @@ func (k *situation) handOver(m *Member) proposal {
 	usable.standby = slices.DeleteFunc(slices.Clone(k.standby), func(s *Member) bool {
 		to := p
 		to.dest = s
-		return !ready(k, to).OK || !room(k, to).OK || !hold(k, to).OK
+		return !destinationReady(k, to).OK || !destinationCapacity(k, to).OK || !hold(k, to).OK
 	})
 	if len(usable.standby) == 0 {
 		usable.standby = k.standby // the guards explain what is wrong with them
 	}
-	p.dest = usable.best(forestall.Switchover, m)
-	if k.virtual() {
+	p.dest = usable.bestStandby(forestall.Switchover, m)
+	if k.isVM() {
 		place := k.placeVM(forestall.Migrate, m, "", "")
-		if failed := k.attempt(forestall.Migrate); p.dest == nil || place.node != "" && (failed.Failures == 0 || failed.EndedAt.Before(k.site(m).ShutdownSince)) {
+		if failed := k.attempt(forestall.Migrate); p.dest == nil || place.node != "" && (failed.Failures == 0 || failed.EndedAt.Before(k.node(m).ShutdownSince)) {
 			p.kind, p.dest, p.place = forestall.Migrate, nil, place
 		}
 		return p
 	}
 	// Copying a database would take longer than a shutdown.
-	if rules := k.unmet(func(forestall.StandbyRule) bool { return true }); p.dest == nil && rules != nil && !k.in.Spec.Capabilities().HoldsData && !k.fixed() {
+	if rules := k.unmetRules(func(forestall.StandbyRule) bool { return true }); p.dest == nil && rules != nil && !k.in.Spec.Capabilities().HoldsData && !k.fixedMembers() {
 		p.kind, p.place = forestall.PreProvision, k.placeBy(rules, false)
 	}
 	return p
@@ -71,7 +71,7 @@ func (k *situation) handOverGuards(p proposal) []check {
 	all := []check{operation, retryHandOver, hold}
 	switch p.kind {
 	case forestall.Switchover:
-		all = append(all, writers, ready, room)
+		all = append(all, writerPolicy, destinationReady, destinationCapacity)
 	case forestall.Migrate:
 		all = append(all, movable)
 	}
@@ -83,12 +83,12 @@ func (k *situation) handOverGuards(p proposal) []check {
 	return append(all, autonomous)
 }
 
-// retryHandOver is guard retry for the attempts since the shutdown began.
+// retryHandOver is the "retry" guard, limited to the attempts since the shutdown began.
 func retryHandOver(k *situation, p proposal) forestall.Guard {
 	a := k.attempt(p.kind)
 	ago, wait := k.age(a.EndedAt), retryAfter<<min(max(a.Failures-1, 0), 3)
 	switch {
-	case a.EndedAt.Before(k.site(p.source).ShutdownSince), a.Failures == 0 && !a.Refused:
+	case a.EndedAt.Before(k.node(p.source).ShutdownSince), a.Failures == 0 && !a.Refused:
 		return guard("retry", true, "no failed attempt", "", "")
 	case a.Refused:
 		return guard("retry", false, fmt.Sprintf("cancelled by an operator %s ago", ago), "no cancellation during this shutdown", "start the operation manually")
@@ -107,7 +107,7 @@ func (k *situation) startsOn(p proposal) forestall.NodeID {
 	default:
 		return ""
 	}
-	if m == nil || !k.site(m).shuttingDown() {
+	if m == nil || !k.node(m).shuttingDown() {
 		return ""
 	}
 	return m.Node
@@ -123,7 +123,7 @@ func shutdownVeto(n forestall.NodeID) forestall.Guard {
 // back. After a failed start, the failure policy takes over.
 func (k *situation) returned() bool {
 	m, a := k.source, k.attempt(forestall.Restart)
-	return k.gone(m) && m.Seen.StoppedByShutdown && k.site(m).Connected && !k.site(m).shuttingDown() &&
+	return k.exited(m) && m.Seen.StoppedByShutdown && k.node(m).Connected && !k.node(m).shuttingDown() &&
 		(a.Failures == 0 || a.EndedAt.Before(m.HealthSince)) && !k.in.Spec.Capabilities().Unmanaged && k.erasedByRestart() == nil
 }
 
@@ -136,7 +136,7 @@ func (k *situation) resume() proposal {
 // HandOver reports whether node should delay its shutdown for g. reason explains why g is still
 // active there, and is empty if it is not.
 func (s Survey) HandOver(g forestall.Group, node forestall.NodeID) (pending bool, reason string) {
-	k := look(s.c.snap(g))
+	k := newSituation(s.c.snapshot(g))
 	op, m := k.in.Status.Operation, k.leaving(node)
 	involved := func(m Member) bool { return m.Node == node && (m.ID == op.Source || m.ID == op.Destination) }
 	switch {
@@ -146,11 +146,11 @@ func (s Survey) HandOver(g forestall.Group, node forestall.NodeID) (pending bool
 		return true, fmt.Sprintf("%s %s is running", op.Kind, op.ID)
 	case m == nil:
 		return false, ""
-	case !k.site(m).HandsOver:
+	case !k.node(m).HandsOver:
 		return false, fmt.Sprintf("not handed over: that requires cluster feature version %d", fsm.ShutdownHandOver)
 	}
 	p := k.handOver(m)
-	d := k.settle(fsm.ClassShutdown, p)
+	d := k.evaluate(fsm.ClassShutdown, p)
 	for _, veto := range d.Guards {
 		if !veto.OK && !k.mayPassSoon(veto, p) {
 			return false, fmt.Sprintf("not handed over: blocked by guard %s: %s (required: %s)", veto.Name, veto.Value, veto.Limit)
@@ -172,7 +172,7 @@ func (k *situation) mayPassSoon(veto forestall.Guard, p proposal) bool {
 	case "destination-ready", "destination-capacity":
 		return p.place == nil && slices.ContainsFunc(k.in.Members, func(m Member) bool {
 			rejoins := m.Phase == forestall.Quarantine && k.in.Spec.Capabilities().HoldsData
-			stays := k.site(&m).Connected && !k.site(&m).shuttingDown()
+			stays := k.node(&m).Connected && !k.node(&m).shuttingDown()
 			return (m.Role == forestall.RoleStandby || m.Phase == forestall.Provisioning || rejoins) && (stays || k.mayBeRebooting(&m, p.source))
 		})
 	}
@@ -183,7 +183,7 @@ func (k *situation) mayPassSoon(veto forestall.Guard, p proposal) bool {
 // by shutting down together with that of source. If source stopped now, that copy would return
 // without its latest writes.
 func (k *situation) mayBeRebooting(m, source *Member) bool {
-	n := k.site(m)
+	n := k.node(m)
 	return k.in.Spec.Capabilities().HoldsData && !n.Connected && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) < k.pol.HoldDown.D() &&
-		n.ShutdownSince.Before(k.site(source).ShutdownSince.Add(-evidenceTTL))
+		n.ShutdownSince.Before(k.node(source).ShutdownSince.Add(-evidenceTTL))
 }

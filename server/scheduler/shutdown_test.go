@@ -45,7 +45,7 @@ func TestShutdownDecisions(t *testing.T) {
 		"manual move there":        {[]edit{destination, func(in *Snapshot) { in.Asked = &Request{Kind: forestall.Switchover} }}, "", "destination-capacity"},
 	} {
 		in := base()
-		in.Members[0].Score = spare("", "").Score
+		in.Members[0].Score = standbyMember("", "").Score
 		for _, edit := range c.edits {
 			edit(&in)
 		}

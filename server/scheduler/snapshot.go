@@ -102,21 +102,21 @@ type EnvironmentInfo struct {
 	Survivors             int        `json:"survivors,omitempty"` // hosts that report; set only with failover: approve
 }
 
-// NodeInfo is a node in a Place.
+// NodeInfo is a node in an EnvironmentInfo.
 type NodeInfo struct {
 	ID        forestall.NodeID `json:"id"`
 	Slots     int              `json:"slots"`
 	Used      int              `json:"used"`
 	Alive     bool             `json:"alive"`
 	Connected bool             `json:"connected"`
-	Late      bool             `json:"late,omitempty"`     // see NodeSeen
+	Late      bool             `json:"late,omitempty"`     // see NodeObservation
 	Starting  int              `json:"starting,omitempty"` // VMs that are failing over to it
 	Risk      int              `json:"risk,omitempty"`     // node score in percent; 0 below forestall.RiskyNodePercent
 	Size      string           `json:"size,omitempty"`     // set if a provider created the host
-	Fence     string           `json:"fence,omitempty"`    // see NodeSeen
+	Fence     string           `json:"fence,omitempty"`    // see NodeObservation
 
-	DiskFree      int64     `json:"disk_free,omitempty"`     // see NodeSeen
-	ShutdownSince time.Time `json:"shutdown_since,omitzero"` // see NodeSeen; zero unless Connected
+	DiskFree      int64     `json:"disk_free,omitempty"`     // see NodeObservation
+	ShutdownSince time.Time `json:"shutdown_since,omitzero"` // see NodeObservation; zero unless Connected
 	HandsOver     bool      `json:"hands_over,omitempty"`    // it is shutting down, and the cluster has fsm.ShutdownHandOver
 }
 
@@ -148,7 +148,8 @@ type Attempt struct {
 // cool-down.
 const Withdrawn = "withdrawn: "
 
-// predictiveLimit and reactiveLimit are max(1, share) of the fleet.
+// predictiveLimit and reactiveLimit return the number of concurrent operations allowed: a
+// share of the fleet, but at least 1.
 func predictiveLimit(fleet int) int { return max(1, fleet*2/100) }
 func reactiveLimit(fleet int) int   { return max(1, fleet*10/100) }
 
@@ -156,34 +157,35 @@ func reactiveLimit(fleet int) int   { return max(1, fleet*10/100) }
 // a time.
 const domainLimit = 1
 
-// census is the part of a Snapshot that all groups share, counted once.
-type census struct {
-	state   fsm.State
-	view    View
-	now     time.Time
-	budgets Budgets
-	inEnv   map[forestall.EnvironmentID]int // resources that this plan adds
-	onNode  map[forestall.NodeID]int        // likewise
-	starts  map[forestall.NodeID]int        // see Site.Starting
-	storms  map[forestall.EnvironmentID]bool
-	holds   []forestall.Hold
-	units   map[forestall.GroupID][]forestall.GroupID
-	kins    map[forestall.GroupID]*RelatedGroup
-	places  map[forestall.EnvironmentID]EnvironmentInfo // as far as they were looked at
-	asked   bool                                        // by a person
+// fleetTotals holds the inputs that the snapshots of all groups share, so that they are
+// computed once per plan.
+type fleetTotals struct {
+	state        fsm.State
+	view         View
+	now          time.Time
+	budgets      Budgets
+	inEnv        map[forestall.EnvironmentID]int // resources that this plan adds
+	onNode       map[forestall.NodeID]int        // the same, by node
+	starts       map[forestall.NodeID]int        // see NodeInfo.Starting
+	storms       map[forestall.EnvironmentID]bool
+	holds        []forestall.Hold
+	units        map[forestall.GroupID][]forestall.GroupID
+	related      map[forestall.GroupID]*RelatedGroup
+	environments map[forestall.EnvironmentID]EnvironmentInfo // cache, filled on demand
+	manual       bool                                        // the snapshot is for an operator's request
 }
 
-func count(s fsm.State, v View, now time.Time) *census {
-	c := &census{
+func newFleetTotals(s fsm.State, v View, now time.Time) *fleetTotals {
+	c := &fleetTotals{
 		state: s, view: v, now: now.UTC().Round(0),
 		budgets: Budgets{PredictiveIn: map[forestall.EnvironmentID]int{}, DrillsIn: map[forestall.EnvironmentID]int{}},
 		inEnv:   map[forestall.EnvironmentID]int{}, onNode: map[forestall.NodeID]int{}, starts: map[forestall.NodeID]int{},
-		storms: map[forestall.EnvironmentID]bool{}, units: s.Units(), kins: map[forestall.GroupID]*RelatedGroup{}, places: map[forestall.EnvironmentID]EnvironmentInfo{},
+		storms: map[forestall.EnvironmentID]bool{}, units: s.Units(), related: map[forestall.GroupID]*RelatedGroup{}, environments: map[forestall.EnvironmentID]EnvironmentInfo{},
 	}
 	c.budgets.Fleet = s.FleetSize()
 	for _, op := range s.RunningOperations() {
-		if op.State != forestall.AwaitingApproval && !s.Stalled(op, now) { // draws when it is approved
-			c.spend(op)
+		if op.State != forestall.AwaitingApproval && !s.Stalled(op, now) { // a proposal uses budget only once it is approved
+			c.chargeBudgets(op)
 		}
 	}
 	for _, st := range s.Storms() {
@@ -197,14 +199,14 @@ func count(s fsm.State, v View, now time.Time) *census {
 	return c
 }
 
-// spend takes the token of one operation.
-func (c *census) spend(op forestall.Operation) {
+// chargeBudgets counts one operation against the budgets.
+func (c *fleetTotals) chargeBudgets(op forestall.Operation) {
 	if op.Kind == forestall.Failover && op.Relocates() {
 		c.starts[op.Node]++
 	}
 	if fsm.Arriving(op) {
 		c.onNode[op.Node]++
-		delete(c.places, op.Environment)
+		delete(c.environments, op.Environment)
 	}
 	if r, ok := c.state.Resource(op.Destination); ok && op.Kind == forestall.Drill {
 		c.budgets.DrillsIn[r.Environment]++
@@ -219,48 +221,49 @@ func (c *census) spend(op forestall.Operation) {
 	}
 }
 
-// take accounts a decision that will become an operation, so that what is
-// decided next sees the state after it.
-func (c *census) take(d forestall.Decision) {
+// account adds a decision that will become an operation to the totals, so that later decisions
+// include its effect.
+func (c *fleetTotals) account(d forestall.Decision) {
 	if d.Operation == "" || d.Autonomy == forestall.Approve {
 		return
 	}
-	c.spend(Start(d, "", c.state))
+	c.chargeBudgets(Start(d, "", c.state))
 	if c.units[d.Group] != nil && moves(d.Operation) {
-		c.kin(d.Group).Moves = "the " + string(d.Operation) + " that is starting"
+		c.relatedGroup(d.Group).Moves = "the " + string(d.Operation) + " that is starting"
 	}
 	if _, there := c.state.Resource(d.Destination); d.Operation == forestall.PreProvision && !there {
 		c.budgets.Fleet++
 		c.inEnv[d.Environment]++
 		c.onNode[d.Node]++
-		delete(c.places, d.Environment)
+		delete(c.environments, d.Environment)
 	}
 }
 
 // NewSnapshot returns the input of Decide for group g.
 func NewSnapshot(s fsm.State, v View, g forestall.Group, now time.Time) Snapshot {
-	return count(s, v, now).snap(g)
+	return newFleetTotals(s, v, now).snapshot(g)
 }
 
-// NewRequestSnapshot is like Snap for an operator's request.
+// NewRequestSnapshot is like NewSnapshot for an operator's request.
 func NewRequestSnapshot(s fsm.State, v View, g forestall.Group, now time.Time, a Request) Snapshot {
-	c := count(s, v, now)
-	c.asked = true
-	in := c.snap(g, a.Environment)
+	c := newFleetTotals(s, v, now)
+	c.manual = true
+	in := c.snapshot(g, a.Environment)
 	in.Asked = &a
 	c.resolvePoweredOff(&in)
 	return in
 }
 
-// snap is what is known of the group itself, and of its unit.
-func (c *census) snap(g forestall.Group, more ...forestall.EnvironmentID) Snapshot {
-	in := c.alone(g, more...)
+// snapshot returns the planner's input for g, including its dependent groups.
+func (c *fleetTotals) snapshot(g forestall.Group, more ...forestall.EnvironmentID) Snapshot {
+	in := c.groupSnapshot(g, more...)
 	in.Unit = c.unit(g)
 	return in
 }
 
-// alone knows the environments that the spec names, those of the resources, and more.
-func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snapshot {
+// groupSnapshot returns the planner's input for g without its dependent groups. It includes
+// the environments of the spec, of the resources, and in more.
+func (c *fleetTotals) groupSnapshot(g forestall.Group, more ...forestall.EnvironmentID) Snapshot {
 	spec := g.Spec.WithDefaults()
 	spec.Process, spec.Probes, spec.Listen, spec.Metrics = nil, nil, nil, forestall.MetricsSpec{}
 	spec.Libvirt, spec.Remedies = plannerLibvirt(spec.Libvirt), plannerRemedies(spec.Remedies)
@@ -305,7 +308,7 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 			in.Budgets.DrillsIn[id] = n
 		}
 		if e, ok := c.state.Environment(id); ok {
-			in.Places = append(in.Places, c.place(e))
+			in.Places = append(in.Places, c.environment(e))
 		}
 	}
 	for _, h := range c.holds {
@@ -322,12 +325,12 @@ func (c *census) alone(g forestall.Group, more ...forestall.EnvironmentID) Snaps
 		}
 	}
 	c.measure(g, &in)
-	c.history(g, &in)
-	c.size(&in)
+	c.addHistory(g, &in)
+	c.applySizing(&in)
 	return in
 }
 
-func (c *census) member(r forestall.Resource) Member {
+func (c *fleetTotals) member(r forestall.Resource) Member {
 	m := Member{Resource: r}
 	if r.VM.Definition != "" {
 		m.VM.Definition = "omitted" // decisions depend only on its presence
@@ -344,9 +347,10 @@ func (c *census) member(r forestall.Resource) Member {
 	return m
 }
 
-// place is looked at once for all groups, until one takes a slot there.
-func (c *census) place(e forestall.Environment) EnvironmentInfo {
-	if p, ok := c.places[e.ID]; ok {
+// environment returns the EnvironmentInfo of e. The result is cached for all groups until a
+// decision takes a slot there.
+func (c *fleetTotals) environment(e forestall.Environment) EnvironmentInfo {
+	if p, ok := c.environments[e.ID]; ok {
 		return p
 	}
 	p := EnvironmentInfo{Environment: e, Storm: c.storms[e.ID], Used: c.state.ResourceCount(e.ID) + c.inEnv[e.ID]}
@@ -359,16 +363,16 @@ func (c *census) place(e forestall.Environment) EnvironmentInfo {
 			site.ShutdownSince, site.HandsOver = encodable(seen.ShutdownSince), c.state.Has(fsm.ShutdownHandOver)
 		}
 	}
-	c.supply(&p)
+	c.addSupply(&p)
 	c.noteEnvironment(&p)
-	c.places[e.ID] = p
+	c.environments[e.ID] = p
 	return p
 }
 
-// history fills in what earlier operations tell: which one runs, how often the
-// planner's own failed, and which resource id was never used.
-func (c *census) history(g forestall.Group, in *Snapshot) {
-	var used []forestall.ResourceID // few: most operations are about the same ones
+// addHistory derives from the group's operations the running one, the failed automatic
+// attempts, and the next unused resource ID.
+func (c *fleetTotals) addHistory(g forestall.Group, in *Snapshot) {
+	var used []forestall.ResourceID // stays short, because most operations concern the same resources
 	drillFailed := false
 	for op := range c.state.History(g.Spec.ID) {
 		for _, id := range []forestall.ResourceID{op.Source, op.Destination} {
@@ -383,7 +387,7 @@ func (c *census) history(g forestall.Group, in *Snapshot) {
 			}
 			continue
 		}
-		in.Streaks = extend(in.Streaks, op)
+		in.Streaks = extendStreaks(in.Streaks, op)
 		for i := range in.Members {
 			if m := &in.Members[i]; op.Kind == forestall.Restart && m.ID == op.Source {
 				m.RestartedAt = op.EndedAt
@@ -397,8 +401,8 @@ func (c *census) history(g forestall.Group, in *Snapshot) {
 		if op.Index < g.Index && (op.State == forestall.FailedOperation || op.State == forestall.Undone) {
 			continue // the spec was applied since, which resets the retry delay
 		}
-		if op.RequestedBy == fsm.ActorPlanner && op.GaveWayTo == "" && c.now.Sub(op.EndedAt) < max(patience(op.Kind, in.Spec.Policy), retryWithin) {
-			in.Attempts = attempted(in.Attempts, op)
+		if op.RequestedBy == fsm.ActorPlanner && op.GaveWayTo == "" && c.now.Sub(op.EndedAt) < max(maxRetryDelay(op.Kind, in.Spec.Policy), retryWithin) {
+			in.Attempts = addAttempt(in.Attempts, op)
 		}
 	}
 	for i := range in.Members {
@@ -409,14 +413,14 @@ func (c *census) history(g forestall.Group, in *Snapshot) {
 	if _, assumed := c.state.Assumed(g.Spec.ID); assumed { // lower numbers may be in use in other datacenters
 		first = 1001
 	}
-	in.Status.NextID = unused(g.Spec.ID, first, func(id forestall.ResourceID) bool {
+	in.Status.NextID = unusedID(g.Spec.ID, first, func(id forestall.ResourceID) bool {
 		_, exists := c.state.Resource(id)
 		return exists || slices.Contains(used, id)
 	})
 }
 
-// attempted adds one ended operation, older ones having been added before.
-func attempted(all []Attempt, op forestall.Operation) []Attempt {
+// addAttempt adds an ended operation to all. Operations must be added oldest first.
+func addAttempt(all []Attempt, op forestall.Operation) []Attempt {
 	i := slices.IndexFunc(all, func(a Attempt) bool { return a.Kind == op.Kind })
 	if i < 0 {
 		all, i = append(all, Attempt{Kind: op.Kind}), len(all)
@@ -441,9 +445,9 @@ func attempted(all []Attempt, op forestall.Operation) []Attempt {
 	return all
 }
 
-// unused is the first of GROUP-1, GROUP-2 ... that was not taken before. Evidence
-// about a removed resource must never speak for its successor.
-func unused(g forestall.GroupID, first int, taken func(forestall.ResourceID) bool) forestall.ResourceID {
+// unusedID returns the first ID of the form GROUP-N that has never been used. Evidence about a
+// removed resource must never be attributed to a new one.
+func unusedID(g forestall.GroupID, first int, taken func(forestall.ResourceID) bool) forestall.ResourceID {
 	base := string(g[:min(len(g), 52)])
 	for n := first; ; n++ {
 		if id := forestall.ResourceID(base + "-" + strconv.Itoa(n)); !taken(id) {
@@ -452,7 +456,7 @@ func unused(g forestall.GroupID, first int, taken func(forestall.ResourceID) boo
 	}
 }
 
-// concerns reports whether h is about the group, or about anything that its
+// concerns reports whether h covers the group, or any resource, node or environment that its
 // decision may use.
 func (in *Snapshot) concerns(h forestall.Hold) bool {
 	switch h.Scope {
@@ -469,8 +473,8 @@ func (in *Snapshot) concerns(h forestall.Hold) bool {
 	})
 }
 
-// encodable is t in UTC, or zero ("nothing known") where JSON has no word for
-// its year: an absurd clock says nothing.
+// encodable returns t in UTC. If JSON cannot encode its year, the clock is wrong, and it
+// returns the zero time, which means unknown.
 func encodable(t time.Time) time.Time {
 	if y := t.Year(); y < 1 || y > 9999 {
 		return time.Time{}

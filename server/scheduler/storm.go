@@ -24,9 +24,9 @@ const (
 // nearsOwnLimit holds. The reason is replicated, whereas a pass has only the scores of its groups.
 const nearsLimit = "approaching a limit, "
 
-// nearsOwnLimit reports whether the score rests on a forecast that says nothing about the
-// environment: growth of hours or days, or a limit of the workload. Such forecasts can last and
-// can begin together, as after seeding, so they would otherwise block every move.
+// nearsOwnLimit reports whether the score rests on a forecast that is unrelated to the
+// environment: growth of hours or days, or a limit of the workload. Such forecasts can last
+// and can begin together, as after seeding, so they would otherwise block every move.
 func (s *Score) nearsOwnLimit() bool {
 	return s.LongHorizon > 0 || s.Cause == forestall.CauseWorkload && (s.WorkloadLimit || s.MedianMS > 0)
 }
@@ -60,7 +60,7 @@ func (t *stormTally) add(r *forestall.Resource, storm forestall.Storm, now time.
 	t.hosts[r.Node] = true
 }
 
-func (t *stormTally) stormy() bool {
+func (t *stormTally) reachesThreshold() bool {
 	n := t.degraded + t.failed + t.recovered
 	return n >= stormAtLeast && n*100 >= t.total*stormPercent && len(t.hosts) >= 2
 }
@@ -109,9 +109,9 @@ func stormCommands(s fsm.State, changes []fsm.Transition, holds []forestall.Hold
 	for _, env := range slices.Sorted(maps.Keys(tallies)) {
 		t := tallies[env]
 		switch _, active := storms[env]; {
-		case active && !t.stormy():
+		case active && !t.reachesThreshold():
 			out = append(out, fsm.ClearStorm{Environment: env, Actor: fsm.ActorLeader, Reason: "no widespread change of health for " + forestall.Duration(stormWindow).Short()})
-		case !active && t.stormy():
+		case !active && t.reachesThreshold():
 			out = append(out, fsm.LatchStorm{Storm: forestall.Storm{
 				Environment: env, Since: now,
 				Reason: fmt.Sprintf("%d of %d resources on %d hosts became unhealthy within %s: %d degraded, %d failed",
@@ -132,9 +132,9 @@ func primaryUnhealthy(s fsm.State, g forestall.GroupID, next map[forestall.Resou
 	})
 }
 
-// stormsInTheWay returns the commands that let the state machine accept the failures among
+// clearBlockingStorms returns the commands that let the state machine accept the failures among
 // changes. Below cluster feature version fsm.ConcurrentRecovery, it rejects them in storm mode.
-func stormsInTheWay(s fsm.State, changes []fsm.Transition) (out []fsm.Command) {
+func clearBlockingStorms(s fsm.State, changes []fsm.Transition) (out []fsm.Command) {
 	if s.Has(fsm.ConcurrentRecovery) {
 		return nil
 	}

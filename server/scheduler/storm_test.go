@@ -137,7 +137,7 @@ func TestStormModeYieldsToFailuresBeforeTheFeatureVersionIsRaised(t *testing.T) 
 	}
 }
 
-func TestPriorityDecidesWhoGetsTheLastSlot(t *testing.T) {
+func TestHigherPriorityGroupGetsLastSlot(t *testing.T) {
 	w := newWorld(t)
 	w.play("group a\ngroup b\ncarrier a-1 east-1\ncarrier b-1 east-1\nsee a-1 score=5\nsee b-1 score=5\n")
 	node, _ := w.s.Node("east-2")

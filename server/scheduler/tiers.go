@@ -22,8 +22,8 @@ func isHot(m *Member) bool { return m.Tier == forestall.Hot }
 // lacksHotStandby reports whether a group with such a rule has only warm standbys, and expects no hot one.
 func (k *situation) lacksHotStandby() bool {
 	returning := func(m *Member) bool { return isHot(m) && k.recovering(m) }
-	return len(k.standby) > 0 && !slices.ContainsFunc(k.standby, isHot) && !slices.ContainsFunc(k.coming, isHot) &&
-		!slices.ContainsFunc(slices.Concat(k.lost, k.broken), returning) && len(k.hotRules()) > 0
+	return len(k.standby) > 0 && !slices.ContainsFunc(k.standby, isHot) && !slices.ContainsFunc(k.provisioning, isHot) &&
+		!slices.ContainsFunc(slices.Concat(k.unready, k.failedStandbys), returning) && len(k.hotRules()) > 0
 }
 
 // lastHot reports whether removing m would leave such a group without a hot standby.

@@ -15,7 +15,7 @@ import (
 // stored decision.
 const maxStoredNodes = 8
 
-// Omitted summarizes the nodes that were left out of a stored Place.
+// Omitted summarizes the nodes that were left out of a stored EnvironmentInfo.
 type Omitted struct {
 	Nodes int `json:"nodes"`
 	Slots int `json:"slots"`

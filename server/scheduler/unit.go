@@ -7,10 +7,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Groups of which one depends on another move as a unit. Each is
-// decided about by itself, with what the planner finds about the others in its
-// snapshot; that one goes at a time, and in which order, follows from where each
-// of them is, so that no leader has to remember anything.
+// Groups that depend on each other move as a unit. The planner decides for each group
+// separately, using a summary of the others in its snapshot. The order of the moves, one at a
+// time, is derived from each group's current location, so the leader keeps no state about it.
 
 // Unit describes the other groups that move together with a group because of
 // depends_on.
@@ -36,11 +35,14 @@ type RelatedGroup struct {
 	Autonomy forestall.Autonomy                 `json:"autonomy"` // its autonomy for switchovers
 }
 
-// apart reports that its work is carried elsewhere than in env: fsm.State.Apart.
-func (o RelatedGroup) apart(env forestall.EnvironmentID) bool { return o.At != "" && o.At != env }
+// activeOutside reports whether the group is active in an environment other than env. See
+// fsm.State.ActiveOutside.
+func (o RelatedGroup) activeOutside(env forestall.EnvironmentID) bool {
+	return o.At != "" && o.At != env
+}
 
-// unit is nil for a group that moves by itself.
-func (c *census) unit(g forestall.Group) *Unit {
+// unit returns the groups that move together with g, or nil if there are none.
+func (c *fleetTotals) unit(g forestall.Group) *Unit {
 	all := c.units[g.Spec.ID]
 	if all == nil {
 		return nil
@@ -50,21 +52,21 @@ func (c *census) unit(g forestall.Group) *Unit {
 		switch i := slices.Index(all, g.Spec.ID); {
 		case id == g.Spec.ID:
 		case slices.Index(all, id) < i:
-			u.Before = append(u.Before, *c.kin(id))
+			u.Before = append(u.Before, *c.relatedGroup(id))
 		default:
-			u.After = append(u.After, *c.kin(id))
+			u.After = append(u.After, *c.relatedGroup(id))
 		}
 	}
 	return u
 }
 
-// kin is looked at once for all groups of its unit.
-func (c *census) kin(id forestall.GroupID) *RelatedGroup {
-	if c.kins[id] != nil {
-		return c.kins[id]
+// relatedGroup returns the summary of a group, which is cached for all groups of its unit.
+func (c *fleetTotals) relatedGroup(id forestall.GroupID) *RelatedGroup {
+	if c.related[id] != nil {
+		return c.related[id]
 	}
 	g, _ := c.state.Group(id)
-	k := look(c.alone(g))
+	k := newSituation(c.groupSnapshot(g))
 	out := &RelatedGroup{Group: id, At: c.state.ActiveEnvironment(id), FailingOver: k.failingOver(), Autonomy: k.autonomy(proposal{kind: forestall.Switchover})}
 	if op := k.in.Status.Operation; op != nil && op.State != forestall.AwaitingApproval && moves(op.Kind) {
 		out.Moves = string(op.ID)
@@ -74,7 +76,7 @@ func (c *census) kin(id forestall.GroupID) *RelatedGroup {
 	case k.failed():
 		out.Risk, out.Failed = k.failure(), true
 	case k.pol.Prediction != "off" && k.scored(k.source) && k.cause() == forestall.CauseHost && k.suspect(k.source, k.pol.PreProvision):
-		out.Risk = fmt.Sprintf("%s of %s: %s", k.source.Resource.ID, id, k.score("preprovision", k.pol.PreProvision))
+		out.Risk = fmt.Sprintf("%s of %s: %s", k.source.Resource.ID, id, k.describeScore("preprovision", k.pol.PreProvision))
 		if d := k.choose(); d.Operation == forestall.Switchover || d.Class == "recommend-"+string(forestall.Switchover) {
 			out.Leaves = d.Environment
 		}
@@ -86,9 +88,9 @@ func (c *census) kin(id forestall.GroupID) *RelatedGroup {
 		if out.Ways == nil {
 			out.Ways = map[forestall.EnvironmentID]string{}
 		}
-		out.Ways[m.Environment] = k.way(m.Environment, c.asked)
+		out.Ways[m.Environment] = k.moveBlocker(m.Environment, c.manual)
 	}
-	c.kins[id] = out
+	c.related[id] = out
 	return out
 }
 
@@ -96,61 +98,63 @@ func moves(k forestall.OperationKind) bool {
 	return k == forestall.Switchover || k == forestall.Failover || k == forestall.Failback
 }
 
-// way is what keeps a group from following its unit to env; empty: nothing. What
-// only keeps the planner from beginning a move keeps no person from it.
-func (k *situation) way(env forestall.EnvironmentID, asked bool) string {
-	checks := append([]check{operation}, following()...)
-	if !asked {
-		checks = append(checks, prediction, coolDown, drilled)
+// moveBlocker describes the guard that keeps the group from following its unit to env, or
+// returns "". For a manual request it skips the guards that only keep the planner from
+// starting a move.
+func (k *situation) moveBlocker(env forestall.EnvironmentID, manual bool) string {
+	checks := append([]check{operation}, followerGuards()...)
+	if !manual {
+		checks = append(checks, prediction, coolDown, recentlyDrilled)
 	}
-	p := proposal{act: true, kind: forestall.Switchover, source: k.source, dest: k.best(forestall.Switchover, k.source, env), predictive: true}
-	for _, ask := range checks {
-		if g := ask(k, p); !g.OK {
+	p := proposal{act: true, kind: forestall.Switchover, source: k.source, dest: k.bestStandby(forestall.Switchover, k.source, env), predictive: true}
+	for _, evaluate := range checks {
+		if g := evaluate(k, p); !g.OK {
 			return g.Name + ": " + g.Value
 		}
 	}
 	return ""
 }
 
-// following are the guards of a move for the sake of others: nothing is asked
-// about its own score, and the destination is well by itself.
-func following() []check {
-	return []check{retry, hold, storm, budgetDomain, budgetFleet, writers, ready, room, rested, quiet, minimum}
+// followerGuards returns the guards of a move on behalf of a related group. The group's own
+// score does not matter, and the destination must be healthy in absolute terms.
+func followerGuards() []check {
+	return []check{retry, hold, storm, budgetDomain, budgetFleet, writerPolicy, destinationReady, destinationCapacity, destinationHoldDown, destinationQuiet, destinationMinimum}
 }
 
-// called: the unit meets elsewhere than where this group is.
-func (k *situation) called() bool {
+// unitMovesElsewhere reports whether the unit is moving to an environment in which this group
+// is not active.
+func (k *situation) unitMovesElsewhere() bool {
 	u := k.in.Unit
 	return u != nil && u.Move != nil && k.source.Environment != u.Move.To
 }
 
-func (k *situation) follow() proposal {
+func (k *situation) followUnit() proposal {
 	m := k.in.Unit.Move
-	return k.toward(m.To, m.Group, fmt.Sprintf("its dependent groups are moving to %s: %s", m.To, m.Reason))
+	return k.moveToward(m.To, m.Group, fmt.Sprintf("its dependent groups are moving to %s: %s", m.To, m.Reason))
 }
 
-// leaver is a group of the unit that would move elsewhere by itself, for whose
-// sake this one has something to do: to go before it, or to have a standby there.
-func (k *situation) leaver() *RelatedGroup {
+// departingGroup returns a related group that is about to move to another environment and
+// needs this group to act first, either by moving or by provisioning a standby there.
+func (k *situation) departingGroup() *RelatedGroup {
 	u := k.in.Unit
-	if u == nil || u.Move != nil || k.urgent() {
+	if u == nil || u.Move != nil || k.moveDue() {
 		return nil
 	}
-	return k.kin(func(o RelatedGroup) bool {
-		first := !slices.ContainsFunc(u.Before, func(b RelatedGroup) bool { return b.apart(o.Leaves) })
-		return o.Leaves != "" && o.Leaves != k.source.Environment && (first || len(k.at(o.Leaves)) == 0)
+	return k.findRelated(func(o RelatedGroup) bool {
+		first := !slices.ContainsFunc(u.Before, func(b RelatedGroup) bool { return b.activeOutside(o.Leaves) })
+		return o.Leaves != "" && o.Leaves != k.source.Environment && (first || len(k.standbysIn(o.Leaves)) == 0)
 	})
 }
 
-func (k *situation) goAlong() proposal {
-	o := k.leaver()
-	return k.toward(o.Leaves, o.Group, "moving together with "+o.Risk)
+func (k *situation) moveWithUnit() proposal {
+	o := k.departingGroup()
+	return k.moveToward(o.Leaves, o.Group, "moving together with "+o.Risk)
 }
 
-// toward moves the group to env for the sake of another of its unit, or first has
-// a standby provisioned there.
-func (k *situation) toward(env forestall.EnvironmentID, sake forestall.GroupID, why string) proposal {
-	p := proposal{act: true, kind: forestall.Switchover, source: k.source, dest: k.best(forestall.Switchover, k.source, env), predictive: true, sake: sake, why: why}
+// moveToward moves the group to env on behalf of a related group, or first provisions a
+// standby there.
+func (k *situation) moveToward(env forestall.EnvironmentID, related forestall.GroupID, why string) proposal {
+	p := proposal{act: true, kind: forestall.Switchover, source: k.source, dest: k.bestStandby(forestall.Switchover, k.source, env), predictive: true, forGroup: related, why: why}
 	if p.dest != nil {
 		return p
 	}
@@ -163,40 +167,42 @@ func (k *situation) toward(env forestall.EnvironmentID, sake forestall.GroupID, 
 		}
 	}
 	switch {
-	case k.stray() != nil || slices.ContainsFunc(slices.Concat(k.coming, k.lost, k.broken), there):
+	case k.rejoinCandidate() != nil || slices.ContainsFunc(slices.Concat(k.provisioning, k.unready, k.failedStandbys), there):
 		return proposal{why: fmt.Sprintf("%s; its standby in %s is not ready yet", why, env)}
 	case !named:
 		return proposal{why: fmt.Sprintf("%s; it has no standby in %s and no standby rule for that environment", why, env)}
 	}
-	p.kind, p.predictive, p.source, p.place = forestall.PreProvision, false, k.donor(), k.try(env, tier)
+	p.kind, p.predictive, p.source, p.place = forestall.PreProvision, false, k.copySource(), k.placeIn(env, tier)
 	p.place.checks = append(p.place.checks, k.otherDomain(env), k.spend(p.place.hourly))
 	return p
 }
 
-// endangered is a group of the unit that may have to leave soon.
-func (k *situation) endangered() *RelatedGroup {
+// relatedAtRisk returns a related group that may have to move soon, or nil.
+func (k *situation) relatedAtRisk() *RelatedGroup {
 	if k.in.Unit == nil {
 		return nil
 	}
-	return k.kin(func(o RelatedGroup) bool { return o.Risk != "" && !o.Failed })
+	return k.findRelated(func(o RelatedGroup) bool { return o.Risk != "" && !o.Failed })
 }
 
-// unprepared: another of the unit may have to leave, and this one has no standby
-// to go along with.
-func (k *situation) unprepared() bool { return k.endangered() != nil && k.scoreRules() != nil }
+// lacksStandbyForUnit reports whether a related group may have to move, and this group lacks a
+// standby with which to follow it.
+func (k *situation) lacksStandbyForUnit() bool {
+	return k.relatedAtRisk() != nil && k.scoreRules() != nil
+}
 
 func (k *situation) scoreRules() []forestall.StandbyRule {
-	return k.unmet(func(r forestall.StandbyRule) bool { return !r.When.Always })
+	return k.unmetRules(func(r forestall.StandbyRule) bool { return !r.When.Always })
 }
 
-func (k *situation) prepareAlong() proposal {
+func (k *situation) provisionForUnit() proposal {
 	return proposal{
-		act: true, kind: forestall.PreProvision, source: k.donor(), place: k.placeBy(k.scoreRules(), false), sake: k.endangered().Group,
-		why: "the group may have to move together with " + k.endangered().Risk,
+		act: true, kind: forestall.PreProvision, source: k.copySource(), place: k.placeBy(k.scoreRules(), false), forGroup: k.relatedAtRisk().Group,
+		why: "the group may have to move together with " + k.relatedAtRisk().Risk,
 	}
 }
 
-func (k *situation) kin(is func(RelatedGroup) bool) *RelatedGroup {
+func (k *situation) findRelated(is func(RelatedGroup) bool) *RelatedGroup {
 	for _, all := range [][]RelatedGroup{k.in.Unit.Before, k.in.Unit.After} {
 		if i := slices.IndexFunc(all, is); i >= 0 {
 			return &all[i]
@@ -205,21 +211,22 @@ func (k *situation) kin(is func(RelatedGroup) bool) *RelatedGroup {
 	return nil
 }
 
-// begins: p would be the first move of a unit that is together.
-func (k *situation) begins(p proposal) bool {
+// startsUnitMove reports whether p would be the first move of a unit to its target
+// environment.
+func (k *situation) startsUnitMove(p proposal) bool {
 	u := k.in.Unit
-	return k.joint(p) && (u.Move == nil || u.Move.To != target(p))
+	return k.movesUnit(p) && (u.Move == nil || u.Move.To != target(p))
 }
 
-// joint: p moves a group that does not move by itself.
-func (k *situation) joint(p proposal) bool {
+// movesUnit reports whether p is a planned move that the group's dependent groups must follow.
+func (k *situation) movesUnit(p proposal) bool {
 	return k.in.Unit != nil && !p.handOver && (p.kind == forestall.Switchover || p.kind == forestall.Failback) && !(k.in.Asked != nil && k.in.Asked.Alone)
 }
 
-// together: the groups of a unit move one at a time and in their order, and none
-// begins before all of them can go. On the way back the last returns first, and
-// not to where another is in danger.
-func together(k *situation, p proposal) forestall.Guard {
+// unitOrder checks that the groups of a unit move one at a time and in dependency order, and
+// that the first starts only if all of them can move. A rollback runs in reverse order, and
+// not to an environment in which a related group is at risk.
+func unitOrder(k *situation, p proposal) forestall.Guard {
 	const limit = "all dependent groups can move, one at a time and dependencies first"
 	u, to := k.in.Unit, target(p)
 	veto := func(lifts, format string, args ...any) forestall.Guard {
@@ -231,28 +238,28 @@ func together(k *situation, p proposal) forestall.Guard {
 		before, after = slices.Clone(after), before
 		slices.Reverse(before)
 	}
-	if o := k.kin(func(o RelatedGroup) bool { return o.Moves != "" }); o != nil {
+	if o := k.findRelated(func(o RelatedGroup) bool { return o.Moves != "" }); o != nil {
 		return veto("wait for the end of "+o.Moves, "%s is moving", o.Group)
 	}
 	for _, o := range before {
 		lifts := "wait until that group has moved"
-		if k.begins(p) {
+		if k.startsUnitMove(p) {
 			lifts = fmt.Sprintf("run forestall group switchover %s to move all of them, or pass --alone to move only this group", o.Group)
 		}
-		if o.apart(to) {
+		if o.activeOutside(to) {
 			return veto(lifts, "%s must move to %s first", o.Group, to)
 		}
 	}
-	if o := k.kin(func(o RelatedGroup) bool { return o.At == to && o.Risk != "" }); back && o != nil {
+	if o := k.findRelated(func(o RelatedGroup) bool { return o.At == to && o.Risk != "" }); back && o != nil {
 		return veto("wait until it recovers", "%s is at risk in that environment: %s", o.Group, o.Risk)
 	}
-	if !k.begins(p) {
+	if !k.startsUnitMove(p) {
 		return guard("unit", true, "the dependent groups are moving to "+string(to), limit, "")
 	}
 	for _, o := range after {
 		way, ok := o.Ways[to]
 		switch {
-		case !o.apart(to):
+		case !o.activeOutside(to):
 		case o.Autonomy == forestall.Observe:
 			return veto("raise the autonomy of "+string(o.Group)+", or pass --alone to move only this group", "%s has autonomy observe and would not move", o.Group)
 		case !ok:
@@ -264,16 +271,17 @@ func together(k *situation, p proposal) forestall.Guard {
 	return guard("unit", true, "all dependent groups can move to "+string(to), limit, "")
 }
 
-// agreed is how far the planner may go with a move of the unit: as far as it may
-// with each of the groups when it begins, and then as far as it takes.
-func (k *situation) agreed(p proposal, own forestall.Autonomy) forestall.Autonomy {
+// unitAutonomy returns the autonomy for a move of the unit. The first move gets the lowest
+// autonomy of all its groups. If an operator has requested or approved that move, the others
+// follow automatically, except under autonomy observe.
+func (k *situation) unitAutonomy(p proposal, own forestall.Autonomy) forestall.Autonomy {
 	u := k.in.Unit
 	switch {
-	case !k.joint(p):
+	case !k.movesUnit(p):
 		return own
-	case !k.begins(p) && u.Move.By != "" && own != forestall.Observe:
+	case !k.startsUnitMove(p) && u.Move.By != "" && own != forestall.Observe:
 		return forestall.Auto
-	case !k.begins(p):
+	case !k.startsUnitMove(p):
 		return own
 	}
 	for _, o := range slices.Concat(u.Before, u.After) {
@@ -284,12 +292,13 @@ func (k *situation) agreed(p proposal, own forestall.Autonomy) forestall.Autonom
 	return own
 }
 
-// retinue names who follows the first move of a unit, for its reason.
-func (k *situation) retinue(p proposal) string {
+// describeFollowers lists the groups that follow the first move of a unit, as a suffix for its
+// reason.
+func (k *situation) describeFollowers(p proposal) string {
 	var all []forestall.GroupID
-	if p.act && k.begins(p) {
+	if p.act && k.startsUnitMove(p) {
 		for _, o := range k.in.Unit.After {
-			if o.apart(target(p)) {
+			if o.activeOutside(target(p)) {
 				all = append(all, o.Group)
 			}
 		}

@@ -9,10 +9,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Whatever happens to the groups of a unit, the state machine accepts what is
-// planned for them (tick says so where not), and when all is well again they
-// meet.
-func TestAUnitMeetsWhateverHappensToItsGroups(t *testing.T) {
+// After any faults in a unit's groups, the state machine accepts every planned operation (tick
+// checks that). Once the groups are healthy, they end up in one environment.
+func TestDependentGroupsConvergeAfterRandomFaults(t *testing.T) {
 	apart := 0
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t)
@@ -57,10 +56,10 @@ func TestAUnitMeetsWhateverHappensToItsGroups(t *testing.T) {
 		}
 		if !met() {
 			group, _ := w.s.Group("db")
-			rt.Fatalf("they have not met: %+v", group.UnitMove)
+			rt.Fatalf("the groups did not converge: %+v", group.UnitMove)
 		}
 	})
 	if apart == 0 {
-		t.Error("no run left anybody behind")
+		t.Error("no run split the groups across environments")
 	}
 }

@@ -11,42 +11,42 @@ import (
 // vmPolicy returns the rules that precede the general policy in a group of VMs. They move
 // the VM itself. A guest at risk is left to the general policy, which activates a standby.
 func (k *situation) vmPolicy() []rule {
-	if !k.virtual() || k.source == nil || k.busy() {
+	if !k.isVM() || k.source == nil || k.blockedByOperation() {
 		return nil
 	}
 	return []rule{
 		k.pauseRule(),
-		{"failed-relocate", true, (*situation).stranded, (*situation).restartElsewhere},
-		{"failed-guest", false, func(k *situation) bool { return k.unique() && k.failed() && !k.gone(k.source) }, (*situation).awaitGuest},
+		{"failed-relocate", true, (*situation).needsRelocation, (*situation).restartElsewhere},
+		{"failed-guest", false, func(k *situation) bool { return k.singleVM() && k.failed() && !k.exited(k.source) }, (*situation).awaitGuest},
 		{"risk-migrate", false, (*situation).evacuating, (*situation).evacuate},
-		{"risk-guest", false, func(k *situation) bool { return k.unique() && !k.failed() && k.risky() && k.scored(k.source) }, (*situation).keepGuest},
-		{"failback", true, func(k *situation) bool { return k.homeward() && len(k.at(k.in.Spec.Home)) == 0 }, (*situation).migrateHome},
-		{"steady", false, func(k *situation) bool { return k.unique() && !k.failed() && k.scored(k.source) }, (*situation).evacuate},
+		{"risk-guest", false, func(k *situation) bool { return k.singleVM() && !k.failed() && k.atRisk() && k.scored(k.source) }, (*situation).keepGuest},
+		{"failback", true, func(k *situation) bool { return k.failbackDue() && len(k.standbysIn(k.in.Spec.Home)) == 0 }, (*situation).migrateHome},
+		{"steady", false, func(k *situation) bool { return k.singleVM() && !k.failed() && k.scored(k.source) }, (*situation).evacuate},
 	}
 }
 
-func (k *situation) virtual() bool { return k.in.Spec.Capabilities().Migration != nil }
+func (k *situation) isVM() bool { return k.in.Spec.Capabilities().Migration != nil }
 
-// unique reports whether the group has one VM, which no other can replace.
-func (k *situation) unique() bool { return k.virtual() && k.in.Spec.WriterPolicy != forestall.Multi }
+// singleVM reports whether the group has one VM, which no other can replace.
+func (k *situation) singleVM() bool { return k.isVM() && k.in.Spec.WriterPolicy != forestall.Multi }
 
 // relocates reports whether p moves its source to another node.
 func (p proposal) relocates() bool {
 	return p.kind == forestall.Migrate || p.kind == forestall.Failover && p.place != nil
 }
 
-// stranded reports whether the VM has failed, no standby can replace it, and its node
+// needsRelocation reports whether the VM has failed, no standby can replace it, and its node
 // cannot or should not restart it.
-func (k *situation) stranded() bool {
+func (k *situation) needsRelocation() bool {
 	m, f := k.source, k.pol.OnFailure
 	if !k.failed() || len(k.standby) > 0 {
 		return false
 	}
-	if !k.site(m).Connected || m.Seen != nil && (m.Seen.Silent || m.Seen.Isolated) {
+	if !k.node(m).Connected || m.Seen != nil && (m.Seen.Silent || m.Seen.Isolated) {
 		// A new instance of an interchangeable VM does not depend on a power-off.
 		return !k.stateless() || k.placeReplacement(k.standbyRules()).node == ""
 	}
-	return k.gone(m) && (f.Action == "move" || m.Restarts >= f.Restarts || k.attempt(forestall.Restart).Failures > 0 ||
+	return k.exited(m) && (f.Action == "move" || m.Restarts >= f.Restarts || k.attempt(forestall.Restart).Failures > 0 ||
 		slices.Contains(k.attempt(forestall.Failover).Nodes, m.Node)) // it did not start after its failover
 }
 
@@ -79,7 +79,7 @@ func (k *situation) evacuating() bool {
 func (k *situation) evacuate() proposal {
 	p := proposal{
 		act: k.hypervisorAtRisk(k.pol.Activate), kind: forestall.Migrate, predictive: true,
-		source: k.source, place: k.placeVM(forestall.Migrate, k.source, "", ""), why: k.score("activate", k.pol.Activate),
+		source: k.source, place: k.placeVM(forestall.Migrate, k.source, "", ""), why: k.describeScore("activate", k.pol.Activate),
 	}
 	if k.hypervisorAtRisk(k.pol.PreProvision) {
 		p.why = fmt.Sprintf("hypervisor %s is at risk: %s", k.source.Node, p.why)
@@ -88,20 +88,20 @@ func (k *situation) evacuate() proposal {
 }
 
 func (k *situation) keepGuest() proposal {
-	return proposal{why: k.score("preprovision", k.pol.PreProvision) + "; the risk does not come from the hypervisor, so a migration would not help; fix the guest, or reboot it with forestall group restart " + string(k.in.Spec.ID)}
+	return proposal{why: k.describeScore("preprovision", k.pol.PreProvision) + "; the risk does not come from the hypervisor, so a migration would not help; fix the guest, or reboot it with forestall group restart " + string(k.in.Spec.ID)}
 }
 
 func (k *situation) migrateHome() proposal {
-	p := k.goHome()
+	p := k.failback()
 	p.kind, p.dest, p.failback, p.place = forestall.Migrate, nil, true, k.placeVM(forestall.Migrate, p.source, k.in.Spec.Home, "")
 	return p
 }
 
-// askedVM turns an operator's request into a move of the VM itself, unless a standby can
+// requestedVMMove turns an operator's request into a move of the VM itself, unless a standby can
 // carry it out.
-func (k *situation) askedVM(p proposal) proposal {
+func (k *situation) requestedVMMove(p proposal) proposal {
 	a := k.in.Asked
-	if a.Kind != forestall.Migrate && a.Node == "" && !(k.virtual() && moves(a.Kind) && p.dest == nil && a.Destination == "") {
+	if a.Kind != forestall.Migrate && a.Node == "" && !(k.isVM() && moves(a.Kind) && p.dest == nil && a.Destination == "") {
 		return p
 	}
 	env := a.Environment
@@ -133,11 +133,11 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 		searched = append(searched, e.ID)
 		full := e.ID != m.Environment && e.Capacity > 0 && e.Used >= e.Capacity
 		for _, n := range e.Nodes {
-			avoided := k.heldAt(e.ID, n.ID) != nil || k.insideVM(n.ID)
+			avoided := k.holdOnNode(e.ID, n.ID) != nil || k.insideVM(n.ID)
 			if n.ID == m.Node || full || !n.Connected || n.shuttingDown() || n.Late || n.Used >= n.Slots || n.ID != only && (only != "" || avoided) {
 				continue
 			}
-			rank := []int{0, n.Risk, k.mine(n.ID), 0, n.Starting, 1000 * n.Used / n.Slots}
+			rank := []int{0, n.Risk, k.resourcesOn(n.ID), 0, n.Starting, 1000 * n.Used / n.Slots}
 			for _, failed := range k.attempt(kind).Nodes {
 				if failed == n.ID {
 					rank[0]++
@@ -153,7 +153,7 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 	}
 	value := fmt.Sprintf("%d other nodes in %s are eligible", eligible, cmp.Or(names(searched), string(env)))
 	if only != "" {
-		value = fmt.Sprintf("%s is %s", only, not(eligible > 0, "an eligible node in "+names(searched)))
+		value = fmt.Sprintf("%s is %s", only, negateUnless(eligible > 0, "an eligible node in "+names(searched)))
 	}
 	p.checks = []forestall.Guard{guard("destination-capacity", eligible > 0, value,
 		fmt.Sprintf("a connected node other than %s, with a free slot and not in maintenance", m.Node), "add a hypervisor, or list its environment in libvirt.migration.environments")}
@@ -172,20 +172,20 @@ func (k *situation) vmGuards(p proposal) []check {
 	}
 	switch failover := p.kind == forestall.Failover; {
 	case k.in.Asked != nil && failover:
-		return append([]check{carrierThere}, append(all, stoppable, hold)...)
+		return append([]check{sourceValid}, append(all, stoppable, hold)...)
 	case k.in.Asked != nil:
-		return append([]check{carrierThere}, append(all, coolDown, hold, storm)...)
+		return append([]check{sourceValid}, append(all, coolDown, hold, storm)...)
 	case failover:
-		return slices.Concat(all, []check{stoppable, stillFailing, retry, hold}, k.inTurn(), []check{autonomous})
+		return slices.Concat(all, []check{stoppable, stillFailing, retry, hold}, k.failoverOrderGuards(), []check{autonomous})
 	case !p.failback:
-		all = append([]check{prediction, suspicion, freshness, cause, cures, benefit}, all...)
+		all = append([]check{prediction, suspicion, freshness, cause, moveRemovesRisk, benefit}, all...)
 	}
 	return append(all, saferNode, coolDown, retry, hold, window, storm, budgetDomain, budgetFleet, autonomous)
 }
 
 // saferNode checks that the destination is not at risk too.
 func saferNode(k *situation, p proposal) forestall.Guard {
-	risk := k.site(&Member{Resource: forestall.Resource{Environment: p.place.env, Node: p.place.node}}).Risk
+	risk := k.node(&Member{Resource: forestall.Resource{Environment: p.place.env, Node: p.place.node}}).Risk
 	ok := risk == 0 || k.scored(p.source) && p.source.Score.Permille >= (risk+k.pol.Margin)*10
 	value := "the destination node is not at risk"
 	if risk > 0 {
@@ -198,7 +198,7 @@ func saferNode(k *situation, p proposal) forestall.Guard {
 func movable(k *situation, p proposal) forestall.Guard {
 	const name, limit = "movable", "a VM whose definition and disks another node can take over"
 	switch m := p.source; {
-	case !k.virtual():
+	case !k.isVM():
 		return guard(name, false, "driver "+k.in.Spec.Driver+" does not run VMs", limit, "use forestall group switchover "+string(k.in.Spec.ID))
 	case m == nil || m.VM.Definition == "":
 		return guard(name, false, "its node has not reported the domain's definition", limit, "check that the domain exists on that node and was not moved with virsh")
@@ -218,13 +218,13 @@ func stoppable(k *situation, p proposal) forestall.Guard {
 	switch m := p.source; {
 	case m == nil:
 		return guard(name, true, "no VM is active", limit, "")
-	case off != "" && (off != m.Node || k.site(m).Connected):
-		return guard(name, false, fmt.Sprintf("%s is on %s, whose agent is %s", m.Resource.ID, m.Node, not(k.site(m).Connected, "connected")), limit, "pass --powered-off only for the VM's own, unreachable node")
+	case off != "" && (off != m.Node || k.node(m).Connected):
+		return guard(name, false, fmt.Sprintf("%s is on %s, whose agent is %s", m.Resource.ID, m.Node, negateUnless(k.node(m).Connected, "connected")), limit, "pass --powered-off only for the VM's own, unreachable node")
 	case off != "":
 		return guard(name, true, fmt.Sprintf("%s confirmed that %s is powered off", k.in.Asked.By, off), limit, "")
 	case k.powerFence(m) != "":
 		return guard(name, true, k.powerFence(m), limit, "")
-	case k.site(m).Connected && k.seen(m) && !m.Seen.Silent:
+	case k.node(m).Connected && k.observed(m) && !m.Seen.Silent:
 		return guard(name, true, fmt.Sprintf("the agent on %s stops %s", m.Node, m.Resource.ID), limit, "")
 	default:
 		return guard(name, false, fmt.Sprintf("%s has no working fence device, so nothing proves that %s has stopped", m.Node, m.Resource.ID), limit,

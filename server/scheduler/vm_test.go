@@ -64,7 +64,7 @@ func TestVMDecisions(t *testing.T) {
 		"manual switchover":             {[]edit{single, ask(Request{Kind: forestall.Switchover})}, forestall.Migrate, ""},
 		"unknown node":                  {[]edit{single, ask(Request{Kind: forestall.Migrate, Node: "north-1"})}, "", "destination-capacity"},
 		"failback": {[]edit{single, func(in *Snapshot) {
-			in.Members[0].Score, in.Spec.Home, in.Status.MovedAt = spare("", "").Score, "west", noon.Add(-2*time.Hour)
+			in.Members[0].Score, in.Spec.Home, in.Status.MovedAt = standbyMember("", "").Score, "west", noon.Add(-2*time.Hour)
 		}}, forestall.Migrate, ""},
 	} {
 		in := base()

@@ -14,7 +14,7 @@ func (k *situation) erasedByRestart() []*Member {
 	}
 	var erased []*Member
 	for i := range k.in.Members {
-		if m := &k.in.Members[i]; m.Role == forestall.RoleStandby && !k.gone(m) {
+		if m := &k.in.Members[i]; m.Role == forestall.RoleStandby && !k.exited(m) {
 			erased = append(erased, m)
 		}
 	}
@@ -23,7 +23,7 @@ func (k *situation) erasedByRestart() []*Member {
 
 // lostItsData reports whether the primary held its data only in a process that has exited.
 func (k *situation) lostItsData() bool {
-	return k.in.Spec.Capabilities().Volatile && k.source != nil && (k.gone(k.source) || k.readOnly(k.source))
+	return k.in.Spec.Capabilities().Volatile && k.source != nil && (k.exited(k.source) || k.readOnly(k.source))
 }
 
 // keepsStandbyData checks that a restart does not erase the only copy of the data.

@@ -26,7 +26,7 @@ func TestMeasureTakesTheLongestOfTheRecentSuccesses(t *testing.T) {
 	}
 }
 
-func TestLeadsReachToTheNextWindowDuringTheLastOne(t *testing.T) {
+func TestLeadTimesExtendToNextWindow(t *testing.T) {
 	const week = 7 * 24 * time.Hour
 	opens := time.Date(2026, 1, 10, 23, 0, 0, 0, time.UTC)
 	saturday := []forestall.Window{{Days: []string{"sat"}, Start: "23:00", End: "03:00"}}

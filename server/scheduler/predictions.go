@@ -24,7 +24,7 @@ func Predictions(s fsm.State, v View, now time.Time) []ModelPredictions {
 	return PredictionsOf(s, v, s.GroupIDs(), now)
 }
 
-// PredictionsOf is like Sayings for the given groups only.
+// PredictionsOf is like Predictions for the given groups only.
 func PredictionsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Time) []ModelPredictions {
 	var all []ModelPredictions
 	holds := s.HoldsAt(now)
@@ -33,20 +33,20 @@ func PredictionsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Tim
 			continue
 		}
 		g, _ := s.Group(r.Group)
-		p := patientOf(r, g.Spec.WithDefaults().Policy, v, holds, now)
-		if by := p.foretold(); by != nil {
+		p := newAssessment(r, g.Spec.WithDefaults().Policy, v, holds, now)
+		if by := p.predictions(); by != nil {
 			all = append(all, ModelPredictions{Resource: r, Policy: p.policy, By: by, Acting: p.score.Model, Why: p.score.Why, Horizon: p.score.LongHorizon})
 		}
 	}
 	return all
 }
 
-// foretold is what each model says by itself, permille; nil where there is nothing to
-// foretell: it carries no work, is being worked on, is under maintenance, or has failed
-// already.
-func (p *patient) foretold() map[string]int {
-	failed := p.Health == forestall.HealthFailed || p.gone() || p.readOnly() || p.stuck()
-	if !p.IsActive() || p.Phase != forestall.Steady || p.upheld || failed || !p.scored() || p.score.Hard {
+// predictions returns each model's own score in permille, by model version. It returns nil if
+// the resource is not active, is not in the steady phase, is in maintenance, has no fresh
+// score, or has already failed.
+func (p *assessment) predictions() map[string]int {
+	failed := p.Health == forestall.HealthFailed || p.exited() || p.readOnly() || p.probesFailing()
+	if !p.IsActive() || p.Phase != forestall.Steady || p.inMaintenance || failed || !p.scored() || p.score.Hard {
 		return nil
 	}
 	by, in := map[string]int{p.score.Model: p.score.Permille}, p.score.Inputs

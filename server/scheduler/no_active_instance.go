@@ -7,24 +7,24 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// reviveGroup recovers a group that has no active instance. It activates a standby, or provisions
+// recoverGroup recovers a group that has no active instance. It activates a standby, or provisions
 // one if a new instance is as good. Otherwise an operator must choose the data.
-func (k *situation) reviveGroup() proposal {
+func (k *situation) recoverGroup() proposal {
 	const why = "the group has no active instance"
 	rules := k.standbyRules()
 	replaceable := k.in.Status.Routed && k.in.Status.FreshStart && (k.stateless() || len(rules) > 0)
 	switch {
 	case len(k.standby) > 0 && (!replaceable || slices.ContainsFunc(k.standby, k.mayTakeOver)):
-		return proposal{act: true, kind: forestall.Failover, dest: k.best(forestall.Failover, nil), why: why}
-	case !replaceable || len(k.coming) > 0:
+		return proposal{act: true, kind: forestall.Failover, dest: k.bestStandby(forestall.Failover, nil), why: why}
+	case !replaceable || len(k.provisioning) > 0:
 		return proposal{why: why + " and no standby; check the resources in quarantine, then restore from a backup or create the group again"}
 	}
 	p := proposal{act: true, kind: forestall.PreProvision, place: k.placeReplacement(rules), why: why + " and no usable standby"}
-	useless := slices.Concat(k.standby, k.lost, k.broken)
+	useless := slices.Concat(k.standby, k.unready, k.failedStandbys)
 	if k.stateless() { // a former single writer may have the only copy of its files
-		useless = append(useless, k.quar...)
+		useless = append(useless, k.quarantined...)
 	}
-	useless = slices.DeleteFunc(useless, func(m *Member) bool { return !k.reporting(m) || m.Claim != "" || k.held(m) != nil })
+	useless = slices.DeleteFunc(useless, func(m *Member) bool { return !k.reporting(m) || m.Claim != "" || k.holdOn(m) != nil })
 	if len(useless) > 0 && (p.place.node == "" && p.place.size == "" || len(useless) > k.floor()+k.quarantineLimit()) {
 		oldest := slices.MinFunc(useless, func(a, b *Member) int { return a.PhaseSince.Compare(b.PhaseSince) })
 		return proposal{act: true, kind: forestall.Deprovision, dest: oldest, why: fmt.Sprintf("%s, and %s must make room for a replacement", p.why, oldest.ID)}

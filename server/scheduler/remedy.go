@@ -55,15 +55,15 @@ func (k *situation) hostRisks() []Risk {
 	return slices.DeleteFunc(slices.Clone(k.source.Score.Risks), func(r Risk) bool { return r.Cause != forestall.CauseHost })
 }
 
-// cure checks that a move to node would remove the source's largest risk, or another that calls
+// remedyGuard checks that a move to node would remove the source's largest risk, or another that calls
 // for action on its own. dest is the standby there, if there is one yet. The series is empty if the
 // score names no risk.
-func (k *situation) cure(node forestall.NodeID, dest *Member) (g forestall.Guard, series string) {
+func (k *situation) remedyGuard(node forestall.NodeID, dest *Member) (g forestall.Guard, series string) {
 	for i, r := range k.hostRisks() {
 		if i > 0 && r.Permille < 10*k.pol.PreProvision {
 			break
 		}
-		if next := k.cureOf(r, node, dest); i == 0 || next.OK {
+		if next := k.remedyGuardForRisk(r, node, dest); i == 0 || next.OK {
 			g, series = next, r.Series
 		}
 		if g.OK {
@@ -73,7 +73,7 @@ func (k *situation) cure(node forestall.NodeID, dest *Member) (g forestall.Guard
 	return g, series
 }
 
-func (k *situation) cureOf(r Risk, node forestall.NodeID, dest *Member) forestall.Guard {
+func (k *situation) remedyGuardForRisk(r Risk, node forestall.NodeID, dest *Member) forestall.Guard {
 	const limit = "a remedy that removes the risk"
 	kind := forestall.RemedyByMoving(r.Series)
 	if g := k.notSuspended(r.Series, kind); !g.OK {
@@ -152,7 +152,7 @@ func (k *situation) dataSize() int64 {
 
 func (k *situation) nodeFree(node forestall.NodeID) int64 {
 	for _, p := range k.in.Places {
-		if n := k.site(&Member{Resource: forestall.Resource{Environment: p.ID, Node: node}}); n.ID != "" {
+		if n := k.node(&Member{Resource: forestall.Resource{Environment: p.ID, Node: node}}); n.ID != "" {
 			return n.DiskFree
 		}
 	}
@@ -169,22 +169,22 @@ func size(bytes int64) string {
 	return fmt.Sprint(bytes>>10, " KiB")
 }
 
-// cureFor is like cure for a proposal. The series is empty unless p is a standby or a move
-// because of the source's own risk.
-func (k *situation) cureFor(p proposal) (forestall.Guard, string) {
+// remedyGuardFor is like remedyGuard for a proposal. The series is empty unless p is a standby
+// or a move because of the source's own risk.
+func (k *situation) remedyGuardFor(p proposal) (forestall.Guard, string) {
 	switch {
-	case !p.predictive || p.sake != "" || p.failback || p.kind == forestall.Failback:
+	case !p.predictive || p.forGroup != "" || p.failback || p.kind == forestall.Failback:
 	case p.place != nil:
-		return k.cure(p.place.node, nil)
+		return k.remedyGuard(p.place.node, nil)
 	case p.dest != nil:
-		return k.cure(p.dest.Node, p.dest)
+		return k.remedyGuard(p.dest.Node, p.dest)
 	}
 	return forestall.Guard{}, ""
 }
 
-// cures is the guard remedy of a move. It passes if it does not apply.
-func cures(k *situation, p proposal) forestall.Guard {
-	if g, series := k.cureFor(p); series != "" {
+// moveRemovesRisk is the "remedy" guard for a move. It passes if it does not apply.
+func moveRemovesRisk(k *situation, p proposal) forestall.Guard {
+	if g, series := k.remedyGuardFor(p); series != "" {
 		return g
 	}
 	return guard(guardRemedy, true, "not required", "", "")
@@ -197,11 +197,11 @@ func (k *situation) placeForRisk(rules []forestall.StandbyRule) *placement {
 	noRoom := slices.ContainsFunc(p.checks, func(g forestall.Guard) bool {
 		return !g.OK && (strings.HasSuffix(g.Name, "-capacity") || g.Name == "failure-domain")
 	})
-	if !noRoom || len(risks) == 0 || k.fixed() || k.virtual() || slices.ContainsFunc(risks, func(r Risk) bool { return forestall.BlamesHost(r.Series) }) || !risks[0].isLeak() {
+	if !noRoom || len(risks) == 0 || k.fixedMembers() || k.isVM() || slices.ContainsFunc(risks, func(r Risk) bool { return forestall.BlamesHost(r.Series) }) || !risks[0].isLeak() {
 		return p
 	}
-	near := k.try(k.source.Environment, rules[0].Tier)
-	fits, _ := k.cure(near.node, nil)
+	near := k.placeIn(k.source.Environment, rules[0].Tier)
+	fits, _ := k.remedyGuard(near.node, nil)
 	near.checks = slices.Concat(near.checks, []forestall.Guard{k.spend(near.hourly)}, k.environmentSpend(near), []forestall.Guard{k.inTime(near), fits})
 	if near.node == "" || near.risky || near.node == k.source.Node && k.in.Status.FixedPort || slices.ContainsFunc(near.checks, func(g forestall.Guard) bool { return !g.OK }) {
 		return p
@@ -211,15 +211,16 @@ func (k *situation) placeForRisk(rules []forestall.StandbyRule) *placement {
 }
 
 // explainRemedy adds to a decision's reason why its operation should remove the risk, and why
-// no command does. It also stores what the decision's outcome is judged by.
+// no command does. It also stores the signal and horizon that are used to evaluate the
+// outcome.
 func (k *situation) explainRemedy(p *proposal, d *forestall.Decision) {
 	if p.kind == forestall.Remedy {
 		d.Signal = p.signal
 	}
-	if !p.act || !p.predictive || p.sake != "" || p.failback || p.kind == forestall.Failback {
+	if !p.act || !p.predictive || p.forGroup != "" || p.failback || p.kind == forestall.Failback {
 		return
 	}
-	g, series := k.cureFor(*p)
+	g, series := k.remedyGuardFor(*p)
 	if series != "" && g.OK {
 		p.why += "; this should help because " + g.Value
 	}
@@ -231,24 +232,24 @@ func (k *situation) explainRemedy(p *proposal, d *forestall.Decision) {
 	}
 }
 
-// WouldCure returns the guard remedy as it would be for a standby or move of a resource, if a
-// long-term forecast for series called for one now. The forecast ends after left.
+// WouldCure returns the "remedy" guard as it would be for a standby or move of a resource, if
+// a long-term forecast for series called for one now. The forecast ends after left.
 func WouldCure(s fsm.State, v View, g forestall.Group, id forestall.ResourceID, series string, left time.Duration, now time.Time) forestall.Guard {
-	k := look(NewSnapshot(s, v, g, now))
-	i := slices.IndexFunc(k.carry, func(m *Member) bool { return m.ID == id })
+	k := newSituation(NewSnapshot(s, v, g, now))
+	i := slices.IndexFunc(k.active, func(m *Member) bool { return m.ID == id })
 	if i < 0 {
-		return cures(k, proposal{})
+		return moveRemovesRisk(k, proposal{})
 	}
-	k.source = k.carry[i]
+	k.source = k.active[i]
 	k.source.Score = &Score{
 		Disk: v.Scores[id].Disk, LongHorizon: forestall.Duration(max(left, time.Second)),
 		Risks: []Risk{{Series: series, Permille: 1000, Cause: forestall.CauseHost}},
 	}
-	p := proposal{predictive: true, dest: k.best(forestall.Switchover, k.source), place: &placement{}}
+	p := proposal{predictive: true, dest: k.bestStandby(forestall.Switchover, k.source), place: &placement{}}
 	if rules := k.standbyRules(); p.dest != nil {
 		p.place = nil
 	} else if len(rules) > 0 {
 		p.place = k.placeBy(rules, true)
 	}
-	return cures(k, p)
+	return moveRemovesRisk(k, p)
 }

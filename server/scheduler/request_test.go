@@ -12,15 +12,16 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// asks is the situation of a kind of operation, with a person who asks for one.
-func asks(situation, kind forestall.OperationKind) Snapshot {
+// withRequest returns the snapshot that leads to the operation situation, with an operator's
+// request for kind added.
+func withRequest(situation, kind forestall.OperationKind) Snapshot {
 	in := situations[situation]()
 	in.Asked = &Request{By: "ann", Reason: "new kernel", Kind: kind}
 	return in
 }
 
-func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
-	const move, buy, flee, again, drop, home, drill = forestall.Switchover, forestall.PreProvision, forestall.Failover, forestall.Restart, forestall.Deprovision, forestall.Failback, forestall.Drill
+func TestManualOperationGuards(t *testing.T) {
+	const move, provision, failover, restart, remove, failback, drill = forestall.Switchover, forestall.PreProvision, forestall.Failover, forestall.Restart, forestall.Deprovision, forestall.Failback, forestall.Drill
 	pause := func(name string) func(*Snapshot) {
 		return func(in *Snapshot) {
 			in.Holds = []forestall.Hold{{Mode: forestall.Pause, Scope: forestall.ScopeNode, Name: name, Actor: "bob", Reason: "r"}}
@@ -35,13 +36,13 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 	}
 	process := func(in *Snapshot) { in.Spec.Driver, in.Status.Artifact, in.Asked.Artifact = "process", "1.0", "1.1" }
 	running := func(in *Snapshot) {
-		in.Status.Operation = &RunningOperation{ID: "op-1", Kind: drop, State: forestall.Running}
+		in.Status.Operation = &RunningOperation{ID: "op-1", Kind: remove, State: forestall.Running}
 	}
-	back := func(in *Snapshot) { // to a copy that is kept
+	back := func(in *Snapshot) { // to a quarantined instance
 		process(in)
 		in.Asked.Destination, dest(in).Role, dest(in).Phase = "shop-2", forestall.RoleNone, forestall.Quarantine
 	}
-	baseline := func(in *Snapshot) { // beside a new release, on two hosts
+	baseline := func(in *Snapshot) { // a canary and a baseline, on two hosts
 		process(in)
 		in.Asked.Baseline = true
 		in.Places[0].Nodes, in.Places[0].Used = append(in.Places[0].Nodes, NodeInfo{ID: "east-2", Slots: 4, Alive: true, Connected: true}), 1
@@ -49,11 +50,11 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 	for _, c := range []struct {
 		from, kind forestall.OperationKind
 		change     func(*Snapshot)
-		binds      string // the guard that nobody can override
-		overrides  string // or those that the person overrides
+		binds      string // the blocking guard that cannot be overridden
+		overrides  string // the guards that the operator overrides
 	}{
 		{move, move, func(*Snapshot) {}, "", ""},
-		{drop, move, func(*Snapshot) {}, "", ""}, // nobody must be at risk for a person to move the work
+		{remove, move, func(*Snapshot) {}, "", ""}, // a manual move needs no risk
 		{move, move, running, "operation", ""},
 		{move, move, func(in *Snapshot) { in.Spec.WriterPolicy = forestall.Single }, "writer-policy", ""},
 		{move, move, func(in *Snapshot) { in.Asked.Source = "shop-9" }, "source", ""},
@@ -75,7 +76,7 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 		}, "", "hold (pause of node west-1 by bob: r), storm (storm mode in east)"},
 		{move, move, unit(RelatedGroup{Group: "orders", At: "west"}, RelatedGroup{Group: "web", At: "east", Ways: ways("west", "")}), "", ""},
 		{move, move, unit(RelatedGroup{Group: "orders", At: "east"}, RelatedGroup{Group: "web", At: "west"}), "unit", ""}, // orders goes first
-		{move, move, unit(RelatedGroup{Group: "orders", At: "west"}, RelatedGroup{Group: "web", At: "east"}), "unit", ""}, // web cannot go
+		{move, move, unit(RelatedGroup{Group: "orders", At: "west"}, RelatedGroup{Group: "web", At: "east"}), "unit", ""}, // web has no standby in west
 		{move, move, unit(RelatedGroup{Group: "orders", At: "west"}, RelatedGroup{Group: "web", At: "east", Ways: ways("west", "hold: pause")}), "unit", ""},
 		{move, move, unit(RelatedGroup{Group: "orders", At: "west"}, RelatedGroup{Group: "web", At: "east", Ways: ways("west", ""), Autonomy: forestall.Observe}), "unit", ""},
 		{move, move, unit(RelatedGroup{Group: "orders", At: "west", Moves: "op-1"}, RelatedGroup{Group: "web", At: "west"}), "unit", ""},
@@ -83,40 +84,40 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 			unit(RelatedGroup{Group: "orders", At: "east"}, RelatedGroup{Group: "web", At: "east"})(in)
 			in.Asked.Alone = true
 		}, "", ""},
-		{flee, flee, unit(RelatedGroup{Group: "orders", At: "east"}, RelatedGroup{Group: "web", At: "east"}), "", ""}, // a failure waits for nobody
-		{home, home, func(*Snapshot) {}, "", ""},
-		{move, home, func(*Snapshot) {}, "destination", ""}, // none at home
+		{failover, failover, unit(RelatedGroup{Group: "orders", At: "east"}, RelatedGroup{Group: "web", At: "east"}), "", ""}, // a failover does not wait for related groups
+		{failback, failback, func(*Snapshot) {}, "", ""},
+		{move, failback, func(*Snapshot) {}, "destination", ""}, // no standby at home
 
-		{flee, flee, func(*Snapshot) {}, "", ""},
-		{move, flee, func(*Snapshot) {}, "", ""}, // the source is healthy
-		{move, flee, func(in *Snapshot) { in.Status.Legacy = true }, "source", ""},
-		{flee, move, func(*Snapshot) {}, "source", ""}, // it does not
-		{flee, flee, func(in *Snapshot) { in.Members = in.Members[1:] }, "", ""},
-		{flee, flee, func(in *Snapshot) { source(in).Seen = nil }, "", ""},
-		{again, again, func(in *Snapshot) { source(in).Seen = nil }, "", "still-failing (no recent reports)"},
-		{again, again, func(*Snapshot) {}, "", ""},
-		{move, again, func(*Snapshot) {}, "source", ""},
-		{again, again, func(in *Snapshot) { in.Members = in.Members[1:] }, "source", ""},
+		{failover, failover, func(*Snapshot) {}, "", ""},
+		{move, failover, func(*Snapshot) {}, "", ""}, // the source is healthy
+		{move, failover, func(in *Snapshot) { in.Status.Legacy = true }, "source", ""},
+		{failover, move, func(*Snapshot) {}, "source", ""}, // the source has failed
+		{failover, failover, func(in *Snapshot) { in.Members = in.Members[1:] }, "", ""},
+		{failover, failover, func(in *Snapshot) { source(in).Seen = nil }, "", ""},
+		{restart, restart, func(in *Snapshot) { source(in).Seen = nil }, "", "still-failing (no recent reports)"},
+		{restart, restart, func(*Snapshot) {}, "", ""},
+		{move, restart, func(*Snapshot) {}, "source", ""},
+		{restart, restart, func(in *Snapshot) { in.Members = in.Members[1:] }, "source", ""},
 
 		{drill, drill, func(*Snapshot) {}, "", ""},
 		{move, drill, func(*Snapshot) {}, "", "all-well (score 86)"},
 		{drill, drill, func(in *Snapshot) { in.Members = in.Members[:1] }, "destination", ""},
-		{drop, drop, func(in *Snapshot) { in.Asked.Destination = "shop-2" }, "", ""},
-		{drop, drop, func(*Snapshot) {}, "destination", ""},
-		{drop, drop, func(in *Snapshot) { in.Asked.Destination = "shop-1" }, "destination", ""},
-		{drop, drop, func(in *Snapshot) { in.Asked.Destination = "shop-9" }, "destination", ""},
-		{drop, drop, func(in *Snapshot) { in.Asked.Destination, dest(in).Claim = "shop-2", "op-1" }, "destination", ""},
+		{remove, remove, func(in *Snapshot) { in.Asked.Destination = "shop-2" }, "", ""},
+		{remove, remove, func(*Snapshot) {}, "destination", ""},
+		{remove, remove, func(in *Snapshot) { in.Asked.Destination = "shop-1" }, "destination", ""},
+		{remove, remove, func(in *Snapshot) { in.Asked.Destination = "shop-9" }, "destination", ""},
+		{remove, remove, func(in *Snapshot) { in.Asked.Destination, dest(in).Claim = "shop-2", "op-1" }, "destination", ""},
 
-		{buy, buy, func(*Snapshot) {}, "", ""},
-		{buy, buy, func(in *Snapshot) { in.Asked.Environment = "west" }, "", ""},
-		{buy, buy, func(in *Snapshot) { in.Asked.Environment = "east" }, "", "failure-domain (eu/east)"},
-		{buy, buy, func(in *Snapshot) { in.Asked.Environment = "north" }, "destination-capacity", ""},
-		{buy, buy, func(in *Snapshot) { in.Spec.Standbys = nil }, "environment", ""},
-		{buy, buy, func(in *Snapshot) { in.Places[1].Capacity, in.Places[1].Used = 3, 3 }, "environment-capacity", ""},
-		{buy, buy, func(in *Snapshot) { in.Places[1].Nodes[0].Used = 4 }, "destination-capacity", ""},
-		{buy, buy, func(in *Snapshot) { in.Places[1].Nodes[0].Connected = false }, "destination-capacity", ""},
-		{buy, buy, func(in *Snapshot) { in.Spec.Policy.SpendLimit = 99 }, "", "spend (0.1 per hour)"},
-		{buy, buy, pause("west-1"), "", "hold (pause of node west-1 by bob: r)"},
+		{provision, provision, func(*Snapshot) {}, "", ""},
+		{provision, provision, func(in *Snapshot) { in.Asked.Environment = "west" }, "", ""},
+		{provision, provision, func(in *Snapshot) { in.Asked.Environment = "east" }, "", "failure-domain (eu/east)"},
+		{provision, provision, func(in *Snapshot) { in.Asked.Environment = "north" }, "destination-capacity", ""},
+		{provision, provision, func(in *Snapshot) { in.Spec.Standbys = nil }, "environment", ""},
+		{provision, provision, func(in *Snapshot) { in.Places[1].Capacity, in.Places[1].Used = 3, 3 }, "environment-capacity", ""},
+		{provision, provision, func(in *Snapshot) { in.Places[1].Nodes[0].Used = 4 }, "destination-capacity", ""},
+		{provision, provision, func(in *Snapshot) { in.Places[1].Nodes[0].Connected = false }, "destination-capacity", ""},
+		{provision, provision, func(in *Snapshot) { in.Spec.Policy.SpendLimit = 99 }, "", "spend (0.1 per hour)"},
+		{provision, provision, pause("west-1"), "", "hold (pause of node west-1 by bob: r)"},
 		{move, forestall.Redirect, func(*Snapshot) {}, "", ""},
 		{move, forestall.Redirect, running, "operation", ""},
 		{move, forestall.Rollout, process, "", ""},
@@ -133,7 +134,7 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 		}, "", ""},
 		{move, forestall.Rollout, baseline, "", ""},
 		{move, forestall.Rollout, func(in *Snapshot) { baseline(in); in.Places[0].Nodes[0].Connected = false }, "baseline-capacity", ""},
-		{move, forestall.Rollout, func(in *Snapshot) { baseline(in); in.Places[0].Capacity = 2 }, "baseline-capacity", ""}, // room for the new release alone
+		{move, forestall.Rollout, func(in *Snapshot) { baseline(in); in.Places[0].Capacity = 2 }, "baseline-capacity", ""}, // room for the canary only
 		{move, forestall.Rollout, func(in *Snapshot) { baseline(in); in.Spec.Policy.SpendLimit = 199 }, "", "spend (0.2 per hour)"},
 		{move, forestall.Rollout, back, "", ""},
 		{move, forestall.Rollout, func(in *Snapshot) { back(in); dest(in).Phase = forestall.Steady }, "destination", ""},
@@ -141,19 +142,19 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 		{move, forestall.Rollout, func(in *Snapshot) { back(in); dest(in).Claim = "op-1" }, "destination", ""},
 		{move, forestall.Rollout, func(in *Snapshot) { back(in); in.Asked.Destination = "shop-9" }, "destination", ""},
 	} {
-		in := asks(c.from, c.kind)
+		in := withRequest(c.from, c.kind)
 		c.change(&in)
 		d := Decide(in)
 		binds := ""
 		if g := Binding(d); g != nil {
 			binds = g.Name
 			if g.Value == "" || g.Lifts == "" {
-				t.Errorf("%s: %s does not say what it saw and what would lift it: %+v", c.kind, g.Name, g)
+				t.Errorf("%s: guard %s lacks a value or a remedy: %+v", c.kind, g.Name, g)
 			}
 		}
-		for _, g := range d.Guards { // who is refused must not wait for what would not keep them
+		for _, g := range d.Guards { // a rejected request must show which failing guards are overridable
 			if !g.OK && overridable(g.Name) && !strings.Contains(g.Lifts, "overrid") {
-				t.Errorf("%s: %s is lifted by %q", c.kind, g.Name, g.Lifts)
+				t.Errorf("%s: guard %s has remedy %q", c.kind, g.Name, g.Lifts)
 			}
 		}
 		_, over, _ := strings.Cut(d.Reason, "; overrides ")
@@ -161,23 +162,23 @@ func TestWhatAPersonAsksForIsCheckedByTheSameGuards(t *testing.T) {
 			t.Errorf("%s in the situation of a %s: binds %q, want %q; overrides %q, want %q: %s", c.kind, c.from, binds, c.binds, over, c.overrides, d.Reason)
 		}
 		if strings.Contains(d.Reason, "  ") || strings.Contains(d.Reason, " ,") {
-			t.Errorf("%s in the situation of a %s: something without a name: %s", c.kind, c.from, d.Reason)
+			t.Errorf("%s in the situation of a %s: the reason has an empty name: %s", c.kind, c.from, d.Reason)
 		}
 		if _, same, err := Rerun(d); err != nil || !same {
-			t.Errorf("%s: does not come out again: %v", c.kind, err)
+			t.Errorf("%s: the decision is not reproducible: %v", c.kind, err)
 		}
 	}
 }
 
-func TestARolloutReplacesWhatIsOfAnotherRelease(t *testing.T) {
+func TestRolloutReplacesInstanceOfAnotherRelease(t *testing.T) {
 	for want, artifacts := range map[forestall.ResourceID][3]string{
-		"shop-1": {"1.0", "1.0", "1.0"}, // the worst
+		"shop-1": {"1.0", "1.0", "1.0"}, // has the highest score
 		"shop-5": {"1.1", "1.0", "1.1"},
 		"shop-6": {"1.1", "1.1", "1.0"},
 	} {
-		in := asks(forestall.Switchover, forestall.Rollout)
+		in := withRequest(forestall.Switchover, forestall.Rollout)
 		in.Spec.Driver, in.Spec.Instances, in.Status.Artifact, in.Asked.Artifact = "process", 3, "1.0", "1.1"
-		in.Members = append(in.Members, carrier("shop-5", "east", 20), carrier("shop-6", "east", 20))
+		in.Members = append(in.Members, activeMember("shop-5", "east", 20), activeMember("shop-6", "east", 20))
 		in.Members[0].Artifact, in.Members[2].Artifact, in.Members[3].Artifact = artifacts[0], artifacts[1], artifacts[2]
 		if d := Decide(in); d.Operation != forestall.Rollout || d.Source != want {
 			t.Errorf("%v: replaces %s, not %s: %s", artifacts, d.Source, want, d.Reason)
@@ -185,8 +186,8 @@ func TestARolloutReplacesWhatIsOfAnotherRelease(t *testing.T) {
 	}
 }
 
-func TestWhatAPersonOverridesIsSaidWithNameAndReason(t *testing.T) {
-	in := asks(forestall.Switchover, forestall.Switchover)
+func TestOverrideRecordsOperatorAndReason(t *testing.T) {
+	in := withRequest(forestall.Switchover, forestall.Switchover)
 	in.Holds = []forestall.Hold{{Mode: forestall.Pause, Scope: forestall.ScopeFleet, Actor: "bob", Reason: "release"}}
 	d := Decide(in)
 	i := slices.IndexFunc(d.Guards, func(g forestall.Guard) bool { return g.Name == "hold" })
@@ -202,9 +203,9 @@ func TestWhatAPersonOverridesIsSaidWithNameAndReason(t *testing.T) {
 	}
 }
 
-// TestABaselineGoesToAnotherHostThanTheNewRelease: one that is lost must not take both.
-func TestABaselineGoesToAnotherHostThanTheNewRelease(t *testing.T) {
-	in := asks(forestall.Switchover, forestall.Rollout)
+// The loss of one host must not affect both the canary and the baseline.
+func TestBaselineAndCanaryUseDifferentHosts(t *testing.T) {
+	in := withRequest(forestall.Switchover, forestall.Rollout)
 	in.Spec.Driver, in.Status.Artifact, in.Asked.Baseline = "process", "1.0", true
 	in.Places[0].Nodes = append(in.Places[0].Nodes, NodeInfo{ID: "east-2", Slots: 4, Alive: true, Connected: true})
 	op := StartRequested(Decide(in), *in.Asked, "op-1", fsm.New())
@@ -212,22 +213,22 @@ func TestABaselineGoesToAnotherHostThanTheNewRelease(t *testing.T) {
 		t.Errorf("%s on %s, and %s on %s", op.Destination, op.Node, op.Baseline, op.BaselineNode)
 	}
 	if in.Asked.Baseline = false; StartRequested(Decide(in), *in.Asked, "op-1", fsm.New()).Baseline != "" {
-		t.Error("one that nobody asked for")
+		t.Error("got a baseline that was not requested")
 	}
 }
 
-func TestAPersonTakesTheHealthyNodeBeforeTheHeldOne(t *testing.T) {
-	in := asks(forestall.PreProvision, forestall.PreProvision)
+func TestManualPlacementAvoidsNodeInMaintenance(t *testing.T) {
+	in := withRequest(forestall.PreProvision, forestall.PreProvision)
 	in.Places[1].Nodes = append(in.Places[1].Nodes, NodeInfo{ID: "west-2", Slots: 4, Used: 3, Alive: true, Connected: true})
 	in.Holds = []forestall.Hold{{Mode: forestall.Maintenance, Scope: forestall.ScopeNode, Name: "west-1", Actor: "bob", Reason: "r"}}
-	if d := Decide(in); d.Node != "west-2" || overridden(d.Guards) != "" {
+	if d := Decide(in); d.Node != "west-2" || describeOverrides(d.Guards) != "" {
 		t.Errorf("on %s: %s", d.Node, d.Reason)
 	}
 }
 
-// Whatever the planner may do, a person may ask for, and never past what cannot
-// be done.
-func TestAPersonIsNeverBoundByLessThanCapacityAndClaims(t *testing.T) {
+// An operator may request any operation that the planner would start, but never an impossible
+// one.
+func TestManualRequestIsAllowedWheneverPlannerWouldAct(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		in := anySnapshot(t)
 		own := Decide(in)
@@ -235,11 +236,11 @@ func TestAPersonIsNeverBoundByLessThanCapacityAndClaims(t *testing.T) {
 			forestall.Switchover, forestall.PreProvision, forestall.Failover, forestall.Restart, forestall.Deprovision, forestall.Failback, forestall.Drill, forestall.Redirect,
 		}).Draw(t, "asked")}
 		if in.Asked.Kind == own.Operation && own.Operation == forestall.PreProvision {
-			in.Asked.Environment = own.Environment // a way home is prepared where no rule says
+			in.Asked.Environment = own.Environment // a failback's standby is placed without a standby rule
 		}
 		d := Decide(in)
 		if own.Operation == in.Asked.Kind && own.Operation != forestall.Deprovision && d.Operation == "" {
-			t.Fatalf("the planner would %s, a person may not: %s", own.Reason, d.Reason)
+			t.Fatalf("the planner would %s, but the manual request is rejected: %s", own.Reason, d.Reason)
 		}
 		if d.Operation == "" {
 			return
@@ -261,21 +262,21 @@ func TestAPersonIsNeverBoundByLessThanCapacityAndClaims(t *testing.T) {
 	})
 }
 
-func TestWhomRoutersAvoidGoesFirstAndIsNamed(t *testing.T) {
-	in := asks(forestall.Deprovision, forestall.Switchover)
-	in.Members = append(in.Members, carrier("shop-3", "east", 20))
-	shunned := &in.Members[2]
-	shunned.Seen.Avoided = 990
+func TestInstanceWithReducedWeightIsMovedFirst(t *testing.T) {
+	in := withRequest(forestall.Deprovision, forestall.Switchover)
+	in.Members = append(in.Members, activeMember("shop-3", "east", 20))
+	avoided := &in.Members[2]
+	avoided.Seen.Avoided = 990
 	if d := Decide(in); d.Source != "shop-3" {
-		t.Errorf("a person who names nobody moves %s", d.Source)
+		t.Errorf("a request without a source moves %s", d.Source)
 	}
 	in.Asked, in.Spec.Policy.MinKeep = nil, forestall.Duration(24*time.Hour)
-	const said = "routers reduced the weight of shop-3 by 99 %"
-	if d := Decide(in); d.Operation != "" || !strings.Contains(d.Reason, said) {
+	const reason = "routers reduced the weight of shop-3 by 99 %"
+	if d := Decide(in); d.Operation != "" || !strings.Contains(d.Reason, reason) {
 		t.Errorf("%s: %s", d.Operation, d.Reason)
 	}
-	shunned.PhaseSince = noon.Add(-10 * time.Second)
-	if d := Decide(in); strings.Contains(d.Reason, said) {
-		t.Errorf("it is only new: %s", d.Reason)
+	avoided.PhaseSince = noon.Add(-10 * time.Second)
+	if d := Decide(in); strings.Contains(d.Reason, reason) {
+		t.Errorf("slow start is reported as poor performance: %s", d.Reason)
 	}
 }

@@ -8,23 +8,23 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// database is a group with a single writer that is well, and its standby.
+// database returns a healthy single-writer group with one standby.
 func database() Snapshot {
 	in := base()
 	in.Spec.WriterPolicy = forestall.Single
-	in.Members[0] = carrier("shop-1", "east", 20)
+	in.Members[0] = activeMember("shop-1", "east", 20)
 	in.Members[0].Role, in.Members[0].Fenceable = forestall.RoleWriter, "its guardian"
 	return in
 }
 
-func TestWhatCouldFollowTheWriterDoes(t *testing.T) {
+func TestRejoinCandidateSelection(t *testing.T) {
 	before := func() Member {
-		m := spare("shop-0", "east")
+		m := standbyMember("shop-0", "east")
 		m.Role, m.Phase, m.Health, m.Seen.Running, m.Seen.Ready = forestall.RoleNone, forestall.Quarantine, forestall.HealthFailed, "no", false
 		return m
 	}
 	lost := func() Member {
-		m := spare("shop-2", "west")
+		m := standbyMember("shop-2", "west")
 		m.Phase, m.Seen.Ready = forestall.Provisioning, false
 		return m
 	}
@@ -33,18 +33,18 @@ func TestWhatCouldFollowTheWriterDoes(t *testing.T) {
 		change  func(*Snapshot)
 		want    forestall.ResourceID
 	}{
-		"the writer before, where nobody stands by": {[]Member{before()}, nil, "shop-0"},
-		"not beside a standby":                      {[]Member{before(), spare("shop-2", "west")}, nil, ""},
-		"a standby that lost its source":            {[]Member{lost()}, nil, "shop-2"},
-		"that first":                                {[]Member{before(), lost()}, nil, "shop-2"},
-		"not while its host is away":                {[]Member{before()}, func(in *Snapshot) { in.Places[0].Nodes[0].Connected = false }, ""},
-		"not while the writer is not seen to work":  {[]Member{before()}, func(in *Snapshot) { in.Members[0].Seen.At = noon.Add(-time.Minute) }, ""},
-		"not what an operation has":                 {[]Member{lost()}, func(in *Snapshot) { in.Members[1].Claim = "op-1" }, ""},
-		"not for ever": {[]Member{before()}, func(in *Snapshot) {
+		"former primary, no standby":            {[]Member{before()}, nil, "shop-0"},
+		"former primary, enough standbys":       {[]Member{before(), standbyMember("shop-2", "west")}, nil, ""},
+		"unready standby":                       {[]Member{lost()}, nil, "shop-2"},
+		"unready standby before former primary": {[]Member{before(), lost()}, nil, "shop-2"},
+		"host is disconnected":                  {[]Member{before()}, func(in *Snapshot) { in.Places[0].Nodes[0].Connected = false }, ""},
+		"primary is not reporting":              {[]Member{before()}, func(in *Snapshot) { in.Members[0].Seen.At = noon.Add(-time.Minute) }, ""},
+		"claimed by an operation":               {[]Member{lost()}, func(in *Snapshot) { in.Members[1].Claim = "op-1" }, ""},
+		"three failed attempts": {[]Member{before()}, func(in *Snapshot) {
 			in.Attempts = []Attempt{{Kind: forestall.PreProvision, Failures: 3, EndedAt: noon}}
 		}, ""},
-		"many writers have nobody to follow":           {[]Member{lost()}, func(in *Snapshot) { in.Spec.WriterPolicy = forestall.Multi }, ""},
-		"nobody is asked, unless the group is watched": {[]Member{before()}, func(in *Snapshot) { in.Spec.Policy.Autonomy = forestall.Recommend }, "shop-0"},
+		"multi-writer group":                   {[]Member{lost()}, func(in *Snapshot) { in.Spec.WriterPolicy = forestall.Multi }, ""},
+		"no approval under autonomy recommend": {[]Member{before()}, func(in *Snapshot) { in.Spec.Policy.Autonomy = forestall.Recommend }, "shop-0"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := database()
@@ -60,7 +60,7 @@ func TestWhatCouldFollowTheWriterDoes(t *testing.T) {
 	}
 }
 
-func TestAStandbyThatLostItsWriterIsReadyForItsFailoverAndForNothingElse(t *testing.T) {
+func TestStandbyOfFailedPrimaryIsReadyOnlyForFailover(t *testing.T) {
 	in := database()
 	in.Spec.Policy.OnFailure.Action = "move"
 	in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Restarts = forestall.HealthFailed, "no", 9
@@ -70,7 +70,7 @@ func TestAStandbyThatLostItsWriterIsReadyForItsFailoverAndForNothingElse(t *test
 	}
 	in.Spec.Policy.OnControlLoss = forestall.KeepWriting
 	if d := Decide(in); d.Operation != forestall.Failover {
-		t.Errorf("its agent says that it is gone, and decided is %s: %s", d.Operation, d.Reason)
+		t.Errorf("the agent reports that the primary exited, but decided %s: %s", d.Operation, d.Reason)
 	}
 	in.Members[0].Seen.Running, in.Members[0].Seen.FailingFrom, in.Members[0].Seen.PassingFrom = "unknown", []forestall.NodeID{"west-1", "west-2"}, nil
 	if d := Decide(in); d.Operation != forestall.Failover {
@@ -78,7 +78,7 @@ func TestAStandbyThatLostItsWriterIsReadyForItsFailoverAndForNothingElse(t *test
 	}
 	in.Members[0].Seen.Silent = true
 	if d := Decide(in); d.Operation != "" || !strings.Contains(d.Reason, "keep_writing") {
-		t.Errorf("it may write on without servers, and decided is %s: %s", d.Operation, d.Reason)
+		t.Errorf("the primary may still be writing, but decided %s: %s", d.Operation, d.Reason)
 	}
 	in.Members[0].Seen.Running, in.Members[0].Seen.Silent = "no", false
 	in.Members[1].Seen.Running = "unknown"
@@ -86,37 +86,37 @@ func TestAStandbyThatLostItsWriterIsReadyForItsFailoverAndForNothingElse(t *test
 	if d := Decide(in); d.Operation != "" || !strings.Contains(d.Reason, "destination-ready") {
 		t.Errorf("decided %s: %s", d.Operation, d.Reason)
 	}
-	k := look(in)
+	k := newSituation(in)
 	in.Members[1].Seen.Running = "yes"
-	if g := ready(k, proposal{kind: forestall.Switchover, source: &in.Members[0], dest: &in.Members[1]}); g.OK {
+	if g := destinationReady(k, proposal{kind: forestall.Switchover, source: &in.Members[0], dest: &in.Members[1]}); g.OK {
 		t.Errorf("a planned move is not vetoed: %s", g.Value)
 	}
 }
 
-// synchronous is a database whose commits wait for a standby.
+// synchronous returns a database whose commits wait for a standby.
 func synchronous(policy string) Snapshot {
 	in := database()
 	in.Spec.Driver, in.Spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1, SyncPolicy: policy}
 	return in
 }
 
-func TestAFailoverByItselfLosesNoAcknowledgedWrite(t *testing.T) {
+func TestAutomaticFailoverLosesNoAcknowledgedWrite(t *testing.T) {
 	held := forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2"}}
 	for name, c := range map[string]struct {
 		change func(*Snapshot)
 		want   bool
 	}{
-		"its standby has each": {func(in *Snapshot) { in.Status.Held = held }, true},
-		"its standby has each, and was not seen ready since": {func(in *Snapshot) {
+		"standby has all commits": {func(in *Snapshot) { in.Status.Held = held }, true},
+		"standby has all commits but is stale": {func(in *Snapshot) {
 			in.Status.Held, in.Members[1].StaleSince = held, noon.Add(-time.Second)
 		}, true},
-		"nobody is known to": {func(*Snapshot) {}, false},
-		"one of two is there": {func(in *Snapshot) {
+		"no confirmed standby": {func(*Snapshot) {}, false},
+		"one of two sync standbys is available": {func(in *Snapshot) {
 			in.Status.Held = forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2", "shop-3"}}
 		}, false},
-		"nothing is waited for":         {func(in *Snapshot) { in.Spec.Postgres.Sync = 0 }, false},
-		"and the file accepts that":     {func(in *Snapshot) { in.Spec.Postgres.Sync = 0; in.Spec.Policy.AutonomyFor = auto }, true},
-		"a person accepts it each time": {func(in *Snapshot) { in.Spec.Postgres.Sync = 0; in.Spec.Policy.Autonomy = forestall.Approve }, true},
+		"asynchronous": {func(in *Snapshot) { in.Spec.Postgres.Sync = 0 }, false},
+		"asynchronous, loss accepted in the spec": {func(in *Snapshot) { in.Spec.Postgres.Sync = 0; in.Spec.Policy.AutonomyFor = auto }, true},
+		"asynchronous, with approval":             {func(in *Snapshot) { in.Spec.Postgres.Sync = 0; in.Spec.Policy.Autonomy = forestall.Approve }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := synchronous(forestall.StrictSync)
@@ -124,7 +124,7 @@ func TestAFailoverByItselfLosesNoAcknowledgedWrite(t *testing.T) {
 			in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Restarts = forestall.HealthFailed, "no", 9
 			c.change(&in)
 			want := forestall.Failover
-			if !c.want { // its host works, and has what it acknowledged
+			if !c.want { // its host is up and has all acknowledged writes
 				want = forestall.Restart
 			}
 			if d := Decide(in); d.Operation != want {
@@ -143,7 +143,7 @@ func TestAFailoverByItselfLosesNoAcknowledgedWrite(t *testing.T) {
 	}
 }
 
-func TestAStandbyThatLostItsWriterLongAgoDoesNotTakeItsPlaceWhileItCanBeStarted(t *testing.T) {
+func TestRestartIsPreferredToLaggingStandby(t *testing.T) {
 	for behind, want := range map[time.Duration]forestall.OperationKind{time.Second: forestall.Failover, 20 * time.Second: forestall.Restart} {
 		in := synchronous("")
 		in.Spec.Postgres.Sync, in.Spec.Policy.AutonomyFor, in.Spec.Policy.OnFailure.Action = 0, auto, "move"
@@ -156,13 +156,13 @@ func TestAStandbyThatLostItsWriterLongAgoDoesNotTakeItsPlaceWhileItCanBeStarted(
 	}
 }
 
-func TestAStandbyThatFollowedOnlyTheWriterBeforeDoesNotTakeItsPlace(t *testing.T) {
+func TestStandbyOfFormerPrimaryIsNotPromotedAutomatically(t *testing.T) {
 	for stale, want := range map[time.Time]forestall.OperationKind{{}: forestall.Failover, noon.Add(-2 * time.Second): ""} {
 		in := database()
 		in.Spec.Policy.AutonomyFor = auto
 		m := &in.Members[0]
 		m.Health, m.HealthSince, m.Seen.Running, m.Seen.PassingFrom = forestall.HealthFailed, noon, "no", nil
-		in.Places[0].Nodes[0].Connected = false // nobody can start it there
+		in.Places[0].Nodes[0].Connected = false // prevents a restart in place
 		in.Members[1].StaleSince = stale
 		d := Decide(in)
 		if d.Operation != want || want == "" && firstVeto(d) != "destination-ready" {
@@ -175,7 +175,7 @@ func TestAStandbyThatFollowedOnlyTheWriterBeforeDoesNotTakeItsPlace(t *testing.T
 	}
 }
 
-func TestWhatNobodyCanReplaceIsStartedAgainLessAndLessOften(t *testing.T) {
+func TestIrreplaceablePrimaryRestartsWithBackOff(t *testing.T) {
 	in := synchronous(forestall.StrictSync)
 	in.Spec.Policy.OnFailure.Action = "move"
 	in.Members[0].Health, in.Members[0].Seen.Running, in.Members[0].Restarts = forestall.HealthFailed, "no", 3
@@ -191,7 +191,7 @@ func TestWhatNobodyCanReplaceIsStartedAgainLessAndLessOften(t *testing.T) {
 
 var auto = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
 
-func TestNoWriterIsMadeThatWouldAcknowledgeNothing(t *testing.T) {
+func TestSwitchoverRequiresSyncStandbyForNewPrimary(t *testing.T) {
 	ask := func(in Snapshot, hold bool) forestall.Decision {
 		in.Asked = &Request{By: "ada", Reason: "a new kernel", Kind: forestall.Switchover}
 		if hold {
@@ -199,7 +199,7 @@ func TestNoWriterIsMadeThatWouldAcknowledgeNothing(t *testing.T) {
 		}
 		return Decide(in)
 	}
-	if d := ask(synchronous(forestall.StrictSync), false); d.Operation != forestall.Switchover { // the writer before follows
+	if d := ask(synchronous(forestall.StrictSync), false); d.Operation != forestall.Switchover { // the former primary becomes the standby
 		t.Errorf("decided %q: %s", d.Operation, d.Reason)
 	}
 	if d := ask(synchronous(forestall.StrictSync), true); d.Operation != "" || firstVeto(d) != "synchrony" {
@@ -210,12 +210,12 @@ func TestNoWriterIsMadeThatWouldAcknowledgeNothing(t *testing.T) {
 	}
 }
 
-func TestAWriterThatSomebodyElseStartedFailedAndIsStartedAnew(t *testing.T) {
+func TestExternallyStartedPrimaryIsFailedAndRestarted(t *testing.T) {
 	in := database()
 	m := &in.Members[0]
 	m.PhaseSince, m.HealthSince = noon.Add(-time.Minute), noon.Add(-time.Minute)
-	m.Seen.ReadOnly, m.Seen.Ready, m.Seen.PassingFrom = true, false, nil // of one that receives nothing a probe says nothing
-	p := patient{Resource: m.Resource, policy: in.Spec.Policy, score: m.Score, seen: m.Seen, now: noon}
+	m.Seen.ReadOnly, m.Seen.Ready, m.Seen.PassingFrom = true, false, nil // no probe result for a standby that is not receiving WAL
+	p := assessment{Resource: m.Resource, policy: in.Spec.Policy, score: m.Score, seen: m.Seen, now: noon}
 	if c, ok := p.assess(); !ok || c.Health != forestall.HealthFailed {
 		t.Errorf("it is %q by %s: %s", c.Health, c.Trigger, c.Reason)
 	}
@@ -226,29 +226,29 @@ func TestAWriterThatSomebodyElseStartedFailedAndIsStartedAnew(t *testing.T) {
 	m.Health = forestall.HealthFailed
 	p.Resource = m.Resource
 	if c, ok := p.assess(); ok {
-		t.Errorf("it fails still, and is %q: %s", c.Health, c.Reason)
+		t.Errorf("still read-only, but became %q: %s", c.Health, c.Reason)
 	}
 	p.HealthSince, p.seen.At = noon.Add(-p.policy.OnFailure.Grace.D()), noon.Add(-500*time.Millisecond)
 	if c, ok := p.assess(); ok {
-		t.Errorf("the grace is over, nothing was mended, and it is %q: %s", c.Health, c.Reason)
+		t.Errorf("still read-only after the grace, but became %q: %s", c.Health, c.Reason)
 	}
 	if d := Decide(in); d.Operation != forestall.Restart {
 		t.Errorf("decided %q: %s", d.Operation, d.Reason)
 	}
 }
 
-// TestNobodyStandsByOnTheWritersHost: it would fail with it.
-func TestNobodyStandsByOnTheWritersHost(t *testing.T) {
+// A standby on the primary's host would fail together with it.
+func TestStandbyIsNotPlacedOnPrimaryHost(t *testing.T) {
 	in := database()
 	home := &in.Places[0]
 	home.Nodes = home.Nodes[:1]
 	home.Nodes[0].ID = in.Members[0].Node
-	if p := look(in).placeHome(); p.node != "" {
+	if p := newSituation(in).placeHome(); p.node != "" {
 		t.Errorf("beside the writer on %s", p.node)
 	}
 	home.Nodes = append(home.Nodes, home.Nodes[0])
 	home.Nodes[1].ID = "another"
-	if p := look(in).placeHome(); p.node != "another" {
+	if p := newSituation(in).placeHome(); p.node != "another" {
 		t.Errorf("on %q", p.node)
 	}
 }

@@ -36,7 +36,7 @@ func StartRequested(d forestall.Decision, a Request, id forestall.OperationID, s
 	op := Start(d, id, s)
 	op.RequestedBy, op.Reason, op.Alone = a.By, a.Reason, a.Alone && s.Units()[d.Group] != nil
 	if op.BaselineNode = d.BaselineNode; d.BaselineNode != "" {
-		op.Baseline = d.Destination + "-base" // unused, as the destination's is
+		op.Baseline = d.Destination + "-base" // unused, because the destination's ID is unused
 	}
 	if op.Kind == forestall.Failover && s.Has(fsm.Availability) {
 		op.Manual = &forestall.ManualFailover{AcceptDataLoss: a.AcceptDataLoss, Target: a.Destination, PoweredOff: a.PoweredOff}
@@ -44,7 +44,7 @@ func StartRequested(d forestall.Decision, a Request, id forestall.OperationID, s
 	if a.AcceptDataLoss {
 		op.Reason += "; data loss accepted"
 	}
-	if o := overridden(d.Guards); o != "" {
+	if o := describeOverrides(d.Guards); o != "" {
 		op.Reason += "; " + o
 	}
 	return op
@@ -61,22 +61,22 @@ func Binding(d forestall.Decision) *forestall.Guard {
 	return nil
 }
 
-// override marks the guards that do not hold with who overrode them, and adds
-// them to why.
-func (k *situation) override(why string, all []forestall.Guard) string {
+// markOverridden records on each failing guard which operator overrode it, and appends the
+// list of those guards to why.
+func (k *situation) markOverridden(why string, all []forestall.Guard) string {
 	for i := range all {
 		if !all[i].OK {
 			all[i].Lifts = fmt.Sprintf("overridden by %s: %s", k.in.Asked.By, k.in.Asked.Reason)
 		}
 	}
-	if o := overridden(all); o != "" {
+	if o := describeOverrides(all); o != "" {
 		why += "; " + o
 	}
 	return why
 }
 
-// overridden says which guards do not hold and were overridden, in words.
-func overridden(all []forestall.Guard) string {
+// describeOverrides lists the failing guards that an operator can override, or returns "".
+func describeOverrides(all []forestall.Guard) string {
 	var parts []string
 	for _, g := range all {
 		if !g.OK && overridable(g.Name) {
@@ -89,8 +89,8 @@ func overridden(all []forestall.Guard) string {
 	return "overrides " + strings.Join(parts, ", ")
 }
 
-// overridable guards hold automation back, or warn; a person may know better.
-// The others say that it cannot be done.
+// overridable reports whether an operator may override a guard. Such guards only restrain
+// automation or give a warning. The other guards mean that the operation is impossible.
 func overridable(name string) bool {
 	switch name {
 	case "cool-down", "hold", "storm", "destination-ready", "destination-hold-down", "destination-minimum", "failure-domain", "spend", "all-well", "still-failing":
@@ -99,36 +99,36 @@ func overridable(name string) bool {
 	return false
 }
 
-// askedGuards are those of the planner's own operation, without the ones that
-// only say whether to act unasked.
-func (k *situation) askedGuards(p proposal) []check {
+// requestGuards returns the guards of a manual operation. They are those of the automatic
+// operation, minus the guards that only decide whether to act automatically.
+func (k *situation) requestGuards(p proposal) []check {
 	switch p.kind {
 	case forestall.Switchover, forestall.Failback:
-		return []check{operation, writers, carrierThere, standbyThere, waited, coolDown, hold, storm, ready, room, rested, minimum}
+		return []check{operation, writerPolicy, sourceValid, standbyValid, syncStandbysRemain, coolDown, hold, storm, destinationReady, destinationCapacity, destinationHoldDown, destinationMinimum}
 	case forestall.Failover:
-		return []check{operation, carrierThere, promotable, room, fenceable, lossless, hold, ready}
+		return []check{operation, sourceValid, promotable, destinationCapacity, fenceable, lossless, hold, destinationReady}
 	case forestall.Restart:
-		return []check{operation, carrierThere, keepsStandbyData, stillFailing, hold}
+		return []check{operation, sourceValid, keepsStandbyData, stillFailing, hold}
 	case forestall.RollingRestart:
 		return []check{operation, allRunning, hold}
 	case forestall.Remedy:
-		return []check{operation, commandThere, hold}
+		return []check{operation, commandValid, hold}
 	case forestall.Drill:
-		return []check{operation, standbyThere, hold, allWell, ready, room, rested}
+		return []check{operation, standbyValid, hold, allHealthy, destinationReady, destinationCapacity, destinationHoldDown}
 	case forestall.Deprovision:
-		return []check{operation, spareThere, hold}
+		return []check{operation, removalTargetValid, hold}
 	case forestall.PreProvision, forestall.Rollout:
-		all := []check{operation, placeThere, hold}
+		all := []check{operation, environmentChosen, hold}
 		if k.in.Asked.Destination != "" {
-			all[1] = keptThere
+			all[1] = rollbackTargetValid
 		}
-		if k.asksRejoin() {
+		if k.requestsRejoin() {
 			all[1] = rejoinable
 		}
 		if p.kind == forestall.Rollout {
-			all = append([]check{replaceable, carrierThere, another, coolDown, storm}, all...)
+			all = append([]check{rolloutSupported, sourceValid, releaseDiffers, coolDown, storm}, all...)
 		}
-		for _, at := range []*placement{p.place, p.beside} {
+		for _, at := range []*placement{p.place, p.baseline} {
 			if at == nil {
 				continue
 			}
@@ -141,8 +141,9 @@ func (k *situation) askedGuards(p proposal) []check {
 	return []check{operation, hold}
 }
 
-// asked is what the person wants, with the gaps filled as the planner would.
-func (k *situation) asked() proposal {
+// requestedProposal turns the operator's request into a proposal. Omitted fields get the
+// values that the planner would choose.
+func (k *situation) requestedProposal() proposal {
 	a := k.in.Asked
 	p := proposal{act: true, kind: a.Kind, why: "requested by " + a.By + ": " + a.Reason}
 	find := func(id forestall.ResourceID, otherwise *Member) *Member {
@@ -158,54 +159,54 @@ func (k *situation) asked() proposal {
 	}
 	switch a.Kind {
 	case forestall.Switchover, forestall.Migrate:
-		p.source = find(a.Source, k.worst(false))
-		p.dest = find(a.Destination, k.best(forestall.Switchover, p.source))
+		p.source = find(a.Source, k.worstActive(false))
+		p.dest = find(a.Destination, k.bestStandby(forestall.Switchover, p.source))
 	case forestall.Failback:
-		p.source = find(a.Source, k.astray())
-		p.dest = find(a.Destination, k.best(forestall.Failback, p.source, k.in.Spec.Home))
+		p.source = find(a.Source, k.failbackSource())
+		p.dest = find(a.Destination, k.bestStandby(forestall.Failback, p.source, k.in.Spec.Home))
 	case forestall.Failover:
 		p.source = find(a.Source, k.source)
 		p.dest = find(a.Destination, k.failoverTarget(p))
 	case forestall.Restart:
-		p.source = find(a.Source, k.worst(true))
+		p.source = find(a.Source, k.worstActive(true))
 	case forestall.RollingRestart:
 		p.source, p.dest = find(a.Source, nil), find(a.Destination, nil)
 	case forestall.Remedy:
-		p = k.askedCommand(p, find(a.Source, k.worst(false)))
+		p = k.requestedCommand(p, find(a.Source, k.worstActive(false)))
 	case forestall.Drill:
-		p.dest = find(a.Destination, k.best(forestall.Drill, nil))
+		p.dest = find(a.Destination, k.bestStandby(forestall.Drill, nil))
 	case forestall.Deprovision:
 		p.dest = find(a.Destination, nil)
 	case forestall.PreProvision:
-		if k.fixed() {
-			next := k.enlist()
+		if k.fixedMembers() {
+			next := k.adoptMember()
 			p.dest, p.place = next.dest, next.place
 			break
 		}
-		if k.asksRejoin() {
+		if k.requestsRejoin() {
 			p.source, p.dest = k.source, find(a.Destination, nil)
 			break
 		}
-		p.source, p.place = k.donor(), k.placeAsked(a.Environment)
+		p.source, p.place = k.copySource(), k.placeRequested(a.Environment)
 	case forestall.Rollout:
-		p.source, p.dest = find(a.Source, k.replaced(a.Artifact)), find(a.Destination, nil)
-		if p.source != nil && a.Destination == "" { // beside what it is compared with, unless they say otherwise
-			p.place = k.try(cmp.Or(a.Environment, p.source.Environment), forestall.Hot)
+		p.source, p.dest = find(a.Source, k.rolloutSource(a.Artifact)), find(a.Destination, nil)
+		if p.source != nil && a.Destination == "" { // by default, in the environment of the instance that it is compared with
+			p.place = k.placeIn(cmp.Or(a.Environment, p.source.Environment), forestall.Hot)
 			if a.Baseline {
-				p.beside = k.beside(p.place)
+				p.baseline = k.placeBaseline(p.place)
 			}
 		}
 	}
 	return p
 }
 
-// placeAsked is where a standby goes that a person wants: where they say, else
-// where the rules say, else, for the group's first resource, at home.
-func (k *situation) placeAsked(env forestall.EnvironmentID) *placement {
+// placeRequested places a standby that an operator requested: in env if it is set, otherwise
+// according to the standby rules. A group's first resource goes to its home environment.
+func (k *situation) placeRequested(env forestall.EnvironmentID) *placement {
 	var rules []forestall.StandbyRule
 	tier := forestall.Hot
 	for _, r := range k.in.Spec.Standbys {
-		if k.kind(r) {
+		if k.matchesKind(r) {
 			rules = append(rules, r)
 		}
 		if r.Environment == env {
@@ -220,17 +221,17 @@ func (k *situation) placeAsked(env forestall.EnvironmentID) *placement {
 	case env == "":
 		return k.placeBy(rules, false)
 	}
-	p := k.try(env, tier)
+	p := k.placeIn(env, tier)
 	p.checks = append(p.checks, k.otherDomain(env), k.spend(p.hourly))
 	return p
 }
 
-// beside is where a copy goes that the one of p is compared with: in the same environment,
-// on another host, since one that is lost must not take both with it.
-func (k *situation) beside(p *placement) *placement {
+// placeBaseline places the baseline instance that the canary at p is compared with. It uses
+// another host in the same environment, so that the loss of one host does not affect both.
+func (k *situation) placeBaseline(p *placement) *placement {
 	after := *k
 	after.in.Places = slices.Clone(k.in.Places)
-	if e := after.place(p.env); e != nil {
+	if e := after.environment(p.env); e != nil {
 		e.Used, e.Nodes = e.Used+1, slices.Clone(e.Nodes)
 		for i, n := range e.Nodes {
 			if n.ID == p.node {
@@ -238,7 +239,7 @@ func (k *situation) beside(p *placement) *placement {
 			}
 		}
 	}
-	b := after.try(p.env, forestall.Hot)
+	b := after.placeIn(p.env, forestall.Hot)
 	for i := range b.checks {
 		b.checks[i].Name = "baseline-capacity"
 		b.checks[i].Lifts += "; or omit --baseline"
@@ -247,33 +248,35 @@ func (k *situation) beside(p *placement) *placement {
 	return b
 }
 
-// worst is the carrier most in trouble among those that have failed, or have not.
-func (k *situation) worst(failed bool) *Member {
+// worstActive returns the active instance with the highest severity, among either the failed
+// instances or the others.
+func (k *situation) worstActive(failed bool) *Member {
 	var pick *Member
-	for _, m := range k.carry {
-		if (m.Health == forestall.HealthFailed) == failed && (pick == nil || k.trouble(m) > k.trouble(pick)) {
+	for _, m := range k.active {
+		if (m.Health == forestall.HealthFailed) == failed && (pick == nil || k.severity(m) > k.severity(pick)) {
 			pick = m
 		}
 	}
 	return pick
 }
 
-// replaced is the carrier whose work release artifact gets: the worst of those that are
-// of another, if any is.
-func (k *situation) replaced(artifact string) *Member {
-	pick := k.worst(false)
-	for _, m := range k.carry {
-		if m.Health != forestall.HealthFailed && m.Artifact != artifact && (pick.Artifact == artifact || k.trouble(m) > k.trouble(pick)) {
+// rolloutSource returns the active instance that a rollout of artifact replaces: the one with
+// the highest severity, preferring those that run another release.
+func (k *situation) rolloutSource(artifact string) *Member {
+	pick := k.worstActive(false)
+	for _, m := range k.active {
+		if m.Health != forestall.HealthFailed && m.Artifact != artifact && (pick.Artifact == artifact || k.severity(m) > k.severity(pick)) {
 			pick = m
 		}
 	}
 	return pick
 }
 
-// astray is a carrier that is not at home; the source where there is none.
-func (k *situation) astray() *Member {
-	src := k.worst(false)
-	for _, m := range k.carry {
+// failbackSource returns a working active instance outside the home environment. If there is
+// none, it returns the working instance with the highest severity.
+func (k *situation) failbackSource() *Member {
+	src := k.worstActive(false)
+	for _, m := range k.active {
 		if !k.atHome(m) && m.Health != forestall.HealthFailed {
 			src = m
 		}
@@ -281,7 +284,7 @@ func (k *situation) astray() *Member {
 	return src
 }
 
-func carrierThere(k *situation, p proposal) forestall.Guard {
+func sourceValid(k *situation, p proposal) forestall.Guard {
 	m, wantFailed := p.source, p.kind == forestall.Failover || p.kind == forestall.Restart
 	limit, lifts := "an active instance that has not failed", "use forestall group failover to replace a failed instance"
 	if wantFailed {
@@ -290,7 +293,7 @@ func carrierThere(k *situation, p proposal) forestall.Guard {
 	switch {
 	case m != nil && k.manual(p):
 		return guard("source", m.IsActive() || k.interrupted() != nil, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), "an active instance", "omit --from")
-	case m == nil && len(k.carry) == 0:
+	case m == nil && len(k.active) == 0:
 		return guard("source", p.kind == forestall.Failover, "the group has no active instance", limit, "promote a standby with forestall group failover")
 	case m == nil && k.in.Asked.Source != "":
 		return guard("source", false, string(k.in.Asked.Source)+" is not a resource of this group", limit, "specify one of the group's resources")
@@ -300,28 +303,30 @@ func carrierThere(k *situation, p proposal) forestall.Guard {
 	return guard("source", m.IsActive() && (m.Health == forestall.HealthFailed) == wantFailed, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, lifts)
 }
 
-// replaceable: two releases at a time can only serve where many may write.
-func replaceable(k *situation, _ proposal) forestall.Guard {
+// rolloutSupported requires a multi-writer group, because two releases serve at the same time
+// during a rollout.
+func rolloutSupported(k *situation, _ proposal) forestall.Guard {
 	s := k.in.Spec
 	return guard("writer-policy", s.WriterPolicy == forestall.Multi && s.Capabilities().Rollouts, fmt.Sprintf("%s, driver %s", s.WriterPolicy, s.Driver), "writer_policy multi and driver process",
 		"rollouts do not support this group; follow the software's own upgrade procedure")
 }
 
-// another: the release that is to come is not that of the copy that it replaces.
-func another(k *situation, p proposal) forestall.Guard {
+// releaseDiffers checks that the new release is not the one that the replaced instance runs.
+func releaseDiffers(k *situation, p proposal) forestall.Guard {
 	m, asked := p.source, k.in.Asked.Artifact
 	limit := "a release other than " + cmp.Or(asked, "the current one")
 	switch {
 	case k.in.Status.Artifact == "":
 		return guard("release", false, "the group spec has no process.artifact", limit, "use ${artifact} in process.command, set process.artifact, and apply the spec")
-	case m == nil || asked == "" || m.Artifact != asked: // a kept copy is named, not its release
+	case m == nil || asked == "" || m.Artifact != asked: // a rollback names a quarantined instance instead of a release
 		return guard("release", true, k.in.Status.Artifact, limit, "")
 	}
 	return guard("release", false, fmt.Sprintf("%s already runs this release", m.Resource.ID), limit, "specify a different release; to move this one to another host, run forestall group switchover "+string(k.in.Spec.ID))
 }
 
-// keptThere: the way back to the release before is open while its copy is kept and works.
-func keptThere(k *situation, p proposal) forestall.Guard {
+// rollbackTargetValid checks that the instance of the previous release is still in quarantine
+// and healthy.
+func rollbackTargetValid(k *situation, p proposal) forestall.Guard {
 	m, limit, lifts := p.dest, "a healthy instance in quarantine", "start a new rollout of that release"
 	switch {
 	case m == nil:
@@ -332,7 +337,7 @@ func keptThere(k *situation, p proposal) forestall.Guard {
 	return guard("destination", m.Phase == forestall.Quarantine && m.Health == forestall.Healthy, fmt.Sprintf("%s is %s/%s", m.Resource.ID, m.Phase, m.Health), limit, lifts)
 }
 
-func standbyThere(k *situation, p proposal) forestall.Guard {
+func standbyValid(k *situation, p proposal) forestall.Guard {
 	m, limit := p.dest, "a working standby that no other operation is using"
 	lifts := "forestall group standby add " + string(k.in.Spec.ID)
 	if p.kind == forestall.Failback {
@@ -343,7 +348,7 @@ func standbyThere(k *situation, p proposal) forestall.Guard {
 		return guard("destination", false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, "specify one of the group's resources")
 	case m == nil:
 		return guard("destination", false, "there is no standby", limit, lifts)
-	case m.Claim != "" && !k.released(m, p):
+	case m.Claim != "" && !k.claimYields(m, p):
 		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
 	}
 	ok := m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Health != forestall.HealthFailed
@@ -353,7 +358,7 @@ func standbyThere(k *situation, p proposal) forestall.Guard {
 	return guard("destination", ok, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, lifts)
 }
 
-func spareThere(k *situation, p proposal) forestall.Guard {
+func removalTargetValid(k *situation, p proposal) forestall.Guard {
 	m, limit := p.dest, "a resource that is not active"
 	switch {
 	case k.in.Asked.Destination == "":
@@ -366,7 +371,7 @@ func spareThere(k *situation, p proposal) forestall.Guard {
 	return guard("destination", !m.IsActive() && m.Phase != forestall.Activating, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, "first run forestall group switchover "+string(k.in.Spec.ID))
 }
 
-func placeThere(_ *situation, p proposal) forestall.Guard {
+func environmentChosen(_ *situation, p proposal) forestall.Guard {
 	if p.place == nil && p.dest == nil {
 		return guard("environment", false, "the group spec has no standby rule", "an environment", "pass --environment")
 	}

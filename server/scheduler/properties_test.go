@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// anyTime is now, or a while before or after it, or nothing.
+// anyTime draws the current time, an earlier or later time, or the zero time.
 func anyTime(t *rapid.T, name string) time.Time {
 	s := rapid.SampledFrom([]int{0, -1, -4, -5, -6, -61, -3700, 1, 2, 3, 600, 1 << 30, 1 << 40}).Draw(t, name)
 	if s == 1<<40 {
@@ -23,8 +23,7 @@ func anyTime(t *rapid.T, name string) time.Time {
 	return noon.Add(time.Duration(s) * time.Second)
 }
 
-// anySnapshot is one of the situations in which something is done, with a few
-// things changed at random.
+// anySnapshot draws one of the snapshots in situations and applies a few random changes.
 func anySnapshot(t *rapid.T) Snapshot {
 	kinds := []forestall.OperationKind{forestall.Switchover, forestall.PreProvision, forestall.Failover, forestall.Restart, forestall.Deprovision, forestall.Failback, forestall.Drill}
 	in := situations[rapid.SampledFrom(kinds).Draw(t, "situation")]()
@@ -74,7 +73,7 @@ func anySnapshot(t *rapid.T) Snapshot {
 		case 14:
 			m.Claim = "op-1"
 		case 15:
-			in.Members = append(in.Members, spare(forestall.ResourceID(fmt.Sprintf("shop-%d", 10+len(in.Members))), rapid.SampledFrom([]forestall.EnvironmentID{"east", "west"}).Draw(t, "where")))
+			in.Members = append(in.Members, standbyMember(forestall.ResourceID(fmt.Sprintf("shop-%d", 10+len(in.Members))), rapid.SampledFrom([]forestall.EnvironmentID{"east", "west"}).Draw(t, "where")))
 		case 16:
 			in.Status.CoolDownUntil = anyTime(t, "cool-down")
 		}
@@ -134,7 +133,7 @@ func TestNeverMovesToAStandbyThatIsNotReady(t *testing.T) {
 	})
 }
 
-func TestWithoutEvidenceNothingIsDone(t *testing.T) {
+func TestNoOperationWithoutValidEvidence(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		in := anySnapshot(t)
 		for i := range in.Members {
@@ -159,7 +158,7 @@ func TestWithoutEvidenceNothingIsDone(t *testing.T) {
 	})
 }
 
-func TestDecideIsAFunctionOfTheSnapshot(t *testing.T) {
+func TestDecideIsDeterministic(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		in := anySnapshot(t)
 		d := Decide(in)
@@ -179,8 +178,8 @@ func TestDecideIsAFunctionOfTheSnapshot(t *testing.T) {
 	})
 }
 
-// Whatever is seen, all that one Plan starts is accepted by the state machine
-// and stays within the budgets; and Assess proposes only what it accepts.
+// For any observations, the state machine accepts all commands from Assess and all operations
+// from one Plan, and those operations stay within the budgets.
 func TestPlansStayWithinTheBudgets(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t)
@@ -200,7 +199,7 @@ func TestPlansStayWithinTheBudgets(t *testing.T) {
 				args = append(args, fmt.Sprintf("depends=g%d", rapid.IntRange(0, i-1).Draw(rt, "on")))
 			}
 			w.must(fsm.PutGroup{Spec: w.spec(id, args)})
-			w.carrier(forestall.ResourceID(id+"-1"), forestall.NodeID(rapid.SampledFrom([]string{"east-1", "east-2", "west-1"}).Draw(rt, "node")))
+			w.addActive(forestall.ResourceID(id+"-1"), forestall.NodeID(rapid.SampledFrom([]string{"east-1", "east-2", "west-1"}).Draw(rt, "node")))
 			w.see(forestall.ResourceID(id+"-1"), []string{"score=5"})
 		}
 		w.step("tick", []string{"1"})

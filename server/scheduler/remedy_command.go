@@ -34,7 +34,7 @@ func (k *situation) runsCommand() bool {
 // awaitsCommand reports whether the group's command keeps other predictive and routine operations waiting.
 func (k *situation) awaitsCommand() bool {
 	op := k.in.Status.Operation
-	return k.runsCommand() && !k.failed() && (!k.risky() || k.treats(op.Source, op.Signal) && !k.outOfTime(op.CreatedAt))
+	return k.runsCommand() && !k.failed() && (!k.atRisk() || k.treats(op.Source, op.Signal) && !k.outOfTime(op.CreatedAt))
 }
 
 // treats reports whether a command for signal on a resource is aimed at the source's largest risk.
@@ -66,7 +66,7 @@ func (k *situation) outOfTime(since time.Time) bool {
 func (k *situation) awaitedEffect() *forestall.RemedyAttempt {
 	for i, a := range k.in.Remedies {
 		if a.Remedy == forestall.RemedyCommand && a.Result == forestall.RemedyPending && k.in.Now.Sub(a.At) <= settleTime(k.pol)+evidenceTTL &&
-			!k.failed() && k.risky() && k.treats(a.Resource, a.Signal) && !k.outOfTime(a.At) {
+			!k.failed() && k.atRisk() && k.treats(a.Resource, a.Signal) && !k.outOfTime(a.At) {
 			return &k.in.Remedies[i]
 		}
 	}
@@ -75,7 +75,7 @@ func (k *situation) awaitedEffect() *forestall.RemedyAttempt {
 
 func (k *situation) awaitEffect() proposal {
 	a := k.awaitedEffect()
-	return proposal{why: fmt.Sprintf("%s; waiting until %s for the effect of %s", k.score("preprovision", k.pol.PreProvision), a.At.Add(settleTime(k.pol)).Format(time.RFC3339), a.Operation)}
+	return proposal{why: fmt.Sprintf("%s; waiting until %s for the effect of %s", k.describeScore("preprovision", k.pol.PreProvision), a.At.Add(settleTime(k.pol)).Format(time.RFC3339), a.Operation)}
 }
 
 // commands returns a proposal for each command that a current risk calls for, those of the source
@@ -84,9 +84,9 @@ func (k *situation) commands() (all []proposal) {
 	if len(k.in.Spec.Remedies) == 0 || k.source == nil || k.failed() {
 		return nil
 	}
-	for i, m := range slices.Concat([]*Member{k.source}, k.carry, k.standby) {
-		atRisk := k.suspect(m, k.pol.PreProvision) || m == k.source && k.risky()
-		if i > 0 && m == k.source || !atRisk || !k.scored(m) || m.Health == forestall.HealthFailed || m.Phase != forestall.Steady || k.site(m).shuttingDown() {
+	for i, m := range slices.Concat([]*Member{k.source}, k.active, k.standby) {
+		atRisk := k.suspect(m, k.pol.PreProvision) || m == k.source && k.atRisk()
+		if i > 0 && m == k.source || !atRisk || !k.scored(m) || m.Health == forestall.HealthFailed || m.Phase != forestall.Steady || k.node(m).shuttingDown() {
 			continue
 		}
 		for _, r := range m.Score.Risks {
@@ -103,7 +103,7 @@ func (k *situation) commands() (all []proposal) {
 // command returns the first command that only the autonomy could block, if any.
 func (k *situation) command() proposal {
 	for _, p := range k.commands() {
-		if veto := k.settle("", p).Vetoed(); veto == nil || veto.Name == guardAutonomy {
+		if veto := k.evaluate("", p).Vetoed(); veto == nil || veto.Name == guardAutonomy {
 			return p
 		}
 	}
@@ -117,16 +117,16 @@ func (k *situation) triesCommand() bool {
 	if !p.act || k.runsCommand() {
 		return false
 	}
-	starts := k.settle("", p).Operation != ""
+	starts := k.evaluate("", p).Operation != ""
 	if starts && k.treats(p.source.ID, p.signal) {
 		return true
 	}
-	other := k.consider()
-	if k.virtual() && k.evacuating() {
+	other := k.predictiveProposal()
+	if k.isVM() && k.evacuating() {
 		other = k.evacuate()
 	}
-	d := k.settle("", other)
-	return d.Operation == "" && (starts || !k.urgent() || d.Class == "")
+	d := k.evaluate("", other)
+	return d.Operation == "" && (starts || !k.moveDue() || d.Class == "")
 }
 
 // commandStatus explains why the first command that a risk calls for is not running.
@@ -135,13 +135,13 @@ func (k *situation) commandStatus() string {
 	if len(all) == 0 || k.runsCommand() {
 		return ""
 	}
-	if g := k.settle("", all[0]).Vetoed(); g != nil {
+	if g := k.evaluate("", all[0]).Vetoed(); g != nil {
 		return fmt.Sprintf("; the command for %s is blocked by guard %s (%s)", all[0].signal, g.Name, g.Value)
 	}
 	return ""
 }
 
-// commandMayHelp is the guard remedy of a command.
+// commandMayHelp is the "remedy" guard for a remedy command.
 func commandMayHelp(k *situation, p proposal) forestall.Guard {
 	const limit = "a remedy that removes the risk"
 	if g := k.notSuspended(p.signal, forestall.RemedyCommand); !g.OK {
@@ -162,8 +162,8 @@ func commandMayHelp(k *situation, p proposal) forestall.Guard {
 	return guard(guardRemedy, true, "the command is not known to be ineffective", limit, "")
 }
 
-// askedCommand completes an operator's request to run a command.
-func (k *situation) askedCommand(p proposal, source *Member) proposal {
+// requestedCommand completes an operator's request to run a command.
+func (k *situation) requestedCommand(p proposal, source *Member) proposal {
 	if p.source, p.signal = source, k.in.Asked.Signal; p.signal == "" && len(k.in.Spec.Remedies) == 1 {
 		p.signal = k.in.Spec.Remedies[0].Signal
 	}
@@ -175,8 +175,8 @@ func (k *situation) askedCommand(p proposal, source *Member) proposal {
 	return p
 }
 
-// commandThere checks an operator's request to run a command.
-func commandThere(k *situation, p proposal) forestall.Guard {
+// commandValid checks an operator's request to run a command.
+func commandValid(k *situation, p proposal) forestall.Guard {
 	const limit = "a command in the group spec, and a resource that has not failed"
 	var signals []string
 	for _, r := range k.in.Spec.Remedies {

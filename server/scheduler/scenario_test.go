@@ -17,27 +17,27 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-var update = flag.Bool("update", false, "rewrite the answers in testdata")
+var update = flag.Bool("update", false, "rewrite the expected output in testdata")
 
 var noon = time.Date(2026, 6, 1, 12, 0, 0, 0, time.UTC) // a Monday
 
-// TestStories plays testdata/*.txt against the real state machine. A line that
-// begins with > is what came of the lines before it; the words are:
+// TestScenarios runs testdata/*.txt against the real state machine. A line that begins with >
+// is the expected output of the lines before it. The commands are:
 //
-//	group ID key=value ...      apply a group (keys: see apply)
-//	environment ID              one more, of two nodes
-//	carrier ID NODE             the group's resource ID serves on NODE
-//	see ID key=value ...        what is seen of a resource from now on
-//	silent ID                   nothing more is seen of it
-//	tick N                      N seconds: assess, plan, start what was decided
-//	leader                      another leads from now on, and has heard nothing
-//	done, fail [GROUP]          the running operations (of GROUP) end well, or are undone
-//	approve, cancel             a person does that to what awaits approval
+//	group ID key=value ...      apply a group (for the keys, see world.spec)
+//	environment ID              add an environment with two nodes
+//	carrier ID NODE             make resource ID active on NODE
+//	see ID key=value ...        set the reports about a resource from now on
+//	silent ID                   stop the reports about a resource
+//	tick N                      run N seconds: assess, plan and start operations
+//	leader                      switch to a new leader that has no evidence yet
+//	done, fail [GROUP]          complete or roll back the running operations (of GROUP)
+//	approve, cancel             approve or cancel the pending proposals
 //	hold MODE SCOPE NAME, lift MODE SCOPE NAME, unstorm ENV
-func TestStories(t *testing.T) {
+func TestScenarios(t *testing.T) {
 	files, _ := filepath.Glob("testdata/*.txt")
 	if len(files) == 0 {
-		t.Fatal("no stories")
+		t.Fatal("no scenarios")
 	}
 	for _, f := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(f), ".txt"), func(t *testing.T) {
@@ -52,35 +52,36 @@ func TestStories(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(string(want), got); diff != "" && !*update {
-				t.Errorf("the story went otherwise (-told +happened):\n%s", diff)
+				t.Errorf("scenario output differs (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-// world is a state machine, what a leader would see, and a clock.
+// world holds a state machine, the leader's observations and a clock.
 type world struct {
-	t      testing.TB
-	s      fsm.State
-	v      View
-	now    time.Time
-	index  uint64
-	sights map[forestall.ResourceID]*sight
-	last   map[forestall.GroupID]forestall.Decision
-	out    strings.Builder
-	ops    int
+	t       testing.TB
+	s       fsm.State
+	v       View
+	now     time.Time
+	index   uint64
+	reports map[forestall.ResourceID]*report
+	last    map[forestall.GroupID]forestall.Decision
+	out     strings.Builder
+	ops     int
 }
 
-// sight is what is seen of a resource each second until told otherwise.
-type sight struct {
+// report holds the evidence about a resource, which is repeated every second until it is
+// changed.
+type report struct {
 	score Score
 	seen  Observation
-	since time.Time // probes fail since
+	since time.Time // when the probes began to fail
 }
 
 func newWorld(t testing.TB) *world {
 	w := &world{
-		t: t, s: fsm.New(), now: noon, sights: map[forestall.ResourceID]*sight{}, last: map[forestall.GroupID]forestall.Decision{},
+		t: t, s: fsm.New(), now: noon, reports: map[forestall.ResourceID]*report{}, last: map[forestall.GroupID]forestall.Decision{},
 		v: View{Scores: map[forestall.ResourceID]Score{}, Seen: map[forestall.ResourceID]Observation{}, Nodes: map[forestall.NodeID]NodeObservation{}, Activation: map[forestall.Tier]time.Duration{}, Since: noon.Add(-time.Hour)},
 	}
 	w.must(fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
@@ -90,7 +91,7 @@ func newWorld(t testing.TB) *world {
 	return w
 }
 
-// environment is one of two nodes.
+// environment adds an environment with two nodes.
 func (w *world) environment(env forestall.EnvironmentID) {
 	w.must(fsm.PutEnvironment{Environment: forestall.Environment{ID: env, FailureDomain: []string{string(env)}, HourlyCost: 100}})
 	for _, n := range []string{"1", "2"} {
@@ -115,12 +116,12 @@ func (w *world) must(c ...fsm.Command) {
 	}
 }
 
-func (w *world) say(format string, args ...any) {
+func (w *world) logf(format string, args ...any) {
 	fmt.Fprintf(&w.out, "> %s "+format+"\n", append([]any{w.now.Format(time.TimeOnly)}, args...)...)
 }
 
-func (w *world) play(story string) string {
-	for line := range strings.Lines(story) {
+func (w *world) play(script string) string {
+	for line := range strings.Lines(script) {
 		if strings.HasPrefix(line, ">") {
 			continue
 		}
@@ -139,11 +140,11 @@ func (w *world) step(verb string, args []string) {
 	case "environment":
 		w.environment(forestall.EnvironmentID(args[0]))
 	case "carrier":
-		w.carrier(forestall.ResourceID(args[0]), forestall.NodeID(args[1]))
+		w.addActive(forestall.ResourceID(args[0]), forestall.NodeID(args[1]))
 	case "see":
 		w.see(forestall.ResourceID(args[0]), args[1:])
 	case "silent":
-		delete(w.sights, forestall.ResourceID(args[0]))
+		delete(w.reports, forestall.ResourceID(args[0]))
 	case "node":
 		w.v.Nodes[forestall.NodeID(args[0])] = NodeObservation{Alive: args[1] == "up", Connected: args[1] == "up"}
 	case "activation":
@@ -160,7 +161,7 @@ func (w *world) step(verb string, args []string) {
 		w.v.Since = w.now
 		clear(w.v.Scores)
 		clear(w.v.Seen)
-	case "later": // nothing happens for a while, except what is seen
+	case "later": // advance the clock without running the planner
 		w.now = w.now.Add(w.duration(args[0]))
 	case "done", "fail", "approve", "cancel":
 		w.operate(verb, forestall.GroupID(strings.Join(args, "")))
@@ -171,7 +172,7 @@ func (w *world) step(verb string, args []string) {
 	case "unstorm":
 		w.must(fsm.ClearStorm{Environment: forestall.EnvironmentID(args[0]), Actor: "ann", Reason: "looked"})
 	default:
-		w.t.Fatalf("unknown word %q", verb)
+		w.t.Fatalf("unknown command %q", verb)
 	}
 }
 
@@ -191,7 +192,7 @@ func (w *world) number(s string) int {
 	return n
 }
 
-// spec is a group at home in east, moved by itself, with short times.
+// spec returns a group with home east, autonomy auto and short timers.
 func (w *world) spec(id string, args []string) forestall.GroupSpec {
 	none := forestall.Duration(0)
 	s := forestall.GroupSpec{
@@ -259,8 +260,8 @@ func (w *world) spec(id string, args []string) forestall.GroupSpec {
 	return s
 }
 
-// carrier places a resource and lets it serve, as a first placement would.
-func (w *world) carrier(id forestall.ResourceID, node forestall.NodeID) {
+// addActive places a resource and activates it, as a first placement would.
+func (w *world) addActive(id forestall.ResourceID, node forestall.NodeID) {
 	group := forestall.GroupID(id[:strings.LastIndex(string(id), "-")])
 	op := forestall.Operation{ID: forestall.OperationID("first-" + string(id)), Kind: forestall.PreProvision, Group: group, State: forestall.Running, Step: "place", RequestedBy: "ann"}
 	w.must(fsm.StartOperation{Operation: op})
@@ -272,10 +273,10 @@ func (w *world) carrier(id forestall.ResourceID, node forestall.NodeID) {
 }
 
 func (w *world) see(id forestall.ResourceID, args []string) {
-	s := w.sights[id]
+	s := w.reports[id]
 	if s == nil {
-		s = &sight{score: Score{Signals: 2, Model: "told/1", Confident: 1000}, seen: Observation{Running: "yes", Ready: true, PassingFrom: []forestall.NodeID{"east-1", "west-1"}}}
-		w.sights[id] = s
+		s = &report{score: Score{Signals: 2, Model: "told/1", Confident: 1000}, seen: Observation{Running: "yes", Ready: true, PassingFrom: []forestall.NodeID{"east-1", "west-1"}}}
+		w.reports[id] = s
 	}
 	for _, a := range args {
 		k, v, _ := strings.Cut(a, "=")
@@ -315,7 +316,7 @@ func (w *world) see(id forestall.ResourceID, args []string) {
 // tick is one second of a leader's loop.
 func (w *world) tick() {
 	w.now = w.now.Add(time.Second)
-	for id, s := range w.sights {
+	for id, s := range w.reports {
 		sc, seen := s.score, s.seen
 		sc.Recent = append([]int{s.score.Permille}, w.v.Scores[id].Recent...)
 		sc.Recent, sc.At = sc.Recent[:min(32, len(sc.Recent))], w.now
@@ -328,13 +329,13 @@ func (w *world) tick() {
 	for _, c := range Assess(w.s, w.v, w.now) {
 		switch c := c.(type) {
 		case fsm.Transition:
-			w.say("%s %s %s%s: %s", c.Resource, c.Trigger, c.Health, c.Phase, c.Reason)
+			w.logf("%s %s %s%s: %s", c.Resource, c.Trigger, c.Health, c.Phase, c.Reason)
 		case fsm.LatchStorm:
-			w.say("storm mode in %s: %s", c.Storm.Environment, c.Storm.Reason)
+			w.logf("storm mode in %s: %s", c.Storm.Environment, c.Storm.Reason)
 		case fsm.ClearStorm:
-			w.say("storm mode in %s ends: %s", c.Environment, c.Reason)
+			w.logf("storm mode in %s ends: %s", c.Environment, c.Reason)
 		case fsm.EndOperation:
-			w.say("%s: %s", c.ID, c.Error)
+			w.logf("%s: %s", c.ID, c.Error)
 		}
 		if err := w.propose("leader", c); err != nil {
 			w.t.Errorf("assess: %v\n%s", err, w.out.String())
@@ -343,9 +344,9 @@ func (w *world) tick() {
 	for _, d := range Plan(w.s, w.v, w.now) {
 		if prev, ok := w.last[d.Group]; !ok || Changed(prev, d) {
 			if _, same, err := Rerun(d); err != nil || !same {
-				w.t.Errorf("decision %s does not come out again: %v", d.ID, err)
+				w.t.Errorf("decision %s is not reproducible: %v", d.ID, err)
 			}
-			w.say("%s %s: %s", d.Group, d.Class, d.Reason)
+			w.logf("%s %s: %s", d.Group, d.Class, d.Reason)
 			w.must(fsm.RecordDecision{Decision: d})
 		}
 		w.last[d.Group] = d
@@ -356,14 +357,14 @@ func (w *world) tick() {
 		op := Start(d, forestall.OperationID(fmt.Sprintf("op-%d", w.ops)), w.s)
 		op.Step = "begin"
 		if err := w.propose(fsm.ActorPlanner, fsm.StartOperation{Operation: op}); err != nil {
-			w.t.Errorf("the state machine refuses what was planned: %v\n%s", err, w.out.String())
+			w.t.Errorf("the state machine rejected a planned operation: %v\n%s", err, w.out.String())
 		}
-		w.say("%s %s %s", op.ID, op.Kind, op.State)
+		w.logf("%s %s %s", op.ID, op.Kind, op.State)
 	}
 }
 
-// operate brings the operations that have not ended to an end, those of one group
-// if it is given.
+// operate applies verb to the unfinished operations, or only to those of one group if it is
+// given.
 func (w *world) operate(verb string, of forestall.GroupID) {
 	for _, op := range w.s.RunningOperations() {
 		if of != "" && op.Group != of {
@@ -373,7 +374,7 @@ func (w *world) operate(verb string, of forestall.GroupID) {
 		src, _ := w.s.Resource(op.Source)
 		dst, placed := w.s.Resource(op.Destination)
 		if verb == "done" && op.State == forestall.Running && placed && op.Kind != forestall.Deprovision && (dst.Health != forestall.Healthy || op.Kind != forestall.Failover && src.Health == forestall.HealthFailed) {
-			verb = "fail" // as its saga would
+			verb = "fail" // the real operation would fail too
 		}
 		switch {
 		case verb == "approve" && op.State == forestall.AwaitingApproval:
@@ -420,16 +421,16 @@ func (w *world) carryOut(op forestall.Operation) {
 		t := order(op.Source, fsm.TriggerRecover, "", "")
 		t.Health = forestall.Healthy
 		w.must(t)
-		w.sights[op.Source].seen.Running = "yes"
+		w.reports[op.Source].seen.Running = "yes"
 		end.Moved = false
 	case forestall.Deprovision:
 		w.must(order(op.Destination, fsm.TriggerRetire, forestall.RoleNone, forestall.Retiring))
 		w.must(fsm.RemoveResource{Resource: op.Destination, Operation: op.ID})
-		delete(w.sights, op.Destination)
+		delete(w.reports, op.Destination)
 		end.Moved = false
 	}
 	w.must(end)
-	w.say("%s done", op.ID)
+	w.logf("%s done", op.ID)
 }
 
 func (w *world) provision(op forestall.Operation) {

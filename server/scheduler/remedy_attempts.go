@@ -71,17 +71,17 @@ func hasPendingRemedy(g forestall.Group) bool {
 	return slices.ContainsFunc(g.Remedies, func(a forestall.RemedyAttempt) bool { return a.Result == forestall.RemedyPending })
 }
 
-// judgeRemedies returns the results of the group's pending attempts that are known now.
-func judgeRemedies(s fsm.State, v View, g forestall.Group, now time.Time) (all []fsm.Command) {
+// evaluateRemedies returns the results of the group's pending attempts that are known now.
+func evaluateRemedies(s fsm.State, v View, g forestall.Group, now time.Time) (all []fsm.Command) {
 	for _, a := range g.Remedies {
 		if a.Result != forestall.RemedyPending {
 			continue
 		}
 		r, exists := s.Resource(a.Resource)
-		p := patientOf(r, g.Spec.WithDefaults().Policy, v, nil, now)
+		p := newAssessment(r, g.Spec.WithDefaults().Policy, v, nil, now)
 		result, reason := forestall.RemedyUnknown, string(a.Resource)+" was removed"
 		if exists {
-			result, reason = p.judge(a)
+			result, reason = p.evaluateRemedy(a)
 		}
 		if result != forestall.RemedyPending {
 			all = append(all, fsm.JudgeRemedy{Group: g.Spec.ID, Operation: a.Operation, Result: result, Reason: reason})
@@ -90,7 +90,7 @@ func judgeRemedies(s fsm.State, v View, g forestall.Group, now time.Time) (all [
 	return all
 }
 
-func (p *patient) judge(a forestall.RemedyAttempt) (forestall.RemedyResult, string) {
+func (p *assessment) evaluateRemedy(a forestall.RemedyAttempt) (forestall.RemedyResult, string) {
 	age, moved, period := p.now.Sub(a.At), a.Remedy != forestall.RemedyCommand, settleTime(p.policy)
 	if moved {
 		period = relapseTime(p.policy)
@@ -102,13 +102,13 @@ func (p *patient) judge(a forestall.RemedyAttempt) (forestall.RemedyResult, stri
 		return forestall.RemedyUnknown, string(p.ID) + " is no longer active"
 	case age > period+10*time.Minute:
 		return forestall.RemedyUnknown, "there were no reports about " + string(p.ID)
-	case !p.scored() || !p.listened():
+	case !p.scored() || !p.leaderWarmedUp():
 		return forestall.RemedyPending, ""
 	}
 	risk := riskOf(p.score, a.Signal)
 	observed := fmt.Sprintf("%s scored %s on %s after %s", a.Signal, pct(risk), p.ID, age.Round(time.Second))
 	switch {
-	case moved && risk >= 10*p.policy.PreProvision && over(p.score, p.policy.Activate, p.policy.Suspicion):
+	case moved && risk >= 10*p.policy.PreProvision && sustainedAbove(p.score, p.policy.Activate, p.policy.Suspicion):
 		return forestall.RemedyIneffective, observed
 	case age < period:
 		return forestall.RemedyPending, ""

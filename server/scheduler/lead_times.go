@@ -58,7 +58,7 @@ func (d Durations) Copying(bytes int64) Durations {
 
 // measure sets the durations of the group's operations, if a score may call for one. The group's own
 // provisioning times replace the fleet's averages, which mix small services with large databases.
-func (c *census) measure(g forestall.Group, in *Snapshot) {
+func (c *fleetTotals) measure(g forestall.Group, in *Snapshot) {
 	var elevated bool
 	var bytes int64
 	for _, m := range in.Members {
