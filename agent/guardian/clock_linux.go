@@ -11,7 +11,7 @@ func Now() Clock {
 	read := func(id int32) time.Duration {
 		var t unix.Timespec
 		if err := unix.ClockGettime(id, &t); err != nil {
-			panic("guardian: clock_gettime: " + err.Error()) // cannot be, for these three clocks
+			panic("guardian: clock_gettime: " + err.Error()) // Linux always supports these three clocks
 		}
 		return time.Duration(t.Nano())
 	}

@@ -16,22 +16,22 @@ import (
 	"github.com/forestall/forestall/test/corpus"
 )
 
-// TestTheGuardFileOfEveryReleaseIsRead and means what it meant: a guardian that
-// forgets an epoch could let two write.
-func TestTheGuardFileOfEveryReleaseIsRead(t *testing.T) {
+// The guard file of every release must decode to the same values. A guardian that forgets an
+// epoch could allow two writers.
+func TestGuardFileOfEveryReleaseDecodes(t *testing.T) {
 	const dir = "testdata/corpus"
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	full := kept{
+	full := storedGroup{
 		Epoch: 7, Burned: 6, Holder: "db-1", Stopping: "db-2", Blind: true, Promised: PeerGrant{Epoch: 5, For: 4 * time.Second, Round: 9}, Withheld: 4,
 		Glass: forestall.BreakGlassPromotion{ID: "x", Resource: "db-1", Epoch: 7, By: "ann", Reason: "no server answers", At: at},
 	}
-	b, err := encode(file{Blind: true, Groups: map[forestall.GroupID]kept{"pg": full, "new": {Epoch: 1}}})
+	b, err := encode(file{Blind: true, Groups: map[forestall.GroupID]storedGroup{"pg": full, "new": {Epoch: 1}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	corpus.Keep(t, dir, "guard", b)
 	for _, f := range corpus.Files(t, dir) {
-		data, err := os.ReadFile(f) //nolint:gosec // ours
+		data, err := os.ReadFile(f)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -48,9 +48,8 @@ func TestTheGuardFileOfEveryReleaseIsRead(t *testing.T) {
 	}
 }
 
-// TestAnOlderGuardianKeepsWhatALaterOneWrote: it was put back for a day, and the next
-// one finds what the first had promised.
-func TestAnOlderGuardianKeepsWhatALaterOneWrote(t *testing.T) {
+// After a temporary downgrade, the newer guardian must find the fields that it stored earlier.
+func TestGuardianPreservesUnknownGuardFileFields(t *testing.T) {
 	dir := t.TempDir()
 	body := `{"groups":{"pg":{"epoch":7,"oath":{"to":"db-2"},"vow":3}}}`
 	data := fmt.Appendf(nil, "forestall.guard/v1 %08x\n%s\n", crc32.Checksum([]byte(body), castagnoli), body)

@@ -2,6 +2,7 @@ package guardian
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -53,4 +54,11 @@ type Promise = PeerGrant
 // Deprecated: Use WaitForExit.
 func (c *Client) Outlast(ctx context.Context) {
 	c.WaitForExit(ctx)
+}
+
+// Mate is Backup with only the required settings.
+//
+// Deprecated: Use [Backup].
+func Mate(ctx context.Context, dir string, page *Page, stop func(context.Context, forestall.ResourceID) error, log *slog.Logger) error {
+	return Backup(ctx, Config{Dir: dir, Page: page, Stop: stop, Log: log})
 }

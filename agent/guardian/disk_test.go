@@ -73,7 +73,7 @@ func TestGuardianStopsAllWritersOnAHungDisk(t *testing.T) {
 func TestBackupStopsAllWritersOnceOnAFailedDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, killed, tracked, recovered := hungDisk(t)
-		obstacle := filepath.Join(cfg.Dir, mateFile+".new")
+		obstacle := filepath.Join(cfg.Dir, backupPIDFile+".new")
 		if err := os.Mkdir(obstacle, 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -106,7 +106,7 @@ func TestBackupStopsAllWritersOnceOnAFailedDisk(t *testing.T) {
 		if got := sorted(killed); !slices.Equal(got, threeWriters) {
 			t.Errorf("%d stops for three writers", len(got))
 		}
-		if _, err := os.Stat(filepath.Join(cfg.Dir, mateFile)); err != nil {
+		if _, err := os.Stat(filepath.Join(cfg.Dir, backupPIDFile)); err != nil {
 			t.Errorf("the PID file was not written after the disk recovered: %v", err)
 		}
 	})
@@ -122,7 +122,7 @@ func TestBlockedLogDropsAndCountsRecords(t *testing.T) {
 		for range maxQueuedRecords + 7 {
 			log.Info("queued")
 		}
-		flush() // gives up
+		flush() // times out
 		close(recovered)
 		flush()
 		if got := out.String(); strings.Count(got, "msg=queued") != maxQueuedRecords || !strings.Contains(got, "count=7") {

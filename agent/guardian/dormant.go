@@ -13,10 +13,10 @@ const dormantAfter = 5 * time.Minute
 // dormantGroup is what remains of a group without a lease or peer grant on this node, such
 // as a deleted one. Its epochs are kept permanently, to reject late tasks and grants, but it
 // is left out of the periodic lease check and of the Page.
-type dormantGroup struct{ epoch, burned, withheld uint64 }
+type dormantGroup struct{ epoch, revoked, noPeerGrants uint64 }
 
 func (d dormantGroup) group() Group {
-	return Group{Epoch: d.epoch, Burned: d.burned, Withheld: d.withheld}
+	return Group{Epoch: d.epoch, Burned: d.revoked, Withheld: d.noPeerGrants}
 }
 
 // use notes a request about a group, and wakes it if it is dormant. As after a restart of
@@ -35,7 +35,7 @@ func (g *Guardian) retireIdle() {
 	for id, s := range g.groups {
 		d := dormantGroup{s.Epoch, s.Burned, s.Withheld}
 		switch since, idle := g.idleSince[id]; {
-		case s.forgot || s.later != "" || differs(s.Advance(now), d.group()):
+		case s.peerGrantUnknown || s.unknownFields != "" || differsOnDisk(s.Advance(now), d.group()):
 		case !idle:
 			g.idleSince[id] = now.Mono
 		case now.Mono-since > dormantAfter:

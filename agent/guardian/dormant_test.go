@@ -26,7 +26,7 @@ func TestDormantGroupKeepsItsEpochs(t *testing.T) {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
 			ctx := t.Context()
-			g, end := begin(t, dir, &stops{})
+			g, end := startGuardian(t, dir, &stops{})
 			grant(t, g, "db-1", 7, 4*time.Second)
 			old, err1 := g.Ticket(ctx, "pg")
 			_, err2 := g.Withhold(ctx, "pg", 8)
@@ -41,7 +41,7 @@ func TestDormantGroupKeepsItsEpochs(t *testing.T) {
 			g.mu.Unlock()
 			if restart {
 				end()
-				g, end = begin(t, dir, &stops{})
+				g, end = startGuardian(t, dir, &stops{})
 			}
 			defer end()
 			if epochs, err := g.Epochs(ctx); err != nil || epochs["pg"] != 7 {
@@ -66,7 +66,7 @@ func TestDormantGroupKeepsItsEpochs(t *testing.T) {
 func TestLeasesAndPeerGrantsNeverBecomeDormant(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		g, end := begin(t, dir, &stops{})
+		g, end := startGuardian(t, dir, &stops{})
 		defer end()
 		grant(t, g, "db-1", 7, time.Hour)
 		if err := g.Promise(t.Context(), "peer", 3, time.Hour, 1); err != nil {

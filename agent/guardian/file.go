@@ -16,42 +16,42 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// file is what the guard file holds.
+// file is the content of the guard file.
 type file struct {
 	// Blind is true if an earlier file was unreadable. The epochs of groups that are not
 	// listed here are then unknown.
-	Blind  bool                       `json:"blind,omitempty"`
-	Groups map[forestall.GroupID]kept `json:"groups"`
+	Blind  bool                              `json:"blind,omitempty"`
+	Groups map[forestall.GroupID]storedGroup `json:"groups"`
 }
 
-// kept is a Group in the file, with what a later release wrote there: an agent of the
-// last one may be put back in between, and must not make the next one forget a promise.
-type kept Group
+// storedGroup is a Group in the guard file. It preserves fields that a later release wrote, so
+// that a temporary downgrade does not lose state such as a peer grant.
+type storedGroup Group
 
-func (k kept) MarshalJSON() ([]byte, error) {
-	type plain kept
+func (k storedGroup) MarshalJSON() ([]byte, error) {
+	type plain storedGroup
 	b, err := json.Marshal(plain(k))
-	if err == nil && k.later != "" {
-		b = append(append(b[:len(b)-1], ','), k.later[1:]...) // two objects, neither empty
+	if err == nil && k.unknownFields != "" {
+		b = append(append(b[:len(b)-1], ','), k.unknownFields[1:]...) // merge two non-empty JSON objects
 	}
 	return b, err
 }
 
-func (k *kept) UnmarshalJSON(data []byte) error {
-	type plain kept
-	later := map[string]json.RawMessage{}
-	if err := errors.Join(json.Unmarshal(data, (*plain)(k)), json.Unmarshal(data, &later)); err != nil {
+func (k *storedGroup) UnmarshalJSON(data []byte) error {
+	type plain storedGroup
+	unknown := map[string]json.RawMessage{}
+	if err := errors.Join(json.Unmarshal(data, (*plain)(k)), json.Unmarshal(data, &unknown)); err != nil {
 		return err
 	}
 	for f := range reflect.TypeFor[Group]().Fields() {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		maps.DeleteFunc(later, func(k string, _ json.RawMessage) bool { return strings.EqualFold(k, name) })
+		maps.DeleteFunc(unknown, func(k string, _ json.RawMessage) bool { return strings.EqualFold(k, name) })
 	}
-	if len(later) == 0 {
+	if len(unknown) == 0 {
 		return nil
 	}
-	b, err := json.Marshal(later)
-	k.later = string(b)
+	b, err := json.Marshal(unknown)
+	k.unknownFields = string(b)
 	return err
 }
 
@@ -64,8 +64,8 @@ func encode(f file) ([]byte, error) {
 	return fmt.Appendf(nil, "forestall.guard/v1 %08x\n%s\n", crc32.Checksum(body, castagnoli), body), nil
 }
 
-// decode refuses anything that encode did not write: a guard file is whole or
-// it is unreadable.
+// decode verifies the version and checksum and parses a guard file. It never returns partial
+// content.
 func decode(data []byte) (f file, err error) {
 	const head = len("forestall.guard/v1 00000000\n")
 	if len(data) <= head+1 || data[len(data)-1] != '\n' {
@@ -81,8 +81,8 @@ func decode(data []byte) (f file, err error) {
 	return f, nil
 }
 
-// load reads the guard file. None at all is a new guardian; any other fault is
-// an error, and its groups must be taken for unknown.
+// load reads the guard file. A missing file means a new guardian. After any error, the caller
+// must treat the epochs of all groups as unknown.
 func load(path string) (file, error) {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -31,21 +31,22 @@ const (
 	Gap = 500 * time.Millisecond
 	// Tick is the interval at which a held lease is checked.
 	Tick = 100 * time.Millisecond
-	// What is kept of a lease at its end for stopping, because what must have ended
-	// by then is not begun then: one part in stopShare, at least stopLeast. On two
-	// cores that eight nodes keep busy a stop took up to 115 ms, finding the process
-	// set included (TestNothingIsWrittenAfterTheLeaseWhoeverIsKilledOrStopped).
-	stopShare = 10
-	stopLeast = 250 * time.Millisecond
+	// The end of each lease is reserved for stopping the writer, because the stop must be
+	// complete when the lease expires. The reserve is the TTL divided by stopReserveDivisor, and
+	// at least minStopReserve. On two cores shared by eight busy nodes, a stop took up to 115
+	// ms, including the search for its processes
+	// (TestNoWritesAfterLeaseWhenProcessesDieOrFreeze).
+	stopReserveDivisor = 10
+	minStopReserve     = 250 * time.Millisecond
 )
 
 // ErrRevoked is returned for an epoch that can never be granted again, because it was
 // revoked or its lease expired. It wraps forestall.ErrRefused.
 var ErrRevoked = fmt.Errorf("permanently revoked: %w", forestall.ErrRefused)
 
-// Group is the guardian's state for one group. Only the exported fields are stored on
-// disk. After they are loaded, the lease of Holder therefore counts as expired, and
-// earlier tickets are invalid (see Born).
+// Group is the guardian's state for one group. Only the exported fields are stored on disk.
+// After they are loaded, the lease of Holder therefore counts as expired, and earlier tickets
+// are invalid (see Init).
 type Group struct {
 	Epoch    uint64               `json:"epoch"`              // highest epoch ever admitted or granted
 	Burned   uint64               `json:"burned,omitempty"`   // epochs up to this one are permanently revoked
@@ -58,26 +59,26 @@ type Group struct {
 	// a lease and is not the Holder.
 	Glass forestall.BreakGlassPromotion `json:"glass,omitzero"`
 
-	age    time.Duration // time passed since the guardian began, by whichever clock saw most of it
-	slow   time.Duration // the same, by whichever saw least
-	bound  time.Duration // slow at which the last promise is over
-	forgot bool          // there may have been one that nobody here knows of
-	until  time.Duration // age at which its holder is stopped
-	end    time.Duration // age at which the lease ends: by then it has been
-	ttl    time.Duration // of the last grant
-	stored bool          // Epoch and Holder are on disk: what the grant allows has begun
-	void   bool          // authority is void until a renewal that was sent later
-	gaps   uint64        // rises with each clock gap, from a random number: tickets from before are worthless
-	last   Clock         // of the last look
-	floor  uint64        // blind only: highest epoch ever issued, as a server said
-	later  string        // JSON of what a later release wrote of it in the guard file
+	age              time.Duration // time since the guardian started, by the fastest clock
+	slowAge          time.Duration // the same, by the slowest clock
+	peerGrantEnd     time.Duration // slowAge at which the last peer grant expires
+	peerGrantUnknown bool          // the unreadable guard file may have held a peer grant
+	stopAt           time.Duration // age at which the holder is stopped
+	leaseEnd         time.Duration // age at which the lease expires; the holder must have stopped by then
+	ttl              time.Duration // duration of the last grant
+	stored           bool          // Epoch and Holder are on disk, so the grant is in effect
+	suspended        bool          // after a clock gap, no writes until a later renewal
+	gaps             uint64        // starts at a random number and counts clock gaps; invalidates earlier tickets
+	lastClock        Clock         // clocks at the last call to Advance
+	floor            uint64        // if Blind, the highest epoch ever issued according to a server
+	unknownFields    string        // JSON of the guard file fields that a later release wrote
 }
 
 // Init initializes g in a new guardian process, which the random number n identifies.
 // A stored peer grant restarts at its full duration, because its start time is
 // unknown.
 func (g Group) Init(n uint64) Group {
-	g.gaps, g.bound, g.forgot = n, g.slow+g.Promised.For, g.Blind
+	g.gaps, g.peerGrantEnd, g.peerGrantUnknown = n, g.slowAge+g.Promised.For, g.Blind
 	return g
 }
 
@@ -88,8 +89,8 @@ type Ticket struct {
 	Gaps uint64        `json:"gaps"`
 }
 
-// over takes the writer role away for good.
-func (g Group) over() Group {
+// endLease marks the holder for stopping and permanently revokes its epoch.
+func (g Group) endLease() Group {
 	if g.Holder != "" {
 		g.Stopping, g.Holder = g.Holder, ""
 		g.Burned = max(g.Burned, g.Epoch)
@@ -97,8 +98,8 @@ func (g Group) over() Group {
 	return g
 }
 
-// differs reports whether a and b differ on disk.
-func differs(a, b Group) bool {
+// differsOnDisk reports whether a and b differ on disk.
+func differsOnDisk(a, b Group) bool {
 	return a.Epoch != b.Epoch || a.Burned != b.Burned || a.Holder != b.Holder || a.Stopping != b.Stopping || a.Blind != b.Blind ||
 		a.Promised != b.Promised || a.Withheld != b.Withheld || a.Glass.ID != b.Glass.ID
 }
@@ -108,20 +109,20 @@ func differs(a, b Group) bool {
 // unnoticed. Setting the wall clock forward therefore shortens the lease, which is
 // safe.
 func (g Group) Advance(now Clock) Group {
-	if g.last != (Clock{}) {
-		mono, boot, wall := now.Mono-g.last.Mono, now.Boot-g.last.Boot, now.Wall-g.last.Wall
+	if g.lastClock != (Clock{}) {
+		mono, boot, wall := now.Mono-g.lastClock.Mono, now.Boot-g.lastClock.Boot, now.Wall-g.lastClock.Wall
 		if boot-mono > Gap || (wall-boot).Abs() > Gap || g.Holder != "" && boot > Tick+Gap {
-			g.void, g.gaps = true, g.gaps+1
+			g.suspended, g.gaps = true, g.gaps+1
 		}
 		g.age += max(mono, boot, wall, 0)
-		g.slow += max(min(mono, boot, wall), 0)
+		g.slowAge += max(min(mono, boot, wall), 0)
 	}
-	g.last = now
+	g.lastClock = now
 	if g.PeerGrantLeft() == 0 {
 		g.Promised = PeerGrant{}
 	}
-	if g.Holder != "" && g.age >= g.until {
-		g = g.over()
+	if g.Holder != "" && g.age >= g.stopAt {
+		g = g.endLease()
 	}
 	return g
 }
@@ -133,17 +134,17 @@ func (g Group) Advance(now Clock) Group {
 // not exceed every epoch ever issued. It also does so after a break-glass promotion,
 // unless glass is the ID of that promotion.
 func (g Group) Admit(epoch uint64, glass string) (Group, error) {
-	if g.broken(epoch, glass) {
+	if g.isBreakGlassTask(epoch, glass) {
 		return g, nil
 	}
-	if err := g.sees(epoch); err != nil {
+	if err := g.checkEpoch(epoch); err != nil {
 		return g, err
 	}
 	if g.Glass.ID != "" && g.Glass.ID != glass {
 		return g, fmt.Errorf("%s: %w", g.Glass, forestall.ErrRefused)
 	}
 	if epoch > g.Epoch {
-		g = g.over()
+		g = g.endLease()
 	}
 	g.Epoch, g.Blind = epoch, false
 	return g, nil
@@ -157,7 +158,7 @@ func (g Group) Floor(issued uint64) Group {
 	return g
 }
 
-func (g Group) sees(epoch uint64) error {
+func (g Group) checkEpoch(epoch uint64) error {
 	switch {
 	case g.Blind && g.floor == 0:
 		return fmt.Errorf("epoch %d: the guard file is unreadable and the highest issued epoch is unknown: %w", epoch, forestall.ErrRefused)
@@ -169,22 +170,22 @@ func (g Group) sees(epoch uint64) error {
 	return nil
 }
 
-// Ticket returns the ticket for a request that is about to be sent. The caller must
-// call Look first.
+// Ticket returns the ticket for a request that is about to be sent. The caller must call
+// Advance first.
 func (g Group) Ticket() Ticket { return Ticket{Sent: g.age, Gaps: g.gaps} }
 
-// Grant lets holder write in epoch for ttl from t.Sent, minus a reserve for stopping
-// it. A new grant takes effect when Stored is called. The caller must call Look first.
-// After a refusal other than ErrBurned, a new request may succeed.
+// Grant lets holder write in epoch for ttl from t.Sent, minus a reserve for stopping it. A new
+// grant takes effect when Stored is called. The caller must call Advance first. After a
+// refusal other than ErrRevoked, a new request may succeed.
 func (g Group) Grant(t Ticket, holder forestall.ResourceID, epoch uint64, ttl time.Duration) (Group, error) {
 	no := func(format string, args ...any) (Group, error) {
 		return g, fmt.Errorf("grant of epoch %d to %s: %s: %w", epoch, holder, fmt.Sprintf(format, args...), forestall.ErrRefused)
 	}
-	if err := g.sees(epoch); err != nil {
+	if err := g.checkEpoch(epoch); err != nil {
 		return g, err
 	}
 	end := t.Sent + ttl
-	until := end - max(ttl/stopShare, stopLeast)
+	until := end - max(ttl/stopReserveDivisor, minStopReserve)
 	switch {
 	case epoch <= g.Burned:
 		return g, fmt.Errorf("grant of epoch %d to %s: epochs up to %d are %w", epoch, holder, g.Burned, ErrRevoked)
@@ -200,17 +201,17 @@ func (g Group) Grant(t Ticket, holder forestall.ResourceID, epoch uint64, ttl ti
 		return no("%s", g.Glass)
 	case g.PeerGrantLeft() > 0:
 		return no("the writer of epoch %d holds a peer lease grant from this node for another %v", g.Promised.Epoch, g.PeerGrantLeft())
-	case g.forgot && g.slow < forestall.LeaseExpiryWait(ttl):
-		return no("the guard file was unreadable, so another writer may hold a peer lease grant from this node for %v", forestall.LeaseExpiryWait(ttl)-g.slow)
+	case g.peerGrantUnknown && g.slowAge < forestall.LeaseExpiryWait(ttl):
+		return no("the guard file was unreadable, so another writer may hold a peer lease grant from this node for %v", forestall.LeaseExpiryWait(ttl)-g.slowAge)
 	}
 	if epoch > g.Epoch || g.Holder == "" {
-		g.stored, g.until, g.end = false, 0, 0 // nothing of a lease before it counts
+		g.stored, g.stopAt, g.leaseEnd = false, 0, 0 // a new lease inherits nothing from the previous one
 	}
-	if g.void {
-		g.until, g.end = 0, 0
+	if g.suspended {
+		g.stopAt, g.leaseEnd = 0, 0
 	}
-	g.Epoch, g.Holder, g.until, g.end, g.ttl, g.void, g.Blind = epoch, holder, max(g.until, until), max(g.end, end), ttl, false, false
-	return g.mend(), nil
+	g.Epoch, g.Holder, g.stopAt, g.leaseEnd, g.ttl, g.suspended, g.Blind = epoch, holder, max(g.stopAt, until), max(g.leaseEnd, end), ttl, false, false
+	return g.clearBreakGlass(), nil
 }
 
 // Stored records that saved, an earlier value of g, has been written to disk.
@@ -225,13 +226,13 @@ func (g Group) Stored(saved Group) Group {
 func (g Group) Revoke(epoch uint64) Group {
 	if g.Glass.ID != "" && g.Glass.Epoch <= epoch {
 		g.Stopping = g.Glass.Resource
-		if epoch == g.Glass.Epoch { // of which no server knows
+		if epoch == g.Glass.Epoch { // no server issued this epoch
 			epoch = g.Epoch
 		}
-		return g.mend().Revoke(epoch)
+		return g.clearBreakGlass().Revoke(epoch)
 	}
 	if g.Epoch <= epoch {
-		g = g.over()
+		g = g.endLease()
 	}
 	g.Burned, g.Epoch = max(g.Burned, epoch), max(g.Epoch, epoch)
 	return g
@@ -244,7 +245,7 @@ func (g Group) Release(holder forestall.ResourceID, epoch uint64) Group {
 	case g.Holder == holder && g.Epoch == epoch:
 		g.Holder, g.Burned = "", max(g.Burned, epoch)
 	case g.Glass.ID != "" && g.Glass.Resource == holder && g.Glass.Epoch == epoch:
-		g = g.mend()
+		g = g.clearBreakGlass()
 	}
 	return g
 }
@@ -265,10 +266,10 @@ type Held struct {
 	Left     time.Duration        `json:"left"` // time until the writer is stopped; 0 after a clock gap
 }
 
-// held is the lease of the holder at now.
+// held returns the holder's lease at now.
 func (g Group) held(now Clock) Held {
 	h := Held{Resource: g.Holder, Epoch: g.Epoch, TTL: g.ttl}
-	if g = g.Advance(now); !g.void {
+	if g = g.Advance(now); !g.suspended {
 		h.Left = g.Left()
 	}
 	return h
@@ -279,7 +280,7 @@ func (g Group) Left() time.Duration {
 	if g.Holder == "" {
 		return 0
 	}
-	return max(0, g.until-g.age)
+	return max(0, g.stopAt-g.age)
 }
 
 // Overdue returns the resource that the guardian has failed to stop within half of the
@@ -291,18 +292,18 @@ func (g Group) Overdue(now Clock) (r forestall.ResourceID, late bool, wait time.
 		r = g.Holder
 	}
 	age := g.Advance(now).age
-	if wait = g.until + (g.end-g.until)/2 - age; r == "" || wait > 0 {
+	if wait = g.stopAt + (g.leaseEnd-g.stopAt)/2 - age; r == "" || wait > 0 {
 		return "", false, max(wait, 0)
 	}
-	return r, age >= g.end, 0
+	return r, age >= g.leaseEnd, 0
 }
 
-// MayWrite reports whether holder may start writing in epoch at now. It also detects a
-// clock gap since the last call to Look.
+// MayWrite reports whether holder may start writing in epoch at now. It also detects a clock
+// gap since the last call to Advance.
 func (g Group) MayWrite(now Clock, holder forestall.ResourceID, epoch uint64) bool {
 	if g.Glass.ID != "" {
 		return g.Glass.Resource == holder && g.Glass.Epoch == epoch
 	}
 	g = g.Advance(now)
-	return g.Holder == holder && g.Epoch == epoch && g.stored && !g.void && !g.Blind
+	return g.Holder == holder && g.Epoch == epoch && g.stored && !g.suspended && !g.Blind
 }

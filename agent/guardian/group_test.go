@@ -8,8 +8,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// writing is a writer db-1 whose lease of epoch 7 was asked for at after(0).
-func writing(t *testing.T) Group {
+// withWriter returns a group in which db-1 holds a lease of epoch 7, requested at after(0).
+func withWriter(t *testing.T) Group {
 	t.Helper()
 	g := Group{}.Init(1).Advance(after(0))
 	g, err := g.Grant(g.Ticket(), "db-1", 7, ttl)
@@ -19,53 +19,53 @@ func writing(t *testing.T) Group {
 	return g.Stored(g)
 }
 
-// What a host's clocks make of a time in which it did not run.
+// pauses simulates the effect on the clocks of a period in which the host did not run.
 var pauses = map[string]func(now Clock, d time.Duration) Clock{
-	"asleep":              func(c Clock, d time.Duration) Clock { return Clock{c.Mono, c.Boot + d, c.Wall + d} },
-	"paused from outside": func(c Clock, d time.Duration) Clock { return Clock{c.Mono, c.Boot, c.Wall + d} },
+	"suspended":              func(c Clock, d time.Duration) Clock { return Clock{c.Mono, c.Boot + d, c.Wall + d} },
+	"paused by a hypervisor": func(c Clock, d time.Duration) Clock { return Clock{c.Mono, c.Boot, c.Wall + d} },
 }
 
-func TestAWriterWhoseHostWasPausedAsksAnewBeforeItWrites(t *testing.T) {
+func TestHostPauseBlocksWritesUntilRenewal(t *testing.T) {
 	for name, pause := range pauses {
 		t.Run(name, func(t *testing.T) {
-			g := writing(t)
+			g := withWriter(t)
 			before := g.Ticket()
 			now := pause(after(Tick), Gap+time.Millisecond)
 			if g.MayWrite(now, "db-1", 7) {
-				t.Error("it writes on, and nobody has looked yet")
+				t.Error("may write after the pause, before Advance")
 			}
 			g = g.Advance(now)
 			if g.MayWrite(now, "db-1", 7) {
-				t.Error("it writes on")
+				t.Error("may write after the pause")
 			}
 			if _, err := g.Grant(before, "db-1", 7, ttl); !errors.Is(err, forestall.ErrRefused) {
-				t.Errorf("an answer counts that was asked for before the pause: %v", err)
+				t.Errorf("accepted a grant that was requested before the pause: %v", err)
 			}
 			g, err := g.Grant(g.Ticket(), "db-1", 7, ttl)
 			if err != nil || !g.MayWrite(now, "db-1", 7) {
-				t.Errorf("it asked anew, and does not write: %v", err)
+				t.Errorf("may not write after a new renewal: %v", err)
 			}
 		})
 	}
 }
 
-func TestPausesTooShortToBeSeenAddUp(t *testing.T) {
+func TestShortPausesCountTowardLeaseExpiry(t *testing.T) {
 	for name, pause := range pauses {
 		t.Run(name, func(t *testing.T) {
-			g, now := writing(t), after(0)
+			g, now := withWriter(t), after(0)
 			for passed := time.Duration(0); passed < ttl; passed += 4 * Tick {
 				now = pause(now, 3*Tick)
 				now.Mono, now.Boot, now.Wall = now.Mono+Tick, now.Boot+Tick, now.Wall+Tick
 				g = g.Advance(now)
 			}
 			if g.Holder != "" || g.Stopping != "db-1" {
-				t.Errorf("%s later its lease goes on: %+v", ttl, g)
+				t.Errorf("the lease is still held after %s: %+v", ttl, g)
 			}
 		})
 	}
 }
 
-func TestNobodyWritesBeforeTheirEpochIsOnDisk(t *testing.T) {
+func TestWritesRequireEpochOnDisk(t *testing.T) {
 	start := Group{}.Init(1).Advance(after(0))
 	g, err := start.Grant(start.Ticket(), "db-1", 7, ttl)
 	if err != nil {
@@ -73,10 +73,10 @@ func TestNobodyWritesBeforeTheirEpochIsOnDisk(t *testing.T) {
 	}
 	for name, saved := range map[string]Group{"nothing": {}, "an earlier epoch": {Epoch: 6, Holder: "db-1"}, "another holder": {Epoch: 7, Holder: "db-2"}} {
 		if g.Stored(saved).MayWrite(after(0), "db-1", 7) {
-			t.Errorf("on disk is %s, and it writes", name)
+			t.Errorf("may write although the disk has %s", name)
 		}
 	}
 	if !g.Stored(g).MayWrite(after(0), "db-1", 7) {
-		t.Error("it is on disk, and it does not write")
+		t.Error("may not write although the epoch is on disk")
 	}
 }

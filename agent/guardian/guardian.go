@@ -17,9 +17,9 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 )
 
-// stopFor bounds one try to stop a resource: each begins with a kill, so one
-// that waits for something else must not go on for long.
-const stopFor = time.Second
+// stopTimeout limits one attempt to stop a resource. Each attempt begins with a kill, so an
+// attempt that blocks must not delay the next one for long.
+const stopTimeout = time.Second
 
 const guardFile = "guard"
 
@@ -57,22 +57,22 @@ func (cfg Config) track(g Group) {
 // Guardian enforces the leases of one node. Its methods are safe for concurrent use.
 // They require Run to be running, since Run stops writers and writes the guard file.
 type Guardian struct {
-	cfg  Config
-	path string
-	born uint64        // random: tells this guardian's tickets from an earlier one's
-	kick chan struct{} // holds one: something is to be stopped, or is held now
-	save chan struct{} // holds one: something is to be stored
+	cfg      Config
+	path     string
+	instance uint64        // random; distinguishes this process's tickets from earlier ones
+	kick     chan struct{} // wakes Run when a holder or a pending stop changes
+	save     chan struct{} // wakes store when there are unsaved changes
 
 	flushLog func()
 
-	mu      sync.Mutex // guards what follows; never held while stopping or storing
-	groups  map[forestall.GroupID]Group
-	blind   bool                          // groups that are not listed are blind
-	halting map[forestall.ResourceID]bool // being stopped now
-	changed chan struct{}                 // closed and replaced when a stop or a store ended
-	want    uint64                        // changes to store
-	have    uint64                        // changes stored
-	failed  error                         // why the last store did not work; nil: it did
+	mu             sync.Mutex // guards the fields below; never held while stopping or storing
+	groups         map[forestall.GroupID]Group
+	fileUnreadable bool                          // initial Group.Blind of groups that are not listed
+	stopping       map[forestall.ResourceID]bool // resources whose stop is in progress
+	changed        chan struct{}                 // closed and replaced after each stop or store
+	changesMade    uint64                        // number of changes that must be stored
+	changesStored  uint64                        // number of those that are on disk
+	storeErr       error                         // error of the last store, or nil
 
 	dormant   map[forestall.GroupID]dormantGroup  // not in groups
 	idleSince map[forestall.GroupID]time.Duration // Clock.Mono
@@ -88,10 +88,10 @@ func New(cfg Config) (*Guardian, error) {
 		cfg.Clock = Now
 	}
 	g := &Guardian{
-		cfg: cfg, path: filepath.Join(cfg.Dir, guardFile), born: rand.Uint64(),
+		cfg: cfg, path: filepath.Join(cfg.Dir, guardFile), instance: rand.Uint64(),
 		kick: make(chan struct{}, 1), save: make(chan struct{}, 1), changed: make(chan struct{}),
-		halting: map[forestall.ResourceID]bool{},
-		dormant: map[forestall.GroupID]dormantGroup{}, idleSince: map[forestall.GroupID]time.Duration{},
+		stopping: map[forestall.ResourceID]bool{},
+		dormant:  map[forestall.GroupID]dormantGroup{}, idleSince: map[forestall.GroupID]time.Duration{},
 	}
 	g.cfg.Log, g.flushLog = NonBlocking(cfg.Log)
 	f, err := load(g.path)
@@ -99,60 +99,60 @@ func New(cfg Config) (*Guardian, error) {
 		cfg.Log.Error("guard file is unreadable; this node rejects tasks and leases for every epoch that may have been issued", "err", err)
 		f.Blind = true
 	}
-	g.blind, g.groups = f.Blind, map[forestall.GroupID]Group{}
+	g.fileUnreadable, g.groups = f.Blind, map[forestall.GroupID]Group{}
 	for id, s := range f.Groups {
-		g.groups[id] = Group(s).Init(g.born)
+		g.groups[id] = Group(s).Init(g.instance)
 	}
 	if cfg.Page == nil {
 		return g, nil
 	}
-	// What a guardian before us left there is newer than its file: we go on where
-	// it was cut off, as one that had not been scheduled meanwhile.
-	lives, err := cfg.Page.read()
+	// The page of the previous guardian is newer than its file. Resume from the page, as if that
+	// process had only been descheduled.
+	previous, err := cfg.Page.read()
 	if err != nil {
 		cfg.Log.Warn("cannot read the leases of the previous guardian", "err", err)
 	}
-	for id, s := range lives {
+	for id, s := range previous {
 		f := g.groups[id]
 		if s.Epoch < f.Epoch || s.Burned < f.Burned || s.Withheld < f.Withheld {
-			continue // not of the guardian that wrote the file
+			continue // the page is older than the file
 		}
-		if s.Promised != f.Promised { // whichever is the newer
-			s.bound = max(s.bound, s.slow+max(s.Promised.For, f.Promised.For))
+		if s.Promised != f.Promised { // either may be newer, so assume the longer grant
+			s.peerGrantEnd = max(s.peerGrantEnd, s.slowAge+max(s.Promised.For, f.Promised.For))
 		}
-		s.stored, s.later = s.stored && !differs(s, f), f.later
+		s.stored, s.unknownFields = s.stored && !differsOnDisk(s, f), f.unknownFields
 		g.put(id, s)
 	}
 	return g, nil
 }
 
-// group returns what is known of id; g.mu is held.
+// group returns the state of a group, or its initial state. g.mu is held.
 func (g *Guardian) group(id forestall.GroupID) Group {
 	g.use(id)
 	s, ok := g.groups[id]
 	if !ok {
-		s = Group{Blind: g.blind}.Init(g.born)
+		s = Group{Blind: g.fileUnreadable}.Init(g.instance)
 	}
 	return s
 }
 
-// put replaces group id by next and has done what that asks for: the stop is
-// ordered at once, and stored after. g.mu is held.
+// put replaces the state of a group. It triggers any necessary stop immediately, without
+// waiting for the store that it also triggers. g.mu is held.
 func (g *Guardian) put(id forestall.GroupID, next Group) {
 	was, known := g.groups[id]
 	g.groups[id] = next
 	if next.Stopping != was.Stopping || next.Holder != was.Holder {
 		signal(g.kick)
 	}
-	if !known || differs(was, next) {
-		g.want++
+	if !known || differsOnDisk(was, next) {
+		g.changesMade++
 		signal(g.save)
 	}
 }
 
-// show publishes what is known for the mate, before anybody is answered. g.mu is
-// held: it is memory, and waits for nothing.
-func (g *Guardian) show() {
+// publish shares the groups with the backup guardian. It must be called before responding to a
+// request. It only writes to memory, so it does not block. g.mu is held.
+func (g *Guardian) publish() {
 	if g.cfg.Page == nil {
 		return
 	}
@@ -168,9 +168,9 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// step looks at the clocks, takes one step of group id, and returns when all
-// that was decided so far is on disk.
-func (g *Guardian) step(ctx context.Context, id forestall.GroupID, f func(s Group) (Group, error)) error {
+// update advances a group's clocks and applies f to it. It returns when all changes so far are
+// on disk.
+func (g *Guardian) update(ctx context.Context, id forestall.GroupID, f func(s Group) (Group, error)) error {
 	g.mu.Lock()
 	s := g.group(id).Advance(g.cfg.Clock())
 	next, err := f(s)
@@ -179,19 +179,19 @@ func (g *Guardian) step(ctx context.Context, id forestall.GroupID, f func(s Grou
 	}
 	if _, known := g.groups[id]; known || err == nil {
 		g.put(id, s)
-		g.show()
+		g.publish()
 	}
-	want := g.want
+	want := g.changesMade
 	g.mu.Unlock()
 	if err != nil {
 		return fmt.Errorf("guardian: group %s: %w", id, err)
 	}
 	var failed error
-	err = g.until(ctx, func() bool {
-		if failed = nil; g.have < want {
-			failed = g.failed
+	err = g.waitFor(ctx, func() bool {
+		if failed = nil; g.changesStored < want {
+			failed = g.storeErr
 		}
-		return g.have >= want || failed != nil
+		return g.changesStored >= want || failed != nil
 	})
 	if err := errors.Join(err, failed); err != nil {
 		return fmt.Errorf("guardian: group %s: store the epoch: %w", id, err)
@@ -199,8 +199,8 @@ func (g *Guardian) step(ctx context.Context, id forestall.GroupID, f func(s Grou
 	return nil
 }
 
-// until waits for cond, which is called with g.mu held.
-func (g *Guardian) until(ctx context.Context, cond func() bool) error {
+// waitFor blocks until cond is true or ctx ends. cond is called with g.mu held.
+func (g *Guardian) waitFor(ctx context.Context, cond func() bool) error {
 	for {
 		g.mu.Lock()
 		ok, changed := cond(), g.changed
@@ -224,12 +224,12 @@ func (g *Guardian) Run(ctx context.Context) error {
 	defer wg.Wait()
 	wg.Go(func() { g.store(ctx) })
 	if g.cfg.Watchdog != nil {
-		wg.Go(func() { g.watch(ctx) })
+		wg.Go(func() { g.kickWatchdog(ctx) })
 	}
 	for {
-		halt, next := g.look()
+		halt, next := g.checkLeases()
 		for _, r := range halt {
-			wg.Go(func() { g.halt(ctx, r) })
+			wg.Go(func() { g.stopWriter(ctx, r) })
 		}
 		var tick <-chan time.Time
 		if next > 0 {
@@ -244,9 +244,10 @@ func (g *Guardian) Run(ctx context.Context) error {
 	}
 }
 
-// look takes one look at every group. It returns what to stop now, and when to
-// look again by itself: at a lease's very end, or after a Tick; 0: not at all.
-func (g *Guardian) look() (halt []forestall.ResourceID, again time.Duration) {
+// checkLeases advances all groups. It returns the resources to stop now, and the delay until
+// the next check: one Tick, less if a writer must be stopped sooner, or 0 if no check is
+// needed.
+func (g *Guardian) checkLeases() (halt []forestall.ResourceID, again time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := g.cfg.Clock()
@@ -257,8 +258,8 @@ func (g *Guardian) look() (halt []forestall.ResourceID, again time.Duration) {
 		}
 		g.put(id, next)
 		g.cfg.track(next)
-		if r := next.Stopping; r != "" && !g.halting[r] {
-			g.halting[r] = true
+		if r := next.Stopping; r != "" && !g.stopping[r] {
+			g.stopping[r] = true
 			halt = append(halt, r)
 		}
 		switch {
@@ -268,32 +269,32 @@ func (g *Guardian) look() (halt []forestall.ResourceID, again time.Duration) {
 			again = cmp.Or(again, Tick)
 		}
 	}
-	g.show()
+	g.publish()
 	return halt, again
 }
 
-// halt stops r; when that fails, the next look tries again.
-func (g *Guardian) halt(ctx context.Context, r forestall.ResourceID) {
+// stopWriter stops r. If that fails, the next checkLeases retries.
+func (g *Guardian) stopWriter(ctx context.Context, r forestall.ResourceID) {
 	err := stop(ctx, g.cfg.Stop, r)
 	if err != nil {
 		g.cfg.Log.Error("cannot stop the writer; retrying", "resource", r, "err", err)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	delete(g.halting, r)
+	delete(g.stopping, r)
 	if err != nil {
 		return
 	}
 	for id, s := range maps.Clone(g.groups) {
 		g.put(id, s.Stopped(r))
 	}
-	g.show()
+	g.publish()
 	g.broadcast()
 }
 
-// stop is one try.
+// stop makes one attempt to stop r, limited by stopTimeout.
 func stop(ctx context.Context, f func(context.Context, forestall.ResourceID) error, r forestall.ResourceID) error {
-	ctx, cancel := context.WithTimeout(ctx, stopFor)
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	return f(ctx, r)
 }
@@ -303,8 +304,7 @@ func (g *Guardian) broadcast() {
 	g.changed = make(chan struct{})
 }
 
-// store writes the guard file when there is something to store, and every Tick
-// again while it cannot.
+// store writes the guard file after each change. After an error, it retries every Tick.
 func (g *Guardian) store(ctx context.Context) {
 	for {
 		select {
@@ -313,29 +313,29 @@ func (g *Guardian) store(ctx context.Context) {
 		case <-g.save:
 		}
 		g.mu.Lock()
-		groups, blind, want := maps.Clone(g.groups), g.blind, g.want
+		groups, blind, want := maps.Clone(g.groups), g.fileUnreadable, g.changesMade
 		for id, d := range g.dormant {
 			groups[id] = d.group()
 		}
 		g.mu.Unlock()
-		f := file{blind, make(map[forestall.GroupID]kept, len(groups))}
+		f := file{blind, make(map[forestall.GroupID]storedGroup, len(groups))}
 		for id, s := range groups {
-			f.Groups[id] = kept(s)
+			f.Groups[id] = storedGroup(s)
 		}
 		data, err := encode(f)
 		if err == nil {
 			err = durable.WriteReserved(g.path, data, 0o600)
 		}
 		g.mu.Lock()
-		if g.failed = err; err == nil {
-			g.have = want
+		if g.storeErr = err; err == nil {
+			g.changesStored = want
 			for id, s := range g.groups {
 				g.groups[id] = s.Stored(groups[id])
 			}
-			if g.have == g.want {
+			if g.changesStored == g.changesMade {
 				g.retireIdle()
 			}
-			g.show()
+			g.publish()
 		}
 		g.broadcast()
 		g.mu.Unlock()
@@ -352,12 +352,12 @@ func (g *Guardian) store(ctx context.Context) {
 
 // Admit checks and stores the epoch of a task. See Group.Admit.
 func (g *Guardian) Admit(ctx context.Context, id forestall.GroupID, epoch uint64, glass string) error {
-	return g.step(ctx, id, func(s Group) (Group, error) { return s.Admit(epoch, glass) })
+	return g.update(ctx, id, func(s Group) (Group, error) { return s.Admit(epoch, glass) })
 }
 
-// Break stores a break-glass promotion. See Group.Break.
+// Break stores a break-glass promotion. See Group.BreakGlass.
 func (g *Guardian) Break(ctx context.Context, id forestall.GroupID, b forestall.BreakGlassPromotion) error {
-	return g.step(ctx, id, func(s Group) (Group, error) { return s.BreakGlass(b) })
+	return g.update(ctx, id, func(s Group) (Group, error) { return s.BreakGlass(b) })
 }
 
 // Glass returns the break-glass promotions on this node, by group.
@@ -389,26 +389,26 @@ func (g *Guardian) Ticket(_ context.Context, id forestall.GroupID) (Ticket, erro
 	defer g.mu.Unlock()
 	s := g.group(id).Advance(g.cfg.Clock())
 	if _, known := g.groups[id]; !known {
-		g.groups[id] = s // nothing to store, but its age must run from here
+		g.groups[id] = s // nothing to store, but the group's age must start counting now
 	}
 	g.put(id, s)
-	g.show()
+	g.publish()
 	return s.Ticket(), nil
 }
 
 // Grant applies and stores a lease grant. See Group.Grant.
 func (g *Guardian) Grant(ctx context.Context, id forestall.GroupID, t Ticket, holder forestall.ResourceID, epoch uint64, ttl time.Duration) error {
-	return g.step(ctx, id, func(s Group) (Group, error) { return s.Grant(t, holder, epoch, ttl) })
+	return g.update(ctx, id, func(s Group) (Group, error) { return s.Grant(t, holder, epoch, ttl) })
 }
 
 // Revoke permanently revokes all epochs up to epoch. It returns nil only after that is
 // on disk and the group's writer on this node has stopped (safety rule 1).
 func (g *Guardian) Revoke(ctx context.Context, id forestall.GroupID, epoch uint64) error {
-	err := g.step(ctx, id, func(s Group) (Group, error) { return s.Revoke(epoch), nil })
+	err := g.update(ctx, id, func(s Group) (Group, error) { return s.Revoke(epoch), nil })
 	if err != nil {
 		return err
 	}
-	if err := g.until(ctx, func() bool { return g.group(id).Stopping == "" }); err != nil {
+	if err := g.waitFor(ctx, func() bool { return g.group(id).Stopping == "" }); err != nil {
 		return fmt.Errorf("guardian: group %s: the writer is still being stopped: %w", id, err)
 	}
 	return nil
@@ -416,24 +416,24 @@ func (g *Guardian) Revoke(ctx context.Context, id forestall.GroupID, epoch uint6
 
 // Release stops guarding holder and leaves it running. See Group.Release.
 func (g *Guardian) Release(ctx context.Context, id forestall.GroupID, holder forestall.ResourceID, epoch uint64) error {
-	return g.step(ctx, id, func(s Group) (Group, error) { return s.Release(holder, epoch), nil })
+	return g.update(ctx, id, func(s Group) (Group, error) { return s.Release(holder, epoch), nil })
 }
 
-// Promise gives a peer grant to a writer on another node, and returns when it is on
-// disk. See Group.Promise.
+// Promise gives a peer grant to a writer on another node, and returns when it is on disk. See
+// Group.GrantToPeer.
 func (g *Guardian) Promise(ctx context.Context, id forestall.GroupID, epoch uint64, ttl time.Duration, round uint64) error {
-	return g.step(ctx, id, func(s Group) (Group, error) { return s.GrantToPeer(epoch, ttl, round) })
+	return g.update(ctx, id, func(s Group) (Group, error) { return s.GrantToPeer(epoch, ttl, round) })
 }
 
-// Acquit releases a peer grant. See Group.Acquit.
+// Acquit releases a peer grant. See Group.ReleasePeerGrant.
 func (g *Guardian) Acquit(ctx context.Context, id forestall.GroupID, round uint64) error {
-	return g.step(ctx, id, func(s Group) (Group, error) { return s.ReleasePeerGrant(round), nil })
+	return g.update(ctx, id, func(s Group) (Group, error) { return s.ReleasePeerGrant(round), nil })
 }
 
 // Withhold durably stops peer grants for epochs up to epoch, and returns the remaining
-// duration of the last grant. See Group.Withhold.
+// duration of the last grant. See Group.StopPeerGrants.
 func (g *Guardian) Withhold(ctx context.Context, id forestall.GroupID, epoch uint64) (left time.Duration, err error) {
-	err = g.step(ctx, id, func(s Group) (Group, error) {
+	err = g.update(ctx, id, func(s Group) (Group, error) {
 		next, err := s.StopPeerGrants(epoch)
 		left = next.PeerGrantLeft()
 		return next, err

@@ -22,7 +22,7 @@ import (
 	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
-var epoch0 = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) // where a bubble's time begins
+var epoch0 = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) // start time of a synctest bubble
 
 // bubbleClock reads a synctest bubble's time as all three clocks.
 func bubbleClock() Clock {
@@ -30,7 +30,8 @@ func bubbleClock() Clock {
 	return Clock{Mono: d, Boot: d, Wall: d}
 }
 
-// stops records what a guardian stopped, and fails as often as told.
+// stops records the resources that a guardian stopped. The first fail attempts return an
+// error.
 type stops struct {
 	mu    sync.Mutex
 	names []forestall.ResourceID
@@ -56,8 +57,8 @@ func (s *stops) seen() []forestall.ResourceID {
 	return append([]forestall.ResourceID{}, s.names...)
 }
 
-// begin runs a guardian on dir until the returned function is called.
-func begin(t *testing.T, dir string, s *stops) (*Guardian, func()) {
+// startGuardian runs a guardian on dir until the returned function is called.
+func startGuardian(t *testing.T, dir string, s *stops) (*Guardian, func()) {
 	t.Helper()
 	g, err := New(Config{Dir: dir, Stop: s.stop, Clock: bubbleClock, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -85,11 +86,11 @@ func grant(t *testing.T, g *Guardian, r forestall.ResourceID, epoch uint64, ttl 
 	}
 }
 
-func TestALeaseThatEndsStopsItsHolderAndIsBurned(t *testing.T) {
+func TestLeaseExpiryStopsHolderAndRevokesEpoch(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		s := &stops{fail: 2}
-		g, end := begin(t, dir, s)
+		g, end := startGuardian(t, dir, s)
 		defer end()
 		grant(t, g, "db-1", 7, 4*time.Second)
 		if !g.MayWrite(t.Context(), "pg", "db-1", 7) || g.MayWrite(t.Context(), "pg", "db-2", 7) || g.MayWrite(t.Context(), "pg", "db-1", 6) {
@@ -101,25 +102,25 @@ func TestALeaseThatEndsStopsItsHolderAndIsBurned(t *testing.T) {
 		}
 		time.Sleep(3590 * time.Millisecond)
 		if len(s.seen()) > 0 || !g.MayWrite(t.Context(), "pg", "db-1", 7) {
-			t.Fatal("stopped before its time")
+			t.Fatal("stopped too early")
 		}
-		time.Sleep(500 * time.Millisecond) // its end, two failures of stop, and the ticks between
+		time.Sleep(500 * time.Millisecond) // covers the expiry, two failed stops and the retries
 		synctest.Wait()
 		if diff := cmp.Diff([]forestall.ResourceID{"db-1"}, s.seen()); diff != "" {
 			t.Fatal(diff)
 		}
 		if err := g.Grant(t.Context(), "pg", late, "db-1", 7, time.Hour); !errors.Is(err, forestall.ErrRefused) {
-			t.Errorf("a late answer brought epoch 7 back: %v", err)
+			t.Errorf("a late response restored epoch 7: %v", err)
 		}
 		grant(t, g, "db-1", 8, 4*time.Second)
 	})
 }
 
-func TestRenewalKeepsTheHolderAndCountsFromItsSending(t *testing.T) {
+func TestRenewalCountsFromRequestTime(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		s := &stops{}
-		g, end := begin(t, dir, s)
+		g, end := startGuardian(t, dir, s)
 		defer end()
 		grant(t, g, "db-1", 1, 4*time.Second)
 		for range 20 {
@@ -132,7 +133,7 @@ func TestRenewalKeepsTheHolderAndCountsFromItsSending(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(2590 * time.Millisecond) // a tenth is kept for stopping
+		time.Sleep(2590 * time.Millisecond) // a tenth of the TTL is reserved for stopping
 		if len(s.seen()) > 0 {
 			t.Fatal("stopped although renewed")
 		}
@@ -144,11 +145,11 @@ func TestRenewalKeepsTheHolderAndCountsFromItsSending(t *testing.T) {
 	})
 }
 
-func TestALeaseOfAGroupThatWasNeverSeenCountsFromItsSendingToo(t *testing.T) {
+func TestFirstLeaseCountsFromRequestTime(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		s := &stops{}
-		g, end := begin(t, dir, s)
+		g, end := startGuardian(t, dir, s)
 		defer end()
 		ticket, err := g.Ticket(t.Context(), "pg")
 		if err != nil {
@@ -166,17 +167,17 @@ func TestALeaseOfAGroupThatWasNeverSeenCountsFromItsSendingToo(t *testing.T) {
 	})
 }
 
-func TestARevocationReturnsOnlyWhenTheHolderWasSeenStopped(t *testing.T) {
+func TestRevokeWaitsUntilHolderHasStopped(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		s := &stops{takes: 3 * time.Second}
-		g, end := begin(t, dir, s)
+		g, end := startGuardian(t, dir, s)
 		defer end()
 		grant(t, g, "db-1", 1, time.Hour)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := g.Revoke(ctx, "pg", 1); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("acknowledged while the writer lives: %v", err)
+			t.Fatalf("acknowledged before the writer stopped: %v", err)
 		}
 		if g.MayWrite(t.Context(), "pg", "db-1", 1) {
 			t.Error("may write after it was revoked")
@@ -194,11 +195,11 @@ func TestARevocationReturnsOnlyWhenTheHolderWasSeenStopped(t *testing.T) {
 	})
 }
 
-func TestARestartedGuardianStopsAWriterWhoseLeaseItCannotKnow(t *testing.T) {
+func TestRestartedGuardianStopsWriterWithUnknownLease(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		first := &stops{}
-		g, end := begin(t, dir, first)
+		g, end := startGuardian(t, dir, first)
 		grant(t, g, "db-1", 3, time.Hour)
 		ticket, err := g.Ticket(t.Context(), "pg")
 		if err != nil {
@@ -206,30 +207,30 @@ func TestARestartedGuardianStopsAWriterWhoseLeaseItCannotKnow(t *testing.T) {
 		}
 		end()
 		second := &stops{}
-		g, end = begin(t, dir, second)
+		g, end = startGuardian(t, dir, second)
 		defer end()
 		synctest.Wait()
 		if len(first.seen()) != 0 || len(second.seen()) != 1 || g.MayWrite(t.Context(), "pg", "db-1", 3) {
 			t.Errorf("stopped %v, then %v", first.seen(), second.seen())
 		}
 		if err := g.Grant(t.Context(), "pg", ticket, "db-1", 4, time.Hour); !errors.Is(err, forestall.ErrRefused) {
-			t.Errorf("a ticket of the earlier life was taken: %v", err)
+			t.Errorf("a ticket from before the restart was accepted: %v", err)
 		}
 	})
 }
 
-func TestADiskThatFailsGrantsNothingButStillStops(t *testing.T) {
+func TestDiskFailureRejectsTasksButStillStopsWriter(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "guardian")
 	synctest.Test(t, func(t *testing.T) {
 		s := &stops{}
-		g, end := begin(t, dir, s)
+		g, end := startGuardian(t, dir, s)
 		defer end()
 		grant(t, g, "db-1", 1, 4*time.Second)
 		if err := os.Rename(dir, dir+".gone"); err != nil {
 			t.Fatal(err)
 		}
 		if err := g.Admit(t.Context(), "pg2", 1, ""); err == nil {
-			t.Error("an order was admitted that is not on disk")
+			t.Error("a task was admitted without storing its epoch")
 		}
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
@@ -246,10 +247,10 @@ func TestADiskThatFailsGrantsNothingButStillStops(t *testing.T) {
 	})
 }
 
-func TestEpochsOnlyRiseAlsoOverARestart(t *testing.T) {
+func TestEpochsAreMonotonicAcrossRestart(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		g, end := begin(t, dir, &stops{})
+		g, end := startGuardian(t, dir, &stops{})
 		for _, c := range []struct {
 			epoch uint64
 			is    error
@@ -259,7 +260,7 @@ func TestEpochsOnlyRiseAlsoOverARestart(t *testing.T) {
 			}
 		}
 		end()
-		g, end = begin(t, dir, &stops{})
+		g, end = startGuardian(t, dir, &stops{})
 		defer end()
 		if err := g.Admit(t.Context(), "shop", 5, ""); !errors.Is(err, forestall.ErrStaleEpoch) {
 			t.Errorf("after a restart: %v", err)
@@ -274,10 +275,10 @@ func TestEpochsOnlyRiseAlsoOverARestart(t *testing.T) {
 	})
 }
 
-func TestAnUnreadableGuardFileTakesNoOrderThatMayBeOld(t *testing.T) {
+func TestUnreadableGuardFileRejectsPossiblyStaleTasks(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		g, end := begin(t, dir, &stops{})
+		g, end := startGuardian(t, dir, &stops{})
 		if err := g.Admit(t.Context(), "shop", 5, ""); err != nil {
 			t.Fatal(err)
 		}
@@ -285,32 +286,32 @@ func TestAnUnreadableGuardFileTakesNoOrderThatMayBeOld(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "guard"), []byte("forestall.guard/v1 00000000\n{}\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		for life := range 2 { // the second reads a whole file that says what the first could not know
-			g, end = begin(t, dir, &stops{})
+		for start := range 2 { // the second start reads a valid file that still marks the epochs as unknown
+			g, end = startGuardian(t, dir, &stops{})
 			if err := g.Admit(t.Context(), "shop", 9, ""); !errors.Is(err, forestall.ErrRefused) {
-				t.Errorf("life %d: nothing is known, but epoch 9 was taken: %v", life, err)
+				t.Errorf("start %d: epoch 9 was admitted without a floor: %v", start, err)
 			}
 			if err := g.Floor(t.Context(), "shop", 9); err != nil {
 				t.Fatal(err)
 			}
 			if err := g.Admit(t.Context(), "shop", 9, ""); !errors.Is(err, forestall.ErrRefused) {
-				t.Errorf("life %d: 9 was issued before, but taken: %v", life, err)
+				t.Errorf("start %d: the already issued epoch 9 was admitted: %v", start, err)
 			}
 			if err := g.Floor(t.Context(), "other", 2); err != nil {
 				t.Fatal(err)
 			}
-			if err := g.Admit(t.Context(), "other", uint64(3+life), ""); err != nil {
-				t.Errorf("life %d: %v", life, err)
+			if err := g.Admit(t.Context(), "other", uint64(3+start), ""); err != nil {
+				t.Errorf("start %d: %v", start, err)
 			}
 			end()
 		}
-		g, end = begin(t, dir, &stops{})
+		g, end = startGuardian(t, dir, &stops{})
 		defer end()
 		if err := g.Floor(t.Context(), "shop", 9); err != nil {
 			t.Fatal(err)
 		}
 		if err := g.Admit(t.Context(), "shop", 10, ""); err != nil {
-			t.Errorf("10 exceeds all: %v", err)
+			t.Errorf("epoch 10 is above the floor: %v", err)
 		}
 		if err := g.Admit(t.Context(), "shop", 10, ""); err != nil {
 			t.Errorf("again: %v", err)
@@ -318,7 +319,7 @@ func TestAnUnreadableGuardFileTakesNoOrderThatMayBeOld(t *testing.T) {
 	})
 }
 
-func TestTheSocketCarriesEveryAnswerAndOneGuardianHoldsADirectory(t *testing.T) {
+func TestSocketAPIAndDirectoryLock(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "s")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -327,7 +328,7 @@ func TestTheSocketCarriesEveryAnswerAndOneGuardianHoldsADirectory(t *testing.T) 
 	cfg := Config{Dir: dir, Stop: stop.stop, Log: slog.New(slog.DiscardHandler)}
 	go func() { done <- Serve(ctx, path, cfg) }()
 	c := Dial(path)
-	for { // until it listens
+	for { // wait until the guardian listens
 		_, err := c.Epochs(ctx)
 		if err == nil {
 			break
@@ -350,7 +351,7 @@ func TestTheSocketCarriesEveryAnswerAndOneGuardianHoldsADirectory(t *testing.T) 
 		t.Fatal(err)
 	}
 	if err := c.Grant(ctx, "pg", Ticket{}, "db-1", 1, time.Hour); !errors.Is(err, forestall.ErrRefused) {
-		t.Errorf("a grant that nobody asked for: %v", err)
+		t.Errorf("a grant without a ticket: %v", err)
 	}
 	if !c.MayWrite(ctx, "pg", "db-1", 1) {
 		t.Error("the holder may not write")
@@ -365,19 +366,19 @@ func TestTheSocketCarriesEveryAnswerAndOneGuardianHoldsADirectory(t *testing.T) 
 		t.Error(err)
 	}
 	if left, err := c.Withhold(ctx, "shop", 3); err != nil || left < time.Hour {
-		t.Errorf("promised for an hour, and it binds for %s: %v", left, err)
+		t.Errorf("a peer grant of an hour has %s left: %v", left, err)
 	}
 	if err := c.Acquit(ctx, "shop", 5); err != nil {
 		t.Error(err)
 	}
 	if left, err := c.Withhold(ctx, "shop", 3); err != nil || left != 0 {
-		t.Errorf("given back, and it binds for %s: %v", left, err)
+		t.Errorf("a released peer grant has %s left: %v", left, err)
 	}
 	if got, err := c.Epochs(ctx); err != nil || got["shop"] != 3 || got["pg"] != 1 {
 		t.Errorf("%v %v", got, err)
 	}
-	if _, err := c.ask(ctx, call{Op: "dance"}); err == nil {
-		t.Error("an unknown question was answered")
+	if _, err := c.send(ctx, request{Op: "dance"}); err == nil {
+		t.Error("an unknown request succeeded")
 	}
 	if err := Serve(ctx, filepath.Join(dir, "s2"), cfg); err == nil {
 		t.Error("two guardians hold one directory")
@@ -394,7 +395,7 @@ func TestTheSocketCarriesEveryAnswerAndOneGuardianHoldsADirectory(t *testing.T) 
 	}
 }
 
-func TestTheRealClocksAgreeWhileNothingHappens(t *testing.T) {
+func TestHostClocksAreMonotonic(t *testing.T) {
 	a := Now()
 	b := Now()
 	if b.Mono < a.Mono || b.Boot < a.Boot || a.Boot < a.Mono {
@@ -402,9 +403,9 @@ func TestTheRealClocksAgreeWhileNothingHappens(t *testing.T) {
 	}
 }
 
-// FuzzGuardFile makes the checksum fit, so that what is behind it is reached.
+// FuzzGuardFile adds a valid checksum, so that the input reaches the JSON decoder.
 func FuzzGuardFile(f *testing.F) {
-	whole, err := encode(file{Groups: map[forestall.GroupID]kept{"g": {Epoch: 3, Burned: 2, Holder: "r", Promised: PeerGrant{Epoch: 3, For: time.Second, Round: 9}, Glass: forestall.BreakGlassPromotion{ID: "x"}}}})
+	whole, err := encode(file{Groups: map[forestall.GroupID]storedGroup{"g": {Epoch: 3, Burned: 2, Holder: "r", Promised: PeerGrant{Epoch: 3, For: time.Second, Round: 9}, Glass: forestall.BreakGlassPromotion{ID: "x"}}}})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -423,12 +424,12 @@ func FuzzGuardFile(f *testing.F) {
 		again := mustEncode(t, got)
 		back, err := decode(again)
 		if err != nil || !bytes.Equal(mustEncode(t, back), again) {
-			t.Fatalf("%q is read, but not written again the same: %v", body, err)
+			t.Fatalf("%q does not round-trip: %v", body, err)
 		}
 	})
 }
 
-// FuzzCall: whoever reaches the socket may ask anything, and no epoch falls by it.
+// FuzzCall checks that no request on the socket can lower an epoch.
 func FuzzCall(f *testing.F) {
 	for _, q := range []string{
 		`{"op":"admit","group":"pg","epoch":7}`, `{"op":"floor","group":"pg","epoch":9}`, `{"op":"ticket","group":"pg"}`,
@@ -451,21 +452,21 @@ func FuzzCall(f *testing.F) {
 			f.Error(err)
 		}
 	})
-	f.Fuzz(func(t *testing.T, question []byte) {
+	f.Fuzz(func(t *testing.T, input []byte) {
 		before, _ := g.Epochs(t.Context())
 		ours, its := net.Pipe()
 		answered := make(chan struct{})
-		go func() { defer close(answered); g.answer(t.Context(), its) }()
-		go func() { ours.Write(append(question, '\n')) }() //nolint:errcheck // it may stop to listen when it has heard enough
-		if err := json.NewDecoder(ours).Decode(new(reply)); err != nil && json.Valid(question) && bytes.HasPrefix(question, []byte("{\"op\":\"")) && json.Unmarshal(question, new(call)) == nil {
-			t.Errorf("%q has no answer: %v", question, err)
+		go func() { defer close(answered); g.serveConn(t.Context(), its) }()
+		go func() { ours.Write(append(input, '\n')) }()
+		if err := json.NewDecoder(ours).Decode(new(response)); err != nil && json.Valid(input) && bytes.HasPrefix(input, []byte("{\"op\":\"")) && json.Unmarshal(input, new(request)) == nil {
+			t.Errorf("%q got no response: %v", input, err)
 		}
-		ours.Close() //nolint:errcheck // a pipe
+		ours.Close()
 		<-answered
 		after, _ := g.Epochs(t.Context())
 		for id, epoch := range before {
 			if after[id] < epoch {
-				t.Errorf("%q: the epoch of %s fell from %d to %d", question, id, epoch, after[id])
+				t.Errorf("%q: the epoch of %s fell from %d to %d", input, id, epoch, after[id])
 			}
 		}
 	})
@@ -480,7 +481,7 @@ func mustEncode(t *testing.T, f file) []byte {
 }
 
 func TestAnyFlippedBitMakesTheGuardFileUnreadable(t *testing.T) {
-	whole, err := encode(file{Groups: map[forestall.GroupID]kept{"g": {Epoch: 3, Burned: 2, Holder: "r"}}})
+	whole, err := encode(file{Groups: map[forestall.GroupID]storedGroup{"g": {Epoch: 3, Burned: 2, Holder: "r"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -490,7 +491,7 @@ func TestAnyFlippedBitMakesTheGuardFileUnreadable(t *testing.T) {
 	})
 }
 
-func TestWhatIsReleasedIsGuardedNoMoreAndNotStopped(t *testing.T) {
+func TestReleaseEndsLeaseWithoutStoppingWriter(t *testing.T) {
 	g := Group{}.Init(1)
 	g, err := g.Grant(g.Ticket(), "db-1", 7, 4*time.Second)
 	if err != nil {
@@ -504,6 +505,6 @@ func TestWhatIsReleasedIsGuardedNoMoreAndNotStopped(t *testing.T) {
 		t.Errorf("%+v", g)
 	}
 	if _, err := g.Grant(g.Ticket(), "db-1", 7, 4*time.Second); !errors.Is(err, ErrRevoked) {
-		t.Errorf("a late answer makes it a lease again: %v", err)
+		t.Errorf("a late response restored the lease: %v", err)
 	}
 }

@@ -21,7 +21,7 @@ func Harden(name, cgroup string, log *slog.Logger) {
 		lacks  string
 		remedy string
 	}{
-		// Pages are locked as they are touched: a Go program maps far more than it uses.
+		// Lock pages on first use, because a Go program maps far more than it uses.
 		{
 			func() error { return unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT) },
 			"memory is not locked", "raise RLIMIT_MEMLOCK (LimitMEMLOCK=infinity)",
@@ -30,8 +30,8 @@ func Harden(name, cgroup string, log *slog.Logger) {
 			func() error { return os.WriteFile("/proc/self/oom_score_adj", []byte("-1000"), 0) },
 			"may be killed when memory runs out", "grant CAP_SYS_RESOURCE",
 		},
-		{prefer, "cannot raise its scheduling priority", "grant CAP_SYS_NICE"},
-		{func() error { return moveTo(cgroup) }, "is in the agent's control group", "set cgroup in the agent's configuration, or use KillMode=process"},
+		{raisePriority, "cannot raise its scheduling priority", "grant CAP_SYS_NICE"},
+		{func() error { return joinCgroup(cgroup) }, "is in the agent's control group", "set cgroup in the agent's configuration, or use KillMode=process"},
 		{func() error { return os.WriteFile("/proc/self/comm", []byte(name), 0) }, "cannot set its process name", "none"},
 	} {
 		if err := h.do(); err != nil {
@@ -40,8 +40,8 @@ func Harden(name, cgroup string, log *slog.Logger) {
 	}
 }
 
-// prefer raises the priority of every thread; later ones inherit it.
-func prefer() error {
+// raisePriority raises the priority of every thread. New threads inherit it.
+func raisePriority() error {
 	tasks, err := os.ReadDir("/proc/self/task")
 	if err != nil {
 		return err
@@ -58,8 +58,9 @@ func prefer() error {
 	return nil
 }
 
-// moveTo goes into a group of our own below the delegated one; none: it stays.
-func moveTo(root string) error {
+// joinCgroup moves the process into its own cgroup below the delegated root. It does nothing
+// if root is empty.
+func joinCgroup(root string) error {
 	if root == "" {
 		return nil
 	}

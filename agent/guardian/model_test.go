@@ -12,33 +12,32 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// The model: one server with a lease clock, three hosts with a guardian each,
-// messages that are delayed past the lease, reordered, lost and doubled, hosts
-// that are paused (all their clocks but Wall stand, Wall is right afterwards),
-// frozen (their clocks run on) or whose guardian restarts. Hosts' clocks run up
-// to 1 % fast or slow. Time is the server's. The property: at no moment may two
-// resources write, by what their own hosts would answer at that moment.
+// The model has one server with a lease clock, and three hosts with a guardian each. Messages
+// are delayed past the lease, reordered, lost and duplicated. Hosts are paused (only Wall
+// accounts for the pause) or frozen (their clocks keep running), or their guardian restarts.
+// Host clocks run up to 1 % fast or slow; the server's clock is the reference. The invariant
+// is that MayWrite is never true on two hosts at the same time.
 //
-// A mutant is the same model with one rule broken; each must be caught. That an
-// unreadable guard file grants nothing is not seen here: where grants are pulled
-// with tickets, an earlier life's are refused anyway. It protects pushed orders,
-// and TestAnUnreadableGuardFileTakesNoOrderThatMayBeOld shows it.
+// A mutant is the model with one safety rule removed, and each must violate the invariant. The
+// model does not cover the rejection of epochs after an unreadable guard file, because tickets
+// from before a restart are invalid anyway. That rule protects against stale tasks, and
+// TestUnreadableGuardFileRejectsPossiblyStaleTasks covers it.
 type mutant string
 
 const (
 	none            mutant = ""
 	countsFromReply mutant = "the lease counts from the reply"
-	notBurned       mutant = "a revoked epoch is not burned"
+	notRevoked      mutant = "a revoked epoch can be granted again"
 	noWait          mutant = "the server does not wait for the old lease"
 	ignoresGaps     mutant = "a pause that only the wall clock saw is ignored"
-	ticketsLast     mutant = "a ticket of the guardian's earlier life is still good"
-	notBinding      mutant = "a failsafe answer is not binding"
-	promisesOn      mutant = "what was withheld is promised all the same"
+	oldTicketsValid mutant = "a ticket from before a restart stays valid"
+	notBinding      mutant = "a peer grant does not block the lease"
+	grantsAfterStop mutant = "peer grants continue after they were stopped"
 )
 
 const (
 	ttl   = 4 * time.Second
-	drift = ttl / 20 // as server/lease
+	drift = ttl / 20 // as in server/lease
 )
 
 type message struct {
@@ -63,20 +62,20 @@ func (q *queue) Pop() any {
 }
 
 type host struct {
-	name        forestall.ResourceID
-	g           Group
-	disk        Group
-	rate        int           // of its clocks, in thousandths
-	hidden      time.Duration // time that its Mono and Boot never saw
-	suspended   time.Duration // time that its Mono never saw
-	pausedUntil time.Duration // the whole host
-	frozenUntil time.Duration // only the guardian
-	cutUntil    time.Duration // from the server, not from the other hosts
-	told        uint64        // the epoch for which its agent knows whom to ask for promises
-	rounds      []round       // of promises that were asked for and not given back
+	name         forestall.ResourceID
+	g            Group
+	disk         Group
+	rate         int           // clock rate in thousandths
+	hidden       time.Duration // time that Mono and Boot did not count
+	suspended    time.Duration // time that Mono did not count
+	pausedUntil  time.Duration // the whole host
+	frozenUntil  time.Duration // only the guardian
+	cutUntil     time.Duration // partitioned from the server, but not from the other hosts
+	membersEpoch uint64        // epoch for which the agent knows which peers to ask for grants
+	rounds       []round       // peer grants that were requested and not yet released
 }
 
-// round is one question to all other hosts for their promise.
+// round is one request to all other hosts for a peer grant.
 type round struct {
 	id   uint64
 	sent time.Duration
@@ -88,19 +87,19 @@ func (h *host) clock(now time.Duration) Clock {
 }
 
 type world struct {
-	t      *rapid.T
-	m      mutant
-	now    time.Duration
-	seq    int
-	q      queue
-	hosts  []*host
-	epoch  uint64
-	holder int           // index of the host that has epoch; -1: none
-	until  time.Duration // the server's clock: when the holder's lease is over
-	wants  int           // who shall have it next; -1: the holder keeps it
-	old    bool          // the server knows nothing of promises
-	late   int           // who joined too late to be asked for any; -1: nobody
-	over   uint64        // to epochs up to this one nobody promises any more, and no promise binds
+	t           *rapid.T
+	m           mutant
+	now         time.Duration
+	seq         int
+	q           queue
+	hosts       []*host
+	epoch       uint64
+	holder      int           // index of the host that holds epoch, or -1
+	until       time.Duration // when the holder's lease expires, by the server's clock
+	next        int           // index of the next holder, or -1 if no move is pending
+	legacy      bool          // the server does not support peer grants
+	lateJoiner  int           // index of a host that joined too late to be asked for grants, or -1
+	grantsEnded uint64        // peer grants for epochs up to this one have been stopped and have expired
 }
 
 func (w *world) after(d time.Duration, do func(*world)) {
@@ -108,7 +107,8 @@ func (w *world) after(d time.Duration, do func(*world)) {
 	heap.Push(&w.q, message{w.now + d, w.seq, do})
 }
 
-// send delivers do after a delay that may be longer than a lease; or never, or twice.
+// send delivers do after a delay that may exceed a lease. It may also drop or duplicate the
+// message.
 func (w *world) send(do func(*world)) {
 	ms := func(max int) time.Duration {
 		return time.Duration(rapid.IntRange(1, max).Draw(w.t, "delay")) * time.Millisecond
@@ -125,13 +125,13 @@ func (w *world) send(do func(*world)) {
 	}
 }
 
-// check is the property.
+// check verifies that at most one host may write.
 func (w *world) check() {
 	writers := ""
 	for _, h := range w.hosts {
 		g, clock := h.g, h.clock(w.now)
 		if w.m == ignoresGaps {
-			g.last = clock
+			g.lastClock = clock
 		}
 		if w.now >= h.pausedUntil && g.MayWrite(clock, h.name, g.Epoch) {
 			if writers != "" {
@@ -142,22 +142,22 @@ func (w *world) check() {
 	}
 }
 
-// look is the guardian's own tick; what it stops is stopped at once.
-func (w *world) look(h *host) {
+// tick runs the guardian's periodic lease check. Stops complete immediately.
+func (w *world) tick(h *host) {
 	if w.now >= h.pausedUntil && w.now >= h.frozenUntil {
 		clock := h.clock(w.now)
 		if w.m == ignoresGaps {
-			h.g.last = clock
+			h.g.lastClock = clock
 		}
 		g := h.g.Advance(clock)
 		h.g = g.Stopped(g.Stopping)
 		h.disk = h.g
 	}
-	w.after(Tick, func(w *world) { w.look(h) })
+	w.after(Tick, func(w *world) { w.tick(h) })
 }
 
-// ask is the agent's request for, or renewal of, the lease: pulled, with a ticket.
-func (w *world) ask(i int) {
+// requestLease simulates the agent requesting or renewing the lease with a ticket.
+func (w *world) requestLease(i int) {
 	h := w.hosts[i]
 	if w.now >= h.pausedUntil {
 		h.g = h.g.Advance(h.clock(w.now))
@@ -166,13 +166,14 @@ func (w *world) ask(i int) {
 		if w.now >= h.cutUntil {
 			w.send(func(w *world) { w.grant(i, t, blind, sent) })
 		} else {
-			w.goOn(i)
+			w.renewWithPeers(i)
 		}
 	}
-	w.after(500*time.Millisecond, func(w *world) { w.ask(i) })
+	w.after(500*time.Millisecond, func(w *world) { w.requestLease(i) })
 }
 
-// on has host i do something, unless it cannot now.
+// on applies do to the guardian of host i, unless the host is paused or the guardian is
+// frozen.
 func (w *world) on(i int, do func(g Group) Group) {
 	h := w.hosts[i]
 	if w.now < h.pausedUntil || w.now < h.frozenUntil {
@@ -183,21 +184,21 @@ func (w *world) on(i int, do func(g Group) Group) {
 	h.disk = h.g
 }
 
-// members are who must promise where i is the writer.
+// members returns the hosts from which writer i needs peer grants.
 func (w *world) members(i int) (all []int) {
 	for j := range w.hosts {
-		if j != i && j != w.late {
+		if j != i && j != w.lateJoiner {
 			all = append(all, j)
 		}
 	}
 	return all
 }
 
-// goOn is how a holder goes on without the server: all others must promise.
-func (w *world) goOn(i int) {
+// renewWithPeers renews a lease without the server, which needs a grant from every member.
+func (w *world) renewWithPeers(i int) {
 	h := w.hosts[i]
 	epoch, t := h.g.Epoch, h.g.Ticket()
-	if n := len(h.rounds); h.g.Holder == "" || h.told != epoch || n > 0 && w.now-h.rounds[n-1].sent < ttl/2 {
+	if n := len(h.rounds); h.g.Holder == "" || h.membersEpoch != epoch || n > 0 && w.now-h.rounds[n-1].sent < ttl/2 {
 		return
 	}
 	w.seq++
@@ -207,7 +208,7 @@ func (w *world) goOn(i int) {
 	for _, j := range members {
 		w.send(func(w *world) {
 			w.on(j, func(g Group) Group {
-				if w.m == promisesOn {
+				if w.m == grantsAfterStop {
 					g.Withheld = 0
 				}
 				next, err := g.GrantToPeer(epoch, ttl, id)
@@ -215,7 +216,7 @@ func (w *world) goOn(i int) {
 					return g
 				}
 				if w.m == notBinding {
-					next.Promised, next.bound = PeerGrant{}, 0
+					next.Promised, next.peerGrantEnd = PeerGrant{}, 0
 				}
 				w.send(func(w *world) {
 					if yes[j] = true; len(yes) == len(members) {
@@ -238,8 +239,8 @@ func (w *world) granted(g Group, t Ticket, h *host, epoch uint64) Group {
 	return g
 }
 
-// acquit gives promises back that were asked for until sent.
-func (w *world) acquit(i int, sent time.Duration) {
+// releasePeerGrants releases the peer grants that were requested no later than sent.
+func (w *world) releasePeerGrants(i int, sent time.Duration) {
 	h := w.hosts[i]
 	for _, r := range h.rounds {
 		for j := range w.hosts {
@@ -251,9 +252,10 @@ func (w *world) acquit(i int, sent time.Duration) {
 	h.rounds = slices.DeleteFunc(h.rounds, func(r round) bool { return r.sent <= sent })
 }
 
-// withhold asks all but the holder to promise no more, again until it is over.
-func (w *world) withhold(epoch uint64) {
-	if w.epoch != epoch || w.wants < 0 || w.holder < 0 {
+// stopPeerGrants tells all members except the holder to stop granting, and repeats that until
+// the move has ended.
+func (w *world) stopPeerGrants(epoch uint64) {
+	if w.epoch != epoch || w.next < 0 || w.holder < 0 {
 		return
 	}
 	for _, j := range w.members(w.holder) {
@@ -261,25 +263,26 @@ func (w *world) withhold(epoch uint64) {
 			w.on(j, func(g Group) Group {
 				next, err := g.StopPeerGrants(epoch)
 				if err == nil && next.PeerGrantLeft() == 0 {
-					w.send(func(w *world) { w.over = max(w.over, epoch) })
+					w.send(func(w *world) { w.grantsEnded = max(w.grantsEnded, epoch) })
 				}
 				return next
 			})
 		})
 	}
-	w.after(500*time.Millisecond, func(w *world) { w.withhold(epoch) })
+	w.after(500*time.Millisecond, func(w *world) { w.stopPeerGrants(epoch) })
 }
 
-// grant is the server: the holder is renewed, the next one gets epoch+1 when
-// the old one's lease is over; a blind holder too, since only that tells it from all before.
+// grant is the server's lease handler. It renews the holder's lease, and gives the next holder
+// epoch+1 once the old lease has expired. A holder with an unreadable guard file also gets a
+// new epoch, because it accepts only one above all issued epochs.
 func (w *world) grant(i int, t Ticket, blind bool, sent time.Duration) {
 	issued := w.epoch
-	free := w.holder < 0 || w.now >= w.until && (w.old || w.over >= w.epoch) || w.m == noWait
+	free := w.holder < 0 || w.now >= w.until && (w.legacy || w.grantsEnded >= w.epoch) || w.m == noWait
 	switch {
-	case w.holder == i && w.wants < 0 && !blind:
-	case w.holder == i && w.wants < 0, w.wants == i && free, w.holder < 0 && w.wants < 0:
+	case w.holder == i && w.next < 0 && !blind:
+	case w.holder == i && w.next < 0, w.next == i && free, w.holder < 0 && w.next < 0:
 		w.epoch++
-		w.holder, w.wants = i, -1
+		w.holder, w.next = i, -1
 	default:
 		return
 	}
@@ -294,29 +297,29 @@ func (w *world) grant(i int, t Ticket, blind bool, sent time.Duration) {
 			if g.Blind {
 				g = g.Floor(issued)
 			}
-			if next, err := g.Admit(epoch, ""); err == nil { // as the order to activate does
+			if next, err := g.Admit(epoch, ""); err == nil { // as the activate task does
 				g = next
 			}
 			g = w.granted(g, t, h, epoch)
 			if g.Holder != "" && g.Epoch == epoch {
-				h.told = epoch
-				w.acquit(i, sent)
+				h.membersEpoch = epoch
+				w.releasePeerGrants(i, sent)
 			}
 			return g
 		})
 	})
 }
 
-// move hands the role to another host: the old one is asked to revoke, and its
-// acknowledgement frees the epoch at once (rule 1 a).
+// move transfers the writer role to another host. The old holder is told to revoke its epoch,
+// and its acknowledgement ends the lease immediately (safety rule 1 a).
 func (w *world) move(to int) {
 	if w.holder < 0 || to == w.holder {
 		return
 	}
-	w.wants = to
+	w.next = to
 	from, epoch := w.holder, w.epoch
-	if !w.old {
-		w.withhold(epoch)
+	if !w.legacy {
+		w.stopPeerGrants(epoch)
 	}
 	w.send(func(w *world) {
 		h := w.hosts[from]
@@ -326,11 +329,11 @@ func (w *world) move(to int) {
 		burned := h.g.Burned
 		g := h.g.Revoke(epoch)
 		g = g.Stopped(g.Stopping)
-		if w.m == notBurned {
+		if w.m == notRevoked {
 			g.Burned = burned
 		}
 		h.g, h.disk = g, g
-		w.acquit(from, w.now)
+		w.releasePeerGrants(from, w.now)
 		w.send(func(w *world) {
 			if w.holder == from && w.epoch == epoch {
 				w.holder, w.until = -1, w.now
@@ -339,35 +342,35 @@ func (w *world) move(to int) {
 	})
 }
 
-func (w *world) born(g Group) Group {
+func (w *world) restart(g Group) Group {
 	w.seq++
-	if w.m == ticketsLast {
+	if w.m == oldTicketsValid {
 		return g
 	}
 	return g.Init(uint64(w.seq) * 1000)
 }
 
-// trouble does something to a host.
-func (w *world) trouble() {
+// injectFault applies a random fault to a random host.
+func (w *world) injectFault() {
 	h := w.hosts[rapid.IntRange(0, len(w.hosts)-1).Draw(w.t, "host")]
 	d := time.Duration(rapid.IntRange(100, 12000).Draw(w.t, "for")) * time.Millisecond
 	if w.now < h.pausedUntil {
 		return
 	}
 	switch rapid.IntRange(0, 8).Draw(w.t, "trouble") {
-	case 0: // paused from outside: no clock of its own saw it, until Wall is set right
+	case 0: // paused by a hypervisor: only Wall is corrected afterwards
 		h.pausedUntil, h.hidden = w.now+d, h.hidden+d
 	case 1: // suspended
 		h.pausedUntil, h.suspended = w.now+d, h.suspended+d*time.Duration(h.rate)/1000
 	case 2: // the guardian is not scheduled
 		h.frozenUntil = w.now + d
 	case 3: // the guardian restarts
-		h.g = w.born(Group{
+		h.g = w.restart(Group{
 			Epoch: h.disk.Epoch, Burned: h.disk.Burned, Holder: h.disk.Holder, Stopping: h.disk.Stopping, Blind: h.disk.Blind,
 			Promised: h.disk.Promised, Withheld: h.disk.Withheld,
 		})
-	case 4: // and its file is unreadable
-		h.g = w.born(Group{Blind: true})
+	case 4: // the guardian restarts with an unreadable guard file
+		h.g = w.restart(Group{Blind: true})
 		h.disk = h.g
 	default: // cut off from the server
 		h.cutUntil = w.now + d
@@ -375,22 +378,22 @@ func (w *world) trouble() {
 }
 
 func simulate(t *rapid.T, m mutant) {
-	w := &world{t: t, m: m, holder: -1, wants: -1, late: -1}
-	if w.old = rapid.IntRange(0, 3).Draw(t, "old") == 0; !w.old {
-		w.late = rapid.IntRange(-1, 2).Draw(t, "late")
+	w := &world{t: t, m: m, holder: -1, next: -1, lateJoiner: -1}
+	if w.legacy = rapid.IntRange(0, 3).Draw(t, "old") == 0; !w.legacy {
+		w.lateJoiner = rapid.IntRange(-1, 2).Draw(t, "late")
 	}
 	for i := range 3 {
 		w.hosts = append(w.hosts, &host{name: forestall.ResourceID(fmt.Sprintf("db-%d", i)), rate: rapid.IntRange(990, 1010).Draw(t, "rate")})
 		h := w.hosts[i]
-		w.after(time.Duration(i+1)*time.Millisecond, func(w *world) { w.look(h) })
-		w.after(time.Duration(i*170)*time.Millisecond, func(w *world) { w.ask(i) })
+		w.after(time.Duration(i+1)*time.Millisecond, func(w *world) { w.tick(h) })
+		w.after(time.Duration(i*170)*time.Millisecond, func(w *world) { w.requestLease(i) })
 	}
 	for range rapid.IntRange(1, 16).Draw(t, "events") {
 		at := time.Duration(rapid.IntRange(100, 20000).Draw(t, "at")) * time.Millisecond
 		if to := rapid.IntRange(-1, len(w.hosts)-1).Draw(t, "to"); to >= 0 {
 			w.after(at, func(w *world) { w.move(to) })
 		} else {
-			w.after(at, func(w *world) { w.trouble() })
+			w.after(at, func(w *world) { w.injectFault() })
 		}
 	}
 	for w.now < 25*time.Second && len(w.q) > 0 {
@@ -401,12 +404,13 @@ func simulate(t *rapid.T, m mutant) {
 	}
 }
 
-func TestTwoResourcesNeverBothMayWrite(t *testing.T) {
+func TestModelNeverAllowsTwoWriters(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) { simulate(t, none) })
 }
 
-// caught runs the model on drawn inputs until it fails, at most n times.
-func caught(m mutant, n int) (int, bool) {
+// findViolation runs the model with up to n seeds, and returns the first that violates the
+// invariant.
+func findViolation(m mutant, n int) (int, bool) {
 	gen := rapid.Custom(func(t *rapid.T) (failed bool) {
 		defer func() {
 			if recover() != nil {
@@ -424,13 +428,13 @@ func caught(m mutant, n int) (int, bool) {
 	return n, false
 }
 
-func TestEveryBrokenRuleIsSeen(t *testing.T) {
-	if seed, ok := caught(none, 1000); ok {
-		t.Fatalf("the search itself fails, at %d: it would find anything", seed)
+func TestModelDetectsEachMutant(t *testing.T) {
+	if seed, ok := findViolation(none, 1000); ok {
+		t.Fatalf("the unmodified model fails at seed %d", seed)
 	}
-	for _, m := range []mutant{countsFromReply, notBurned, noWait, ignoresGaps, ticketsLast, notBinding, promisesOn} {
+	for _, m := range []mutant{countsFromReply, notRevoked, noWait, ignoresGaps, oldTicketsValid, notBinding, grantsAfterStop} {
 		t.Run(string(m), func(t *testing.T) {
-			n, ok := caught(m, 20000)
+			n, ok := findViolation(m, 20000)
 			if !ok {
 				t.Errorf("not caught in %d runs", n)
 			}

@@ -20,7 +20,7 @@ import (
 // does.
 type Page struct{ f *os.File }
 
-// pageName is how the kernel names it in /proc.
+// pageName is the name of the memfd, as shown in /proc.
 const pageName = "forestall-leases"
 
 // NewPage creates an empty Page.
@@ -35,8 +35,8 @@ func NewPage() (*Page, error) {
 // OpenPage returns the Page backed by f, which is typically inherited.
 func OpenPage(f *os.File) *Page { return &Page{f} }
 
-// live is a Group with what is not durable of it.
-type live struct {
+// pageEntry is a Group including the fields that are not stored on disk.
+type pageEntry struct {
 	Group
 	Age    time.Duration `json:"age"`
 	Slow   time.Duration `json:"slow"`
@@ -52,27 +52,27 @@ type live struct {
 	Floor  uint64        `json:"floor"`
 }
 
-func liveOf(g Group) live {
-	return live{g, g.age, g.slow, g.bound, g.forgot, g.until, g.end, g.ttl, g.stored, g.void, g.gaps, g.last, g.floor}
+func newPageEntry(g Group) pageEntry {
+	return pageEntry{g, g.age, g.slowAge, g.peerGrantEnd, g.peerGrantUnknown, g.stopAt, g.leaseEnd, g.ttl, g.stored, g.suspended, g.gaps, g.lastClock, g.floor}
 }
 
-func (l live) group() Group {
+func (l pageEntry) group() Group {
 	g := l.Group
-	g.slow, g.bound, g.forgot = l.Slow, l.Bound, l.Forgot
-	g.age, g.until, g.end, g.ttl, g.stored, g.void, g.gaps, g.last, g.floor = l.Age, l.Until, l.End, l.TTL, l.Stored, l.Void, l.Gaps, l.Last, l.Floor
+	g.slowAge, g.peerGrantEnd, g.peerGrantUnknown = l.Slow, l.Bound, l.Forgot
+	g.age, g.stopAt, g.leaseEnd, g.ttl, g.stored, g.suspended, g.gaps, g.lastClock, g.floor = l.Age, l.Until, l.End, l.TTL, l.Stored, l.Void, l.Gaps, l.Last, l.Floor
 	return g
 }
 
-// pageHead is length and checksum of what follows.
-const pageHead = 8
+// pageHeaderSize is the size of the header, which holds the body's length and checksum.
+const pageHeaderSize = 8
 
-// write replaces the content. A reader may meet it half done, which the checksum tells.
+// write replaces the content. A concurrent reader detects a partial write by its checksum.
 func (p *Page) write(groups map[forestall.GroupID]Group) error {
-	lives := make(map[forestall.GroupID]live, len(groups))
+	entries := make(map[forestall.GroupID]pageEntry, len(groups))
 	for id, g := range groups {
-		lives[id] = liveOf(g)
+		entries[id] = newPageEntry(g)
 	}
-	body, err := json.Marshal(lives)
+	body, err := json.Marshal(entries)
 	if err != nil {
 		return fmt.Errorf("guardian: %w", err)
 	}
@@ -86,18 +86,20 @@ func (p *Page) write(groups map[forestall.GroupID]Group) error {
 	return nil
 }
 
-// read gives the content; nothing where nothing was written yet.
+// read returns the content, which is empty before the first write. It retries after a partial
+// write.
 func (p *Page) read() (groups map[forestall.GroupID]Group, err error) {
 	for range 3 {
-		if groups, err = p.once(); err == nil {
+		if groups, err = p.readOnce(); err == nil {
 			break
 		}
 	}
 	return groups, err
 }
 
-// holds reports whether anything is to be guarded, as far as can be known.
-func (p *Page) holds() bool {
+// hasWriters reports whether any writer holds a lease or is being stopped. It is also true if
+// the page is unreadable.
+func (p *Page) hasWriters() bool {
 	groups, err := p.read()
 	for _, g := range groups {
 		if g.Holder != "" || g.Stopping != "" {
@@ -107,7 +109,7 @@ func (p *Page) holds() bool {
 	return err != nil
 }
 
-func (p *Page) once() (map[forestall.GroupID]Group, error) {
+func (p *Page) readOnce() (map[forestall.GroupID]Group, error) {
 	st, err := p.f.Stat()
 	if err != nil || st.Size() == 0 {
 		return nil, err
@@ -120,20 +122,20 @@ func (p *Page) once() (map[forestall.GroupID]Group, error) {
 }
 
 func decodePage(data []byte) (map[forestall.GroupID]Group, error) {
-	if len(data) < pageHead {
+	if len(data) < pageHeaderSize {
 		return nil, errors.New("guardian: shared lease memory is truncated")
 	}
 	n, sum := binary.LittleEndian.Uint32(data), binary.LittleEndian.Uint32(data[4:])
-	body := data[pageHead:]
+	body := data[pageHeaderSize:]
 	if uint64(n) > uint64(len(body)) || crc32.Checksum(body[:n], castagnoli) != sum {
 		return nil, errors.New("guardian: shared lease memory is being written or is corrupt")
 	}
-	var lives map[forestall.GroupID]live
-	if err := json.Unmarshal(body[:n], &lives); err != nil {
+	var entries map[forestall.GroupID]pageEntry
+	if err := json.Unmarshal(body[:n], &entries); err != nil {
 		return nil, fmt.Errorf("guardian: %w", err)
 	}
-	groups := make(map[forestall.GroupID]Group, len(lives))
-	for id, l := range lives {
+	groups := make(map[forestall.GroupID]Group, len(entries))
+	for id, l := range entries {
 		groups[id] = l.group()
 	}
 	return groups, nil

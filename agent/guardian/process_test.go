@@ -24,19 +24,19 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// The parts of a node, each a process of its own: this very program, by its
-// first argument. What they prove cannot be proved in one process: that a writer
-// is stopped although those that should do it were killed or do not run.
+// roles are the processes of a node. The test binary runs as one of them according to its
+// first argument. Separate processes are needed to show that a writer is stopped even if the
+// agent or the guardian is killed or frozen.
 var roles = map[string]func(dir string) error{
 	"guardian": func(dir string) error {
 		Harden("test-guard", "", slog.Default())
 		return Serve(context.Background(), filepath.Join(dir, "s"), Config{
-			Dir: dir, Stop: stopWriter(dir), Mate: []string{os.Args[0], "mate", dir}, Log: slog.Default(),
+			Dir: dir, Stop: stopWriter(dir), Mate: []string{os.Args[0], "backup", dir}, Log: slog.Default(),
 		})
 	},
-	"mate": func(dir string) error {
-		Harden("test-mate", "", slog.Default())
-		return Mate(context.Background(), dir, OpenPage(os.NewFile(PageFD, "page")), stopWriter(dir), slog.Default())
+	"backup": func(dir string) error {
+		Harden("test-backup", "", slog.Default())
+		return Backup(context.Background(), Config{Dir: dir, Page: OpenPage(os.NewFile(PageFD, "page")), Stop: stopWriter(dir), Log: slog.Default()})
 	},
 	"agent":  renewForever,
 	"writer": appendForever,
@@ -59,8 +59,8 @@ func TestMain(m *testing.M) {
 
 func markOf(dir string) string { return "FORESTALL_DIR=" + dir }
 
-// nodeOf marks whatever runs for a node: also a mate that did not yet say which
-// process it is.
+// nodeOf returns the environment marker of all of a node's processes, including a backup
+// guardian that has not written its PID file yet.
 func nodeOf(dir string) string { return "TEST_NODE=" + dir }
 
 func writers(dir string) ([]procset.Proc, error) {
@@ -73,14 +73,14 @@ func stopWriter(dir string) func(context.Context, forestall.ResourceID) error {
 	}
 }
 
-// say adds the time since boot to a file: one line, in one write.
-func say(f *os.File, at time.Duration) error {
+// appendTime appends a time since boot to a file, as one line in a single write.
+func appendTime(f *os.File, at time.Duration) error {
 	_, err := fmt.Fprintf(f, "%d\n", at)
 	return err
 }
 
-// renewForever is an agent whose leader always grants; it makes the writer once
-// it may, and notes when it sent each request that was granted.
+// renewForever simulates an agent whose leader grants every lease. It starts the writer once
+// that is allowed, and records when each granted request was sent.
 func renewForever(dir string) error {
 	sent, err := os.OpenFile(filepath.Join(dir, "sent"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -98,7 +98,7 @@ func renewForever(dir string) error {
 		if err != nil {
 			continue
 		}
-		if err := say(sent, at); err != nil {
+		if err := appendTime(sent, at); err != nil {
 			return err
 		}
 		if !began && c.MayWrite(ctx, "pg", "db-1", 1) {
@@ -113,7 +113,7 @@ func renewForever(dir string) error {
 	}
 }
 
-// appendForever writes, and has a child that writes too.
+// appendForever appends timestamps to a file, and starts a child process that does the same.
 func appendForever(dir string) error {
 	if os.Getenv("CHILD") == "" {
 		cmd := exec.Command(os.Args[0], "writer", dir)
@@ -128,13 +128,13 @@ func appendForever(dir string) error {
 		return err
 	}
 	for every := time.NewTicker(time.Millisecond); ; <-every.C {
-		if err := say(f, Now().Boot); err != nil {
+		if err := appendTime(f, Now().Boot); err != nil {
 			return err
 		}
 	}
 }
 
-// node is a guardian with its mate, an agent and a writer.
+// node is a guardian, a backup guardian, an agent and a writer.
 type node struct {
 	t   *testing.T
 	dir string
@@ -149,14 +149,14 @@ func newNode(t *testing.T) *node {
 		}); err != nil {
 			t.Error(err)
 		}
-		if said, err := os.ReadFile(filepath.Join(n.dir, "said")); err == nil && t.Failed() {
-			t.Logf("they said:\n%s", said)
+		if output, err := os.ReadFile(filepath.Join(n.dir, "output")); err == nil && t.Failed() {
+			t.Logf("process output:\n%s", output)
 		}
 	})
 	n.start("guardian")
-	n.until("a mate", func() bool { _, err := n.mate(); return err == nil })
+	n.until("a backup guardian", func() bool { _, err := n.backupPID(); return err == nil })
 	n.start("agent")
-	n.until("two writers at work", func() bool {
+	n.until("two running writers", func() bool {
 		all, err := writers(n.dir)
 		return err == nil && len(all) == 2 && len(n.lines("written")) > 10 && len(n.lines("sent")) > 1
 	})
@@ -166,22 +166,22 @@ func newNode(t *testing.T) *node {
 func (n *node) start(role string) {
 	n.t.Helper()
 	cmd := exec.Command(os.Args[0], role, n.dir)
-	said, err := os.OpenFile(filepath.Join(n.dir, "said"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	output, err := os.OpenFile(filepath.Join(n.dir, "output"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	defer said.Close() //nolint:errcheck // the child has its own
-	cmd.Stdout, cmd.Stderr = said, said
+	defer output.Close()
+	cmd.Stdout, cmd.Stderr = output, output
 	cmd.Env = append(os.Environ(), nodeOf(n.dir))
 	if err := cmd.Start(); err != nil {
 		n.t.Fatal(err)
 	}
 	n.pid[role] = cmd.Process.Pid
-	n.t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() }) //nolint:errcheck // killed
+	n.t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
 }
 
-func (n *node) mate() (int, error) {
-	b, err := os.ReadFile(filepath.Join(n.dir, mateFile))
+func (n *node) backupPID() (int, error) {
+	b, err := os.ReadFile(filepath.Join(n.dir, backupPIDFile))
 	if err != nil {
 		return 0, err
 	}
@@ -201,7 +201,7 @@ func (n *node) until(what string, f func() bool) {
 	}
 }
 
-// lines are the times in a file.
+// lines returns the timestamps in a file.
 func (n *node) lines(name string) (at []time.Duration) {
 	data, err := os.ReadFile(filepath.Join(n.dir, name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -217,8 +217,8 @@ func (n *node) lines(name string) (at []time.Duration) {
 	return at
 }
 
-// ended waits until every writer has ended.
-func (n *node) ended() {
+// waitForWriters waits until every writer has exited.
+func (n *node) waitForWriters() {
 	n.t.Helper()
 	all, err := writers(n.dir)
 	if err != nil {
@@ -233,8 +233,9 @@ func (n *node) ended() {
 	}
 }
 
-// within checks that nothing was written after the lease that was asked for last.
-func (n *node) within() (left time.Duration) {
+// checkNoLateWrites checks that nothing was written after the last lease expired, and returns
+// the margin.
+func (n *node) checkNoLateWrites() (left time.Duration) {
 	n.t.Helper()
 	sent, written := n.lines("sent"), n.lines("written")
 	end := sent[len(sent)-1] + leaseOfProcesses
@@ -248,15 +249,15 @@ func (n *node) within() (left time.Duration) {
 	return end - last
 }
 
-func TestNothingIsWrittenAfterTheLeaseWhoeverIsKilledOrStopped(t *testing.T) {
+func TestNoWritesAfterLeaseWhenProcessesDieOrFreeze(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes one lease of a second each")
 	}
-	type blow struct {
+	type fault struct {
 		role string
 		sig  syscall.Signal
 	}
-	for name, blows := range map[string][]blow{
+	for name, faults := range map[string][]fault{
 		"agent killed":                      {{"agent", unix.SIGKILL}},
 		"agent stopped":                     {{"agent", unix.SIGSTOP}},
 		"guardian killed":                   {{"guardian", unix.SIGKILL}},
@@ -268,45 +269,45 @@ func TestNothingIsWrittenAfterTheLeaseWhoeverIsKilledOrStopped(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)
-			rand.Shuffle(len(blows), func(i, j int) { blows[i], blows[j] = blows[j], blows[i] })
-			for _, b := range blows {
+			rand.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
+			for _, b := range faults {
 				n.signal(b.role, b.sig)
 			}
-			n.ended()
-			left := n.within()
+			n.waitForWriters()
+			left := n.checkNoLateWrites()
 			granted, written := len(n.lines("sent")), len(n.lines("written"))
 			killed := map[string]bool{}
-			rand.Shuffle(len(blows), func(i, j int) { blows[i], blows[j] = blows[j], blows[i] })
-			for _, b := range blows { // the thaw
+			rand.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
+			for _, b := range faults { // resume the frozen processes
 				killed[b.role] = b.sig == unix.SIGKILL
 				n.signal(b.role, unix.SIGCONT)
 			}
 			if killed["guardian"] {
 				n.start("guardian")
 			}
-			n.until("guardian that holds nothing", func() bool {
+			n.until("guardian without leases", func() bool {
 				held, err := Dial(filepath.Join(n.dir, "s")).Leases(t.Context())
 				return err == nil && len(held) == 0
 			})
-			if !killed["agent"] { // which goes on asking; each of its requests is refused
+			if !killed["agent"] { // the agent keeps requesting leases, which must all be refused
 				c := Dial(filepath.Join(n.dir, "s"))
 				ticket, err := c.Ticket(t.Context(), "pg")
 				if err != nil {
 					t.Fatal(err)
 				}
 				if err := c.Grant(t.Context(), "pg", ticket, "db-1", 1, leaseOfProcesses); !errors.Is(err, ErrRevoked) {
-					t.Errorf("the epoch lives again: %v", err)
+					t.Errorf("the revoked epoch was granted again: %v", err)
 				}
 			}
 			if g, w := len(n.lines("sent")), len(n.lines("written")); g != granted || w != written {
-				t.Errorf("after the thaw: %d more grants, %d more writes", g-granted, w-written)
+				t.Errorf("after SIGCONT: %d more grants, %d more writes", g-granted, w-written)
 			}
 			t.Logf("last write %v before the end of the lease", left)
 		})
 	}
 }
 
-func TestAKilledGuardiansSuccessorAndAKilledMatesGoOnUnderTheLease(t *testing.T) {
+func TestLeaseSurvivesGuardianAndBackupRestarts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes some leases of a second")
 	}
@@ -316,20 +317,20 @@ func TestAKilledGuardiansSuccessorAndAKilledMatesGoOnUnderTheLease(t *testing.T)
 		n.start("guardian")
 		granted := len(n.lines("sent"))
 		n.until("renewals by the next guardian", func() bool { return len(n.lines("sent")) >= granted+4 })
-		mate, err := n.mate()
+		backup, err := n.backupPID()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := unix.Kill(mate, unix.SIGKILL); err != nil {
+		if err := unix.Kill(backup, unix.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		n.until("another mate", func() bool { now, err := n.mate(); return err == nil && now != mate })
+		n.until("another backup guardian", func() bool { now, err := n.backupPID(); return err == nil && now != backup })
 	}
 	if all, err := writers(n.dir); err != nil || len(all) != 2 {
-		t.Fatalf("writers %v, %v: a restart cost them", all, err)
+		t.Fatalf("writers %v, %v: a restart stopped them", all, err)
 	}
 	n.signal("agent", unix.SIGKILL)
 	n.signal("guardian", unix.SIGKILL)
-	n.ended() // by the last mate
-	n.within()
+	n.waitForWriters() // stopped by the last backup guardian
+	n.checkNoLateWrites()
 }

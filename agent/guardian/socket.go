@@ -18,9 +18,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// call is one question to the guardian and reply its answer: one line of JSON
-// each, one pair a connection.
-type call struct {
+// request is one call to the guardian. Each connection carries one request and one response,
+// each as a line of JSON.
+type request struct {
 	Op     string                         `json:"op"` // admit, floor, ticket, grant, revoke, release, may_write, epochs, leases, promise, acquit, withhold, break, glass
 	Group  forestall.GroupID              `json:"group,omitempty"`
 	Holder forestall.ResourceID           `json:"holder,omitempty"`
@@ -32,9 +32,9 @@ type call struct {
 	Break  *forestall.BreakGlassPromotion `json:"break,omitempty"`
 }
 
-type reply struct {
+type response struct {
 	Error  string                                              `json:"error,omitempty"`
-	Kind   string                                              `json:"kind,omitempty"` // of the error: stale, burned, refused or empty
+	Kind   string                                              `json:"kind,omitempty"` // kind of error: stale, burned, refused or empty
 	Ticket Ticket                                              `json:"ticket,omitzero"`
 	Yes    bool                                                `json:"yes,omitempty"`
 	Epochs map[forestall.GroupID]uint64                        `json:"epochs,omitempty"`
@@ -43,8 +43,7 @@ type reply struct {
 	Glass  map[forestall.GroupID]forestall.BreakGlassPromotion `json:"glass,omitempty"`
 }
 
-// callTimeout bounds one question, except a revocation, which waits for the
-// resource to stop.
+// callTimeout limits each call except a revocation, which waits for the resource to stop.
 const callTimeout = 2 * time.Second
 
 // Serve runs the guardian process. It locks cfg.Dir and serves the Unix socket at path
@@ -65,7 +64,7 @@ func Serve(ctx context.Context, path string, cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("guardian: %w", err)
 	}
-	defer lock.Close() //nolint:errcheck // nothing was written
+	defer lock.Close()
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return fmt.Errorf("guardian: %s is in use by another guardian: %w", cfg.Dir, err)
 	}
@@ -93,7 +92,7 @@ func Serve(ctx context.Context, path string, cfg Config) error {
 			return fmt.Errorf("guardian: %w", err)
 		}
 		if len(cfg.Mate) > 0 {
-			eg.Go(func() error { return accompany(ctx, cfg.Mate, page, former, cfg.Log) })
+			eg.Go(func() error { return superviseBackup(ctx, cfg.Mate, page, former, cfg.Log) })
 		}
 		return g.listen(ctx, l)
 	})
@@ -116,7 +115,7 @@ func createSocket(path string) (net.Listener, error) {
 }
 
 func (g *Guardian) listen(ctx context.Context, l net.Listener) error {
-	defer context.AfterFunc(ctx, func() { l.Close() })() //nolint:errcheck // it only wakes Accept
+	defer context.AfterFunc(ctx, func() { l.Close() })()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
@@ -127,22 +126,22 @@ func (g *Guardian) listen(ctx context.Context, l net.Listener) error {
 		case err != nil:
 			return fmt.Errorf("guardian: %w", err)
 		}
-		wg.Go(func() { g.answer(ctx, c) })
+		wg.Go(func() { g.serveConn(ctx, c) })
 	}
 }
 
-// maxCall is the size limit of a request, in bytes.
-const maxCall = 1 << 20
+// maxRequestSize is the size limit of a request, in bytes.
+const maxRequestSize = 1 << 20
 
-func (g *Guardian) answer(ctx context.Context, c net.Conn) {
-	defer context.AfterFunc(ctx, func() { c.Close() })() //nolint:errcheck // as below
-	defer c.Close()                                      //nolint:errcheck // nobody is left to tell
-	c.SetDeadline(time.Now().Add(callTimeout))           //nolint:errcheck // a closed one fails at once below
-	var q call
-	if err := json.NewDecoder(io.LimitReader(c, maxCall)).Decode(&q); err != nil {
+func (g *Guardian) serveConn(ctx context.Context, c net.Conn) {
+	defer context.AfterFunc(ctx, func() { c.Close() })()
+	defer c.Close()
+	c.SetDeadline(time.Now().Add(callTimeout))
+	var q request
+	if err := json.NewDecoder(io.LimitReader(c, maxRequestSize)).Decode(&q); err != nil {
 		return
 	}
-	r, err := g.do(ctx, q)
+	r, err := g.dispatch(ctx, q)
 	if err != nil {
 		r.Error = err.Error()
 		switch {
@@ -154,13 +153,13 @@ func (g *Guardian) answer(ctx context.Context, c net.Conn) {
 			r.Kind = "refused"
 		}
 	}
-	c.SetDeadline(time.Now().Add(callTimeout)) //nolint:errcheck // as above
+	c.SetDeadline(time.Now().Add(callTimeout))
 	if err := json.NewEncoder(c).Encode(r); err != nil {
 		g.cfg.Log.Debug("cannot send the guardian's response", "err", err)
 	}
 }
 
-func (g *Guardian) do(ctx context.Context, q call) (r reply, err error) {
+func (g *Guardian) dispatch(ctx context.Context, q request) (r response, err error) {
 	switch q.Op {
 	case "admit":
 		err = g.Admit(ctx, q.Group, q.Epoch, q.Glass)
@@ -207,18 +206,18 @@ type Client struct{ path string }
 // call.
 func Dial(path string) *Client { return &Client{path: path} }
 
-// ask returns what the guardian answered. No answer is an error that wraps
-// forestall.ErrUnavailable: nothing may be taken for granted then.
-func (c *Client) ask(ctx context.Context, q call) (r reply, err error) {
+// send makes a call and returns the guardian's response. Without a response, the error wraps
+// forestall.ErrUnavailable, and the outcome of the call is unknown.
+func (c *Client) send(ctx context.Context, q request) (r response, err error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unix", c.path)
 	if err != nil {
 		return r, fmt.Errorf("guardian: %w: %w", forestall.ErrUnavailable, err)
 	}
-	defer conn.Close()                                      //nolint:errcheck // the answer is all that counts
-	defer context.AfterFunc(ctx, func() { conn.Close() })() //nolint:errcheck // it only wakes the read
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	if q.Op != "revoke" {
-		conn.SetDeadline(time.Now().Add(callTimeout)) //nolint:errcheck // a closed one fails at once below
+		conn.SetDeadline(time.Now().Add(callTimeout))
 	}
 	if err = json.NewEncoder(conn).Encode(q); err == nil {
 		err = json.NewDecoder(conn).Decode(&r)
@@ -230,11 +229,11 @@ func (c *Client) ask(ctx context.Context, q call) (r reply, err error) {
 	case r.Error == "":
 		return r, nil
 	case r.Kind == "stale":
-		return r, told{r.Error, forestall.ErrStaleEpoch}
+		return r, remoteError{r.Error, forestall.ErrStaleEpoch}
 	case r.Kind == "burned":
-		return r, told{r.Error, ErrRevoked}
+		return r, remoteError{r.Error, ErrRevoked}
 	case r.Kind == "refused":
-		return r, told{r.Error, forestall.ErrRefused}
+		return r, remoteError{r.Error, forestall.ErrRefused}
 	}
 	return r, errors.New(r.Error)
 }
@@ -247,101 +246,101 @@ func (c *Client) WaitForExit(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	defer conn.Close()                                      //nolint:errcheck // nothing was said
-	defer context.AfterFunc(ctx, func() { conn.Close() })() //nolint:errcheck // it only wakes the read
-	conn.SetDeadline(time.Now().Add(callTimeout))           //nolint:errcheck // a closed one fails at once below
-	conn.Read(make([]byte, 1))                              //nolint:errcheck // how it ends says nothing
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	conn.SetDeadline(time.Now().Add(callTimeout))
+	conn.Read(make([]byte, 1))
 }
 
-// told is an error that crossed the socket: its text and what it is.
-type told struct {
+// remoteError is an error received from the guardian, with the sentinel error that it wraps.
+type remoteError struct {
 	text string
 	is   error
 }
 
-func (e told) Error() string { return e.text }
-func (e told) Unwrap() error { return e.is }
+func (e remoteError) Error() string { return e.text }
+func (e remoteError) Unwrap() error { return e.is }
 
 // Admit calls Guardian.Admit.
 func (c *Client) Admit(ctx context.Context, id forestall.GroupID, epoch uint64, glass string) error {
-	_, err := c.ask(ctx, call{Op: "admit", Group: id, Epoch: epoch, Glass: glass})
+	_, err := c.send(ctx, request{Op: "admit", Group: id, Epoch: epoch, Glass: glass})
 	return err
 }
 
 // Break calls Guardian.Break.
 func (c *Client) Break(ctx context.Context, id forestall.GroupID, b forestall.BreakGlassPromotion) error {
-	_, err := c.ask(ctx, call{Op: "break", Group: id, Break: &b})
+	_, err := c.send(ctx, request{Op: "break", Group: id, Break: &b})
 	return err
 }
 
 // Glass calls Guardian.Glass.
 func (c *Client) Glass(ctx context.Context) (map[forestall.GroupID]forestall.BreakGlassPromotion, error) {
-	r, err := c.ask(ctx, call{Op: "glass"})
+	r, err := c.send(ctx, request{Op: "glass"})
 	return r.Glass, err
 }
 
 // Floor calls Guardian.Floor.
 func (c *Client) Floor(ctx context.Context, id forestall.GroupID, issued uint64) error {
-	_, err := c.ask(ctx, call{Op: "floor", Group: id, Epoch: issued})
+	_, err := c.send(ctx, request{Op: "floor", Group: id, Epoch: issued})
 	return err
 }
 
 // Ticket calls Guardian.Ticket.
 func (c *Client) Ticket(ctx context.Context, id forestall.GroupID) (Ticket, error) {
-	r, err := c.ask(ctx, call{Op: "ticket", Group: id})
+	r, err := c.send(ctx, request{Op: "ticket", Group: id})
 	return r.Ticket, err
 }
 
 // Grant calls Guardian.Grant.
 func (c *Client) Grant(ctx context.Context, id forestall.GroupID, t Ticket, holder forestall.ResourceID, epoch uint64, ttl time.Duration) error {
-	_, err := c.ask(ctx, call{Op: "grant", Group: id, Ticket: t, Holder: holder, Epoch: epoch, TTL: ttl})
+	_, err := c.send(ctx, request{Op: "grant", Group: id, Ticket: t, Holder: holder, Epoch: epoch, TTL: ttl})
 	return err
 }
 
 // Revoke calls Guardian.Revoke; ctx bounds the wait.
 func (c *Client) Revoke(ctx context.Context, id forestall.GroupID, epoch uint64) error {
-	_, err := c.ask(ctx, call{Op: "revoke", Group: id, Epoch: epoch})
+	_, err := c.send(ctx, request{Op: "revoke", Group: id, Epoch: epoch})
 	return err
 }
 
 // Release calls Guardian.Release.
 func (c *Client) Release(ctx context.Context, id forestall.GroupID, holder forestall.ResourceID, epoch uint64) error {
-	_, err := c.ask(ctx, call{Op: "release", Group: id, Holder: holder, Epoch: epoch})
+	_, err := c.send(ctx, request{Op: "release", Group: id, Holder: holder, Epoch: epoch})
 	return err
 }
 
 // MayWrite calls Guardian.MayWrite. It returns false if the guardian does not respond.
 func (c *Client) MayWrite(ctx context.Context, id forestall.GroupID, holder forestall.ResourceID, epoch uint64) bool {
-	r, err := c.ask(ctx, call{Op: "may_write", Group: id, Holder: holder, Epoch: epoch})
+	r, err := c.send(ctx, request{Op: "may_write", Group: id, Holder: holder, Epoch: epoch})
 	return err == nil && r.Yes
 }
 
 // Epochs calls Guardian.Epochs.
 func (c *Client) Epochs(ctx context.Context) (map[forestall.GroupID]uint64, error) {
-	r, err := c.ask(ctx, call{Op: "epochs"})
+	r, err := c.send(ctx, request{Op: "epochs"})
 	return r.Epochs, err
 }
 
 // Leases calls Guardian.Leases.
 func (c *Client) Leases(ctx context.Context) (map[forestall.GroupID]Held, error) {
-	r, err := c.ask(ctx, call{Op: "leases"})
+	r, err := c.send(ctx, request{Op: "leases"})
 	return r.Leases, err
 }
 
 // Promise calls Guardian.Promise. After an error, the grant must not be relied on.
 func (c *Client) Promise(ctx context.Context, id forestall.GroupID, epoch uint64, ttl time.Duration, round uint64) error {
-	_, err := c.ask(ctx, call{Op: "promise", Group: id, Epoch: epoch, TTL: ttl, Round: round})
+	_, err := c.send(ctx, request{Op: "promise", Group: id, Epoch: epoch, TTL: ttl, Round: round})
 	return err
 }
 
 // Acquit calls Guardian.Acquit.
 func (c *Client) Acquit(ctx context.Context, id forestall.GroupID, round uint64) error {
-	_, err := c.ask(ctx, call{Op: "acquit", Group: id, Round: round})
+	_, err := c.send(ctx, request{Op: "acquit", Group: id, Round: round})
 	return err
 }
 
 // Withhold calls Guardian.Withhold.
 func (c *Client) Withhold(ctx context.Context, id forestall.GroupID, epoch uint64) (time.Duration, error) {
-	r, err := c.ask(ctx, call{Op: "withhold", Group: id, Epoch: epoch})
+	r, err := c.send(ctx, request{Op: "withhold", Group: id, Epoch: epoch})
 	return r.Left, err
 }

@@ -56,11 +56,11 @@ func (w *WatchdogDevice) Disarm() error {
 	return err
 }
 
-// watch kicks the watchdog each Tick while something is held and no lease is
-// over whose holder was not seen stopped. When the guardian ends in order it is
-// left as it is: armed, if something is held, until the next guardian kicks it.
-func (g *Guardian) watch(ctx context.Context) {
-	said := ""
+// kickWatchdog kicks the watchdog every Tick while a writer is guarded, unless a writer has
+// outlived its lease. A clean exit leaves the watchdog as it is: if a lease is held, it stays
+// armed until the next guardian kicks it.
+func (g *Guardian) kickWatchdog(ctx context.Context) {
+	lastLogged := ""
 	ticks := time.NewTicker(Tick)
 	defer ticks.Stop()
 	for {
@@ -70,7 +70,7 @@ func (g *Guardian) watch(ctx context.Context) {
 		case <-ticks.C:
 		}
 		var err error
-		switch held, late := g.held(); {
+		switch held, late := g.watchdogState(); {
 		case late:
 			continue
 		case held:
@@ -78,16 +78,16 @@ func (g *Guardian) watch(ctx context.Context) {
 		default:
 			err = g.cfg.Watchdog.Disarm()
 		}
-		if now := fmt.Sprint(err); err != nil && now != said {
-			said = now
+		if message := fmt.Sprint(err); err != nil && message != lastLogged {
+			lastLogged = message
 			g.cfg.Log.Error("watchdog device failed; it may not reset the host when needed", "err", err)
 		}
 	}
 }
 
-// held reports whether there is anything to guard, and whether any of it is
-// there although its lease is over.
-func (g *Guardian) held() (held, late bool) {
+// watchdogState reports whether any writer is guarded, and whether any writer has not stopped
+// although its lease has expired.
+func (g *Guardian) watchdogState() (held, late bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := g.cfg.Clock()

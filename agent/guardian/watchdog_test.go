@@ -19,29 +19,30 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// dog is a watchdog that only counts.
-type dog struct {
-	mu    sync.Mutex // guards what follows
+// fakeWatchdog is a Watchdog that counts kicks.
+type fakeWatchdog struct {
+	mu    sync.Mutex // guards the fields below
 	kicks int
 	armed bool
 }
 
-func (d *dog) Kick() error {
+func (d *fakeWatchdog) Kick() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.kicks, d.armed = d.kicks+1, true
 	return nil
 }
 
-func (d *dog) Disarm() error {
+func (d *fakeWatchdog) Disarm() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.armed = false
 	return nil
 }
 
-// kicked is how often in the next second, and whether it is armed then.
-func (d *dog) kicked() (n int, armed bool) {
+// kicked waits one second, and returns the number of kicks in it and whether the watchdog is
+// then armed.
+func (d *fakeWatchdog) kicked() (n int, armed bool) {
 	d.mu.Lock()
 	before := d.kicks
 	d.mu.Unlock()
@@ -51,10 +52,10 @@ func (d *dog) kicked() (n int, armed bool) {
 	return d.kicks - before, d.armed
 }
 
-func TestTheWatchdogIsKickedWhileNothingIsOverdueAndOnlyWhileSomethingIsHeld(t *testing.T) {
+func TestWatchdogIsKickedOnlyUnderValidLease(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		d, s := &dog{}, &stops{fail: 1 << 30}
+		d, s := &fakeWatchdog{}, &stops{fail: 1 << 30}
 		g, err := New(Config{Dir: dir, Stop: s.stop, Clock: bubbleClock, Log: slog.New(slog.DiscardHandler), Watchdog: d})
 		if err != nil {
 			t.Fatal(err)
@@ -63,7 +64,7 @@ func TestTheWatchdogIsKickedWhileNothingIsOverdueAndOnlyWhileSomethingIsHeld(t *
 		done := make(chan error, 1)
 		go func() { done <- g.Run(ctx) }()
 		if n, armed := d.kicked(); n > 0 || armed {
-			t.Errorf("%d kicks, armed %v, while nothing is held", n, armed)
+			t.Errorf("%d kicks, armed %v, without a lease", n, armed)
 		}
 		grant(t, g, "db-1", 1, 4*time.Second)
 		if n, armed := d.kicked(); n < 9 || !armed {
@@ -87,7 +88,7 @@ func TestTheWatchdogIsKickedWhileNothingIsOverdueAndOnlyWhileSomethingIsHeld(t *
 	})
 }
 
-func TestAWatchdogDeviceIsOpenedAtTheFirstKickAndClosedWithItsMagicByte(t *testing.T) {
+func TestWatchdogDeviceOpensLazilyAndUsesMagicClose(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "watchdog")
 	w := &WatchdogDevice{Path: path, Timeout: time.Second}
 	if err := w.Kick(); !errors.Is(err, os.ErrNotExist) {
@@ -112,7 +113,7 @@ func TestAWatchdogDeviceIsOpenedAtTheFirstKickAndClosedWithItsMagicByte(t *testi
 	}
 }
 
-func TestAPageGivesTheNextGuardianAllThatTheLastOneKnew(t *testing.T) {
+func TestPageRoundTripsGroupState(t *testing.T) {
 	page, err := NewPage()
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +123,7 @@ func TestAPageGivesTheNextGuardianAllThatTheLastOneKnew(t *testing.T) {
 	}
 	long := Group{Epoch: 9, Holder: forestall.ResourceID(strings.Repeat("x", 5000))}
 	g := Group{Epoch: 3, Burned: 2, Holder: "db-1", Stopping: "db-0"}.Init(17).Advance(Clock{5, 6, 7})
-	g.until, g.end, g.ttl, g.stored, g.void, g.floor, g.age = 1, 2, 3, true, true, 4, 5
+	g.stopAt, g.leaseEnd, g.ttl, g.stored, g.suspended, g.floor, g.age = 1, 2, 3, true, true, 4, 5
 	for _, groups := range []map[forestall.GroupID]Group{{"pg": long}, {"pg": g}, {}} {
 		if err := page.write(groups); err != nil {
 			t.Fatal(err)
@@ -152,14 +153,14 @@ func FuzzPage(f *testing.F) {
 	}
 	f.Add(whole)
 	f.Add(whole[:len(whole)-1])
-	f.Add(whole[pageHead:])
+	f.Add(whole[pageHeaderSize:])
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, data []byte) {
 		groups, err := decodePage(data)
-		if err == nil && len(data) < pageHead {
+		if err == nil && len(data) < pageHeaderSize {
 			t.Errorf("%q was read as %v", data, groups)
 		}
-		// With a head that fits, what is behind it is reached.
+		// Add a valid header, so that the input reaches the JSON decoder.
 		head := binary.LittleEndian.AppendUint32(nil, uint32(len(data)))
 		head = binary.LittleEndian.AppendUint32(head, crc32.Checksum(data, castagnoli))
 		if groups, err = decodePage(append(head, data...)); err == nil {

@@ -52,7 +52,7 @@ var suites = []suite{
 	{pkg: "internal/analysis/playback"},
 	{pkg: "server/scheduler", drawn: true},
 	{pkg: "server/fsm", drawn: true},
-	{pkg: "agent/guardian", drawn: true, skip: "BrokenRule|WhoeverIsKilledOrStopped|GoOnUnderTheLease"},
+	{pkg: "agent/guardian", drawn: true, skip: "DetectsEachMutant|WhenProcessesDieOrFreeze|SurvivesGuardianAndBackupRestarts"},
 	{pkg: "agent"},
 	{pkg: "cmd/agent"},
 	{pkg: "drivers/systemd", skip: "Conformance|Fence|Adoption|Journal|AnotherUnit"}, // those need the systemd lab

@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestTheMateStopsWhatItsGuardianShouldHaveStoppedBeforeTheLeaseIsOver(t *testing.T) {
+func TestBackupStopsOverdueWriterBeforeLeaseExpires(t *testing.T) {
 	start := Group{}.Init(1).Advance(after(0))
 	held, err := start.Grant(start.Ticket(), "db-1", 7, ttl)
 	if err != nil {
@@ -26,19 +26,19 @@ func TestTheMateStopsWhatItsGuardianShouldHaveStoppedBeforeTheLeaseIsOver(t *tes
 		at   time.Duration
 		want forestall.ResourceID
 	}{
-		"nothing is held":                        {start, ttl, ""},
-		"the guardian may be at it":              {held, ttl * 94 / 100, ""},
-		"it is not at it":                        {held, ttl * 95 / 100, "db-1"},
-		"it began, and was killed":               {held.Revoke(7), ttl * 95 / 100, "db-1"},
-		"the guardian did it":                    {held.Revoke(7).Stopped("db-1"), ttl, ""},
-		"the host slept, and only one clock saw": {held, 0, "db-1"},
+		"no lease":                            {start, ttl, ""},
+		"guardian still has time":             {held, ttl * 94 / 100, ""},
+		"guardian is overdue":                 {held, ttl * 95 / 100, "db-1"},
+		"guardian was killed during the stop": {held.Revoke(7), ttl * 95 / 100, "db-1"},
+		"guardian stopped the writer":         {held.Revoke(7).Stopped("db-1"), ttl, ""},
+		"host was suspended":                  {held, 0, "db-1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			page, err := NewPage()
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer page.f.Close() //nolint:errcheck // it is memory
+			defer page.f.Close()
 			if err := page.write(map[forestall.GroupID]Group{"pg": c.is}); err != nil {
 				t.Fatal(err)
 			}
@@ -47,11 +47,11 @@ func TestTheMateStopsWhatItsGuardianShouldHaveStoppedBeforeTheLeaseIsOver(t *tes
 				now.Boot += ttl
 			}
 			var stopped forestall.ResourceID
-			m := mate{cfg: Config{Page: page, Log: slog.New(slog.DiscardHandler), Clock: func() Clock { return now }, Stop: func(_ context.Context, r forestall.ResourceID) error {
+			m := backupGuardian{cfg: Config{Page: page, Log: slog.New(slog.DiscardHandler), Clock: func() Clock { return now }, Stop: func(_ context.Context, r forestall.ResourceID) error {
 				stopped = r
 				return nil
 			}}}
-			m.look(t.Context())
+			m.checkLeases(t.Context())
 			if m.running.Wait(); stopped != c.want {
 				t.Errorf("it stopped %q, want %q", stopped, c.want)
 			}
@@ -59,20 +59,21 @@ func TestTheMateStopsWhatItsGuardianShouldHaveStoppedBeforeTheLeaseIsOver(t *tes
 	}
 }
 
-// Whoever reads the file of a mate takes it for another's that took its place.
-func TestAFlippedBitInItsFileEndsNoMate(t *testing.T) {
+// A corrupt PID file must not be mistaken for that of a newer backup guardian.
+func TestBackupSurvivesFlippedBitInPIDFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		page, err := NewPage()
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer page.f.Close() //nolint:errcheck // it is memory
+		defer page.f.Close()
 		ctx, cancel := context.WithCancel(t.Context())
 		dir, ended := t.TempDir(), make(chan error, 1)
-		path := filepath.Join(dir, mateFile)
+		path := filepath.Join(dir, backupPIDFile)
 		var log bytes.Buffer
 		go func() {
-			ended <- Mate(ctx, dir, page, func(context.Context, forestall.ResourceID) error { return nil }, slog.New(slog.NewTextHandler(&log, nil)))
+			stop := func(context.Context, forestall.ResourceID) error { return nil }
+			ended <- Backup(ctx, Config{Dir: dir, Page: page, Stop: stop, Log: slog.New(slog.NewTextHandler(&log, nil))})
 		}()
 		time.Sleep(time.Second)
 		whole, err := os.ReadFile(path)
@@ -89,11 +90,11 @@ func TestAFlippedBitInItsFileEndsNoMate(t *testing.T) {
 			synctest.Wait()
 			select {
 			case err := <-ended:
-				t.Fatalf("bit %d, %q: it left its place: %v", bit, bad, err)
+				t.Fatalf("bit %d, %q: the backup guardian exited: %v", bit, bad, err)
 			default:
 			}
 			if now, err := os.ReadFile(path); err != nil || !bytes.Equal(now, whole) || !bytes.Contains(log.Bytes(), []byte(path)) {
-				t.Fatalf("bit %d: %q is left as it is, %v; the log: %s", bit, now, err, &log)
+				t.Fatalf("bit %d: the PID file %q was not repaired, %v; the log: %s", bit, now, err, &log)
 			}
 			log.Reset()
 		}
@@ -125,7 +126,7 @@ func TestOnlyABackupGuardianOfTheSameDirectoryIsRecognised(t *testing.T) {
 			t.Fatal(err)
 		}
 		out.Read(make([]byte, 1))
-		if err := named(filepath.Join(dir, mateFile), strconv.Itoa(other.Process.Pid)); err != nil {
+		if err := writePIDFile(filepath.Join(dir, backupPIDFile), strconv.Itoa(other.Process.Pid)); err != nil {
 			t.Fatal(err)
 		}
 		if _, former := formerPage(dir); (former != nil) != want {

@@ -7,9 +7,8 @@ import (
 )
 
 // BreakGlass records a break-glass promotion: the resource may write without a lease and is
-// not stopped by lease expiry (docs/adr/0115). Afterwards the node gives no peer
-// grants to earlier epochs, and admits only tasks that carry b.ID. The caller must
-// call Look first.
+// not stopped by lease expiry (docs/adr/0115). Afterwards the node gives no peer grants to
+// earlier epochs, and admits only tasks that carry b.ID. The caller must call Advance first.
 func (g Group) BreakGlass(b forestall.BreakGlassPromotion) (Group, error) {
 	no := func(format string, args ...any) (Group, error) {
 		return g, fmt.Errorf("break-glass promotion of %s: %s: %w", b.Resource, fmt.Sprintf(format, args...), forestall.ErrRefused)
@@ -36,13 +35,15 @@ func (g Group) BreakGlass(b forestall.BreakGlassPromotion) (Group, error) {
 	return g, nil
 }
 
-// broken reports that an order is about the glass writer itself, by who knows of it.
-func (g Group) broken(epoch uint64, glass string) bool {
+// isBreakGlassTask reports whether a task has the ID and epoch of this node's break-glass
+// promotion.
+func (g Group) isBreakGlassTask(epoch uint64, glass string) bool {
 	return g.Glass.ID != "" && g.Glass.ID == glass && g.Glass.Epoch == epoch
 }
 
-// mend ends the glass: its writer has a lease from now on, or is nobody's care.
-func (g Group) mend() Group {
+// clearBreakGlass ends the break-glass promotion, because its writer now has a lease, is being
+// stopped or is no longer managed.
+func (g Group) clearBreakGlass() Group {
 	g.Glass = forestall.BreakGlassPromotion{}
 	return g
 }

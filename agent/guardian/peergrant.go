@@ -25,9 +25,9 @@ func (g Group) GrantToPeer(epoch uint64, ttl time.Duration, round uint64) (Group
 		return g, fmt.Errorf("peer lease grant for epoch %d: %s: %w", epoch, fmt.Sprintf(format, args...), forestall.ErrRefused)
 	}
 	switch {
-	case g.Blind: // one that was withheld may be forgotten
+	case g.Blind: // an order to stop granting may have been lost
 		return no("the guard file is unreadable")
-	case epoch < max(g.Epoch, g.Promised.Epoch): // its writer cannot be any more
+	case epoch < max(g.Epoch, g.Promised.Epoch): // the requesting writer has been superseded
 		return g, fmt.Errorf("peer lease grant for epoch %d: this node has seen epoch %d: %w", epoch, max(g.Epoch, g.Promised.Epoch), forestall.ErrStaleEpoch)
 	case epoch <= g.Withheld:
 		return no("the leader has ordered this node to stop granting")
@@ -35,7 +35,7 @@ func (g Group) GrantToPeer(epoch uint64, ttl time.Duration, round uint64) (Group
 		return no("a writer of the group is running or stopping on this node")
 	}
 	g.Promised = PeerGrant{Epoch: epoch, For: forestall.LeaseExpiryWait(ttl), Round: round}
-	g.bound = max(g.bound, g.slow+g.Promised.For)
+	g.peerGrantEnd = max(g.peerGrantEnd, g.slowAge+g.Promised.For)
 	return g, nil
 }
 
@@ -43,13 +43,13 @@ func (g Group) GrantToPeer(epoch uint64, ttl time.Duration, round uint64) (Group
 // with a server. A grant of a later round is not affected.
 func (g Group) ReleasePeerGrant(round uint64) Group {
 	if g.Promised.Round == round {
-		g.Promised, g.bound = PeerGrant{}, 0
+		g.Promised, g.peerGrantEnd = PeerGrant{}, 0
 	}
 	return g
 }
 
-// StopPeerGrants permanently stops peer grants for epochs up to epoch. Once Bound returns 0,
-// no writer can be relying on a grant from this node.
+// StopPeerGrants permanently stops peer grants for epochs up to epoch. Once PeerGrantLeft
+// returns 0, no writer can be relying on a grant from this node.
 func (g Group) StopPeerGrants(epoch uint64) (Group, error) {
 	if g.Blind {
 		return g, fmt.Errorf("stop peer lease grants for epoch %d: the guard file is unreadable, so earlier grants are unknown: %w", epoch, forestall.ErrRefused)
@@ -60,4 +60,4 @@ func (g Group) StopPeerGrants(epoch uint64) (Group, error) {
 
 // PeerGrantLeft returns the remaining duration of the last peer grant, measured by the slowest
 // clock.
-func (g Group) PeerGrantLeft() time.Duration { return max(0, g.bound-g.slow) }
+func (g Group) PeerGrantLeft() time.Duration { return max(0, g.peerGrantEnd-g.slowAge) }

@@ -23,13 +23,8 @@ import (
 // PageFD is the file descriptor on which the backup guardian inherits the Page.
 const PageFD = 3
 
-// mateFile names the mate of a guardian's directory: its process number.
-const mateFile = "mate"
-
-// Mate is Backup with only the required settings.
-func Mate(ctx context.Context, dir string, page *Page, stop func(context.Context, forestall.ResourceID) error, log *slog.Logger) error {
-	return Backup(ctx, Config{Dir: dir, Page: page, Stop: stop, Log: log})
-}
+// backupPIDFile is the name of the backup guardian's PID file in the guardian's directory.
+const backupPIDFile = "mate"
 
 // Backup runs the backup guardian, which stops writers when the guardian is dead or
 // frozen. It only reads cfg.Page, and by keeping it open passes the leases on to the next
@@ -42,7 +37,7 @@ func Backup(ctx context.Context, cfg Config) error {
 	if cfg.Clock == nil {
 		cfg.Clock = Now
 	}
-	m := mate{cfg: cfg}
+	m := backupGuardian{cfg: cfg}
 	defer m.running.Wait()
 	guarding, retire := context.WithCancel(ctx)
 	defer retire()
@@ -51,7 +46,7 @@ func Backup(ctx context.Context, cfg Config) error {
 		select {
 		case <-guarding.Done():
 			return nil
-		case <-time.After(m.look(ctx)):
+		case <-time.After(m.checkLeases(ctx)):
 		}
 	}
 }
@@ -59,7 +54,7 @@ func Backup(ctx context.Context, cfg Config) error {
 // keepPIDFile keeps this process's PID in dir. It returns when ctx ends, the file is
 // removed, or another backup guardian has taken over.
 func keepPIDFile(ctx context.Context, dir string, log *slog.Logger) {
-	me, path := strconv.Itoa(os.Getpid()), filepath.Join(dir, mateFile)
+	me, path := strconv.Itoa(os.Getpid()), filepath.Join(dir, backupPIDFile)
 	written, failing := false, false
 	for {
 		content, err := os.ReadFile(path)
@@ -73,7 +68,7 @@ func keepPIDFile(ctx context.Context, dir string, log *slog.Logger) {
 			if written && !failing {
 				log.Warn("rewriting the backup guardian's PID file", "err", fmt.Errorf("%s does not contain the PID of a backup guardian", path))
 			}
-			if err = named(path, me); errors.Is(err, os.ErrNotExist) {
+			if err = writePIDFile(path, me); errors.Is(err, os.ErrNotExist) {
 				return
 			}
 			if err != nil && !failing {
@@ -101,9 +96,9 @@ func replaced(dir string) bool {
 	return err != nil
 }
 
-// serves reports whether an argument of a process names dir, however the path is spelled.
+// usesDir reports whether an argument of a process names dir, however the path is spelled.
 // With several agents on a host, a stale PID can be that of another agent's backup guardian.
-func serves(pid int, dir string) bool {
+func usesDir(pid int, dir string) bool {
 	ours, err := os.Stat(dir)
 	arguments, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // empty if it has exited
 	return err == nil && slices.ContainsFunc(strings.Split(string(arguments), "\x00"), func(path string) bool {
@@ -118,19 +113,20 @@ func serves(pid int, dir string) bool {
 	})
 }
 
-// named puts a mate's process number where the next guardian looks for it.
-func named(path, pid string) error {
+// writePIDFile atomically writes the backup guardian's PID file, which the next guardian
+// reads.
+func writePIDFile(path, pid string) error {
 	err := os.WriteFile(path+".new", []byte(pid), 0o600)
 	if err == nil {
 		err = os.Rename(path+".new", path)
 	}
 	if err != nil {
-		return fmt.Errorf("mate: %w", err)
+		return fmt.Errorf("write the PID file: %w", err)
 	}
 	return nil
 }
 
-type mate struct {
+type backupGuardian struct {
 	cfg     Config
 	last    map[forestall.GroupID]Group // the newest page that could be read
 	running sync.WaitGroup
@@ -145,13 +141,14 @@ type overdueLease struct {
 	end    time.Duration
 }
 
-// look starts a stop for each overdue writer and does not wait for it. It returns when to
-// look again: after a Tick while a lease is held, or sooner if one is overdue by then.
-func (m *mate) look(ctx context.Context) time.Duration {
+// checkLeases starts a stop for each overdue writer and does not wait for it. It returns the
+// delay until the next check: one Tick while a lease is held, or less if a writer can become
+// overdue sooner.
+func (m *backupGuardian) checkLeases(ctx context.Context) time.Duration {
 	if groups, err := m.cfg.Page.read(); err == nil {
 		m.last = groups
 	}
-	again := 2 * Tick // no lease is so short
+	again := 2 * Tick // shorter than any lease
 	now := m.cfg.Clock()
 	for id, g := range m.last {
 		if g.Holder == "" && g.Stopping == "" {
@@ -166,16 +163,16 @@ func (m *mate) look(ctx context.Context) time.Duration {
 		if r == "" {
 			continue
 		}
-		lease := overdueLease{r, g.Epoch, g.end}
+		lease := overdueLease{r, g.Epoch, g.leaseEnd}
 		if previous, _ := m.stops.Swap(id, lease); previous != lease {
-			m.running.Go(func() { m.halt(ctx, id, lease) })
+			m.running.Go(func() { m.stopWriter(ctx, id, lease) })
 		}
 	}
 	return again
 }
 
-// halt stops the holder of a lease. If that fails, the next look tries again.
-func (m *mate) halt(ctx context.Context, id forestall.GroupID, lease overdueLease) {
+// stopWriter stops the holder of a lease. If that fails, the next checkLeases retries.
+func (m *backupGuardian) stopWriter(ctx context.Context, id forestall.GroupID, lease overdueLease) {
 	if err := stop(ctx, m.cfg.Stop, lease.holder); err != nil {
 		m.cfg.Log.Error("cannot stop the writer; retrying", "group", id, "resource", lease.holder, "err", err)
 		m.stops.CompareAndDelete(id, lease)
@@ -184,10 +181,10 @@ func (m *mate) halt(ctx context.Context, id forestall.GroupID, lease overdueLeas
 	m.cfg.Log.Warn("the backup guardian stopped a writer whose lease expired, because the guardian did not", "group", id, "resource", lease.holder, "epoch", lease.epoch)
 }
 
-// formerPage is the page of the mate that an earlier guardian of dir left, with
-// its process; nil where there is none.
+// formerPage returns the page and process of the backup guardian that an earlier guardian of
+// dir left running, or nil.
 func formerPage(dir string) (*Page, *os.Process) {
-	text, err := os.ReadFile(filepath.Join(dir, mateFile))
+	text, err := os.ReadFile(filepath.Join(dir, backupPIDFile))
 	if err != nil {
 		return nil, nil
 	}
@@ -224,13 +221,13 @@ func hasPage(pid int) bool {
 
 // pageOf returns the page and handle of a process, or nil unless it is dir's backup guardian.
 func pageOf(pid int, dir string) (*Page, *os.Process) {
-	// A handle of one process, not of a number that may be another's by now; and
-	// then a look whether it has what only a mate has.
+	// Get the process handle before checking the process, so that a PID that is reused
+	// afterwards cannot refer to another process.
 	p, err := os.FindProcess(pid)
 	if err != nil {
 		return nil, nil
 	}
-	if !hasPage(pid) || !serves(pid, dir) {
+	if !hasPage(pid) || !usesDir(pid, dir) {
 		return nil, nil
 	}
 	f, err := os.OpenFile(pagePath(pid), os.O_RDWR, 0)
@@ -240,10 +237,10 @@ func pageOf(pid int, dir string) (*Page, *os.Process) {
 	return OpenPage(f), p
 }
 
-// accompany keeps a mate beside the guardian, in place of the former one, until
-// ctx ends. While something is held it leaves the last one alone then: it is
-// what guards on.
-func accompany(ctx context.Context, argv []string, page *Page, former *os.Process, log *slog.Logger) error {
+// superviseBackup keeps a backup guardian running until ctx ends, and kills the former one
+// once the new one has started. On return it leaves the backup guardian running if a writer
+// still needs guarding.
+func superviseBackup(ctx context.Context, argv []string, page *Page, former *os.Process, log *slog.Logger) error {
 	for try := 0; ; try++ {
 		cmd := exec.Command(argv[0], argv[1:]...)
 		cmd.ExtraFiles = []*os.File{page.f} // becomes PageFD
@@ -258,13 +255,13 @@ func accompany(ctx context.Context, argv []string, page *Page, former *os.Proces
 		}
 		ended := make(chan error, 1)
 		if err == nil {
-			go func() { ended <- cmd.Wait() }() // ends with the mate, or with this process
+			go func() { ended <- cmd.Wait() }() // ends when the backup guardian or this process exits
 		} else {
 			ended <- err
 		}
 		select {
 		case <-ctx.Done():
-			if cmd.Process != nil && !page.holds() {
+			if cmd.Process != nil && !page.hasWriters() {
 				return errors.Join(cmd.Process.Kill(), <-ended)
 			}
 			return nil
