@@ -37,7 +37,7 @@ include $(wildcard tools/make/*.mk)
 
 # describe prints the targets that match a regular expression, with the text after their ##.
 describe = awk -F ':.*\#\# ' '$$1 ~ "^($(1))$$" && NF > 1 { printf "  %-$(2)s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
-section  = echo '$(1):'; for target in $(2); do $(call describe,'"$$target"',12); done; echo
+section  = echo '$(1):'; for target in $(2); do $(call describe,'"$$target"',14); done; echo
 
 help: ## List the most common targets
 	@$(call section,Build and install,deps build install package)
@@ -146,7 +146,7 @@ release-data: build ## Record the files that release FROM stores, as test data
 		tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -run '^TestRecordReleaseData$$' ./test/smoke
 
 upgrade-test: build ## Test a rolling upgrade from release FROM (the latest), and a rollback, under load
-	tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -v -run 'UpgradeThereAndBack|AgentUpgradeKeeps' ./test/smoke
+	tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -v -run 'UpgradeAndDowngrade|AgentUpgradeKeeps' ./test/smoke
 
 .PHONY: test-versions
 test-versions: deps ## Test PostgreSQL 16 to 18, Redis 8 and Valkey from conda-forge (needs micromamba)
@@ -270,7 +270,7 @@ test-field test-field-short: build
 
 clients: build ## Count client errors during PostgreSQL switchovers (pgbench, pgx, psql, PgBouncer, HAProxy)
 	@tools/unstarted.sh /usr/sbin/pgbouncer:pgbouncer:pgbouncer
-	CLIENTS=1 go test -tags grpcnotrace,smoke -count=1 -v -run WhatClientsNotice ./test/smoke
+	CLIENTS=1 go test -tags grpcnotrace,smoke -count=1 -v -run ClientErrorsDuringSwitchover ./test/smoke
 
 demo: build ## Start a temporary local cluster and inject faults into a service
 	bin/forestall dev

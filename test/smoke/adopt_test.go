@@ -23,25 +23,25 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// stranger is a PostgreSQL that its owner made and runs, as user postgres where
-// the test is root.
-type stranger struct {
+// unmanagedPostgres is a PostgreSQL server that was set up without Forestall. It runs as the
+// user postgres if the test runs as root.
+type unmanagedPostgres struct {
 	data, port string
 	as         *syscall.SysProcAttr
 }
 
-func newStranger(t *testing.T, dir string) stranger {
+func newUnmanagedPostgres(t *testing.T, dir string) unmanagedPostgres {
 	t.Helper()
 	top := filepath.Join(dir, "theirs")
 	_, number, _ := strings.Cut(port(t), ":")
-	s := stranger{data: filepath.Join(top, "main"), port: number}
+	s := unmanagedPostgres{data: filepath.Join(top, "main"), port: number}
 	if err := os.Mkdir(top, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	if os.Getuid() == 0 {
 		u, err := user.Lookup("postgres")
 		if err != nil {
-			t.Skipf("its owner is not here: %v", err)
+			t.Skipf("the user postgres does not exist: %v", err)
 		}
 		uid, err1 := strconv.Atoi(u.Uid)
 		gid, err2 := strconv.Atoi(u.Gid)
@@ -53,11 +53,11 @@ func newStranger(t *testing.T, dir string) stranger {
 	s.run(t, "", "initdb", "--no-sync", "-D", s.data, "-U", "postgres", "--locale", "C.UTF-8", "-A", "trust")
 	s.run(t, fmt.Sprintf("port = %s\nlisten_addresses = '127.0.0.1, ::1'\nunix_socket_directories = '%s'\nshared_buffers = 16MB\nwal_log_hints = on\n", s.port, top), "tee", "-a", filepath.Join(s.data, "postgresql.conf"))
 	s.control(t, "start")
-	t.Cleanup(func() { _ = s.command("pg_ctl", "-D", s.data, "-m", "immediate", "stop").Run() }) // it may be down
+	t.Cleanup(func() { _ = s.command("pg_ctl", "-D", s.data, "-m", "immediate", "stop").Run() }) // it may have stopped already
 	return s
 }
 
-func (s stranger) command(args ...string) *exec.Cmd {
+func (s unmanagedPostgres) command(args ...string) *exec.Cmd {
 	name := args[0]
 	if _, err := os.Stat(filepath.Join(postgresBin, name)); err == nil {
 		name = filepath.Join(postgresBin, name)
@@ -67,7 +67,7 @@ func (s stranger) command(args ...string) *exec.Cmd {
 	return cmd
 }
 
-func (s stranger) run(t *testing.T, in string, args ...string) {
+func (s unmanagedPostgres) run(t *testing.T, in string, args ...string) {
 	t.Helper()
 	cmd := s.command(args...)
 	cmd.Stdin = strings.NewReader(in)
@@ -76,16 +76,16 @@ func (s stranger) run(t *testing.T, in string, args ...string) {
 	}
 }
 
-// control is what the owner's own scripts do.
-func (s stranger) control(t *testing.T, what string) {
+// control runs a pg_ctl action, as a DBA's scripts would.
+func (s unmanagedPostgres) control(t *testing.T, what string) {
 	t.Helper()
 	if err := s.command("pg_ctl", "-D", s.data, "-w", "-m", "fast", "-l", filepath.Join(filepath.Dir(s.data), "log"), what).Run(); err != nil {
 		t.Fatalf("pg_ctl %s: %v", what, err)
 	}
 }
 
-// files are those that are its owner's, and its process.
-func (s stranger) files(t *testing.T) string {
+// files returns the server's configuration files and its postmaster PID.
+func (s unmanagedPostgres) files(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder
 	for _, name := range []string{"postgresql.conf", "pg_hba.conf", "pg_ident.conf", "postgresql.auto.conf", "standby.signal", "postmaster.pid"} {
@@ -101,10 +101,9 @@ func (s stranger) files(t *testing.T) string {
 	return all.String()
 }
 
-// session is one connection to the server itself that commits a row all the time.
-// The returned function ends it, and gives how many were acknowledged; it fails
-// the test if one was not.
-func (s stranger) session(t *testing.T) (end func() int) {
+// session commits rows continuously on one direct connection. The returned function closes it
+// and returns the number of acknowledged rows. A failed write fails the test.
+func (s unmanagedPostgres) session(t *testing.T) (end func() int) {
 	t.Helper()
 	c, err := pgx.Connect(t.Context(), "host=127.0.0.1 user=postgres dbname=postgres sslmode=disable port="+s.port)
 	if err != nil {
@@ -113,7 +112,7 @@ func (s stranger) session(t *testing.T) (end func() int) {
 	stop, done := make(chan struct{}), make(chan error, 1)
 	n := 0
 	go func() {
-		defer c.Close(context.WithoutCancel(t.Context())) //nolint:errcheck // it has done its work
+		defer c.Close(context.WithoutCancel(t.Context()))
 		for {
 			select {
 			case <-stop:
@@ -138,26 +137,26 @@ func (s stranger) session(t *testing.T) (end func() int) {
 	}
 }
 
-// TestARunningPostgresIsAdoptedMovedAndHandedBack: what its owner runs becomes the
-// group's writer under an open session, moves as any other, and is its owner's
-// again under an open session; what another manager has is left alone.
-func TestARunningPostgresIsAdoptedMovedAndHandedBack(t *testing.T) {
+// TestPostgresIsAdoptedMovedAndReleased adopts a running server, switches over and back, and
+// stops managing it. An open session survives the adoption and the release. A server that
+// Patroni manages is rejected.
+func TestPostgresIsAdoptedMovedAndReleased(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(postgresBin, "postgres")); err != nil {
 		t.Skip("PostgreSQL 15 is not installed: make bench-deps")
 	}
-	dir := temporary(t)
-	if err := os.Chmod(dir, 0o711); err != nil { // PostgreSQL's user passes through
+	dir := tempDir(t)
+	if err := os.Chmod(dir, 0o711); err != nil { // the user postgres must traverse it
 		t.Fatal(err)
 	}
-	s := newStranger(t, dir)
+	s := newUnmanagedPostgres(t, dir)
 	c := up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"}})
-	t.Cleanup(func() { tell(t, c) })
+	t.Cleanup(func() { logOperations(t, c) })
 	forestall := func(args ...string) *exec.Cmd { return c.Command("forestall", args...) }
 
-	word, secret, file := rand.Text(), filepath.Join(dir, "secret"), filepath.Join(dir, "db.yaml")
+	password, secret, file := rand.Text(), filepath.Join(dir, "secret"), filepath.Join(dir, "db.yaml")
 	psql := []string{"psql", "-X", "-At", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1", "-p", s.port, "-U", "postgres", "-d", "postgres"}
-	s.run(t, must(t, forestall("preflight", "postgres", "--sql"))+fmt.Sprintf("ALTER ROLE forestall PASSWORD '%s'; CREATE TABLE t (n serial);", word), psql...)
-	for path, text := range map[string]string{secret: word + "\n", file: fmt.Sprintf(`schema: forestall.group/v1
+	s.run(t, must(t, forestall("preflight", "postgres", "--sql"))+fmt.Sprintf("ALTER ROLE forestall PASSWORD '%s'; CREATE TABLE t (n serial);", password), psql...)
+	for path, text := range map[string]string{secret: password + "\n", file: fmt.Sprintf(`schema: forestall.group/v1
 id: db
 kind: database
 driver: postgres
@@ -178,7 +177,7 @@ policy: {autonomy: auto, drill_age: 0s, cool_down: 1s, hold_down: 2s}
 	}
 	before := s.files(t)
 
-	// Patroni left its mark: refused by name, and nothing is changed.
+	// With Patroni's marker file present, adoption fails, names Patroni and changes nothing.
 	planted := filepath.Join(s.data, "patroni.dynamic.json")
 	if err := os.WriteFile(planted, []byte("{}"), 0o644); err != nil {
 		t.Fatal(err)
@@ -188,11 +187,11 @@ policy: {autonomy: auto, drill_age: 0s, cool_down: 1s, hold_down: 2s}
 	}
 	for _, args := range [][]string{{"group", "describe", "db"}, {"group", "explain", "db"}} {
 		if out := must(t, forestall(args...)); !strings.Contains(out, "Patroni manages this server") {
-			t.Errorf("%v does not say why: %s", args, out)
+			t.Errorf("%v does not give the reason: %s", args, out)
 		}
 	}
 	if now := s.files(t); now != before {
-		t.Errorf("a refused adoption leaves something behind:\n%s\nbefore it was\n%s", now, before)
+		t.Errorf("a rejected adoption changed the files:\n%s\nbefore it was\n%s", now, before)
 	}
 	if err := os.Remove(planted); err != nil {
 		t.Fatal(err)
@@ -206,39 +205,39 @@ policy: {autonomy: auto, drill_age: 0s, cool_down: 1s, hold_down: 2s}
 	}
 	end := s.session(t)
 	if out := must(t, forestall("group", "apply", "-f", file, "--dry-run")); !strings.Contains(out, "on e2 in east") || !strings.Contains(out, "preflight postgres -f "+file) {
-		t.Errorf("the dry run says: %s", out)
+		t.Errorf("unexpected output of the dry run: %s", out)
 	}
 	if out := must(t, forestall("preflight", "postgres", "-f", file)); !strings.Contains(out, "+ host replication forestall") || s.files(t) != before {
-		t.Errorf("what adoption will change: %s", out)
+		t.Errorf("preflight changed the files, or does not list the changes: %s", out)
 	}
 	must(t, forestall("group", "apply", "-f", file, "--wait"))
-	first, second := standing(t, c)
+	first, second := awaitPair(t, c)
 	lap("adopted, with a standby")
 	rows := end()
 	if first.GetNode() != "e2" || !strings.HasSuffix(first.GetAddress(), ":"+s.port) || !strings.HasSuffix(s.files(t), before[strings.LastIndex(before, "postmaster.pid"):]) {
-		t.Errorf("%v writes; the server was restarted, or is another", first)
+		t.Errorf("the primary is %v; the adopted server was restarted or replaced", first)
 	}
 
 	for _, to := range []string{second.GetId(), first.GetId()} {
 		must(t, forestall("group", "switchover", "db", "--to", to, "--reason", "smoke", "--yes"))
-		if now, _ := standing(t, c); now.GetId() != to {
-			t.Fatalf("%s writes, and %s should", now.GetId(), to)
+		if now, _ := awaitPair(t, c); now.GetId() != to {
+			t.Fatalf("the primary is %s, want %s", now.GetId(), to)
 		}
 	}
 
-	lap("moved there and back")
+	lap("switched over and back")
 	end = s.session(t)
 	running := s.files(t)
 	out := must(t, forestall("group", "release", "db", "--stop-standbys", "--yes"))
-	lap("handed back")
+	lap("released")
 	if !strings.Contains(out, "Forestall's lines were removed") {
-		t.Errorf("the release says: %s", out)
+		t.Errorf("unexpected output of the release: %s", out)
 	}
 	wait(t, 5*time.Second) // longer than a lease
 	rows += end()
 	pid := func(files string) string { return files[strings.LastIndex(files, "postmaster.pid"):] }
 	if now := s.files(t); pid(now) != pid(running) || strings.TrimSuffix(now, pid(now)) != strings.TrimSuffix(before, pid(before)) {
-		t.Errorf("it is not as it was, or was restarted:\n%s\nbefore it was\n%s", now, before)
+		t.Errorf("the released server has other files, or was restarted:\n%s\nbefore it was\n%s", now, before)
 	}
 	s.control(t, "restart")
 	got := must(t, s.command(append(psql, "-c", "INSERT INTO t DEFAULT VALUES", "-c", "SELECT count(*) FROM t")...))

@@ -44,7 +44,7 @@ standbys: [{when: {always: true}, environment: west}]
 policy: {autonomy: auto}
 `, secret, p.listen))
 	p.check(err)
-	standing(t, c)
+	awaitPair(t, c)
 	p.session, err = pgx.Connect(t.Context(), superuser(p.listen))
 	p.check(err)
 	_, err = p.session.Exec(t.Context(), "CREATE TABLE t (n int)")
@@ -99,7 +99,7 @@ func (p *restartedPair) untilFailover() {
 }
 
 func TestAgentRestartKeepsPrimaryRunning(t *testing.T) {
-	c, secret, _ := founded(t)
+	c, secret, _ := databaseCluster(t)
 	p := newRestartedPair(t, c, secret)
 	p.stop("e1")
 	p.write(6 * time.Second)
@@ -113,7 +113,7 @@ func TestAgentRestartKeepsPrimaryRunning(t *testing.T) {
 	// A host that dies while its agent is stopped is replaced without waiting for
 	// restart_grace, which is 5 minutes.
 	p.stop("e1")
-	lose(t, c, c.Dir, "e1")
+	killNode(t, c, c.Dir, "e1")
 	p.untilFailover()
 }
 
@@ -121,10 +121,10 @@ func TestAgentRestartKeepsPrimaryRunning(t *testing.T) {
 // whose guardian keeps running throughout.
 func TestAgentUpgradeKeepsPrimaryRunning(t *testing.T) {
 	from := releasedPrograms(t)
-	c, secret, _ := founded(t)
+	c, secret, _ := databaseCluster(t)
 	agent, config := c.Agents["e1"], filepath.Join(c.Dir, "e1.yaml")
 	current := agent.Args[0]
-	lose(t, c, c.Dir, "e1")
+	killNode(t, c, c.Dir, "e1")
 	agent.Args[0] = filepath.Join(from, "forestall-agent")
 	if err := agent.Start(); err != nil {
 		t.Fatal(err)
@@ -153,7 +153,7 @@ func TestAgentUpgradeKeepsPrimaryRunning(t *testing.T) {
 		p.stop(node)
 		p.write(45 * time.Second)
 		p.start(node)
-		standing(t, c)
+		awaitPair(t, c)
 	}
 	p.write(12 * time.Second)
 	if now := guardians(); len(old) == 0 || !slices.Equal(now, old) {

@@ -40,7 +40,7 @@ func goTool(t *testing.T, args ...string) string {
 // the page. The server listens on an address that its initial certificate does not name.
 func TestAPIGuide(t *testing.T) {
 	t.Parallel()
-	r := newReader(t, temporary(t))
+	r := newGuideRunner(t, tempDir(t))
 	listen := strings.Replace(port(t), "127.0.0.1", "127.0.0.2", 1)
 	r.exports = fmt.Sprintf("export PATH=%[1]s:$PATH XDG_CONFIG_HOME=%[2]s FORESTALL_ADDR=%[3]s FORESTALL_CACERT=%[2]s/ca.crt FORESTALL_CERT=%[2]s/node.crt FORESTALL_KEY=%[2]s/node.key\n",
 		r.bin, r.path("s1", "trust", "operator"), listen)

@@ -30,22 +30,23 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// How often the writer moves, and for how long each program writes around a move.
+// The number of switchovers, and how long each client writes around one.
 const (
-	moves   = 5
-	writeAs = 12 * time.Second
+	moves         = 5
+	writeDuration = 12 * time.Second
 )
 
-// insert is what every program does, again and again.
+// insert is the statement that every client repeats.
 const insert = "INSERT INTO moves DEFAULT VALUES"
 
-// count is what became of a program's writes.
+// count holds the results of one client's writes.
 type count struct {
 	done   int
-	failed map[string]int // by what the client was told
+	failed map[string]int // by error message
 }
 
-// failure notes one; numbers in its text, such as ports, tell no kinds apart.
+// failure counts a failed write. Numbers in the message, such as ports, are masked so that
+// similar errors are counted together.
 func (c *count) failure(text string) {
 	text, _, _ = strings.Cut(strings.TrimSpace(text), "\n")
 	if c.failed == nil {
@@ -56,25 +57,25 @@ func (c *count) failure(text string) {
 
 var digits = regexp.MustCompile(`\d+(\.\d+)*`)
 
-// program is a client as people run it; it writes until ctx ends.
+// program is a PostgreSQL client under test. It writes until ctx ends.
 type program struct {
-	name, way string
-	run       func(ctx context.Context, c *count)
-	count     *count
+	name, path string
+	run        func(ctx context.Context, c *count)
+	count      *count
 }
 
-// pgbench runs four clients of it. One whose write fails writes no more: it counts
-// once for each move.
+// pgbench runs pgbench with four clients. A client aborts after a failed write, so it counts
+// at most one failure per switchover.
 func pgbench(dsn string, args ...string) func(context.Context, *count) {
 	return func(_ context.Context, c *count) {
-		args := append([]string{"-n", "-c", "4", "-R", "40", "-T", fmt.Sprint(int(writeAs.Seconds())), "-f", "-"}, args...)
+		args := append([]string{"-n", "-c", "4", "-R", "40", "-T", fmt.Sprint(int(writeDuration.Seconds())), "-f", "-"}, args...)
 		cmd := exec.Command(filepath.Join(postgresBin, "pgbench"), append(args, dsn)...)
 		cmd.Stdin = strings.NewReader(insert + ";\n")
-		var said bytes.Buffer
-		cmd.Stdout, cmd.Stderr = &said, &said
+		var output bytes.Buffer
+		cmd.Stdout, cmd.Stderr = &output, &output
 		err := cmd.Run()
 		aborted := 0
-		for line := range strings.Lines(said.String()) {
+		for line := range strings.Lines(output.String()) {
 			line = strings.TrimPrefix(strings.TrimSpace(line), "pgbench: error: ")
 			var n int
 			if _, err := fmt.Sscanf(line, "number of transactions actually processed: %d", &n); err == nil {
@@ -86,14 +87,14 @@ func pgbench(dsn string, args ...string) func(context.Context, *count) {
 			}
 		}
 		if err != nil && aborted == 0 {
-			c.failure(said.String())
+			c.failure(output.String())
 		}
 	}
 }
 
-// pgxKept writes on one connection that it keeps, with a statement that pgx
-// prepared, and makes another after a failure, as a pool does.
-func pgxKept(dsn string) func(context.Context, *count) {
+// pgxPersistent writes with a prepared statement on one long-lived connection. It reconnects
+// after a failure, as a pool does.
+func pgxPersistent(dsn string) func(context.Context, *count) {
 	return func(ctx context.Context, c *count) {
 		var conn *pgx.Conn
 		for ctx.Err() == nil {
@@ -113,7 +114,7 @@ func pgxKept(dsn string) func(context.Context, *count) {
 			case ok:
 				c.failure(refused.Severity + ": " + refused.Message)
 			default:
-				c.failure(err.Error()[strings.LastIndex(err.Error(), "\n")+1:]) // of several hosts, the last
+				c.failure(err.Error()[strings.LastIndex(err.Error(), "\n")+1:]) // with several hosts, the last host's error
 			}
 		}
 		if conn != nil {
@@ -122,7 +123,7 @@ func pgxKept(dsn string) func(context.Context, *count) {
 	}
 }
 
-// psql is a new process, and a new connection, for each write.
+// psql starts a new process, and so a new connection, for each write.
 func psql(dsn string) func(context.Context, *count) {
 	return func(ctx context.Context, c *count) {
 		for ctx.Err() == nil {
@@ -136,14 +137,14 @@ func psql(dsn string) func(context.Context, *count) {
 	}
 }
 
-// TestWhatClientsNoticeOfAMove moves a writer under the programs that people use and
-// prints the table of docs/benchmarks.md.
-func TestWhatClientsNoticeOfAMove(t *testing.T) {
+// TestClientErrorsDuringSwitchover runs switchovers under common PostgreSQL clients and prints
+// the table for docs/benchmarks.md.
+func TestClientErrorsDuringSwitchover(t *testing.T) {
 	if os.Getenv("CLIENTS") == "" {
 		t.Skip("takes two minutes: make clients")
 	}
-	dir := temporary(t)
-	if err := os.Chmod(dir, 0o711); err != nil { // PostgreSQL's user passes through
+	dir := tempDir(t)
+	if err := os.Chmod(dir, 0o711); err != nil { // the user postgres must traverse it
 		t.Fatal(err)
 	}
 	write := func(name, text string) string {
@@ -154,13 +155,13 @@ func TestWhatClientsNoticeOfAMove(t *testing.T) {
 		return path
 	}
 	c := up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
-	t.Cleanup(func() { tell(t, c) })
+	t.Cleanup(func() { logOperations(t, c) })
 	ports, err := local.Ports(3)
 	if err != nil {
 		t.Fatal(err)
 	}
 	listen, bouncer, balancer := ports[0], ports[1], ports[2]
-	beside(t, c, write("haproxy.cfg", fmt.Sprintf(`global
+	startHAProxy(t, c, write("haproxy.cfg", fmt.Sprintf(`global
   stats socket %s/haproxy.sock mode 600 level admin
 defaults
   mode tcp
@@ -172,12 +173,12 @@ listen db
   server-template slot 1-2 127.0.0.1:9 disabled check inter 1s
   server router %s backup
 `, dir, balancer, listen)))
-	group := database(write("secret", rand.Text()+"\n"), listen, write("pgpass", "*:*:*:"+history.Role+":nobody asks\n"))
-	group = strings.Replace(group, "protocol: postgres,", "protocol: postgres, hold_for: 10s,", 1) // a machine with all of this on it is slow
+	group := database(write("secret", rand.Text()+"\n"), listen, write("pgpass", "*:*:*:"+history.Role+":unused\n"))
+	group = strings.Replace(group, "protocol: postgres,", "protocol: postgres, hold_for: 10s,", 1) // one machine is slow with all these clients
 	if _, err := c.Apply(t.Context(), group); err != nil {
 		t.Fatal(err)
 	}
-	first, second := standing(t, c)
+	first, second := awaitPair(t, c)
 
 	dsn := func(address, user, database string) string {
 		host, port, _ := net.SplitHostPort(address)
@@ -212,10 +213,10 @@ auth_file = %[4]s/users
 		}
 	}
 	as := []string{"-q", filepath.Join(dir, "pgbouncer.ini")}
-	if os.Getuid() == 0 { // it refuses to be root
+	if os.Getuid() == 0 { // PgBouncer refuses to run as root
 		as = append([]string{"-u", "postgres"}, as...)
 	}
-	foreign(t, "/usr/sbin/pgbouncer", as...)
+	startProgram(t, "/usr/sbin/pgbouncer", as...)
 	if err := local.Until(t.Context(), 10*time.Second, "PgBouncer", func(ctx context.Context) (bool, error) {
 		conn, err := pgx.Connect(ctx, dsn(bouncer, history.Role, "session"))
 		if err != nil {
@@ -230,22 +231,22 @@ auth_file = %[4]s/users
 	hosts := fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=%s,%s user=%s dbname=postgres sslmode=disable target_session_attrs=read-write",
 		first.GetAddress()[strings.LastIndex(first.GetAddress(), ":")+1:], second.GetAddress()[strings.LastIndex(second.GetAddress(), ":")+1:], history.Role)
 	programs := []program{
-		{name: "pgbench", way: "router", run: pgbench(router)},
-		{name: "pgbench -M prepared", way: "router", run: pgbench(router, "-M", "prepared")},
-		{name: "pgx, kept connection, its statement cache", way: "router", run: pgxKept(router)},
-		{name: "psql, a connection for each write", way: "router", run: psql(router)},
-		{name: "pgbench -M prepared", way: "PgBouncer (session), router", run: pgbench(dsn(bouncer, history.Role, "session"), "-M", "prepared")},
-		{name: "pgbench", way: "PgBouncer (transaction), router", run: pgbench(dsn(bouncer, history.Role, "transaction"))},
-		{name: "pgx, kept connection, its statement cache", way: "HAProxy", run: pgxKept(beside)},
-		{name: "psql, a connection for each write", way: "HAProxy", run: psql(beside)},
-		{name: "pgx, kept connection, its statement cache", way: "both hosts, read-write", run: pgxKept(hosts)},
-		{name: "psql, a connection for each write", way: "both hosts, read-write", run: psql(hosts)},
+		{name: "pgbench", path: "router", run: pgbench(router)},
+		{name: "pgbench -M prepared", path: "router", run: pgbench(router, "-M", "prepared")},
+		{name: "pgx, kept connection, its statement cache", path: "router", run: pgxPersistent(router)},
+		{name: "psql, a connection for each write", path: "router", run: psql(router)},
+		{name: "pgbench -M prepared", path: "PgBouncer (session), router", run: pgbench(dsn(bouncer, history.Role, "session"), "-M", "prepared")},
+		{name: "pgbench", path: "PgBouncer (transaction), router", run: pgbench(dsn(bouncer, history.Role, "transaction"))},
+		{name: "pgx, kept connection, its statement cache", path: "HAProxy", run: pgxPersistent(beside)},
+		{name: "psql, a connection for each write", path: "HAProxy", run: psql(beside)},
+		{name: "pgx, kept connection, its statement cache", path: "both hosts, read-write", run: pgxPersistent(hosts)},
+		{name: "psql, a connection for each write", path: "both hosts, read-write", run: psql(hosts)},
 	}
 	for i := range programs {
 		programs[i].count = &count{}
 	}
 	for n := range moves {
-		ctx, cancel := context.WithTimeout(t.Context(), writeAs)
+		ctx, cancel := context.WithTimeout(t.Context(), writeDuration)
 		var all sync.WaitGroup
 		for _, p := range programs {
 			all.Go(func() { p.run(ctx, p.count) })
@@ -255,11 +256,11 @@ auth_file = %[4]s/users
 		must(t, c.Command("forestall", "group", "switchover", "db", "--reason", "clients", "--yes"))
 		t.Logf("move %d took %s", n+1, time.Since(began).Round(time.Millisecond))
 		if ctx.Err() != nil {
-			t.Error("the move ended after the programs: the table says too little")
+			t.Error("the switchover outlasted the clients, so the table is incomplete")
 		}
 		all.Wait()
 		cancel()
-		standing(t, c)
+		awaitPair(t, c)
 	}
 	var table strings.Builder
 	for _, p := range programs {
@@ -269,16 +270,16 @@ auth_file = %[4]s/users
 			failed += p.count.failed[k]
 			kinds = append(kinds, fmt.Sprintf("%d: %s", p.count.failed[k], k))
 		}
-		fmt.Fprintf(&table, "| %s | %s | %d | %d | %s |\n", p.name, p.way, p.count.done, failed, strings.Join(kinds, "; "))
-		if p.count.done == 0 || failed > 0 && strings.HasSuffix(p.way, "router") {
-			t.Errorf("%s by %s: %d writes, %d failed", p.name, p.way, p.count.done, failed)
+		fmt.Fprintf(&table, "| %s | %s | %d | %d | %s |\n", p.name, p.path, p.count.done, failed, strings.Join(kinds, "; "))
+		if p.count.done == 0 || failed > 0 && strings.HasSuffix(p.path, "router") {
+			t.Errorf("%s by %s: %d writes, %d failed", p.name, p.path, p.count.done, failed)
 		}
 	}
-	t.Logf("%d moves\n| client | by way of | writes | failed | what it was told |\n|---|---|---|---|---|\n%s", moves, &table)
+	t.Logf("%d moves\n| client | path | writes | failed | errors |\n|---|---|---|---|---|\n%s", moves, &table)
 }
 
-// foreign runs a program of others until the test ends.
-func foreign(t *testing.T, program string, args ...string) {
+// startProgram runs a third-party program until the test ends.
+func startProgram(t *testing.T, program string, args ...string) {
 	t.Helper()
 	p := exec.Command(program, args...)
 	p.Stdout, p.Stderr = t.Output(), t.Output()
@@ -291,10 +292,10 @@ func foreign(t *testing.T, program string, args ...string) {
 	})
 }
 
-// beside starts an HAProxy, and node c1 whose agent has it follow group db.
-func beside(t *testing.T, c *cluster.Cluster, config string) {
+// startHAProxy starts HAProxy and the agent c1, which applies the route of group db to it.
+func startHAProxy(t *testing.T, c *cluster.Cluster, config string) {
 	t.Helper()
-	foreign(t, "/usr/sbin/haproxy", "-db", "-f", config)
+	startProgram(t, "/usr/sbin/haproxy", "-db", "-f", config)
 	if _, err := c.ApplyEnvironment(t.Context(), &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "clients", FailureDomain: []string{"loopback", "clients"}}}); err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ import (
 // stops all servers and agents, and starts this build on their data directories. It then
 // restores the release's snapshot on empty servers.
 func TestReleasedDataOpensIntact(t *testing.T) {
-	released, dir := releasedPrograms(t), temporary(t)
+	released, dir := releasedPrograms(t), tempDir(t)
 	secret, passes, snapshot := filepath.Join(dir, "secret"), filepath.Join(dir, "pgpass"), filepath.Join(dir, "released.snapshot")
 	if err := errors.Join(
 		os.Chmod(dir, 0o711), // for PostgreSQL's user
@@ -48,9 +48,9 @@ func TestReleasedDataOpensIntact(t *testing.T) {
 	if _, err := c.Apply(t.Context(), database(secret, db, passes)); err != nil {
 		t.Fatal(err)
 	}
-	standing(t, c)
+	awaitPair(t, c)
 	cli("group", "switchover", "db", "--reason", "before the upgrade", "--yes")
-	standing(t, c)
+	awaitPair(t, c)
 	untilRows(t, db, "CREATE TABLE kept AS SELECT generate_series(1, 100) AS n", 100)
 	if _, err := c.SetHold(t.Context(), &forestallpb.SetHoldRequest{Mode: "pause", Scope: "group", Name: "shop", Reason: "upgrade"}); err != nil {
 		t.Fatal(err)
@@ -72,7 +72,7 @@ func TestReleasedDataOpensIntact(t *testing.T) {
 	stopTogether(agents)
 	c.Bin = programs(t)
 	startCurrent(t, c, agents)
-	if err := local.Until(t.Context(), 30*time.Second, "response through the stored route, without servers", func(ctx context.Context) (bool, error) { return answers(ctx, web) }); err != nil {
+	if err := local.Until(t.Context(), 30*time.Second, "response through the stored route, without servers", func(ctx context.Context) (bool, error) { return shopResponds(ctx, web) }); err != nil {
 		t.Fatal(err)
 	}
 	startCurrent(t, c, c.Servers)

@@ -29,8 +29,8 @@ import (
 
 const postgresBin = "/usr/lib/postgresql/15/bin"
 
-// database is a group of one PostgreSQL writer, home in the east, whose commits wait
-// for a standby in the west, offered at listen by the router of c1.
+// database returns the spec of a PostgreSQL group with a primary in east and a synchronous
+// standby in west. The router on c1 serves it at listen.
 func database(secret, listen, passes string) string {
 	return fmt.Sprintf(`schema: forestall.group/v1
 id: db
@@ -53,23 +53,23 @@ policy: {autonomy: auto, on_failure: {action: move, grace: 2s}, drill_age: 0s, c
 `, secret, history.Role, listen, passes)
 }
 
-// founded is a cluster with a node for databases in the east, one in the west, and
-// c1, which has the callers' router. secret and passes are files for a group.
-func founded(t *testing.T) (c *cluster.Cluster, secret, passes string) {
+// databaseCluster starts a cluster with the database nodes e1 (east) and w1 (west), and the
+// router node c1. secret and passes are the paths for a group's password_file and pass_file.
+func databaseCluster(t *testing.T) (c *cluster.Cluster, secret, passes string) {
 	t.Helper()
 	if _, err := os.Stat(filepath.Join(postgresBin, "postgres")); err != nil {
 		t.Skip("PostgreSQL 15 is not installed: make deps")
 	}
-	dir := temporary(t)
-	if err := os.Chmod(dir, 0o711); err != nil { // PostgreSQL's user passes through
+	dir := tempDir(t)
+	if err := os.Chmod(dir, 0o711); err != nil { // the user postgres must traverse it
 		t.Fatal(err)
 	}
 	secret = filepath.Join(dir, "secret")
 	if err := os.WriteFile(secret, []byte(rand.Text()+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	passes = filepath.Join(dir, "pgpass") // without one a session that moves is ended, and its pool reconnects
-	if err := os.WriteFile(passes, []byte("*:*:*:"+history.Role+":nobody asks\n"), 0o600); err != nil {
+	passes = filepath.Join(dir, "pgpass") // without it, a switchover closes sessions instead of migrating them
+	if err := os.WriteFile(passes, []byte("*:*:*:"+history.Role+":unused\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	c = up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
@@ -79,25 +79,25 @@ func founded(t *testing.T) (c *cluster.Cluster, secret, passes string) {
 	if err := c.StartAgent(t.Context(), "c1", "clients"); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { tell(t, c) })
+	t.Cleanup(func() { logOperations(t, c) })
 	return c, secret, passes
 }
 
-// superuser is the connection string of the role that may do all, through listen.
+// superuser returns the connection string of the user postgres at listen.
 func superuser(listen string) string {
 	return fmt.Sprintf("host=127.0.0.1 port=%s user=postgres dbname=postgres sslmode=disable", listen[strings.LastIndex(listen, ":")+1:])
 }
 
-// standing is who writes in group db and who stands by, with nothing under way;
-// waited for, where the group asks for that.
-func standing(t *testing.T, c *cluster.Cluster) (writer, standby *forestallpb.Resource) {
+// awaitPair waits until group db has a primary, a standby and no running operation. If the
+// spec asks for synchronous replication, the standby must be synchronous.
+func awaitPair(t *testing.T, c *cluster.Cluster) (writer, standby *forestallpb.Resource) {
 	t.Helper()
-	return standingIn(t, c, "db", time.Minute)
+	return awaitPairIn(t, c, "db", time.Minute)
 }
 
-func standingIn(t *testing.T, c *cluster.Cluster, group string, limit time.Duration) (writer, standby *forestallpb.Resource) {
+func awaitPairIn(t *testing.T, c *cluster.Cluster, group string, limit time.Duration) (writer, standby *forestallpb.Resource) {
 	t.Helper()
-	err := local.Until(t.Context(), limit, "writer of "+group+" with a ready standby", func(ctx context.Context) (bool, error) {
+	err := local.Until(t.Context(), limit, "primary of "+group+" with a ready standby", func(ctx context.Context) (bool, error) {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 		if err != nil {
 			return false, err
@@ -114,7 +114,7 @@ func standingIn(t *testing.T, c *cluster.Cluster, group string, limit time.Durat
 		held := g.GetGroup().GetSync().GetHeld().GetMembers()
 		waits := g.GetGroup().GetSpec().GetPostgres().GetSync() > 0
 		return writer != nil && standby != nil && g.GetGroup().GetOperation() == "" && (!waits || slices.Equal(held, []string{standby.GetId()})),
-			fmt.Errorf("%v, synchrony %v: %s", g.GetGroup().GetResources(), g.GetGroup().GetSync(), g.GetDecision().GetReason())
+			fmt.Errorf("%v, synchronous set %v: %s", g.GetGroup().GetResources(), g.GetGroup().GetSync(), g.GetDecision().GetReason())
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +122,8 @@ func standingIn(t *testing.T, c *cluster.Cluster, group string, limit time.Durat
 	return writer, standby
 }
 
-// postmaster is the process that listens at an address, below a node's directory.
+// postmaster returns the PID of the postmaster under a node's directory that listens on
+// address.
 func postmaster(t *testing.T, dir, address string) int {
 	t.Helper()
 	_, port, err := net.SplitHostPort(address)
@@ -142,8 +143,8 @@ func postmaster(t *testing.T, dir, address string) int {
 	return 0
 }
 
-// postmasters are the lines by which those below a node's directory name
-// themselves: the first is the process, the fourth the port.
+// postmasters returns the lines of each postmaster.pid under a node's directory. The first
+// line is the PID and the fourth is the port.
 func postmasters(t *testing.T, dir string) (all [][]string) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "resources", "*", "data", "postmaster.pid"))
@@ -158,18 +159,18 @@ func postmasters(t *testing.T, dir string) (all [][]string) {
 	return all
 }
 
-// TestDatabaseMovesAndFailsOverUnderWrites: a real PostgreSQL is placed, gets a
-// standby, is moved by hand without a lost or a failed write, survives the death
-// of its server and then of a whole node, and each writer before follows the next.
+// TestDatabaseMovesAndFailsOverUnderWrites switches a real PostgreSQL pair over without a lost
+// or failed write. It then kills the postmaster, and later a whole node. Each former primary
+// must rejoin as a standby.
 func TestDatabaseMovesAndFailsOverUnderWrites(t *testing.T) {
-	c, secret, passes := founded(t)
+	c, secret, passes := databaseCluster(t)
 	dir := c.Dir
 	listen := port(t)
 	began := time.Now()
 	if _, err := c.Apply(t.Context(), database(secret, listen, passes)); err != nil {
 		t.Fatal(err)
 	}
-	first, second := standing(t, c)
+	first, second := awaitPair(t, c)
 	t.Logf("placed with a standby after %s", time.Since(began).Round(100*time.Millisecond))
 
 	super := superuser(listen)
@@ -179,27 +180,26 @@ func TestDatabaseMovesAndFailsOverUnderWrites(t *testing.T) {
 	rec := history.NewRecorder(io.Discard, "smoke")
 	ctx, stop := context.WithCancel(t.Context())
 	written := make(chan error, 2)
-	for i, rate := range []float64{90, 10} { // a pool, and a connection for each write
+	for i, rate := range []float64{90, 10} { // a pooled client, and one that connects for each write
 		client := history.Client{ID: i + 1, Run: "smoke", DSN: strings.Replace(super, "user=postgres", "user="+history.Role, 1), Rate: rate, Timeout: 15 * time.Second, Connections: 8 * (1 - i), To: rec}
 		go func() { written <- client.Write(ctx) }()
 	}
 	wait(t, time.Second)
 
 	from := rec.Mark("switchover")
-	// The node is wanted for an hour: its work goes elsewhere, and none comes back
-	// before the maintenance is over.
+	// Maintenance drains the node, and no operation starts there until the maintenance ends.
 	if out := must(t, c.Command("forestall", "maintenance", "start", "node", first.GetNode(), "--for", "1h", "--drain", "--reason", "smoke", "--yes")); !strings.Contains(out, "switchover") {
-		t.Errorf("the command says %q", out)
+		t.Errorf("unexpected output %q", out)
 	}
 	wait(t, time.Second)
 	if g, err := c.GetGroup(t.Context(), &forestallpb.GetGroupRequest{Id: "db"}); err != nil || g.GetGroup().GetOperation() != "" {
-		t.Errorf("operation %q, %v: nothing happens by itself on a node under maintenance", g.GetGroup().GetOperation(), err)
+		t.Errorf("operation %q, %v: no operation may start automatically on a node under maintenance", g.GetGroup().GetOperation(), err)
 	}
 	must(t, c.Command("forestall", "maintenance", "stop", "node", first.GetNode()))
-	now, behind := standing(t, c)
+	now, behind := awaitPair(t, c)
 	to := rec.Now()
 	if now.GetId() != second.GetId() || behind.GetId() != first.GetId() {
-		t.Fatalf("%s writes and %s stands by; before it was %s and %s", now.GetId(), behind.GetId(), first.GetId(), second.GetId())
+		t.Fatalf("primary %s and standby %s; before, they were %s and %s", now.GetId(), behind.GetId(), first.GetId(), second.GetId())
 	}
 	moved := rec.SoFar()
 	for _, w := range moved.Writes {
@@ -209,34 +209,33 @@ func TestDatabaseMovesAndFailsOverUnderWrites(t *testing.T) {
 	}
 	t.Logf("planned move: longest pause %s", moved.Gap(from, to, func(history.Write) bool { return true }).Length().Round(time.Millisecond))
 
-	// The postmaster dies; what it has in flight may be lost to its callers, what it
-	// acknowledged more than a moment ago was replicated.
+	// Kill the postmaster. Writes in flight may fail, but acknowledged writes must survive.
 	wait(t, time.Second)
 	from = rec.Mark("kill -9 of the postmaster")
 	if err := syscall.Kill(postmaster(t, filepath.Join(dir, now.GetNode()), now.GetAddress()), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	again := overTo(t, c, behind.GetId())
+	again := awaitActive(t, c, behind.GetId())
 	to = rec.Now()
-	t.Logf("failover after the postmaster died: %s until the state says so, longest pause %s", (to - from).Round(time.Millisecond), rec.SoFar().Gap(from, to, func(history.Write) bool { return true }).Length().Round(time.Millisecond))
-	writer, standby := standing(t, c)
+	t.Logf("failover after the postmaster died: %s until the state shows it, longest pause %s", (to - from).Round(time.Millisecond), rec.SoFar().Gap(from, to, func(history.Write) bool { return true }).Length().Round(time.Millisecond))
+	writer, standby := awaitPair(t, c)
 	if writer.GetId() != again || standby.GetId() != now.GetId() {
-		t.Fatalf("%s writes and %s stands by after the failover; %s and %s should", writer.GetId(), standby.GetId(), again, now.GetId())
+		t.Fatalf("primary %s and standby %s after the failover, want %s and %s", writer.GetId(), standby.GetId(), again, now.GetId())
 	}
 
-	// A whole node is lost: agent, guardian, mate and server at once.
+	// Lose a whole node: the agent, both guardian processes and PostgreSQL.
 	wait(t, time.Second)
 	from = rec.Mark("loss of a whole node")
-	lose(t, c, dir, writer.GetNode())
-	overTo(t, c, standby.GetId())
+	killNode(t, c, dir, writer.GetNode())
+	awaitActive(t, c, standby.GetId())
 	to = rec.Now()
-	t.Logf("failover after the node was lost: %s until the state says so, longest pause %s", (to - from).Round(time.Millisecond), rec.SoFar().Gap(from, to, func(history.Write) bool { return true }).Length().Round(time.Millisecond))
+	t.Logf("failover after the node was lost: %s until the state shows it, longest pause %s", (to - from).Round(time.Millisecond), rec.SoFar().Gap(from, to, func(history.Write) bool { return true }).Length().Round(time.Millisecond))
 	if err := c.Agents[writer.GetNode()].Start(); err != nil {
 		t.Fatal(err)
 	}
-	last, rejoined := standing(t, c)
+	last, rejoined := awaitPair(t, c)
 	if rejoined.GetNode() != writer.GetNode() || last.GetId() != standby.GetId() {
-		t.Errorf("%s writes and %s stands by at the end", last.GetId(), rejoined.GetId())
+		t.Errorf("primary %s and standby %s at the end", last.GetId(), rejoined.GetId())
 	}
 	wait(t, time.Second)
 	stop()
@@ -258,30 +257,30 @@ func TestDatabaseMovesAndFailsOverUnderWrites(t *testing.T) {
 	for _, v := range report.Violations {
 		t.Errorf("%s, %d times: %s", v.Rule, v.Times, v.Detail)
 	}
-	byHand(t, c, last, rejoined)
+	checkBreakGlass(t, c, last, rejoined)
 }
 
-// byHand loses the writer's node and all servers: a person makes the standby the
-// writer on its own host, it stays so when the servers are back, and they decide
-// to keep what it wrote.
-func byHand(t *testing.T, c *cluster.Cluster, writer, standby *forestallpb.Resource) {
+// checkBreakGlass kills the primary's node and all servers, and promotes the standby with
+// break-glass. The standby must stay primary after the servers return, and a manual failover
+// to it must keep its writes.
+func checkBreakGlass(t *testing.T, c *cluster.Cluster, writer, standby *forestallpb.Resource) {
 	t.Helper()
-	glass := func(answer string) *exec.Cmd {
+	breakGlass := func(answer string) *exec.Cmd {
 		cmd := c.Command("forestall-agent", "break-glass", "-config", filepath.Join(c.Dir, standby.GetNode()+".yaml"), "-group", "db", "-reason", "smoke")
 		cmd.Stdin = strings.NewReader(answer)
 		return cmd
 	}
-	if r := run(t, glass("db\n")); r.code != 4 || !strings.Contains(r.errout, "forestall group failover db") {
+	if r := run(t, breakGlass("db\n")); r.code != 4 || !strings.Contains(r.errout, "forestall group failover db") {
 		t.Errorf("with servers: %+v", r)
 	}
 	for _, s := range c.Servers {
 		s.Kill()
 	}
-	lose(t, c, c.Dir, writer.GetNode())
-	if r := run(t, glass("no\n")); r.code != 4 || !strings.Contains(r.errout, "nothing was changed") {
+	killNode(t, c, c.Dir, writer.GetNode())
+	if r := run(t, breakGlass("no\n")); r.code != 4 || !strings.Contains(r.errout, "nothing was changed") {
 		t.Errorf("without consent: %+v", r)
 	}
-	t.Logf("%s", must(t, glass("db\n")))
+	t.Logf("%s", must(t, breakGlass("db\n")))
 	host, port, err := net.SplitHostPort(standby.GetAddress())
 	if err != nil {
 		t.Fatal(err)
@@ -292,13 +291,13 @@ func byHand(t *testing.T, c *cluster.Cluster, writer, standby *forestallpb.Resou
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer conn.Close(t.Context()) //nolint:errcheck // the answer is all that counts
+		defer conn.Close(t.Context())
 		if err := conn.QueryRow(t.Context(), sql).Scan(&got); err != nil {
 			t.Errorf("%s: %v", sql, err)
 		}
 		return got
 	}
-	do("INSERT INTO history_writes VALUES ('by hand', 1, 1) RETURNING run")
+	do("INSERT INTO history_writes VALUES ('break-glass', 1, 1) RETURNING run")
 	for _, s := range c.Servers {
 		if err := s.Start(); err != nil {
 			t.Fatal(err)
@@ -307,22 +306,22 @@ func byHand(t *testing.T, c *cluster.Cluster, writer, standby *forestallpb.Resou
 	if err := c.UntilConnected(t.Context(), 40*time.Second, len(c.Agents)-1); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, 8*time.Second) // in which a planner that knew nothing would act
+	wait(t, 8*time.Second) // long enough for a planner that is unaware of the promotion to act
 	if got := do("SELECT pg_is_in_recovery()::text"); got != "false" {
-		t.Errorf("in recovery: %s, and nobody has decided that", got)
+		t.Errorf("in recovery: %s; the promoted standby was demoted without an operator", got)
 	}
 	must(t, c.Command("forestall", "group", "failover", "db", "--to", standby.GetId(), "--accept-data-loss", "--reason", "smoke", "--yes"))
 	if err := c.Agents[writer.GetNode()].Start(); err != nil {
 		t.Fatal(err)
 	}
-	if now, behind := standing(t, c); now.GetId() != standby.GetId() || behind.GetNode() != writer.GetNode() {
-		t.Errorf("%s writes and %s stands by; a person chose %s", now.GetId(), behind.GetId(), standby.GetId())
+	if now, behind := awaitPair(t, c); now.GetId() != standby.GetId() || behind.GetNode() != writer.GetNode() {
+		t.Errorf("primary %s and standby %s; the operator chose %s", now.GetId(), behind.GetId(), standby.GetId())
 	}
-	do("SELECT run FROM history_writes WHERE run = 'by hand'") // what was written meanwhile
+	do("SELECT run FROM history_writes WHERE run = 'break-glass'") // written during the break-glass promotion
 }
 
-// tell says how each operation went, where the test failed.
-func tell(t *testing.T, c *cluster.Cluster) {
+// logOperations logs the steps of every operation if the test has failed.
+func logOperations(t *testing.T, c *cluster.Cluster) {
 	if !t.Failed() {
 		return
 	}
@@ -340,8 +339,8 @@ func tell(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// overTo waits until the group's route leads to a resource that writes.
-func overTo(t *testing.T, c *cluster.Cluster, id string) string {
+// awaitActive waits until the resource with the given ID is active in group db.
+func awaitActive(t *testing.T, c *cluster.Cluster, id string) string {
 	t.Helper()
 	if err := local.Until(t.Context(), 30*time.Second, "failover to "+id, func(ctx context.Context) (bool, error) {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "db"})
@@ -360,9 +359,9 @@ func overTo(t *testing.T, c *cluster.Cluster, id string) string {
 	return id
 }
 
-// lose kills everything of a node, as the loss of its host does: the guardian and
-// its mate first, since they would tidy up.
-func lose(t *testing.T, c *cluster.Cluster, dir, node string) {
+// killNode kills all of a node's processes, as the loss of its host would. Both guardian
+// processes are killed before PostgreSQL, because they would clean up after it.
+func killNode(t *testing.T, c *cluster.Cluster, dir, node string) {
 	t.Helper()
 	home := filepath.Join(dir, node)
 	var pids []int

@@ -17,10 +17,10 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// TestDev: what `make demo` shows also holds without a terminal, says so by its
-// report and exit code, and leaves nothing behind.
-func TestDev(t *testing.T) {
-	dir := temporary(t)
+// TestDevRunsScenariosHeadless runs demo scenarios without a terminal. It checks the report
+// and the exit code, and that no process or file is left behind.
+func TestDevRunsScenariosHeadless(t *testing.T) {
+	dir := tempDir(t)
 	p := &local.Process{
 		Name: "dev", Log: filepath.Join(dir, "dev.log"),
 		Args: []string{"bash", "-c", `exec "$0" dev --scenario memory-leak,kill --headless --output json --seed 11 > report.json`, filepath.Join(programs(t), "forestall")},
@@ -30,7 +30,7 @@ func TestDev(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if p.Running() { // let it take its cluster down
+		if p.Running() { // let it shut its cluster down
 			_ = p.Signal(syscall.SIGINT)
 		}
 		p.Stop(20 * time.Second)
@@ -57,10 +57,10 @@ func TestDev(t *testing.T) {
 		} `json:"scenarios"`
 	}
 	if err := json.Unmarshal([]byte(lines[len(lines)-1]), &report); err != nil {
-		t.Fatalf("the last line is no report: %v: %s", err, lines[len(lines)-1])
+		t.Fatalf("the last line is not a report: %v: %s", err, lines[len(lines)-1])
 	}
 	if !report.Passed || report.Seed != 11 || len(report.Scenarios) != 2 || report.Scenarios[0].Name != "memory-leak" || report.Scenarios[1].Name != "kill" {
-		t.Errorf("the report does not say that both passed: %s", out)
+		t.Errorf("the report does not show that both scenarios passed: %s", out)
 	}
 	for _, s := range report.Scenarios {
 		for _, l := range s.Lives {
@@ -79,7 +79,7 @@ func TestDev(t *testing.T) {
 
 func TestDevKeepsLogsOfFailedScenario(t *testing.T) {
 	t.Parallel()
-	dir := temporary(t)
+	dir := tempDir(t)
 	// In this kit the load generator exits at once, which fails the scenario.
 	for _, name := range []string{"kit.yaml", "shop.yaml"} {
 		text, err := os.ReadFile(filepath.Join("../../examples/shop", name))

@@ -18,12 +18,12 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// TestFullDisk: a leader whose disk is full gives its leadership up and says why,
-// the others go on, and it takes part again when there is room. It needs the
-// right to mount a small file system.
-func TestFullDisk(t *testing.T) {
+// TestLeaderWithFullDiskStepsDown checks that the leader logs the reason, that the other
+// servers keep committing, and that it catches up once space is free. Mounting the small file
+// system needs root.
+func TestLeaderWithFullDiskStepsDown(t *testing.T) {
 	t.Parallel()
-	dir := temporary(t)
+	dir := tempDir(t)
 	small := filepath.Join(dir, "small")
 	if err := os.Mkdir(small, 0o700); err != nil {
 		t.Fatal(err)
@@ -69,20 +69,20 @@ func TestFullDisk(t *testing.T) {
 	}); err != nil {
 		t.Fatalf("%v; the last write: %v", err, last)
 	}
-	t.Logf("s2 led for the last time %.1f s after its disk was full, %d leaderships later", time.Since(began).Seconds(), strings.Count(c.Server("s2").Said(), `msg="became leader"`)-1)
+	t.Logf("s2 was last the leader %.1f s after its disk was full, %d leaderships later", time.Since(began).Seconds(), strings.Count(c.Server("s2").Said(), `msg="became leader"`)-1)
 	for range 200 {
 		if err := write(t.Context()); err != nil {
-			t.Fatalf("the others do not go on: %v", err)
+			t.Fatalf("the other servers do not commit: %v", err)
 		}
 	}
 	if !strings.Contains(c.Server("s2").Said(), "no space left on device") {
-		t.Errorf("s2 does not say that its disk is full:\n%.3000s", c.Server("s2").Said())
+		t.Errorf("s2 does not log that its disk is full:\n%.3000s", c.Server("s2").Said())
 	}
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
-	if !c.Server("s2").Running() { // a supervisor would
-		t.Log("s2 had ended; starting it again")
+	if !c.Server("s2").Running() { // restart it, as systemd would
+		t.Log("s2 has exited; starting it again")
 		if err := c.Server("s2").Start(); err != nil {
 			t.Fatal(err)
 		}
@@ -105,7 +105,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// fill writes until there is no room left.
+// fill writes to path until the file system is full.
 func fill(t *testing.T, path string) {
 	t.Helper()
 	f, err := os.Create(path)

@@ -30,13 +30,13 @@ func queryInt(t *testing.T, address, query string) (n int) {
 }
 
 func TestAsynchronousFailoverKeepsUnsentCommits(t *testing.T) {
-	c, secret, passes := founded(t)
+	c, secret, passes := databaseCluster(t)
 	spec := strings.NewReplacer("  sync: 1\n  sync_policy: degrade_after 1s\n", "", "autonomy: auto,", "autonomy: auto, autonomy_for: {failover: auto},").
 		Replace(database(secret, port(t), passes))
 	if _, err := c.Apply(t.Context(), spec); err != nil {
 		t.Fatal(err)
 	}
-	primary, standby := standing(t, c)
+	primary, standby := awaitPair(t, c)
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -56,7 +56,7 @@ func TestAsynchronousFailoverKeepsUnsentCommits(t *testing.T) {
 	if got := queryInt(t, standby.GetAddress(), "SELECT coalesce(max(oid::int), 0) FROM pg_largeobject_metadata"); got != object {
 		t.Errorf("the new primary has large object %d, want %d: an acknowledged commit was lost", got, object)
 	}
-	if _, rejoined := standing(t, c); rejoined.GetId() != primary.GetId() {
+	if _, rejoined := awaitPair(t, c); rejoined.GetId() != primary.GetId() {
 		t.Errorf("the standby is %s, want the former primary %s", rejoined.GetId(), primary.GetId())
 	}
 }

@@ -25,7 +25,7 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// programs is where the built programs are; without them there is no test.
+// programs returns the directory of the built programs, and fails the test if one is missing.
 func programs(t *testing.T) string {
 	t.Helper()
 	bin, err := filepath.Abs("../../bin")
@@ -40,30 +40,30 @@ func programs(t *testing.T) string {
 	return bin
 }
 
-// temporary returns a directory for one cluster. It is kept if the test fails.
-func temporary(t *testing.T) string {
+// tempDir returns a directory for one cluster. It is kept if the test fails.
+func tempDir(t *testing.T) string {
 	t.Helper()
 	return testdir.New(t, "smoke")
 }
 
-// up is a running cluster that ends with the test.
+// up starts a cluster that stops when the test ends.
 func up(t *testing.T, cfg cluster.Config) *cluster.Cluster {
 	t.Helper()
 	cfg.Bin = programs(t)
 	if cfg.Dir == "" {
-		cfg.Dir = temporary(t)
+		cfg.Dir = tempDir(t)
 	}
 	c, err := cluster.Up(t.Context(), cfg)
-	t.Cleanup(func() { c.Down(); allListed(t, c.Dir) })
+	t.Cleanup(func() { c.Down(); checkFilesDocumented(t, c.Dir) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	return c
 }
 
-// allListed: each file that the servers and agents of a cluster leave in dir is in
-// docs/operations.md, which says what a damaged one costs.
-func allListed(t *testing.T, dir string) {
+// checkFilesDocumented checks that docs/operations.md lists every file that the servers and
+// agents left in dir. That page describes the effect of each file's corruption.
+func checkFilesDocumented(t *testing.T, dir string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/operations.md")
 	if err != nil {
@@ -79,9 +79,9 @@ func allListed(t *testing.T, dir string) {
 			return ok && err == nil
 		})
 	}
-	locks, err := filepath.Glob(filepath.Join(dir, "*", "lock")) // where servers and agents have their data
+	locks, err := filepath.Glob(filepath.Join(dir, "*", "lock")) // each data directory has a lock file
 	if err != nil || len(locks) == 0 {
-		t.Errorf("nobody has data in %s, %v", dir, err)
+		t.Errorf("no data directory in %s, %v", dir, err)
 	}
 	for _, lock := range locks {
 		if err := filepath.WalkDir(filepath.Dir(lock), func(path string, e fs.DirEntry, err error) error {
@@ -103,8 +103,8 @@ func allListed(t *testing.T, dir string) {
 	}
 }
 
-// shop is the group document of one shop instance, offered at listen by the
-// router of one node; policy is its YAML in flow style, without braces.
+// shop returns the spec of a group with one shop instance, which the router on node serves at
+// listen. policy is flow-style YAML without the braces.
 func shop(t *testing.T, id, listen, node, policy string) string {
 	t.Helper()
 	return fmt.Sprintf(`schema: forestall.group/v1
@@ -122,20 +122,20 @@ policy: {%s}
 `, id, programs(t), listen, node, policy)
 }
 
-// serve applies such a document and waits for the first answer through the router.
+// serve applies a shop spec and waits for the first response through the router.
 func serve(t *testing.T, c *cluster.Cluster, listen, document string) *forestallpb.Resource {
 	t.Helper()
 	active, err := c.Apply(t.Context(), document)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := local.Until(t.Context(), 10*time.Second, "answer through the router", func(ctx context.Context) (bool, error) { return answers(ctx, listen) }); err != nil {
+	if err := local.Until(t.Context(), 10*time.Second, "response through the router", func(ctx context.Context) (bool, error) { return shopResponds(ctx, listen) }); err != nil {
 		t.Fatal(err)
 	}
 	return active
 }
 
-// port is one free address.
+// port returns a free loopback address.
 func port(t *testing.T) string {
 	t.Helper()
 	p, err := local.Ports(1)
@@ -145,13 +145,13 @@ func port(t *testing.T) string {
 	return p[0]
 }
 
-// result is what a command did.
+// result is the exit code and output of a command.
 type result struct {
 	code        int
 	out, errout string
 }
 
-// run runs a command to its end, within a minute.
+// run runs a command and kills it after a minute.
 func run(t *testing.T, cmd *exec.Cmd) result {
 	t.Helper()
 	var out, errout bytes.Buffer
@@ -165,7 +165,7 @@ func run(t *testing.T, cmd *exec.Cmd) result {
 	return result{cmd.ProcessState.ExitCode(), out.String(), errout.String()}
 }
 
-// must runs one that has to succeed, and returns its standard output.
+// must runs a command that has to succeed, and returns its standard output.
 func must(t *testing.T, cmd *exec.Cmd) string {
 	t.Helper()
 	r := run(t, cmd)
@@ -175,8 +175,8 @@ func must(t *testing.T, cmd *exec.Cmd) string {
 	return r.out
 }
 
-// answers reports whether a request to the shop at address gets its answer.
-func answers(ctx context.Context, address string) (bool, error) {
+// shopResponds reports whether a request to the shop at address succeeds.
+func shopResponds(ctx context.Context, address string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/items/stock-00007", nil)
@@ -192,7 +192,7 @@ func answers(ctx context.Context, address string) (bool, error) {
 	return res.StatusCode == http.StatusOK, fmt.Errorf("%s", res.Status)
 }
 
-// tally is what `shop load` says at its end.
+// tally is the final report of `shop load`.
 type tally struct {
 	Final  bool   `json:"final"`
 	Sent   int    `json:"sent"`
@@ -202,7 +202,7 @@ type tally struct {
 	Error  string `json:"error"`
 }
 
-// load is 200 requests a second at address until the returned function is called.
+// load sends 200 requests per second to address until the returned function is called.
 func load(t *testing.T, dir, address string) (finish func() tally) {
 	t.Helper()
 	p := &local.Process{Name: "load", Args: []string{filepath.Join(programs(t), "shop"), "load", "--target", address, "--rate", "200", "--timeout", "2s"}, Log: filepath.Join(dir, "load.log")}
@@ -215,13 +215,13 @@ func load(t *testing.T, dir, address string) (finish func() tally) {
 		lines := strings.Split(strings.TrimSpace(p.Said()), "\n")
 		var last tally
 		if err := json.Unmarshal([]byte(lines[len(lines)-1]), &last); err != nil || !last.Final {
-			t.Fatalf("the load did not say how it went: %v: %s", err, lines[len(lines)-1])
+			t.Fatalf("the load generator printed no final report: %v: %s", err, lines[len(lines)-1])
 		}
 		return last
 	}
 }
 
-// operations are all that the cluster knows of.
+// operations returns the kind, group and state of every operation.
 func operations(t *testing.T, c *cluster.Cluster) []string {
 	t.Helper()
 	r, err := c.ListOperations(t.Context(), &forestallpb.ListOperationsRequest{})
@@ -235,7 +235,7 @@ func operations(t *testing.T, c *cluster.Cluster) []string {
 	return out
 }
 
-// wait lets time pass in which nothing is to happen.
+// wait sleeps for d, and fails the test if its context ends first.
 func wait(t *testing.T, d time.Duration) {
 	t.Helper()
 	select {

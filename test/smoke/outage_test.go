@@ -15,9 +15,9 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// TestServersGone: agents keep probing and routing with all servers killed, no
-// request fails, and when the servers are back everything resumes by itself.
-func TestServersGone(t *testing.T) {
+// TestServerOutageFailsNoRequest kills all servers. Agents must keep probing and routing, and
+// the cluster must resume automatically when the servers return.
+func TestServerOutageFailsNoRequest(t *testing.T) {
 	outage := 15 * time.Second
 	if os.Getenv("FORESTALL_SMOKE_LONG") == "1" {
 		outage = time.Minute
@@ -35,7 +35,7 @@ func TestServersGone(t *testing.T) {
 	wait(t, outage)
 	for name, a := range c.Agents {
 		if !a.Running() {
-			t.Fatalf("agent %s ended while the servers were gone", name)
+			t.Fatalf("agent %s exited while the servers were down", name)
 		}
 	}
 	back := time.Now()
@@ -51,7 +51,7 @@ func TestServersGone(t *testing.T) {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "shop"})
 		for _, s := range g.GetGroup().GetScores() {
 			if s.GetResource() == active.GetId() {
-				return s.GetAt().AsTime().After(back), fmt.Errorf("the newest is of %s", s.GetAt().AsTime())
+				return s.GetAt().AsTime().After(back), fmt.Errorf("the latest is from %s", s.GetAt().AsTime())
 			}
 		}
 		return false, err
@@ -60,9 +60,9 @@ func TestServersGone(t *testing.T) {
 	}
 	t.Logf("resumed %.1f s after the servers were started", time.Since(back).Seconds())
 	if now, err := c.UntilServing(t.Context(), 10*time.Second, "shop"); err != nil || now.GetId() != active.GetId() {
-		t.Errorf("%s carries the work (%v), before it was %s", now.GetId(), err, active.GetId())
+		t.Errorf("%s is active (%v), want %s", now.GetId(), err, active.GetId())
 	}
-	wait(t, 5*time.Second) // in which a planner that took the outage for a failure would act
+	wait(t, 5*time.Second) // long enough for a planner that mistook the outage for a failure to act
 	if got := finish(); got.Failed > 0 || got.Lost > 0 || got.OK < int(outage.Seconds())*150 {
 		t.Errorf("of %d requests %d were answered, %d failed and %d acknowledged items are lost: %s", got.Sent, got.OK, got.Failed, got.Lost, got.Error)
 	}
@@ -74,9 +74,9 @@ func TestServersGone(t *testing.T) {
 	}
 }
 
-// TestWorkloadSurvivesTheAgent: killing an agent leaves its workload alone, the
-// next one takes it over as it is, and the router needs no server to come back.
-func TestWorkloadSurvivesTheAgent(t *testing.T) {
+// TestWorkloadSurvivesAgentCrash checks that a restarted agent adopts the running workload,
+// and that its router starts without any server.
+func TestWorkloadSurvivesAgentCrash(t *testing.T) {
 	t.Parallel()
 	c := up(t, cluster.Config{Agents: map[string]string{"e1": "east"}})
 	listen := port(t)
@@ -90,7 +90,7 @@ func TestWorkloadSurvivesTheAgent(t *testing.T) {
 		if err := c.Agents["e1"].Start(); err != nil {
 			t.Fatal(err)
 		}
-		if err := local.Until(t.Context(), 10*time.Second, "answer through the router "+what, func(ctx context.Context) (bool, error) { return answers(ctx, listen) }); err != nil {
+		if err := local.Until(t.Context(), 10*time.Second, "response through the router "+what, func(ctx context.Context) (bool, error) { return shopResponds(ctx, listen) }); err != nil {
 			t.Fatal(err)
 		}
 		if now := local.Workloads(c.Dir, "shop"); !slices.Equal(workload, now) {

@@ -40,8 +40,8 @@ func writeContinuously(t *testing.T, dsn string) (finish func() (failures []stri
 	return func() []string { cancel(); wg.Wait(); return failures }
 }
 
-func TestPostgreSQLClientsAreQueuedOnlyWhileNoPrimaryCanServeThem(t *testing.T) {
-	c, secret, passes := founded(t)
+func TestPostgreSQLClientsAreQueuedOnlyWithoutPrimary(t *testing.T) {
+	c, secret, passes := databaseCluster(t)
 	listen := port(t)
 	document := strings.NewReplacer(
 		"on_failure: {action: move, grace: 2s}", "autonomy_for: {failover: recommend}, on_failure: {action: restart, grace: 2s}",
@@ -50,7 +50,7 @@ func TestPostgreSQLClientsAreQueuedOnlyWhileNoPrimaryCanServeThem(t *testing.T) 
 	if _, err := c.Apply(t.Context(), document); err != nil {
 		t.Fatal(err)
 	}
-	_, standby := standing(t, c)
+	_, standby := awaitPair(t, c)
 	dsn := superuser(listen)
 	session := func(dsn, statements string) *pgx.Conn {
 		t.Helper()
@@ -103,14 +103,14 @@ func TestPostgreSQLClientsAreQueuedOnlyWhileNoPrimaryCanServeThem(t *testing.T) 
 	if _, err := late.Exec(t.Context(), "INSERT INTO t VALUES (2); COMMIT"); err != nil {
 		t.Fatal(err)
 	}
-	overTo(t, c, standby.GetId())
+	awaitActive(t, c, standby.GetId())
 	if failures := finish(); len(failures) > 0 {
 		t.Errorf("writes failed during the switchover: %q", failures)
 	}
 
 	// The primary is restarted after a crash, and by an operator after it hangs.
 	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP} {
-		primary, _ := standing(t, c)
+		primary, _ := awaitPair(t, c)
 		pid := postmaster(t, filepath.Join(c.Dir, primary.GetNode()), primary.GetAddress())
 		finish = writeContinuously(t, dsn)
 		if err := syscall.Kill(pid, signal); err != nil {

@@ -12,12 +12,11 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// TestReadme does with a first group what README.md tells a newcomer to do, line
-// by line; but nobody asks it whether it is sure, and it does not stay for the
-// minutes of a default canary: it cancels that switchover.
-func TestReadme(t *testing.T) {
+// TestReadmeQuickStart runs the quick start of README.md line by line. It adds --yes to skip
+// prompts, and cancels the switchover because the default canary takes minutes.
+func TestReadmeQuickStart(t *testing.T) {
 	t.Parallel()
-	r := newReader(t, temporary(t))
+	r := newGuideRunner(t, tempDir(t))
 	steps := readManual(t, "../../README.md")
 	done := 0
 	for _, s := range steps {
@@ -28,7 +27,7 @@ func TestReadme(t *testing.T) {
 		command, _, _ := strings.Cut(s.text, " #")
 		switch {
 		case strings.HasPrefix(command, "bin/forestall dev --serve"):
-			r.serves(command)
+			r.startDevCluster(command)
 		case strings.HasPrefix(command, "cat > web.yaml"):
 			web := httptest.NewServer(http.FileServer(http.Dir(t.TempDir())))
 			t.Cleanup(web.Close)
@@ -37,29 +36,29 @@ func TestReadme(t *testing.T) {
 			r.shell("you", strings.Replace(s.text, "127.0.0.1:80", at, 1))
 		case strings.HasPrefix(command, "curl "):
 			if got := r.shell("you", command); !strings.Contains(got, "Directory listing") {
-				t.Errorf("the group does not answer as soon as apply --wait says that it is served: %s", got)
+				t.Errorf("the group does not respond right after apply --wait returns: %s", got)
 			}
 		case strings.HasPrefix(command, "bin/forestall group explain"):
 			if got := r.shell("you", command); !strings.Contains(got, "reproduces this decision") {
 				t.Errorf("explain: %s", got)
 			}
 		case strings.HasPrefix(command, "bin/forestall group switchover"):
-			r.switchesHalfway(command)
+			r.cancelSwitchover(command)
 		case strings.HasPrefix(command, "bin/forestall group delete"):
 			r.shell("you", command+" --yes")
-			r.until("an end of all that ran for it", func() bool { return len(local.Workloads(r.dir, "hello")) == 0 })
+			r.until("the exit of the group's workloads", func() bool { return len(local.Workloads(r.dir, "hello")) == 0 })
 		default:
 			r.follow(s)
 		}
 	}
 	if done < 12 {
-		t.Errorf("README.md has %d steps to a first group: was its form changed?", done)
+		t.Errorf("README.md has %d steps to a first group: has its format changed?", done)
 	}
 }
 
-// serves starts the cluster that stays and takes the line it prints, which has
-// to be all of its standard output.
-func (r *reader) serves(command string) {
+// startDevCluster runs `forestall dev --serve` and reads its export line, which must be its
+// only standard output.
+func (r *guideRunner) startDevCluster(command string) {
 	r.t.Helper()
 	out := r.path("you", "exports")
 	p := &local.Process{
@@ -80,12 +79,12 @@ func (r *reader) serves(command string) {
 		r.t.Fatalf("this is not one line to paste: %s%s", r.exports, p.Said())
 	}
 	for _, a := range address.FindAllString(r.exports, -1) {
-		r.ports[a] = a // they are of this machine already
+		r.ports[a] = a // these addresses need no substitution
 	}
 }
 
-// switchesHalfway starts the switchover and undoes it when it has begun to move.
-func (r *reader) switchesHalfway(command string) {
+// cancelSwitchover starts the switchover and cancels it during the canary step.
+func (r *guideRunner) cancelSwitchover(command string) {
 	r.t.Helper()
 	r.shell("you", strings.TrimSpace(command)+" --yes --detach")
 	running := func() string { return r.shell("you", "bin/forestall operation list --running") }
@@ -95,5 +94,5 @@ func (r *reader) switchesHalfway(command string) {
 	}
 	id := strings.Fields(strings.Split(running(), "\n")[1])[0]
 	r.shell("you", "bin/forestall operation cancel "+id)
-	r.until("an end of the undoing", func() bool { return strings.Count(running(), "\n") == 1 })
+	r.until("the end of the rollback", func() bool { return strings.Count(running(), "\n") == 1 })
 }

@@ -23,13 +23,13 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// operator does what docs/operations.md says, line by line, on hosts that are
-// processes here. Nobody asks whether they are sure.
+// operator runs the procedures of docs/operations.md line by line against local processes. It
+// adds --yes to skip prompts.
 type operator struct {
 	t     *testing.T
 	c     *cluster.Cluster
 	steps []step
-	hosts []string // those that systemctl is about
+	hosts []string // the servers that systemctl commands apply to
 }
 
 func (o *operator) follow(section string) {
@@ -55,7 +55,7 @@ func (o *operator) follow(section string) {
 			if err := o.c.UntilLeader(o.t.Context(), 20*time.Second); err != nil {
 				o.t.Fatal(err)
 			}
-		case strings.HasPrefix(text, "30 2 * * * forestall "): // as cron reads it
+		case strings.HasPrefix(text, "30 2 * * * forestall "): // unescape the line as cron does
 			o.run(strings.ReplaceAll(strings.TrimPrefix(text, "30 2 * * * forestall "), `\%`, "%"))
 		case strings.HasPrefix(text, "forestall group accept"), strings.HasPrefix(text, "forestall snapshot restore"):
 			o.run(text + " --yes")
@@ -64,11 +64,11 @@ func (o *operator) follow(section string) {
 		}
 	}
 	if done == 0 {
-		o.t.Fatalf("the page has no step in %q: was its form changed?", section)
+		o.t.Fatalf("the page has no step in %q: has its format changed?", section)
 	}
 }
 
-// run runs a command, again where agents are still on their way.
+// run runs a command, and retries it while agents have not reported their inventories.
 func (o *operator) run(text string) {
 	o.t.Helper()
 	text = strings.NewReplacer("/usr/local/bin/", o.c.Bin+"/", "/var/backups/forestall/", filepath.Join(o.c.Dir, "backups")+"/",
@@ -85,8 +85,8 @@ func (o *operator) run(text string) {
 	o.t.Logf("%s\n%s", text, r.out)
 }
 
-// noSecrets looks for keys, tokens and passwords in every snapshot that was saved.
-func (o *operator) noSecrets(files ...string) {
+// checkNoSecrets checks that the saved snapshot contains none of the secrets in files.
+func (o *operator) checkNoSecrets(files ...string) {
 	o.t.Helper()
 	saved, err := filepath.Glob(filepath.Join(o.c.Dir, "backups", "*.snapshot"))
 	if err != nil || len(saved) != 1 {
@@ -96,13 +96,13 @@ func (o *operator) noSecrets(files ...string) {
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	z, err := gzip.NewReader(bytes.NewReader(data[bytes.IndexByte(data, '\n')+1+32:])) // after its name and its checksum
+	z, err := gzip.NewReader(bytes.NewReader(data[bytes.IndexByte(data, '\n')+1+32:])) // skip the magic line and the checksum
 	if err != nil {
 		o.t.Fatal(err)
 	}
 	text, err := io.ReadAll(z)
 	if err != nil || !bytes.Contains(text, []byte(`"password_file"`)) {
-		o.t.Fatalf("what is in it cannot be read: %v", err)
+		o.t.Fatalf("cannot read the snapshot's content: %v", err)
 	}
 	for _, f := range files {
 		secret, err := os.ReadFile(f)
@@ -121,11 +121,11 @@ func (o *operator) noSecrets(files ...string) {
 	}
 }
 
-// TestServersThatLoseTheirStateStopNoWriter follows docs/operations.md under a
-// PostgreSQL that is written to: all servers are lost and take up a snapshot that is
-// three moves old; then two of the three are lost for good.
-func TestServersThatLoseTheirStateStopNoWriter(t *testing.T) {
-	c, secret, passes := founded(t)
+// TestServerStateLossKeepsPrimaryRunning follows docs/operations.md while clients write to
+// PostgreSQL. First all servers are lost, and a snapshot from three switchovers earlier is
+// restored. Then two of the three servers are lost permanently.
+func TestServerStateLossKeepsPrimaryRunning(t *testing.T) {
+	c, secret, passes := databaseCluster(t)
 	if err := os.Mkdir(filepath.Join(c.Dir, "backups"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +133,7 @@ func TestServersThatLoseTheirStateStopNoWriter(t *testing.T) {
 	if _, err := c.Apply(t.Context(), database(secret, listen, passes)); err != nil {
 		t.Fatal(err)
 	}
-	standing(t, c)
+	awaitPair(t, c)
 	super := superuser(listen)
 	if err := history.Prepare(t.Context(), super, nil); err != nil {
 		t.Fatal(err)
@@ -147,26 +147,26 @@ func TestServersThatLoseTheirStateStopNoWriter(t *testing.T) {
 	o := &operator{t: t, c: c, steps: readManual(t, "../../docs/operations.md"), hosts: []string{"s1", "s2", "s3"}}
 	o.follow("Backups")
 	trust := filepath.Join(c.Dir, "trust")
-	o.noSecrets(secret, filepath.Join(c.Dir, "e1.token"), filepath.Join(trust, "s1", "ca.key"), filepath.Join(trust, "s1", "node.key"), filepath.Join(trust, "s1", "gossip.key"), filepath.Join(trust, "operator", "node.key"))
+	o.checkNoSecrets(secret, filepath.Join(c.Dir, "e1.token"), filepath.Join(trust, "s1", "ca.key"), filepath.Join(trust, "s1", "node.key"), filepath.Join(trust, "s1", "gossip.key"), filepath.Join(trust, "operator", "node.key"))
 	for range 3 {
 		must(t, c.Command("forestall", "group", "switchover", "db", "--reason", "smoke", "--yes"))
-		standing(t, c)
+		awaitPair(t, c)
 	}
-	writer, _ := standing(t, c)
-	if err := local.Until(t.Context(), 10*time.Second, "word for the writer of what it may do without servers", func(ctx context.Context) (bool, error) {
+	writer, _ := awaitPair(t, c)
+	if err := local.Until(t.Context(), 10*time.Second, "control loss policy for the current epoch", func(ctx context.Context) (bool, error) {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "db"})
 		return g.GetGroup().GetControlLoss().GetEpoch() == g.GetGroup().GetEpoch(), err
 	}); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, 3*time.Second) // it comes with a renewal
+	wait(t, 3*time.Second) // the agent receives the policy with its next lease renewal
 	epoch, pid := epochOf(t, c), postmaster(t, filepath.Join(c.Dir, writer.GetNode()), writer.GetAddress())
 	from := rec.Mark("loss of all servers")
 	unmoved := func(when string) {
 		t.Helper()
-		now, _ := standing(t, c)
+		now, _ := awaitPair(t, c)
 		if now.GetId() != writer.GetId() || epochOf(t, c) != epoch || postmaster(t, filepath.Join(c.Dir, now.GetNode()), now.GetAddress()) != pid {
-			t.Errorf("%s: %s writes as epoch %d; it was %s as %d", when, now.GetId(), epochOf(t, c), writer.GetId(), epoch)
+			t.Errorf("%s: the primary is %s in epoch %d, want %s in epoch %d", when, now.GetId(), epochOf(t, c), writer.GetId(), epoch)
 		}
 	}
 
@@ -192,7 +192,7 @@ func TestServersThatLoseTheirStateStopNoWriter(t *testing.T) {
 	o.hosts = []string{"s1"}
 	o.follow("Recovering from quorum loss")
 	o.follow("Accepting the running state")
-	unmoved("after s1 went on alone")
+	unmoved("after recovery from quorum loss")
 	to := rec.Now()
 	for _, w := range rec.SoFar().Writes {
 		if w.Ended > from && w.Ended < to && w.Outcome != history.OK {
@@ -202,8 +202,8 @@ func TestServersThatLoseTheirStateStopNoWriter(t *testing.T) {
 	t.Logf("longest pause while servers were lost: %s", rec.SoFar().Gap(from, to, func(history.Write) bool { return true }).Length().Round(time.Millisecond))
 
 	must(t, c.Command("forestall", "group", "switchover", "db", "--reason", "smoke", "--yes"))
-	if now, _ := standing(t, c); now.GetId() == writer.GetId() || epochOf(t, c) <= epoch {
-		t.Errorf("%s writes as epoch %d after %d", now.GetId(), epochOf(t, c), epoch)
+	if now, _ := awaitPair(t, c); now.GetId() == writer.GetId() || epochOf(t, c) <= epoch {
+		t.Errorf("the primary is %s in epoch %d, after epoch %d", now.GetId(), epochOf(t, c), epoch)
 	}
 	stop()
 	if err := <-written; err != nil {

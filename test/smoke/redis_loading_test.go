@@ -33,20 +33,20 @@ func TestRedisPrimaryLoadsSlowlyAfterCrash(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			dir, listen := temporary(t), port(t)
-			document, word := redis(t, dir, listen, "w1")
+			dir, listen := tempDir(t), port(t)
+			document, password := redis(t, dir, listen, "w1")
 			document = strings.Replace(document, "redis: {", `redis: {settings: {key-load-delay: "2000"}, `, 1)
 			document = regexp.MustCompile(`(?m)^policy: .*$`).ReplaceAllString(document, "policy: {"+c.policy+"autonomy: auto, prediction: off, drill_age: 0s}")
 			site := up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
-			t.Cleanup(func() { tell(t, site) })
+			t.Cleanup(func() { logOperations(t, site) })
 			if _, err := site.Apply(t.Context(), document); err != nil {
 				t.Fatal(err)
 			}
-			primary, replica := standing(t, site)
+			primary, replica := awaitPair(t, site)
 			run := func(ctx context.Context, args ...string) (any, error) {
 				ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 				defer cancel()
-				conn, err := resp.Dial(ctx, listen, "default", word)
+				conn, err := resp.Dial(ctx, listen, "default", password)
 				if err != nil {
 					return nil, err
 				}
@@ -57,8 +57,8 @@ func TestRedisPrimaryLoadsSlowlyAfterCrash(t *testing.T) {
 				t.Fatal(err)
 			}
 			wait(t, 3*time.Second)
-			survivor := redisOf(t, filepath.Join(dir, replica.GetNode()))
-			if err := syscall.Kill(redisOf(t, filepath.Join(dir, primary.GetNode())), syscall.SIGKILL); err != nil {
+			survivor := redisPID(t, filepath.Join(dir, replica.GetNode()))
+			if err := syscall.Kill(redisPID(t, filepath.Join(dir, primary.GetNode())), syscall.SIGKILL); err != nil {
 				t.Fatal(err)
 			}
 			crashed := time.Now()
@@ -72,13 +72,13 @@ func TestRedisPrimaryLoadsSlowlyAfterCrash(t *testing.T) {
 			if n, err := run(t.Context(), "GET", "n"); fmt.Sprint(n) != "30000" {
 				t.Errorf("the counter is %v, %v", n, err)
 			}
-			if redisOf(t, filepath.Join(dir, replica.GetNode())) != survivor {
+			if redisPID(t, filepath.Join(dir, replica.GetNode())) != survivor {
 				t.Error("the replica was replaced")
 			}
 			if c.failsOver {
-				overTo(t, site, replica.GetId())
+				awaitActive(t, site, replica.GetId())
 			} else {
-				overTo(t, site, primary.GetId())
+				awaitActive(t, site, primary.GetId())
 			}
 		})
 	}

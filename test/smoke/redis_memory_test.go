@@ -18,18 +18,18 @@ func TestMemoryOnlyRedisSurvivesSlowScriptAndCrash(t *testing.T) {
 	if _, err := os.Stat("/usr/bin/redis-server"); err != nil {
 		t.Skip("Redis is not installed: make deps")
 	}
-	dir, listen := temporary(t), port(t)
-	document, word := redis(t, dir, listen, "w1")
+	dir, listen := tempDir(t), port(t)
+	document, password := redis(t, dir, listen, "w1")
 	document = strings.NewReplacer("redis: {", `redis: {settings: {appendonly: "no"}, `, "on_failure: {action: move, grace: 2s}, ", "").Replace(document)
 	c := up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
-	t.Cleanup(func() { tell(t, c) })
+	t.Cleanup(func() { logOperations(t, c) })
 	if _, err := c.Apply(t.Context(), document); err != nil {
 		t.Fatal(err)
 	}
-	primary, replica := standing(t, c)
+	primary, replica := awaitPair(t, c)
 	run := func(args ...string) any {
 		t.Helper()
-		conn, err := resp.Dial(t.Context(), listen, "default", word)
+		conn, err := resp.Dial(t.Context(), listen, "default", password)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -40,18 +40,18 @@ func TestMemoryOnlyRedisSurvivesSlowScriptAndCrash(t *testing.T) {
 		}
 		return v
 	}
-	pid := redisOf(t, filepath.Join(dir, primary.GetNode()))
+	pid := redisPID(t, filepath.Join(dir, primary.GetNode()))
 	run("EVAL", `local stop = redis.call('TIME')[1] + 10 while tonumber(redis.call('TIME')[1]) < stop do end return redis.call('SET', 'k', 'v')`, "0")
 	wait(t, 6*time.Second)
-	if now := redisOf(t, filepath.Join(dir, primary.GetNode())); now != pid {
+	if now := redisPID(t, filepath.Join(dir, primary.GetNode())); now != pid {
 		t.Fatal("the primary was restarted after the script")
 	}
 
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	overTo(t, c, replica.GetId())
-	standing(t, c)
+	awaitActive(t, c, replica.GetId())
+	awaitPair(t, c)
 	if v := run("GET", "k"); v != "v" {
 		t.Errorf("after the crash, the key is %v", v)
 	}

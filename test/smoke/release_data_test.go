@@ -32,7 +32,7 @@ func TestRecordReleaseData(t *testing.T) {
 	if archive == "" {
 		t.Skip("writes test data: run make release-data")
 	}
-	bin, dir := releasedPrograms(t), temporary(t)
+	bin, dir := releasedPrograms(t), tempDir(t)
 	release := filepath.Dir(bin)
 	rebuildWithFrequentSnapshots(t, release)
 	check := func(err error) {
@@ -76,10 +76,10 @@ func TestRecordReleaseData(t *testing.T) {
 		_, err = north.Apply(t.Context(), document)
 		check(err)
 	}
-	standing(t, north)
-	standingIn(t, north, "cache", time.Minute)
+	awaitPair(t, north)
+	awaitPairIn(t, north, "cache", time.Minute)
 	cli(north, "group", "switchover", "db", "--reason", "release data", "--yes")
-	standing(t, north)
+	awaitPair(t, north)
 	_, err = north.SetHold(t.Context(), &forestallpb.SetHoldRequest{Mode: "pause", Scope: "group", Name: "shop", Reason: "release data"})
 	check(err)
 
@@ -92,7 +92,7 @@ func TestRecordReleaseData(t *testing.T) {
 			_, err := north.Apply(ctx, document+"standbys:\n  - {when: {always: true}, environment: south.west}\n")
 			return err == nil, err
 		}))
-		standingIn(t, north, "remote", time.Minute)
+		awaitPairIn(t, north, "remote", time.Minute)
 		wait(t, 30*time.Second) // every server copies the federation log and takes a snapshot of it
 	}
 

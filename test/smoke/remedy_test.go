@@ -28,8 +28,8 @@ func smallDisks(t *testing.T, nodes ...string) *cluster.Cluster {
 	if os.Getenv("FORESTALL_TEST_REMEDIES") == "" {
 		t.Skip("it takes minutes: make test-remedies")
 	}
-	dir := temporary(t)
-	if err := os.Chmod(dir, 0o711); err != nil { // PostgreSQL's user passes through
+	dir := tempDir(t)
+	if err := os.Chmod(dir, 0o711); err != nil { // the user postgres must traverse it
 		t.Fatal(err)
 	}
 	for _, node := range nodes {
@@ -109,7 +109,7 @@ func TestRemedyCommandForFillingDisk(t *testing.T) {
 	}
 }
 
-func TestRemedyIsNoCopyToEqualDisk(t *testing.T) {
+func TestRemedyBlocksCopyToEqualDisk(t *testing.T) {
 	c := smallDisks(t, "e1", "w1")
 	listen, secret := port(t), filepath.Join(c.Dir, "secret")
 	if err := os.WriteFile(secret, []byte(rand.Text()), 0o600); err != nil {

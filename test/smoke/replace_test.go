@@ -15,9 +15,9 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// TestReplaceAServer follows docs/operations.md: a fourth server joins by a
-// token, gets its vote, and the one it replaces is removed.
-func TestReplaceAServer(t *testing.T) {
+// TestServerReplacement follows docs/operations.md: a fourth server joins with a token and
+// becomes a voter, and the server that it replaces is removed.
+func TestServerReplacement(t *testing.T) {
 	t.Parallel()
 	c := up(t, cluster.Config{})
 	token := strings.TrimSpace(must(t, c.Command("forestall", "token", "create", "--role", "server", "--ttl", "1h")))
@@ -43,7 +43,7 @@ func TestReplaceAServer(t *testing.T) {
 					have = append(have, s.GetId())
 				}
 			}
-			return err == nil && strings.Join(have, " ") == strings.Join(want, " "), fmt.Errorf("%v have one (%v)", have, err)
+			return err == nil && strings.Join(have, " ") == strings.Join(want, " "), fmt.Errorf("the voters are %v (%v)", have, err)
 		}); err != nil {
 			t.Fatal(err)
 		}

@@ -13,12 +13,12 @@ import (
 // A changed PostgreSQL setting is reloaded, rejected or pending, and a rolling restart
 // applies the pending ones in the order that PostgreSQL requires.
 func TestPostgreSQLSettingsAreReloadedOrRestartedInOrder(t *testing.T) {
-	c, secret, passes := founded(t)
+	c, secret, passes := databaseCluster(t)
 	document := database(secret, port(t), passes)
 	if _, err := c.Apply(t.Context(), document); err != nil {
 		t.Fatal(err)
 	}
-	primary, standby := standing(t, c)
+	primary, standby := awaitPair(t, c)
 	cli := func(line, settings string, code int, pattern string) {
 		t.Helper()
 		cmd := c.Command("forestall", strings.Fields(line)...)

@@ -19,15 +19,15 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// TestRollout does as a user would, under load: a release that is as good as a new copy of
-// the old one gets all of the work; one that answers 20 ms later is found out at 5 % of it
-// and taken back, with a reason in words; the way back to the first is open; and no request
-// fails. Then comes one that only callers see fail, and again, with copies of their
-// reads: then none of them does.
+// TestRollout runs rollouts under load. A release that matches its baseline receives all
+// traffic. A release that is 20 ms slower is rolled back at 5 %, with an explanation. Undoing
+// the first rollout works, and no request fails up to here. Finally, a release that fails
+// requests but passes its probes is rolled back twice: once under real traffic, and once with
+// mirrored requests, which no client notices.
 func TestRollout(t *testing.T) {
 	t.Parallel()
 	c := up(t, cluster.Config{Agents: map[string]string{"e1": "east", "e2": "east"}})
-	releases, listen := temporary(t), port(t)
+	releases, listen := tempDir(t), port(t)
 	for release, more := range map[string]string{"1.0": "", "1.1": "", "1.2": "--slower 20ms", "1.3": "--failing 0.3"} {
 		script := fmt.Sprintf("#!/bin/sh\nexec %s/shop \"$@\" %s\n", programs(t), more)
 		if err := os.MkdirAll(filepath.Join(releases, release), 0o755); err != nil {
@@ -45,7 +45,7 @@ func TestRollout(t *testing.T) {
 	old := serve(t, c, listen, document)
 	finish := load(t, c.Dir, listen)
 
-	start := func(release string, more ...string) (said string, err error) {
+	start := func(release string, more ...string) (output string, err error) {
 		args := append([]string{"rollout", "start", "shop", "--artifact", filepath.Join(releases, release), "--steps", "5,50,100", "--soak", "15s", "--yes", "--timeout", "5m"}, more...)
 		out, err := c.Command("forestall", args...).CombinedOutput()
 		t.Logf("release %s: %v\n%s", release, err, out)
@@ -58,47 +58,47 @@ func TestRollout(t *testing.T) {
 		t.Fatal("a release that is no worse was not rolled out")
 	}
 	if want := []string{"50 closed", "50 open", "100 closed", "100 open"}; !slices.Equal(gate.answered, want) {
-		t.Errorf("the gate was asked %v, and was to be %v", gate.answered, want)
+		t.Errorf("the approval check returned %v, want %v", gate.answered, want)
 	}
 	now, err := c.UntilServing(t.Context(), 10*time.Second, "shop")
 	if err != nil || now.GetId() == old.GetId() || now.GetArtifact() != releases+"/1.1" {
-		t.Fatalf("%s of %s has the work, %v", now.GetId(), now.GetArtifact(), err)
+		t.Fatalf("%s of %s is active, %v", now.GetId(), now.GetArtifact(), err)
 	}
 	before := route(t, c)
 
-	if said, err := start("1.2", "--baseline"); err == nil || !strings.Contains(said, "at 5 %: fail: ") || !strings.Contains(said, "on the old release") || !strings.Contains(said, "; compared with shop-3-base") {
-		t.Error("a release that answers 20 ms later than a new copy of the old one was not taken back at 5 % for that")
+	if output, err := start("1.2", "--baseline"); err == nil || !strings.Contains(output, "at 5 %: fail: ") || !strings.Contains(output, "on the old release") || !strings.Contains(output, "; compared with shop-3-base") {
+		t.Error("a release that is 20 ms slower than its baseline was not rolled back for latency at 5 %")
 	}
 	if after := route(t, c); after != before {
 		t.Errorf("the weights are %s, before they were %s", after, before)
 	}
-	if err := local.Until(t.Context(), 10*time.Second, "end of what was taken back, and of its baseline", func(context.Context) (bool, error) {
+	if err := local.Until(t.Context(), 10*time.Second, "exit of the rolled-back release and its baseline", func(context.Context) (bool, error) {
 		running := local.Workloads(c.Dir, "shop")
-		return len(running) <= 2, fmt.Errorf("%v run", running) // the good one, and the first, which is kept
+		return len(running) <= 2, fmt.Errorf("%v run", running) // the good release, and the first one, which is kept for undo
 	}); err != nil {
 		t.Error(err)
 	}
 	for _, format := range []string{"table", "json"} {
 		if status := must(t, c.Command("forestall", "rollout", "status", "shop", "-o", format)); !strings.Contains(status, "at 5 %: fail: ") || !strings.Contains(status, "shop-3-base") {
-			t.Errorf("the status does not say why, or beside what: %s", status)
+			t.Errorf("the status lacks the reason or the baseline: %s", status)
 		}
 	}
-	for _, to := range []string{"", old.GetId(), ""} { // the newest rollout ended by itself, so where to go must be said
+	for _, to := range []string{"", old.GetId(), ""} { // the latest rollout was rolled back automatically, so undo needs a target
 		out, err := c.Command("forestall", "rollout", "undo", "shop", "--yes", "--to", to).CombinedOutput()
 		if refused := strings.Contains(string(out), "already rolled back"); refused != (to == "") || refused != (err != nil) {
 			t.Errorf("undo to %q: %v\n%s", to, err, out)
 		}
 	}
 	if now, err := c.UntilServing(t.Context(), 10*time.Second, "shop"); err != nil || now.GetId() != old.GetId() {
-		t.Errorf("%s has the work after the way back to %s, %v", now.GetId(), old.GetId(), err)
+		t.Errorf("%s is active after the undo to %s, %v", now.GetId(), old.GetId(), err)
 	}
 	if got := finish(); got.Failed > 0 || got.Lost > 0 || got.OK == 0 {
 		t.Errorf("of %d requests %d were answered, %d failed and %d acknowledged items are lost: %s", got.Sent, got.OK, got.Failed, got.Lost, got.Error)
 	}
 
 	finish = load(t, c.Dir, listen)
-	if said, err := start("1.3"); err == nil || !strings.Contains(said, "requests through the routers fail") {
-		t.Error("a release that fails callers, and no probe, was not taken back for that")
+	if output, err := start("1.3"); err == nil || !strings.Contains(output, "requests through the routers fail") {
+		t.Error("a release that fails requests but passes its probes was not rolled back for errors")
 	}
 	finish()
 
@@ -106,20 +106,20 @@ func TestRollout(t *testing.T) {
 		t.Fatal(err)
 	}
 	finish = load(t, c.Dir, listen)
-	if said, err := start("1.3", "--mirror", "1m"); err == nil || !strings.Contains(said, "at 0 %: fail: ") || !strings.Contains(said, "mirrored requests fail") {
-		t.Error("a release that fails was not taken back by copies alone")
+	if output, err := start("1.3", "--mirror", "1m"); err == nil || !strings.Contains(output, "at 0 %: fail: ") || !strings.Contains(output, "mirrored requests fail") {
+		t.Error("a failing release was not rolled back on mirrored requests")
 	}
 	if got := finish(); got.Failed > 0 || got.OK == 0 {
-		t.Errorf("of %d requests %d were answered and %d failed, though the bad release had copies only: %s", got.Sent, got.OK, got.Failed, got.Error)
+		t.Errorf("of %d requests %d were answered and %d failed, although the bad release received only mirrored requests: %s", got.Sent, got.OK, got.Failed, got.Error)
 	}
 }
 
-// gate lets a step of the shop's rollout begin once the rollout's status says that the
-// gate is closed, and why.
+// gate is an approval check for the shop's rollout. It approves a step once the rollout's
+// status shows the previous rejection and its reason.
 type gate struct {
 	t        *testing.T
 	c        *cluster.Cluster
-	answered []string // one connection at a time asks
+	answered []string // requests arrive one at a time
 }
 
 func (g *gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -135,7 +135,7 @@ func (g *gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.answered = append(g.answered, percent+" open")
 }
 
-// route is who has how much of the shop's work.
+// route returns the weight and drain state of each of the shop's endpoints.
 func route(t *testing.T, c *cluster.Cluster) string {
 	t.Helper()
 	r, err := c.GetGroup(t.Context(), &forestallpb.GetGroupRequest{Id: "shop"})

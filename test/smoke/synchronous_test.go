@@ -36,7 +36,7 @@ func untilSynchronous(t *testing.T, c *cluster.Cluster, n int) (primary *foresta
 		}
 		settled := primary != nil && g.GetOperation() == "" && len(g.GetSync().GetHeld().GetMembers()) == n
 		return settled && queryInt(t, primary.GetAddress(), "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'") == n,
-			fmt.Errorf("%v, synchrony %v: %s", g.GetResources(), g.GetSync(), r.GetDecision().GetReason())
+			fmt.Errorf("%v, synchronous set %v: %s", g.GetResources(), g.GetSync(), r.GetDecision().GetReason())
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func execute(t *testing.T, address string, statements ...string) *pgx.Conn {
 }
 
 func TestSwitchoverWithTwoSynchronousStandbys(t *testing.T) {
-	c, secret, passes := founded(t)
+	c, secret, passes := databaseCluster(t)
 	if err := c.StartAgent(t.Context(), "w2", "west"); err != nil {
 		t.Fatal(err)
 	}
@@ -86,11 +86,11 @@ func TestSwitchoverWithTwoSynchronousStandbys(t *testing.T) {
 }
 
 func TestSynchronousSetFollowsFlushesNotReplay(t *testing.T) {
-	c, secret, passes := founded(t)
+	c, secret, passes := databaseCluster(t)
 	if _, err := c.Apply(t.Context(), database(secret, port(t), passes)); err != nil {
 		t.Fatal(err)
 	}
-	primary, standby := standing(t, c)
+	primary, standby := awaitPair(t, c)
 
 	// A query blocks replay, but the standby still flushes every commit.
 	execute(t, primary.GetAddress(), "SET synchronous_commit = remote_apply", "CREATE TABLE report AS SELECT generate_series(1, 1000)")

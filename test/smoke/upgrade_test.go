@@ -22,13 +22,13 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// TestAnUpgradeThereAndBackFailsNoRequest follows docs/upgrading.md with real
-// programs of two releases: servers and agents are replaced one by one, there and back,
-// while callers work through a router, a Redis takes writes, and people have both moved.
-func TestAnUpgradeThereAndBackFailsNoRequest(t *testing.T) {
+// TestUpgradeAndDowngradeFailNoRequest follows docs/upgrading.md with the programs of two
+// releases. It upgrades servers and agents one at a time and then downgrades them. Meanwhile
+// clients use a service and Redis, and both groups are switched over manually.
+func TestUpgradeAndDowngradeFailNoRequest(t *testing.T) {
 	before := releasedPrograms(t)
-	dir, listen, database := temporary(t), port(t), port(t)
-	document, word := redis(t, dir, database, "e2")
+	dir, listen, database := tempDir(t), port(t), port(t)
+	document, password := redis(t, dir, database, "e2")
 	c, err := cluster.Up(t.Context(), cluster.Config{Bin: before, Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west", "e2": "east"}})
 	t.Cleanup(c.Down)
 	if err != nil {
@@ -38,16 +38,16 @@ func TestAnUpgradeThereAndBackFailsNoRequest(t *testing.T) {
 	if _, err := c.Apply(t.Context(), document); err != nil {
 		t.Fatal(err)
 	}
-	writes := add(t, database, word, "upgraded")
-	callers := call(t, listen)
+	writes := startSetWriter(t, database, password, "upgraded")
+	callers := startHTTPClients(t, listen)
 	u := upgrade{t: t, Cluster: c, callers: callers}
 	u.move("before")
 	cut := 0
-	for _, way := range []struct{ to, name string }{{programs(t), "there"}, {before, "back"}} {
+	for _, way := range []struct{ to, name string }{{programs(t), "upgrade"}, {before, "downgrade"}} {
 		for i, id := range u.followersFirst() {
 			u.replace(c.Server(id), way.to, "server "+id)
 			u.healthy(way.name + ": " + id)
-			if i != 1 { // one of three is of the other release, and all are
+			if i != 1 { // after the first server, and after all three
 				u.move(way.name + ": after " + id)
 			}
 		}
@@ -57,8 +57,8 @@ func TestAnUpgradeThereAndBackFailsNoRequest(t *testing.T) {
 			if err := c.UntilConnected(t.Context(), 20*time.Second, 3); err != nil {
 				t.Fatalf("%s: %s: %v", way.name, node, err)
 			}
-			if n := callers.failures() - failed; n > 0 && way.name == "there" && node == "e2" {
-				t.Logf("the router of the release before cut %d requests when it ended", n)
+			if n := callers.failures() - failed; n > 0 && way.name == "upgrade" && node == "e2" {
+				t.Logf("the previous release's router dropped %d requests when it exited", n)
 				cut = n
 			}
 		}
@@ -77,11 +77,11 @@ func TestAnUpgradeThereAndBackFailsNoRequest(t *testing.T) {
 type upgrade struct {
 	*cluster.Cluster
 	t       *testing.T
-	callers *callers
+	callers *httpClients
 	moves   int
 }
 
-// followersFirst are the servers in the order in which they are replaced.
+// followersFirst returns the server IDs with the leader last.
 func (u *upgrade) followersFirst() []string {
 	leader, err := u.Leader(u.t.Context(), "")
 	if err != nil {
@@ -96,7 +96,7 @@ func (u *upgrade) followersFirst() []string {
 	return append(out, leader)
 }
 
-// replace stops a program and starts the one of another release in its place.
+// replace stops a program and starts its counterpart from bin.
 func (u *upgrade) replace(p *local.Process, bin, what string) {
 	u.t.Helper()
 	p.Stop(20 * time.Second)
@@ -106,7 +106,8 @@ func (u *upgrade) replace(p *local.Process, bin, what string) {
 	}
 }
 
-// healthy waits as the page says: until all servers are there, and healthy.
+// healthy waits until all servers are healthy voters and all agents are connected, as the
+// guide requires.
 func (u *upgrade) healthy(when string) {
 	u.t.Helper()
 	if err := local.Until(u.t.Context(), 40*time.Second, when+": three healthy servers", func(ctx context.Context) (bool, error) {
@@ -117,7 +118,7 @@ func (u *upgrade) healthy(when string) {
 				n++
 			}
 		}
-		return n == 3, errors.Join(err, fmt.Errorf("%d are", n))
+		return n == 3, errors.Join(err, fmt.Errorf("%d are healthy", n))
 	}); err != nil {
 		u.t.Fatal(err)
 	}
@@ -126,7 +127,7 @@ func (u *upgrade) healthy(when string) {
 	}
 }
 
-// move has the work of both groups moved to their standbys, as a person does.
+// move switches both groups over manually.
 func (u *upgrade) move(when string) {
 	u.t.Helper()
 	u.moveOne("shop", when)
@@ -173,10 +174,9 @@ func (u *upgrade) moveOne(group, when string) {
 	u.moves++
 }
 
-// callers ask for one thing after the other. As pools do, they try again when a
-// connection is refused, since nothing was asked then: while an agent is replaced its
-// router is not there.
-type callers struct {
+// httpClients send requests in a closed loop. Like a connection pool, they retry a refused
+// connection, because no request was sent. The router is down while its agent is replaced.
+type httpClients struct {
 	stop func()
 	wg   sync.WaitGroup
 
@@ -186,15 +186,15 @@ type callers struct {
 	last                      error
 }
 
-func call(t *testing.T, address string) *callers {
+func startHTTPClients(t *testing.T, address string) *httpClients {
 	ctx, cancel := context.WithCancel(t.Context())
-	c := &callers{stop: cancel}
+	c := &httpClients{stop: cancel}
 	t.Cleanup(c.end)
 	for range 8 {
 		c.wg.Go(func() {
 			for ctx.Err() == nil {
 				began := time.Now()
-				refused, err := ask(address)
+				refused, err := requestItem(address)
 				c.mu.Lock()
 				c.refused += refused
 				c.longest = max(c.longest, time.Since(began))
@@ -214,19 +214,19 @@ func call(t *testing.T, address string) *callers {
 	return c
 }
 
-func (c *callers) failures() int {
+func (c *httpClients) failures() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.failed
 }
 
-func (c *callers) end() {
+func (c *httpClients) end() {
 	c.stop()
 	c.wg.Wait()
 }
 
-// ask makes one request, and says how often its connection was refused.
-func ask(address string) (refused int, err error) {
+// requestItem sends one request, and returns how often the connection was refused first.
+func requestItem(address string) (refused int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	for {

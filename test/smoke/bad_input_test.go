@@ -23,8 +23,7 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// objects is all that people declared, with its etags: what a refused call must
-// not touch.
+// objects returns all declared objects with their etags. A rejected call must not change them.
 func objects(t *testing.T, c *cluster.Cluster) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -69,23 +68,23 @@ func objects(t *testing.T, c *cluster.Cluster) map[string]string {
 	return out
 }
 
-// unchanged runs a test and checks that no object of the cluster did.
-func unchanged(t *testing.T, c *cluster.Cluster, name string, f func(t *testing.T)) {
+// runWithoutChanges runs a subtest and checks that it changes no object in the cluster.
+func runWithoutChanges(t *testing.T, c *cluster.Cluster, name string, f func(t *testing.T)) {
 	t.Run(name, func(t *testing.T) {
 		before := objects(t, c)
 		f(t)
 		if diff := cmp.Diff(before, objects(t, c)); diff != "" {
-			t.Errorf("half of it was applied (-before +after):\n%s", diff)
+			t.Errorf("the rejected input changed objects (-before +after):\n%s", diff)
 		}
 	})
 }
 
-// refused checks exit code and words of a command that has to be refused.
-func refused(t *testing.T, got result, code int, words ...string) {
+// checkRejected checks the exit code and error text of a command that must fail.
+func checkRejected(t *testing.T, got result, code int, words ...string) {
 	t.Helper()
 	for _, w := range words {
 		if !strings.Contains(got.errout, w) {
-			t.Errorf("it does not say %q", w)
+			t.Errorf("the error does not contain %q", w)
 		}
 	}
 	if got.code != code || t.Failed() {
@@ -93,8 +92,9 @@ func refused(t *testing.T, got result, code int, words ...string) {
 	}
 }
 
-// TestBadInput: what is wrong is refused whole, by exit code and by name.
-func TestBadInput(t *testing.T) {
+// TestBadInputIsRejected checks that invalid input changes nothing, and gives the right exit
+// code and an error that names the problem.
+func TestBadInputIsRejected(t *testing.T) {
 	t.Parallel()
 	c := up(t, cluster.Config{Agents: map[string]string{"e1": "east", "w1": "west"}})
 	listen := port(t)
@@ -132,29 +132,29 @@ func badGroups(t *testing.T, c *cluster.Cluster, apply func(*testing.T, string) 
 		{"a newer schema", "forestall.group/v1", "forestall.group/v2", 2, []string{"line 1", "forestall.group/v2", "newer Forestall"}},
 		{"no YAML at all", document, "{", 2, []string{"flow mapping"}},
 	} {
-		unchanged(t, c, test.name, func(t *testing.T) {
+		runWithoutChanges(t, c, test.name, func(t *testing.T) {
 			text := strings.ReplaceAll(document, test.from, test.to)
 			if test.from == "home: east" || test.from == "forestall.group/v1" {
 				text = strings.ReplaceAll(text, "id: shop", "id: third")
 			}
-			refused(t, apply(t, text), test.code, test.words...)
+			checkRejected(t, apply(t, text), test.code, test.words...)
 		})
 	}
-	unchanged(t, c, "a bad document after good ones", func(t *testing.T) {
+	runWithoutChanges(t, c, "a bad document after good ones", func(t *testing.T) {
 		good := strings.NewReplacer("id: shop", "id: fourth", "id: observe", "", listenOf(document), port(t)).Replace(document)
-		refused(t, apply(t, good+"---\n"+strings.ReplaceAll(document, "\npolicy:", "\npolcy:")), 2, "polcy")
+		checkRejected(t, apply(t, good+"---\n"+strings.ReplaceAll(document, "\npolicy:", "\npolcy:")), 2, "polcy")
 	})
 }
 
-// listenOf is the address at which a document offers its group.
+// listenOf returns the listen address in a group spec.
 func listenOf(document string) string {
 	_, rest, _ := strings.Cut(document, `listen: {address: "`)
 	address, _, _ := strings.Cut(rest, `"`)
 	return address
 }
 
-// start runs a daemon that has to end by itself.
-func start(t *testing.T, c *cluster.Cluster, program, config string) result {
+// runUntilExit starts a daemon that must exit within 10 s, and returns its result.
+func runUntilExit(t *testing.T, c *cluster.Cluster, program, config string) result {
 	t.Helper()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "config.yaml")
@@ -173,7 +173,7 @@ func start(t *testing.T, c *cluster.Cluster, program, config string) result {
 	return result{code: code, errout: p.Said()}
 }
 
-// config is the file of a running process, changed.
+// config returns the configuration of a server or agent, with the given replacements.
 func config(t *testing.T, c *cluster.Cluster, name string, replace ...string) string {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(c.Dir, name+".yaml"))
@@ -190,16 +190,16 @@ func badFiles(t *testing.T, c *cluster.Cluster) {
 		words             []string
 	}{
 		{"a server with an unknown key", "forestall-server", "s1", []string{"data_dir", "datadir"}, []string{"config.yaml", "line 3", "datadir", "did you mean data_dir?"}},
-		{"a server with an even number to expect", "forestall-server", "s1", []string{"bootstrap_expect: 3", "bootstrap_expect: 2"}, []string{"bootstrap_expect", "2", "1, 3, 5"}},
+		{"a server with an even bootstrap_expect", "forestall-server", "s1", []string{"bootstrap_expect: 3", "bootstrap_expect: 2"}, []string{"bootstrap_expect", "2", "1, 3, 5"}},
 		{"a server with a lease without unit", "forestall-server", "s1", []string{"bootstrap_expect: 3", "lease_ttl: 4"}, []string{"lease_ttl", "unit"}},
 		{"a server of a newer schema", "forestall-server", "s1", []string{"server/v1", "server/v2"}, []string{"schema", "forestall.server/v2", "forestall.server/v1"}},
 		{"an agent with an unknown key", "forestall-agent", "e1", []string{"servers:", "server:"}, []string{"config.yaml", "server", "did you mean servers?"}},
 		{"an agent of a newer schema", "forestall-agent", "e1", []string{"agent/v1", "agent/v2"}, []string{"schema", "forestall.agent/v2", "forestall.agent/v1"}},
-		{"an agent with two faults", "forestall-agent", "e1", []string{`address: "127.0.0.1"`, `address: "127.0.0.1:80"`, "node: e1", "node: E1"}, []string{"address", "127.0.0.1:80", "node", "E1"}},
+		{"an agent with two errors", "forestall-agent", "e1", []string{`address: "127.0.0.1"`, `address: "127.0.0.1:80"`, "node: e1", "node: E1"}, []string{"address", "127.0.0.1:80", "node", "E1"}},
 	} {
-		unchanged(t, c, test.name, func(t *testing.T) {
+		runWithoutChanges(t, c, test.name, func(t *testing.T) {
 			text := config(t, c, test.of, test.replace...)
-			refused(t, start(t, c, test.program, text), 2, test.words...)
+			checkRejected(t, runUntilExit(t, c, test.program, text), 2, test.words...)
 		})
 	}
 }
@@ -222,32 +222,32 @@ func badAgents(t *testing.T, c *cluster.Cluster) {
 		}
 		return text
 	}
-	unchanged(t, c, "a new agent with another cluster's token", func(t *testing.T) {
-		refused(t, start(t, c, "forestall-agent", newcomer(t, foreign.String())), 1, "another cluster")
+	runWithoutChanges(t, c, "a new agent with another cluster's token", func(t *testing.T) {
+		checkRejected(t, runUntilExit(t, c, "forestall-agent", newcomer(t, foreign.String())), 1, "another cluster")
 	})
-	unchanged(t, c, "a new agent with half a token", func(t *testing.T) {
-		refused(t, start(t, c, "forestall-agent", newcomer(t, "theirs.abc")), 1, "copy it whole")
+	runWithoutChanges(t, c, "a new agent with half a token", func(t *testing.T) {
+		checkRejected(t, runUntilExit(t, c, "forestall-agent", newcomer(t, "theirs.abc")), 1, "copy it whole")
 	})
-	unchanged(t, c, "a new agent with a token that was used", func(t *testing.T) {
+	runWithoutChanges(t, c, "a new agent with a token that was used", func(t *testing.T) {
 		used, err := os.ReadFile(filepath.Join(c.Dir, "e1.token"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		refused(t, start(t, c, "forestall-agent", newcomer(t, string(used))), 1, "token")
+		checkRejected(t, runUntilExit(t, c, "forestall-agent", newcomer(t, string(used))), 1, "token")
 	})
-	unchanged(t, c, "a second agent on one data directory", func(t *testing.T) {
-		refused(t, start(t, c, "forestall-agent", config(t, c, "e1")), 1, filepath.Join(c.Dir, "e1"), "in use by another agent")
+	runWithoutChanges(t, c, "a second agent on one data directory", func(t *testing.T) {
+		checkRejected(t, runUntilExit(t, c, "forestall-agent", config(t, c, "e1")), 1, filepath.Join(c.Dir, "e1"), "in use by another agent")
 	})
 	c.Agents["e1"].Stop(5 * time.Second)
-	unchanged(t, c, "an agent on another node's data directory", func(t *testing.T) {
-		refused(t, start(t, c, "forestall-agent", config(t, c, "e1", "node: e1", "node: w1")), 1, filepath.Join(c.Dir, "e1"), `belongs to node "e1"`, `"w1"`)
+	runWithoutChanges(t, c, "an agent on another node's data directory", func(t *testing.T) {
+		checkRejected(t, runUntilExit(t, c, "forestall-agent", config(t, c, "e1", "node: e1", "node: w1")), 1, filepath.Join(c.Dir, "e1"), `belongs to node "e1"`, `"w1"`)
 	})
-	unchanged(t, c, "an agent that has joined, with another cluster's token", func(t *testing.T) {
+	runWithoutChanges(t, c, "an agent that has joined, with another cluster's token", func(t *testing.T) {
 		token := filepath.Join(t.TempDir(), "token")
 		if err := os.WriteFile(token, []byte(foreign.String()), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		refused(t, start(t, c, "forestall-agent", config(t, c, "e1", filepath.Join(c.Dir, "e1.token"), token)), 1, "another cluster")
+		checkRejected(t, runUntilExit(t, c, "forestall-agent", config(t, c, "e1", filepath.Join(c.Dir, "e1.token"), token)), 1, "another cluster")
 	})
 	if err := c.Agents["e1"].Start(); err != nil {
 		t.Fatal(err)
@@ -255,8 +255,8 @@ func badAgents(t *testing.T, c *cluster.Cluster) {
 }
 
 func badServers(t *testing.T, c *cluster.Cluster) {
-	// elsewhere gives a copy of a server's file ports of its own, so that what it
-	// meets first is the data directory.
+	// elsewhere returns a server's configuration with free ports, so that startup fails on the
+	// data directory and not on a port.
 	elsewhere := func(t *testing.T, id string, replace ...string) string {
 		var out []string
 		for line := range strings.Lines(config(t, c, id, replace...)) {
@@ -267,23 +267,23 @@ func badServers(t *testing.T, c *cluster.Cluster) {
 		}
 		return strings.Join(out, "")
 	}
-	c.Server("s3").Stop(5 * time.Second) // who runs has the directory's lock, which is met before its owner's name
-	unchanged(t, c, "a server on another server's data directory", func(t *testing.T) {
+	c.Server("s3").Stop(5 * time.Second) // a running server holds the directory's lock, which is checked before its owner
+	runWithoutChanges(t, c, "a server on another server's data directory", func(t *testing.T) {
 		text := elsewhere(t, "s3", "id: s3", "id: s2", filepath.Join(c.Dir, "trust", "s3"), filepath.Join(c.Dir, "trust", "s2"))
-		refused(t, start(t, c, "forestall-server", text), 1, filepath.Join(c.Dir, "s3"), "belongs to server s3", "server s2", "directory of its own")
+		checkRejected(t, runUntilExit(t, c, "forestall-server", text), 1, filepath.Join(c.Dir, "s3"), "belongs to server s3", "server s2", "directory of its own")
 	})
 	if err := c.Server("s3").Start(); err != nil {
 		t.Fatal(err)
 	}
-	unchanged(t, c, "a server with another server's certificate", func(t *testing.T) {
+	runWithoutChanges(t, c, "a server with another server's certificate", func(t *testing.T) {
 		text := elsewhere(t, "s1", filepath.Join(c.Dir, "trust", "s1"), filepath.Join(c.Dir, "trust", "s2"))
-		refused(t, start(t, c, "forestall-server", text), 1, "certificate", "s2", "this is server s1")
+		checkRejected(t, runUntilExit(t, c, "forestall-server", text), 1, "certificate", "s2", "this is server s1")
 	})
-	unchanged(t, c, "a second server on one data directory", func(t *testing.T) {
-		refused(t, start(t, c, "forestall-server", elsewhere(t, "s1")), 1, filepath.Join(c.Dir, "s1"), "another server running on this directory")
+	runWithoutChanges(t, c, "a second server on one data directory", func(t *testing.T) {
+		checkRejected(t, runUntilExit(t, c, "forestall-server", elsewhere(t, "s1")), 1, filepath.Join(c.Dir, "s1"), "another server running on this directory")
 	})
-	unchanged(t, c, "a second server on one port", func(t *testing.T) {
-		refused(t, start(t, c, "forestall-server", config(t, c, "s1", "data_dir: "+filepath.Join(c.Dir, "s1"), "data_dir: "+t.TempDir())), 1, c.Addresses[0], "in use")
+	runWithoutChanges(t, c, "a second server on one port", func(t *testing.T) {
+		checkRejected(t, runUntilExit(t, c, "forestall-server", config(t, c, "s1", "data_dir: "+filepath.Join(c.Dir, "s1"), "data_dir: "+t.TempDir())), 1, c.Addresses[0], "in use")
 	})
 	if err := local.Until(t.Context(), 10*time.Second, "three healthy servers", func(ctx context.Context) (bool, error) {
 		r, err := c.ListServers(ctx, &forestallpb.ListServersRequest{})

@@ -18,9 +18,9 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// TestDamagedLog: a bit flips in the log of a follower, then of the leader. Each
-// is only started again, and another server has its place and its vote soon.
-func TestDamagedLog(t *testing.T) {
+// TestServerWithCorruptLogRejoins flips a bit in the Raft log of a follower and then of the
+// leader. After a plain restart, each must rejoin as a voter under a new server ID.
+func TestServerWithCorruptLogRejoins(t *testing.T) {
 	t.Parallel()
 	c := up(t, cluster.Config{})
 	members := []string{"s1", "s2", "s3"}
@@ -55,11 +55,11 @@ func TestDamagedLog(t *testing.T) {
 					have = append(have, s.GetId())
 				}
 			}
-			return err == nil && slices.Equal(have, members), fmt.Errorf("%v have one (%v)", have, err)
+			return err == nil && slices.Equal(have, members), fmt.Errorf("the voters are %v (%v)", have, err)
 		}); err != nil {
 			t.Fatalf("%v\n%.3000s", err, server.Said())
 		}
-		t.Logf("%s, leader: %v: %s has its vote %.1f s after the start", victim, leads, members[i], time.Since(began).Seconds())
+		t.Logf("%s, leader: %v: %s is a voter %.1f s after the start", victim, leads, members[i], time.Since(began).Seconds())
 		if !strings.Contains(server.Said(), "raft.db") {
 			t.Errorf("the log does not name the file:\n%.3000s", server.Said())
 		}
@@ -69,8 +69,8 @@ func TestDamagedLog(t *testing.T) {
 	}
 }
 
-// damage flips a bit in what the log says of an environment, wherever the file
-// has it: some of its pages are not in use any more.
+// damage flips a bit in every copy of an environment record in the file, because some copies
+// are in unused pages.
 func damage(t *testing.T, path string) {
 	t.Helper()
 	b, err := os.ReadFile(path)

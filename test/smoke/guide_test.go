@@ -16,19 +16,18 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// step is one thing that the manual tells its reader to do: to run a command, or
-// to write a file.
+// step is one instruction in a guide: a command to run or a file to write.
 type step struct {
 	section string
-	file    string // empty: text is a command
+	file    string // empty if text is a command
 	text    string
 }
 
 var fileName = regexp.MustCompile("`([a-z]+\\.yaml)`")
 
-// readManual takes the indented blocks out of a Markdown page, in order. A block
-// that begins with its schema is a file, named by the last `NAME.yaml` before it;
-// all else are commands, one a line, here-documents whole.
+// readManual returns the indented blocks of a Markdown page, in order. A block that begins
+// with "schema:" is a file, named by the last `NAME.yaml` before it. In other blocks, each
+// line or here-document is a command.
 func readManual(t *testing.T, path string) []step {
 	t.Helper()
 	data, err := os.ReadFile(path)
@@ -37,7 +36,7 @@ func readManual(t *testing.T, path string) []step {
 	}
 	var steps []step
 	section, file, end := "", "", ""
-	open := false // the last step goes on
+	open := false // the next line continues the last step
 	for line := range strings.Lines(string(data)) {
 		line = strings.TrimRight(line, "\n")
 		code, indented := strings.CutPrefix(line, "    ")
@@ -55,7 +54,7 @@ func readManual(t *testing.T, path string) []step {
 			open = code != end
 		case strings.HasPrefix(code, "schema: "):
 			steps = append(steps, step{section, file, code + "\n"})
-			open, end = true, "" // to the end of the block
+			open, end = true, "" // a file continues to the end of the block
 		default:
 			steps = append(steps, step{section, "", code + "\n"})
 			if _, word, ok := strings.Cut(code, "<<"); ok {
@@ -66,26 +65,26 @@ func readManual(t *testing.T, path string) []step {
 	return steps
 }
 
-// reader is someone who does what the manual says, for each host in turn, with
-// other addresses and below one directory.
-type reader struct {
+// guideRunner runs a guide's steps for each host in turn. It substitutes loopback addresses
+// and keeps all hosts' files under one directory.
+type guideRunner struct {
 	t       *testing.T
 	dir     string
 	bin     string
 	exports string
-	ports   map[string]string // of the manual's addresses
+	ports   map[string]string // loopback address for each address in the guide
 	daemons map[string]*local.Process
 }
 
-// The manual's hosts: those it names, and those it says are like them.
+// The hosts in the guide, including those that it sets up by analogy.
 var (
 	serverHosts = []string{"s1", "s2", "s3"}
 	agentHosts  = []string{"e1", "w1"}
 	environment = map[string]string{"e1": "east", "w1": "west"}
 )
 
-func newReader(t *testing.T, dir string) *reader {
-	r := &reader{t: t, dir: dir, bin: programs(t), ports: map[string]string{}, daemons: map[string]*local.Process{}}
+func newGuideRunner(t *testing.T, dir string) *guideRunner {
+	r := &guideRunner{t: t, dir: dir, bin: programs(t), ports: map[string]string{}, daemons: map[string]*local.Process{}}
 	t.Cleanup(func() {
 		c := cluster.Cluster{Dir: dir}
 		for _, p := range r.daemons {
@@ -104,14 +103,15 @@ func newReader(t *testing.T, dir string) *reader {
 	return r
 }
 
-func (r *reader) path(name ...string) string {
+func (r *guideRunner) path(name ...string) string {
 	return filepath.Join(append([]string{r.dir}, name...)...)
 }
 
 var address = regexp.MustCompile(`(?:10\.0\.\d\.\d+|127\.0\.0\.1)(?::\d+)?`)
 
-// here puts this machine's addresses and a host's directories into the text.
-func (r *reader) here(host, text string) string {
+// localize replaces the guide's addresses and paths with loopback addresses and the host's
+// directories.
+func (r *guideRunner) localize(host, text string) string {
 	text = address.ReplaceAllStringFunc(text, func(a string) string {
 		if !strings.Contains(a, ":") {
 			return "127.0.0.1"
@@ -125,8 +125,9 @@ func (r *reader) here(host, text string) string {
 	return strings.NewReplacer("/var/lib/", r.path(host, "var", "lib")+"/", "/etc/forestall/", r.path(host, "etc", "forestall")+"/", "/usr/local/bin/", r.bin+"/").Replace(text)
 }
 
-// own is what "with its own id and addresses" makes of a file.
-func own(host, text string) string {
+// forHost adapts a configuration file to a host, where the guide says "with its own id and
+// addresses".
+func forHost(host, text string) string {
 	n := host[len(host)-1:]
 	if host == "w1" {
 		n = "2"
@@ -144,8 +145,8 @@ func own(host, text string) string {
 	return out.String()
 }
 
-// follow does one step.
-func (r *reader) follow(s step) {
+// follow runs one step.
+func (r *guideRunner) follow(s step) {
 	r.t.Helper()
 	switch {
 	case s.file == "server.yaml":
@@ -154,8 +155,8 @@ func (r *reader) follow(s step) {
 		s.text += "peer: 10.0.1.1:7600\n" // the default port would be shared on one machine
 		r.write(agentHosts, s)
 	case s.file != "":
-		r.t.Fatalf("%s: whose file is %s?", s.section, s.file)
-	case strings.HasPrefix(s.text, "make build"): // done: programs found them
+		r.t.Fatalf("%s: unknown configuration file %s", s.section, s.file)
+	case strings.HasPrefix(s.text, "make build"): // the programs are already built
 	case strings.HasPrefix(s.text, "export "):
 		r.exports += s.text
 		r.shell("you", s.text)
@@ -180,16 +181,17 @@ func (r *reader) follow(s step) {
 	}
 }
 
-func (r *reader) write(hosts []string, s step) {
+func (r *guideRunner) write(hosts []string, s step) {
 	for _, h := range hosts {
-		if err := os.WriteFile(r.path(h, s.file), []byte(r.here(h, own(h, s.text))), 0o600); err != nil {
+		if err := os.WriteFile(r.path(h, s.file), []byte(r.localize(h, forHost(h, s.text))), 0o600); err != nil {
 			r.t.Fatal(err)
 		}
 	}
 }
 
-// daemon runs a program on each host: to its end to check the file, else for good.
-func (r *reader) daemon(hosts []string, text string) {
+// daemon starts a program on each host. With -check-config, it waits for the program to exit
+// successfully.
+func (r *guideRunner) daemon(hosts []string, text string) {
 	r.t.Helper()
 	args := strings.Fields(text)
 	for _, h := range hosts {
@@ -210,17 +212,17 @@ func (r *reader) daemon(hosts []string, text string) {
 	}
 }
 
-// shell runs a command at your place and returns what it printed.
-func (r *reader) shell(host, text string) string {
+// shell runs a command in a host's directory and returns its standard output.
+func (r *guideRunner) shell(host, text string) string {
 	r.t.Helper()
-	cmd := exec.Command("bash", "-ec", r.here(host, r.exports+text))
+	cmd := exec.Command("bash", "-ec", r.localize(host, r.exports+text))
 	cmd.Dir = r.path(host)
 	return must(r.t, cmd)
 }
 
-// try is shell for commands that may fail.
-func (r *reader) try(format string, args ...any) result {
-	cmd := exec.Command("bash", "-ec", r.here("you", r.exports+fmt.Sprintf(format, args...)))
+// try is like shell, for commands on the operator's workstation that may fail.
+func (r *guideRunner) try(format string, args ...any) result {
+	cmd := exec.Command("bash", "-ec", r.localize("you", r.exports+fmt.Sprintf(format, args...)))
 	cmd.Dir = r.path("you")
 	return run(r.t, cmd)
 }

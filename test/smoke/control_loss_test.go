@@ -14,17 +14,17 @@ import (
 	"github.com/forestall/forestall/test/history"
 )
 
-// TestDatabasesWithoutAnyServer: three groups under writes, one for each
-// on_control_loss, lose all servers for 10 minutes, then their standbys' host too.
-// When those are back a person clears the storm, and all is as before.
+// TestDatabasesWithoutAnyServer writes to one group per on_control_loss policy. All servers
+// are down for 10 minutes, and then the standbys' host fails too. After both return and an
+// operator clears storm mode, every group recovers.
 func TestDatabasesWithoutAnyServer(t *testing.T) {
 	if os.Getenv("FORESTALL_SMOKE_LONG") != "1" {
 		t.Skip("it takes a quarter of an hour: set FORESTALL_SMOKE_LONG=1; the same in simulated time: go test -v ./sim/bubble -run WithoutAnyServer")
 	}
-	c, secret, passes := founded(t)
+	c, secret, passes := databaseCluster(t)
 	type group struct {
 		policy     string
-		up, down   bool // whether it is to write with the standby's host up, then down
+		up, down   bool // whether writes must succeed while the standby's host is up, and while it is down
 		id, listen string
 		rec        *history.Recorder
 		stop       context.CancelFunc
@@ -37,13 +37,14 @@ func TestDatabasesWithoutAnyServer(t *testing.T) {
 	}
 	for _, g := range groups {
 		g.id, g.listen = strings.ReplaceAll(g.policy, "_", "-"), port(t)
-		// Without a standby nothing would be acknowledged: whether it writes is the question here.
+		// Use asynchronous replication: without a standby, a synchronous primary would acknowledge
+		// nothing under any policy.
 		doc := strings.NewReplacer("id: db\n", "id: "+g.id+"\n", "  sync: 1\n  sync_policy: degrade_after 1s\n", "", "autonomy: auto,", "autonomy: auto, on_control_loss: "+g.policy+",").
 			Replace(database(secret, g.listen, passes))
 		if _, err := c.Apply(t.Context(), doc); err != nil {
 			t.Fatal(err)
 		}
-		standingIn(t, c, g.id, time.Minute)
+		awaitPairIn(t, c, g.id, time.Minute)
 		super := superuser(g.listen)
 		if err := history.Prepare(t.Context(), super, nil); err != nil {
 			t.Fatal(err)
@@ -55,7 +56,7 @@ func TestDatabasesWithoutAnyServer(t *testing.T) {
 		g.stop, g.done = stop, make(chan error, 1)
 		go func() { g.done <- client.Write(ctx) }()
 	}
-	wait(t, 15*time.Second) // in which each writer hears of its standby
+	wait(t, 15*time.Second) // until each primary's agent knows its standby
 	look := func(when string, want func(*group) bool) {
 		t.Helper()
 		for _, g := range groups {
@@ -67,7 +68,7 @@ func TestDatabasesWithoutAnyServer(t *testing.T) {
 			}
 			t.Logf("on_control_loss %s, %s: %d of about 400 writes acknowledged in the last 20 s", g.policy, when, well)
 			if writes := well > 0; writes != want(g) || writes && well < 390 {
-				t.Errorf("%s: it is to write: %t", g.policy, want(g))
+				t.Errorf("%s: want successful writes: %t", g.policy, want(g))
 			}
 		}
 	}
@@ -76,7 +77,7 @@ func TestDatabasesWithoutAnyServer(t *testing.T) {
 	}
 	wait(t, 10*time.Minute)
 	look("no server for 10 min, the standby's host up", func(g *group) bool { return g.up })
-	lose(t, c, c.Dir, "w1")
+	killNode(t, c, c.Dir, "w1")
 	wait(t, 2*time.Minute)
 	look("and the standby's host down for 2 min", func(g *group) bool { return g.down })
 
@@ -89,15 +90,15 @@ func TestDatabasesWithoutAnyServer(t *testing.T) {
 	if err := c.Agents["w1"].Start(); err != nil {
 		t.Fatal(err)
 	}
-	// Three standbys were lost at once, and a person knows why.
+	// The simultaneous loss of three standbys started storm mode, which an operator clears.
 	if err := c.UntilConnected(t.Context(), 40*time.Second, len(c.Agents)); err != nil {
 		t.Fatal(err)
 	}
 	wait(t, 10*time.Second)
 	must(t, c.Command("forestall", "storm", "clear", "west", "--reason", "smoke"))
 	for _, g := range groups {
-		writer, _ := standingIn(t, c, g.id, 3*time.Minute)
-		t.Logf("%s: %s on %s writes, with a standby, %s after the servers were started", g.policy, writer.GetId(), writer.GetNode(), time.Since(began).Round(time.Second))
+		writer, _ := awaitPairIn(t, c, g.id, 3*time.Minute)
+		t.Logf("%s: %s on %s is the primary, with a standby, %s after the servers were started", g.policy, writer.GetId(), writer.GetNode(), time.Since(began).Round(time.Second))
 		g.stop()
 		if err := <-g.done; err != nil {
 			t.Error(err)
