@@ -72,7 +72,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	scr := newScreen(o)
 	defer scr.close()
 	began := time.Now()
-	scr.say("a local cluster for trying things out: three servers, four agents; not for production")
+	scr.printf("a local cluster for trying things out: three servers, four agents; not for production")
 	through := func(folder string) []string { return kit.command(kit.Node, Scenario{}, Words{"node": folder}) }
 	var disk forestall.Bytes
 	if o.Serve {
@@ -104,31 +104,31 @@ func Run(ctx context.Context, o Options) (err error) {
 		return err
 	}
 	res.Departs = conf.Departures(sample)
-	scr.say("up in %.1f s, in %s; seed %d", res.ClusterUp, c.Dir, o.Seed)
+	scr.printf("up in %.1f s, in %s; seed %d", res.ClusterUp, c.Dir, o.Seed)
 	link, _, err := c.conn.SignInLink(ctx)
 	if err != nil {
 		return err
 	}
-	scr.say("web UI (one-time link; forestall ui prints another): %s", link)
+	scr.printf("web UI (one-time link; forestall ui prints another): %s", link)
 	if o.Serve {
 		return serve(ctx, c, o)
 	}
-	scr.say("to use the CLI: %s", c.Exports())
+	scr.printf("to use the CLI: %s", c.Exports())
 	for _, d := range res.Departs {
-		scr.say("non-default policy: %s", d)
+		scr.printf("non-default policy: %s", d)
 	}
-	r := &runner{c: c, kit: kit, rand: rand.New(rand.NewPCG(o.Seed, 0)), seed: o.Seed, screen: scr, record: o.Record, played: map[string]int{}}
+	r := &runner{c: c, kit: kit, rand: rand.New(rand.NewPCG(o.Seed, 0)), seed: o.Seed, screen: scr, record: o.Record, runs: map[string]int{}}
 	for _, sc := range scenarios {
-		for _, over := range sc.speeds(o.Over, r.rand) {
-			if len(res.Scenarios) > 0 && (c.disk > 0 || sc.Disk > 0) { // no other is to find a disk that was filled
+		for _, over := range sc.durations(o.Over, r.rand) {
+			if len(res.Scenarios) > 0 && (c.disk > 0 || sc.Disk > 0) { // a scenario must not inherit a filled disk
 				down()
 				if c, err = Up(ctx, bin, kit.Environments, sc.Disk, through, o.Err); err != nil {
 					return err
 				}
 				r.c = c
-				scr.say("started a fresh cluster in %s", c.Dir)
+				scr.printf("started a fresh cluster in %s", c.Dir)
 			}
-			rep, err := r.play(ctx, sc, over)
+			rep, err := r.runScenario(ctx, sc, over)
 			res.Scenarios = append(res.Scenarios, rep)
 			if ctx.Err() != nil {
 				return ctx.Err()
@@ -137,12 +137,12 @@ func Run(ctx context.Context, o Options) (err error) {
 				failedIn = append(failedIn, c.Dir)
 			}
 			if err != nil {
-				scr.say("%s: %v", sc.Name, err)
+				scr.printf("%s: %v", sc.Name, err)
 			}
 		}
 	}
 	scr.close()
-	res.judge()
+	res.summarize()
 	if o.JSON {
 		if err := json.NewEncoder(o.Out).Encode(res); err != nil {
 			return err
@@ -151,15 +151,15 @@ func Run(ctx context.Context, o Options) (err error) {
 		table(o.Out, res)
 	}
 	if !res.Passed {
-		load, _ := os.ReadFile("/proc/loadavg") // without it nobody is blamed
-		return fmt.Errorf("%w (seed %d)%s", errScenarios, o.Seed, busy(load))
+		load, _ := os.ReadFile("/proc/loadavg") // if this fails, the error has no hint
+		return fmt.Errorf("%w (seed %d)%s", errScenarios, o.Seed, loadHint(load))
 	}
 	return nil
 }
 
-// busy says so where the machine has much more to do than it can: then callers wait for
-// it, whoever answers them.
-func busy(loadavg []byte) string {
+// loadHint returns a warning if the load average is at least twice the number of cores, which
+// can make requests time out.
+func loadHint(loadavg []byte) string {
 	var load float64
 	if n, _ := fmt.Sscan(string(loadavg), &load); n == 0 || load < float64(2*runtime.NumCPU()) {
 		return ""
@@ -167,12 +167,12 @@ func busy(loadavg []byte) string {
 	return fmt.Sprintf("; this machine is busy (load %.0f on %d cores), which can make requests fail; try again when it is idle", load, runtime.NumCPU())
 }
 
-// pick finds what is to be played.
+// pick returns the kit and the scenarios to run.
 func (o Options) pick(bin string) (*Kit, []Scenario, error) {
 	if o.Kind == "" {
 		dir := o.Kit
 		if dir == "" {
-			if dir = filepath.Join(bin, "..", "examples", "shop"); !there(filepath.Join(dir, "kit.yaml")) {
+			if dir = filepath.Join(bin, "..", "examples", "shop"); !exists(filepath.Join(dir, "kit.yaml")) {
 				return nil, nil, noKit(bin)
 			}
 		}
@@ -197,7 +197,7 @@ func (o Options) pick(bin string) (*Kit, []Scenario, error) {
 	return nil, nil, fmt.Errorf("unknown fault %s: `forestall dev inject` lists the available ones", o.Kind)
 }
 
-// kits are the one that was named, or all that came with the programs, the shop first.
+// kits returns the kit given by --kit, or else all bundled kits with the shop first.
 func (o Options) kits(bin string) ([]*Kit, error) {
 	dirs := []string{o.Kit}
 	if o.Kit == "" {
@@ -225,12 +225,12 @@ func (o Options) kits(bin string) ([]*Kit, error) {
 	return kits, nil
 }
 
-func there(path string) bool {
+func exists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
 }
 
-// noKit says what to do where the program was taken away from its sources.
+// noKit returns the error for a binary that runs outside its source tree.
 func noKit(bin string) error {
 	return fmt.Errorf("no example workload found in %s: run bin/forestall from the source tree after `make build`, or pass --kit", filepath.Join(bin, "..", "examples"))
 }
@@ -249,15 +249,15 @@ func List(o Options) error {
 	fmt.Fprintln(t, "KIND\tWHAT HAPPENS\tPASSES WHEN")
 	for _, k := range kits {
 		for _, sc := range k.Kinds() {
-			fmt.Fprintf(t, "%s\t%s\t%s\n", sc.Name, sc.Says, passes[sc.Expect])
+			fmt.Fprintf(t, "%s\t%s\t%s\n", sc.Name, sc.Says, passConditions[sc.Expect])
 		}
 	}
 	return t.Flush()
 }
 
-// judge sums up. Of the faults that were to be averted one in ten may not be; all
-// else has to go as it should.
-func (res *Result) judge() {
+// summarize computes the totals and the verdict. At least 90 % of the predictable faults must
+// be averted, and every other scenario must pass.
+func (res *Result) summarize() {
 	res.Passed = true
 	for _, rep := range res.Scenarios {
 		switch rep.Expect {
@@ -283,8 +283,8 @@ func (res *Result) judge() {
 	res.Passed = res.Passed && 10*res.Averted >= 9*res.Faults
 }
 
-// serve leaves the cluster to its user until ctx ends. Standard output has
-// nothing but the line to paste, so that a script can take it from there.
+// serve keeps the cluster running until ctx ends. It prints only the export line to standard
+// output, so that scripts can read it.
 func serve(ctx context.Context, c *Cluster, o Options) error {
 	if _, err := fmt.Fprintln(o.Out, c.Exports()); err != nil {
 		return err
@@ -294,7 +294,7 @@ func serve(ctx context.Context, c *Cluster, o Options) error {
 	return nil
 }
 
-// table prints the report for people.
+// table prints the human-readable report.
 func table(w io.Writer, res *Result) {
 	t := tabwriter.NewWriter(w, 2, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "\nscenario\tprediction\tfailed after\tlead time\tfailed\tslowed\tlongest gap\tlost\tdoubled\twhat was done\tpassed\n")
@@ -376,7 +376,7 @@ func stallHint(rep *Report) string {
 	return fmt.Sprintf(" (the machine stalled for %.1f s during this scenario)", ms/1000)
 }
 
-// quantile is by nearest rank: percent of the values are no larger.
+// quantile returns the nearest-rank percentile of values.
 func quantile(values []float64, percent int) float64 {
 	sorted := slices.Sorted(slices.Values(values))
 	return sorted[max(0, (len(sorted)*percent+99)/100-1)]

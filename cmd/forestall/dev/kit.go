@@ -23,16 +23,16 @@ import (
 // SchemaKit is the version of kit.yaml.
 const SchemaKit = "forestall.kit/v1"
 
-// What a scenario expects of the group under prediction.
+// The expected outcomes of a scenario, for the group that has prediction on.
 const (
-	movedEarly = "moved-early" // no failed request, and done before the source failed
-	recovered  = "recovered"   // reactive: serves again
-	unmoved    = "unmoved"     // nothing carries the work elsewhere than before
-	moved      = "moved"       // each move that was asked for: no failed request
+	movedEarly = "moved-early" // moves before the source fails, without a failed request
+	recovered  = "recovered"   // serves again after the failure
+	unmoved    = "unmoved"     // the active resource does not change
+	moved      = "moved"       // manual switchovers fail no request
 )
 
-// passes says it to people.
-var passes = map[string]string{
+// passConditions describes each expected outcome for users.
+var passConditions = map[string]string{
 	movedEarly: "the group moves before the failure, and no request fails",
 	recovered:  "the group recovers without losing an acknowledged write",
 	unmoved:    "the group does not move",
@@ -90,17 +90,17 @@ type Scenario struct {
 	Root bool            `json:"root,omitempty"` // the fault requires root
 }
 
-// speeds are the times from the fault to the failure with which s is played.
-func (s Scenario) speeds(asked []time.Duration, r *rand.Rand) []time.Duration {
+// durations returns the time from fault to failure for each run of s.
+func (s Scenario) durations(asked []time.Duration, r *rand.Rand) []time.Duration {
 	if len(s.Inject) == 0 || len(asked) == 0 || s.Expect != movedEarly && s.Expect != unmoved {
 		return []time.Duration{shortest + time.Duration(r.Float64()*float64(longest-shortest))}
 	}
 	return asked
 }
 
-// ReadKit reads DIR/kit.yaml; bin is the folder of the built programs.
+// ReadKit reads DIR/kit.yaml. bin is the directory of the built programs.
 func ReadKit(dir, bin string) (*Kit, error) {
-	dir, err := filepath.Abs(dir) // its files are read by processes that run elsewhere
+	dir, err := filepath.Abs(dir) // processes with other working directories read its files
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func ReadKit(dir, bin string) (*Kit, error) {
 		for _, f := range s.Faults {
 			inject := make([]string, len(k.Inject))
 			for j, a := range k.Inject {
-				inject[j] = fill(a, Words{"fault": f})
+				inject[j] = expand(a, Words{"fault": f})
 			}
 			k.Scenarios[i].Inject = append(k.Scenarios[i].Inject, inject)
 		}
@@ -187,21 +187,21 @@ func (k *Kit) Spec(sc Scenario, words Words) (forestall.GroupSpec, error) {
 	if err != nil {
 		return forestall.GroupSpec{}, err
 	}
-	return conf.DecodeGroup(path, []byte(fill(string(data), k.words(sc, words))))
+	return conf.DecodeGroup(path, []byte(expand(string(data), k.words(sc, words))))
 }
 
-// command fills words into an argument list.
+// command expands the variables in a command line.
 func (k *Kit) command(args []string, sc Scenario, words Words) []string {
 	all := k.words(sc, words)
 	out := make([]string, len(args))
 	for i, a := range args {
-		out[i] = fill(a, all)
+		out[i] = expand(a, all)
 	}
 	return out
 }
 
-// words are all that are known: ${kit} is the folder of the programs, ${files}
-// that of kit.yaml.
+// words returns all variables. ${kit} is the directory of the programs, and ${files} is the
+// directory of kit.yaml.
 func (k *Kit) words(sc Scenario, more Words) Words {
 	all := Words{"kit": k.bin, "files": k.dir}
 	for _, w := range []Words{k.Words, sc.Words, more} {
@@ -210,8 +210,8 @@ func (k *Kit) words(sc Scenario, more Words) Words {
 	return all
 }
 
-// fill replaces ${word}; other ${...} are left for others.
-func fill(s string, words Words) string {
+// expand replaces each ${name} that is in words, and leaves other variables unchanged.
+func expand(s string, words Words) string {
 	for w, v := range words {
 		s = strings.ReplaceAll(s, "${"+w+"}", v)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// kit reads one of the repository's, with a program that is only there.
+// kit reads a bundled kit, with an empty file in place of its program.
 func kit(t *testing.T, name string) *Kit {
 	t.Helper()
 	bin := t.TempDir()
@@ -24,7 +24,7 @@ func kit(t *testing.T, name string) *Kit {
 	return k
 }
 
-func TestEveryScenarioOfTheKitsHasAValidGroupAndNoWordIsLeft(t *testing.T) {
+func TestBundledScenariosHaveValidSpecsAndCommands(t *testing.T) {
 	for _, name := range []string{"shop", "ledger"} {
 		k := kit(t, name)
 		for _, sc := range k.Scenarios {
@@ -44,7 +44,7 @@ func TestEveryScenarioOfTheKitsHasAValidGroupAndNoWordIsLeft(t *testing.T) {
 	}
 }
 
-func TestAScenariosWordsStandBeforeTheKits(t *testing.T) {
+func TestScenarioVariablesOverrideKitVariables(t *testing.T) {
 	k := kit(t, "ledger")
 	for name, want := range map[string]bool{"db-disk-fill": false, "db-kill": true} {
 		picked, err := k.Pick([]string{name})
@@ -61,7 +61,7 @@ func TestAScenariosWordsStandBeforeTheKits(t *testing.T) {
 	}
 }
 
-func TestAReportPassesOnlyWithWhatItsScenarioPromises(t *testing.T) {
+func TestScenarioPassesOnlyWithExpectedOutcome(t *testing.T) {
 	lead := 1.0
 	good := func() *Life {
 		return &Life{Group: "g", Prediction: "on", Moved: true, LeadTimeS: &lead, Load: Tally{OK: 9}}
@@ -79,19 +79,19 @@ func TestAReportPassesOnlyWithWhatItsScenarioPromises(t *testing.T) {
 		{"did not move despite a stall", movedEarly, func(l *Life) { l.Load.Failed, l.Load.Stalled, l.Moved = 1, 1, false }, false},
 		{"moved manually with a timeout in a stall", moved, func(l *Life) { l.Load.Failed, l.Load.Stalled = 1, 1 }, true},
 		{"moved too late", movedEarly, func(l *Life) { l.LeadTimeS = nil }, false},
-		{"moved by hand", moved, func(*Life) {}, true},
-		{"moved by hand with a failed request", moved, func(l *Life) { l.Load.Failed = 1 }, false},
-		{"moved by hand and lost one", moved, func(l *Life) { l.Load.Lost = 1 }, false},
+		{"moved manually", moved, func(*Life) {}, true},
+		{"moved manually with a failed request", moved, func(l *Life) { l.Load.Failed = 1 }, false},
+		{"moved manually and lost one", moved, func(l *Life) { l.Load.Lost = 1 }, false},
 		{"nothing was answered", moved, func(l *Life) { l.Load.OK = 0 }, false},
 		{"recovered with failed requests", recovered, func(l *Life) { l.Load.Failed = 9 }, true},
 		{"recovered and lost one", recovered, func(l *Life) { l.Load.Lost = 1 }, false},
-		{"a rule of the database is broken", recovered, func(l *Life) { l.Load.Wrong = 1 }, false},
-		{"moved for nothing", unmoved, func(*Life) {}, false},
-		{"the twin may fail", movedEarly, func(l *Life) { l.Prediction, l.Load.Failed, l.Moved = "off", 9, false }, true},
+		{"a consistency rule is violated", recovered, func(l *Life) { l.Load.Wrong = 1 }, false},
+		{"moved without a fault", unmoved, func(*Life) {}, false},
+		{"the control group may fail", movedEarly, func(l *Life) { l.Prediction, l.Load.Failed, l.Moved = "off", 9, false }, true},
 	} {
 		l := good()
 		c.change(l)
-		if why := judge(&Report{Expect: c.expect, Lives: []*Life{l}}); (why == "") != c.passes {
+		if why := failureReason(&Report{Expect: c.expect, Lives: []*Life{l}}); (why == "") != c.passes {
 			t.Errorf("%s: %q", c.name, why)
 		}
 	}
@@ -109,7 +109,7 @@ func TestTableReportsStallsSeparatelyFromFailures(t *testing.T) {
 	}
 }
 
-func TestEachFaultOfAScenarioIsAKindOfItsOwn(t *testing.T) {
+func TestKindsListsEachFaultSeparately(t *testing.T) {
 	k := kit(t, "shop")
 	seen := map[string]bool{}
 	for _, sc := range k.Kinds() {
@@ -117,7 +117,7 @@ func TestEachFaultOfAScenarioIsAKindOfItsOwn(t *testing.T) {
 			t.Errorf("%s: twice, or with %d faults", sc.Name, len(sc.Inject))
 		}
 		if sc.Says == "" || seen[sc.Says] {
-			t.Errorf("%s says %q, as another does", sc.Name, sc.Says)
+			t.Errorf("%s has an empty or duplicate description %q", sc.Name, sc.Says)
 		}
 		seen[sc.Name], seen[sc.Says] = true, true
 		if len(sc.Faults) == 1 && !slices.Contains(sc.Inject[0], sc.Faults[0]) {
@@ -131,7 +131,7 @@ func TestEachFaultOfAScenarioIsAKindOfItsOwn(t *testing.T) {
 	}
 }
 
-func TestOneFaultInTenMayNotBeAvertedAndNothingElseGoWrong(t *testing.T) {
+func TestRunToleratesOneMissedFaultInTen(t *testing.T) {
 	for _, c := range []struct {
 		averted, faults int
 		unmoved, passes bool
@@ -140,13 +140,13 @@ func TestOneFaultInTenMayNotBeAvertedAndNothingElseGoWrong(t *testing.T) {
 		for i := range c.faults {
 			res.Scenarios = append(res.Scenarios, &Report{Expect: movedEarly, Passed: i < c.averted})
 		}
-		if res.judge(); res.Passed != c.passes || res.Averted != c.averted || res.Faults != c.faults || res.Harmless != 1 || (res.Moved == 0) != c.unmoved {
+		if res.summarize(); res.Passed != c.passes || res.Averted != c.averted || res.Faults != c.faults || res.Harmless != 1 || (res.Moved == 0) != c.unmoved {
 			t.Errorf("%+v: %+v", c, res)
 		}
 	}
 }
 
-func TestADiskThatCanBeFilledNeedsRoot(t *testing.T) {
+func TestDiskScenarioNeedsRoot(t *testing.T) {
 	if os.Getuid() == 0 {
 		t.Skip("this is root")
 	}
@@ -155,7 +155,7 @@ func TestADiskThatCanBeFilledNeedsRoot(t *testing.T) {
 	}
 }
 
-func TestPausesAreRankedNotAveraged(t *testing.T) {
+func TestQuantileUsesNearestRank(t *testing.T) {
 	v := []float64{4, 1, 3, 2}
 	for percent, want := range map[int]float64{50: 2, 99: 4, 100: 4} {
 		if got := quantile(v, percent); got != want {
@@ -183,16 +183,16 @@ func FuzzKit(f *testing.F) {
 		}
 		for _, sc := range k.Scenarios {
 			if got, err := k.Pick([]string{sc.Name}); err != nil || len(got) == 0 {
-				t.Errorf("%q: %s is there and cannot be chosen: %v", data, sc.Name, err)
+				t.Errorf("%q: %s exists but cannot be selected: %v", data, sc.Name, err)
 			}
 		}
 	})
 }
 
-func TestABusyMachineIsNamedAndAnIdleOneIsNot(t *testing.T) {
+func TestLoadHintAppearsOnlyOnBusyMachine(t *testing.T) {
 	for load, want := range map[string]bool{"100000.5 3 2 1/2 3": true, "0.01 3 2 1/2 3": false, "": false} {
-		if said := busy([]byte(load)); (said != "") != want {
-			t.Errorf("%q: %q", load, said)
+		if output := loadHint([]byte(load)); (output != "") != want {
+			t.Errorf("%q: %q", load, output)
 		}
 	}
 }

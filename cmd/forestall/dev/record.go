@@ -24,52 +24,52 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// A recorded second stands for a minute: faults that take hours in real life are
-// played in minutes, and what reads them looks half an hour ahead.
+// stretch makes each recorded second a minute in the data set. Faults that take hours in
+// production run for minutes here, and the backtest looks half an hour ahead.
 const stretch = 60
 
-// Of a recorded life there is more from before the fault: what is normal has to be
-// learned from something.
+// recordedBaseline is the longer healthy period before a recorded fault, from which the
+// detectors learn their baseline.
 const recordedBaseline = 30 * time.Second
 
-// recording is what an agent's collectors measure of one resource, each second.
+// recording holds one resource's samples from the agent's collectors, at one row per second.
 type recording struct {
 	began  time.Time
-	rows   []map[string]float64 // by second since began; nil: none taken
+	rows   []map[string]float64 // by second since began; nil if that second has no sample
 	limits map[string]float64
 	roles  map[string]string
 }
 
-// recorded reports whether l is one to keep: who fails in the end because nothing is
-// foreseen, or who has nothing to fear.
-func (r *runner) recorded(sc Scenario, l *Life) bool {
+// shouldRecord reports whether to record l: either a control group that will fail because
+// prediction is off, or a group with a harmless fault.
+func (r *runner) shouldRecord(sc Scenario, l *Life) bool {
 	return r.record != "" && !sc.KillLeader && (sc.Expect == movedEarly && l.Prediction == "off" || sc.Expect == unmoved)
 }
 
-// measure begins to record the resource that carries l's work now. What it returns
-// ends that and adds it to the set; without that call it ends with ctx.
-func (r *runner) measure(ctx context.Context, l *Life, lasts time.Duration) (keep func() error) {
+// startRecording starts to sample l's active resource. The returned function stops sampling
+// and saves the recording. Without that call, sampling stops with ctx.
+func (r *runner) startRecording(ctx context.Context, l *Life, lasts time.Duration) (keep func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	taken := make(chan *recording, 1)
-	go func() { taken <- r.watch(ctx, l) }()
+	go func() { taken <- r.sample(ctx, l) }()
 	return func() error {
 		cancel()
-		r.keeps.Lock()
-		defer r.keeps.Unlock()
-		return r.keep(<-taken, l, lasts)
+		r.recordMu.Lock()
+		defer r.recordMu.Unlock()
+		return r.saveRecording(<-taken, l, lasts)
 	}
 }
 
-func (r *runner) watch(ctx context.Context, l *Life) *recording {
+func (r *runner) sample(ctx context.Context, l *Life) *recording {
 	rec := &recording{began: time.Now(), limits: map[string]float64{}, roles: map[string]string{}}
-	dir := filepath.Join(l.node, "resources", l.sourceR)
+	dir := filepath.Join(l.node, "resources", l.sourceID)
 	c := collect.New(collect.Config{Dir: l.node})
 	defer c.Close()
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for n := 0; ; n++ {
 		t := collect.Target{Spec: l.spec, PIDs: local.Workloads(dir, l.Group), Address: l.source}
-		if len(t.PIDs) > 0 { // its disk may be mounted where only it sees it
+		if len(t.PIDs) > 0 { // the disk may be mounted only in the workload's namespace
 			t.Dir, t.Log = drivers.Layout(fmt.Sprintf("/proc/%d/root%s", t.PIDs[0], dir), l.spec)
 		}
 		rec.add(time.Now(), c.Sample(ctx, time.Now(), []collect.Target{t}))
@@ -101,8 +101,8 @@ func (rec *recording) add(at time.Time, batches []collect.Batch) {
 	rec.rows[second] = row
 }
 
-// keep adds what was measured of l to the set in r.record, up to its failure.
-func (r *runner) keep(rec *recording, l *Life, lasts time.Duration) error {
+// saveRecording adds l's samples up to its failure to the data set in r.record.
+func (r *runner) saveRecording(rec *recording, l *Life, lasts time.Duration) error {
 	at := func(second int) int64 { return rec.began.Unix()/stretch*stretch + int64(second)*stretch }
 	e := backtest.Label{
 		Family: l.fault, Resource: l.Group, Type: string(l.spec.Kind), Step: stretch, Probation: int(recordedBaseline.Seconds() / 2),
@@ -146,7 +146,7 @@ func (r *runner) keep(rec *recording, l *Life, lasts time.Duration) error {
 	return os.WriteFile(path, append(data, '\n'), 0o644)
 }
 
-// writeRows writes a second a line, with an empty cell for what was not measured.
+// writeRows writes one CSV row per second. Missing samples are empty cells.
 func writeRows(path string, metrics []string, rows []map[string]float64, at func(int) int64) (err error) {
 	f, err := os.Create(path)
 	if err != nil {

@@ -15,10 +15,10 @@ import (
 	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
-func TestARecordingEndsWithTheFailureAndASecondIsAMinute(t *testing.T) {
+func TestRecordingEndsAtFailureAndScalesTime(t *testing.T) {
 	began := time.Unix(1_800_000_007, 0)
 	rec := &recording{began: began, limits: map[string]float64{}, roles: map[string]string{}}
-	for _, second := range []int{0, 1, 3, 4, 5} { // one was missed
+	for _, second := range []int{0, 1, 3, 4, 5} { // second 2 has no sample
 		samples := []collect.Sample{{Series: "memory.data", Value: float64(second), Limit: 4, Role: collect.RoleUsage}}
 		if second > 0 {
 			samples = append(samples, collect.Sample{Series: "cpu", Value: 0.5})
@@ -26,11 +26,11 @@ func TestARecordingEndsWithTheFailureAndASecondIsAMinute(t *testing.T) {
 		rec.add(began.Add(time.Duration(second)*time.Second+20*time.Millisecond), []collect.Batch{{Samples: samples}})
 	}
 	r := &runner{seed: 7, record: filepath.Join(t.TempDir(), "lab")}
-	if err := r.keep(rec, &Life{Group: "shop-a", fault: "memory-leak", failed: began.Add(3500 * time.Millisecond)}, 30*time.Second); err != nil {
+	if err := r.saveRecording(rec, &Life{Group: "shop-a", fault: "memory-leak", failed: began.Add(3500 * time.Millisecond)}, 30*time.Second); err != nil {
 		t.Fatal(err)
 	}
 	rec.rows = rec.rows[:1]
-	if err := r.keep(rec, &Life{Group: "shop-b", fault: "batch"}, 30*time.Second); err != nil {
+	if err := r.saveRecording(rec, &Life{Group: "shop-b", fault: "batch"}, 30*time.Second); err != nil {
 		t.Fatal(err)
 	}
 	data, err := os.ReadFile(filepath.Join(r.record, "labels.json"))
@@ -49,7 +49,7 @@ func TestARecordingEndsWithTheFailureAndASecondIsAMinute(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close() //nolint:errcheck // only read
+	defer f.Close()
 	z, err := gzip.NewReader(f)
 	if err != nil {
 		t.Fatal(err)

@@ -24,17 +24,17 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// Times of a scenario: it is over within a minute.
+// Durations of a scenario, which takes about a minute.
 const (
-	baseline   = 5 * time.Second  // of load before the fault: what is normal
-	shortest   = 25 * time.Second // from the fault to the failure
-	longest    = 50 * time.Second
-	settle     = time.Second // after the last thing that is waited for
-	unmovedFor = 40 * time.Second
-	recoverIn  = 15 * time.Second
-	serveIn    = time.Minute // from nothing; a database is made and copied in it
-	faultFor   = 30 * time.Second
-	retireIn   = 20 * time.Second
+	baseline       = 5 * time.Second  // load before the fault
+	shortest       = 25 * time.Second // minimum time from fault to failure
+	longest        = 50 * time.Second
+	settle         = time.Second // pause after the outcome
+	unmovedFor     = 40 * time.Second
+	recoverTimeout = 15 * time.Second
+	serveTimeout   = time.Minute // includes creating and copying a database
+	faultFor       = 30 * time.Second
+	deleteTimeout  = 20 * time.Second
 )
 
 // Tally is what a kit's load generator prints.
@@ -85,19 +85,19 @@ type Life struct {
 	Pauses []float64            `json:"pauses_ms,omitempty"`
 	Steps  map[string][]float64 `json:"steps_ms,omitempty"`
 
-	fault   string // or the scenario, where it has no name
-	inject  []string
-	spec    forestall.GroupSpec
-	failed  time.Time // when the source did
-	source  string    // address of the resource that carried the work at the fault
-	sourceR string
-	node    string // folder of its node
-	mu      sync.Mutex
-	group   *forestallpb.Group
-	ops     []*forestallpb.Operation
-	line    Tally
-	pause   float64 // longest since it was last set to 0
-	events  []string
+	fault    string // the fault's name, or else the scenario's
+	inject   []string
+	spec     forestall.GroupSpec
+	failed   time.Time // when the source failed
+	source   string    // address of the resource that was active at the fault
+	sourceID string
+	node     string // data directory of the source's node
+	mu       sync.Mutex
+	group    *forestallpb.Group
+	ops      []*forestallpb.Operation
+	line     Tally
+	pause    float64 // longest gap since the last reset
+	events   []string
 }
 
 // Report is the result of one scenario.
@@ -113,28 +113,28 @@ type Report struct {
 	Lives   []*Life `json:"lives"`
 }
 
-// runner plays scenarios on a cluster.
+// runner runs scenarios on a cluster.
 type runner struct {
-	c      *Cluster
-	kit    *Kit
-	rand   *rand.Rand
-	seed   uint64
-	screen *screen
-	record string         // folder; empty: none
-	keeps  sync.Mutex     // held while a recording is added to it
-	played map[string]int // by scenario: each time it has groups of its own
+	c        *Cluster
+	kit      *Kit
+	rand     *rand.Rand
+	seed     uint64
+	screen   *screen
+	record   string         // directory for recordings; empty disables them
+	recordMu sync.Mutex     // serializes writes to that directory
+	runs     map[string]int // number of runs by scenario; each run gets new groups
 }
 
-// play runs one scenario: fresh groups, load, baseline, fault, outcome. lasts is the
-// time from the fault to the failure.
-func (r *runner) play(ctx context.Context, sc Scenario, lasts time.Duration) (*Report, error) {
+// runScenario creates new groups, puts them under load, injects the fault and checks the
+// outcome. lasts is the time from fault to failure.
+func (r *runner) runScenario(ctx context.Context, sc Scenario, lasts time.Duration) (*Report, error) {
 	began := time.Now()
 	rep := &Report{Name: sc.Name, Says: sc.Says, Expect: sc.Expect}
 	if len(sc.Inject) > 0 {
 		rep.Seconds = round(lasts.Seconds())
 	}
-	r.played[sc.Name]++
-	if err := r.lives(rep, sc); err != nil {
+	r.runs[sc.Name]++
+	if err := r.addGroups(rep, sc); err != nil {
 		return rep, err
 	}
 	r.screen.show(rep)
@@ -143,7 +143,7 @@ func (r *runner) play(ctx context.Context, sc Scenario, lasts time.Duration) (*R
 	gate.wait.Add(len(rep.Lives))
 	for _, l := range rep.Lives {
 		g.Go(func() error {
-			if err := r.live(ctx, sc, rep, l, lasts, gate); err != nil {
+			if err := r.runGroup(ctx, sc, rep, l, lasts, gate); err != nil {
 				return fmt.Errorf("%s: %w", l.Group, err)
 			}
 			return nil
@@ -155,8 +155,8 @@ func (r *runner) play(ctx context.Context, sc Scenario, lasts time.Duration) (*R
 	err := g.Wait()
 	rep.TookS = round(time.Since(began).Seconds())
 	if err == nil {
-		rep.spared()
-		rep.Why = judge(rep)
+		rep.leadTimeFromControl()
+		rep.Why = failureReason(rep)
 		rep.Passed = rep.Why == ""
 	} else {
 		rep.Why = err.Error()
@@ -165,7 +165,7 @@ func (r *runner) play(ctx context.Context, sc Scenario, lasts time.Duration) (*R
 	return rep, err
 }
 
-// barrier lets all lives of a scenario begin their fault together.
+// barrier makes all groups of a scenario start their faults together.
 type barrier struct{ wait sync.WaitGroup }
 
 func (b *barrier) arrive(ctx context.Context) error {
@@ -180,9 +180,9 @@ func (b *barrier) arrive(ctx context.Context) error {
 	}
 }
 
-// lives makes a group for each fault, and a reactive twin where something is
-// expected to happen to it.
-func (r *runner) lives(rep *Report, sc Scenario) error {
+// addGroups adds a group for each fault. A scenario with a single fault also gets a control
+// group with prediction off, unless it sets Alone.
+func (r *runner) addGroups(rep *Report, sc Scenario) error {
 	faults := sc.Inject
 	if len(faults) == 0 {
 		faults = [][]string{nil}
@@ -196,7 +196,7 @@ func (r *runner) lives(rep *Report, sc Scenario) error {
 			}
 			name = r.kit.Binary + "-" + fault
 		}
-		if n := r.played[sc.Name]; n > 1 {
+		if n := r.runs[sc.Name]; n > 1 {
 			name = fmt.Sprintf("%s-again-%d", name, n)
 		}
 		if err := r.add(rep, sc, name, fault, f, "on"); err != nil {
@@ -221,24 +221,25 @@ func (r *runner) add(rep *Report, sc Scenario, id, fault string, inject []string
 		return err
 	}
 	spec.Policy.Prediction = prediction
-	// The router of another node than the one that may fail, in the same place.
+	// Use the router on the other node of the source environment, which the fault does not
+	// affect.
 	spec.Listen.Nodes = []forestall.NodeID{forestall.NodeID(r.kit.Environments.Source + "-2")}
 	rep.Lives = append(rep.Lives, &Life{Group: id, Prediction: prediction, fault: fault, inject: inject, spec: spec})
 	return nil
 }
 
-// live takes one group from nothing to the outcome of its fault.
-func (r *runner) live(ctx context.Context, sc Scenario, rep *Report, l *Life, lasts time.Duration, gate *barrier) error {
+// runGroup creates one group, injects its fault and records the outcome.
+func (r *runner) runGroup(ctx context.Context, sc Scenario, rep *Report, l *Life, lasts time.Duration, gate *barrier) error {
 	if err := r.apply(ctx, l); err != nil {
 		return err
 	}
-	defer r.retire(l)
+	defer r.deleteGroup(l)
 	follow, stopFollowing := context.WithCancel(ctx)
 	defer stopFollowing()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stopFollowing()
-	wg.Go(func() { r.follow(follow, l) })
+	wg.Go(func() { r.pollGroup(follow, l) })
 
 	load, err := r.load(sc, l, r.kit.Rate)
 	if err != nil {
@@ -246,10 +247,10 @@ func (r *runner) live(ctx context.Context, sc Scenario, rep *Report, l *Life, la
 	}
 	defer load.kill()
 	keep := func() error { return nil }
-	if r.recorded(sc, l) {
-		keep = r.measure(follow, l, lasts)
+	if r.shouldRecord(sc, l) {
+		keep = r.startRecording(follow, l, lasts)
 	}
-	if err := sleep(ctx, r.normal()); err != nil {
+	if err := sleep(ctx, r.baselineDuration()); err != nil {
 		return err
 	}
 	if err := gate.arrive(ctx); err != nil {
@@ -276,10 +277,10 @@ func (r *runner) live(ctx context.Context, sc Scenario, rep *Report, l *Life, la
 		err = r.untilFailed(ctx, sc, l, fault, lasts)
 	case recovered:
 		if err = r.untilRecovered(ctx, l, fault); l.Prediction == "off" {
-			l.recovery(err)
+			l.noteRecovery(err)
 			err = nil
 		}
-		if injected.Running() { // what was stopped goes on under the same load
+		if injected.Running() { // keep the load running until stopped processes have resumed
 			_, late := injected.Wait(faultFor)
 			err = errors.Join(err, late)
 		}
@@ -305,19 +306,19 @@ func (r *runner) live(ctx context.Context, sc Scenario, rep *Report, l *Life, la
 	if l.Load, err = load.finish(); err != nil {
 		return err
 	}
-	return r.sum(ctx, l, fault)
+	return r.collectResult(ctx, l, fault)
 }
 
-// normal is how long a group is well before its fault.
-func (r *runner) normal() time.Duration {
+// baselineDuration returns how long a group runs before its fault.
+func (r *runner) baselineDuration() time.Duration {
 	if r.record != "" {
 		return recordedBaseline
 	}
 	return baseline
 }
 
-// apply declares the group and waits until it serves, with the standby that it
-// keeps at all times, if it does.
+// apply creates the group and waits until it serves. If the spec has a permanent standby, it
+// waits for that too.
 func (r *runner) apply(ctx context.Context, l *Life) error {
 	spec, err := convert.Message(l.spec, &forestallpb.GroupSpec{})
 	if err != nil {
@@ -326,7 +327,7 @@ func (r *runner) apply(ctx context.Context, l *Life) error {
 	if _, err := r.c.API.ApplyGroup(ctx, &forestallpb.ApplyGroupRequest{Spec: spec, RequestId: "dev-" + l.Group}); err != nil {
 		return err
 	}
-	if err := r.settled(ctx, serveIn, l); err != nil {
+	if err := r.untilSettled(ctx, serveTimeout, l); err != nil {
 		return err
 	}
 	return local.Until(ctx, 5*time.Second, "router for "+l.Group, func(ctx context.Context) (bool, error) {
@@ -338,17 +339,17 @@ func (r *runner) apply(ctx context.Context, l *Life) error {
 	})
 }
 
-// settled waits until one carries the group's work, with nothing under way, and a
-// standby is ready where the group keeps one at all times, and is waited for where
-// commits wait; it notes who carries the work.
-func (r *runner) settled(ctx context.Context, limit time.Duration, l *Life) error {
+// untilSettled waits until the group has an active resource, a route and no running operation,
+// and records the active resource. A permanent standby must be ready, and synchronous if the
+// spec requires that.
+func (r *runner) untilSettled(ctx context.Context, limit time.Duration, l *Life) error {
 	floor := slices.ContainsFunc(l.spec.Standbys, func(s forestall.StandbyRule) bool { return s.When.Always })
 	return local.Until(ctx, limit, "serving "+l.Group, func(ctx context.Context) (bool, error) {
 		g, err := r.c.API.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: l.Group})
 		if err != nil {
 			return false, err
 		}
-		l.keep(g)
+		l.update(g)
 		var active, standby *forestallpb.Resource
 		for _, res := range g.Group.Resources {
 			switch {
@@ -360,26 +361,26 @@ func (r *runner) settled(ctx context.Context, limit time.Duration, l *Life) erro
 		}
 		waited := l.spec.Postgres == nil || l.spec.Postgres.Sync == 0 || g.Group.GetSync().GetHeld().GetK() > 0
 		if active != nil && (standby != nil || !floor) && waited && len(g.Group.Route.GetEndpoints()) > 0 && g.Group.Operation == "" {
-			l.source, l.sourceR, l.node = active.Address, active.Id, r.c.folder(active.Node)
+			l.source, l.sourceID, l.node = active.Address, active.Id, r.c.folder(active.Node)
 			return true, nil
 		}
 		return false, errors.New(g.GetDecision().GetReason())
 	})
 }
 
-// moves asks for planned moves, one when the last is over and a standby ready
-// again, and keeps the pause of each.
+// moves runs n manual switchovers, each once a standby is ready, and records the pause of
+// each.
 func (r *runner) moves(ctx context.Context, l *Life, n int) error {
 	l.Steps = map[string][]float64{}
 	for i := range n {
-		if err := r.settled(ctx, serveIn, l); err != nil {
+		if err := r.untilSettled(ctx, serveTimeout, l); err != nil {
 			return err
 		}
 		l.mu.Lock()
 		l.pause = 0
 		l.mu.Unlock()
 		var began *forestallpb.StartOperationResponse
-		if err := local.Until(ctx, serveIn, fmt.Sprintf("start of move %d", i+1), func(ctx context.Context) (_ bool, err error) { // another may be quicker
+		if err := local.Until(ctx, serveTimeout, fmt.Sprintf("start of move %d", i+1), func(ctx context.Context) (_ bool, err error) { // another operation may start first
 			began, err = r.c.API.StartOperation(ctx, &forestallpb.StartOperationRequest{
 				Group: l.Group, Kind: string(forestall.Switchover), Reason: "manual switchover in a demo", RequestId: fmt.Sprintf("dev-%s-%d", l.Group, i),
 			})
@@ -388,7 +389,7 @@ func (r *runner) moves(ctx context.Context, l *Life, n int) error {
 			return err
 		}
 		var op *forestallpb.Operation
-		if err := local.Until(ctx, serveIn, "switchover of "+l.Group, func(ctx context.Context) (bool, error) {
+		if err := local.Until(ctx, serveTimeout, "switchover of "+l.Group, func(ctx context.Context) (bool, error) {
 			got, err := r.c.API.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: began.GetOperation().GetId()})
 			op = got.GetOperation()
 			return op.GetEndedAt() != nil, err
@@ -401,7 +402,7 @@ func (r *runner) moves(ctx context.Context, l *Life, n int) error {
 		for _, s := range op.GetSteps() {
 			l.Steps[s.GetName()] = append(l.Steps[s.GetName()], milliseconds(s.GetEnded().AsTime().Sub(s.GetBegan().AsTime())))
 		}
-		if err := sleep(ctx, 2*settle); err != nil { // the load's next line
+		if err := sleep(ctx, 2*settle); err != nil { // wait for the load generator's next report
 			return err
 		}
 		l.mu.Lock()
@@ -411,12 +412,12 @@ func (r *runner) moves(ctx context.Context, l *Life, n int) error {
 	return nil
 }
 
-// retire deletes the group, and ends what runs for it.
-func (r *runner) retire(l *Life) {
-	ctx, cancel := context.WithTimeout(context.Background(), retireIn)
+// deleteGroup deletes the group and kills its workloads.
+func (r *runner) deleteGroup(l *Life) {
+	ctx, cancel := context.WithTimeout(context.Background(), deleteTimeout)
 	defer cancel()
-	if err := local.Until(ctx, retireIn, "end of "+l.Group, func(ctx context.Context) (bool, error) {
-		local.SweepWorkloads(r.c.Dir, l.Group) // what is under way for it ends then, which a deletion waits for
+	if err := local.Until(ctx, deleteTimeout, "end of "+l.Group, func(ctx context.Context) (bool, error) {
+		local.SweepWorkloads(r.c.Dir, l.Group) // this ends any running operation, which would block the deletion
 		_, err := r.c.API.DeleteGroup(ctx, &forestallpb.DeleteGroupRequest{Id: l.Group, Disposition: forestallpb.Disposition_DISPOSITION_RELEASE})
 		return err == nil, err
 	}); err != nil {
@@ -425,8 +426,8 @@ func (r *runner) retire(l *Life) {
 	local.SweepWorkloads(r.c.Dir, l.Group)
 }
 
-// follow keeps what the screen and the report show.
-func (r *runner) follow(ctx context.Context, l *Life) {
+// pollGroup keeps the group's state current for the screen and the report.
+func (r *runner) pollGroup(ctx context.Context, l *Life) {
 	tick := time.NewTicker(300 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -435,14 +436,14 @@ func (r *runner) follow(ctx context.Context, l *Life) {
 			return
 		case <-tick.C:
 			if g, err := r.c.API.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: l.Group}); err == nil {
-				l.keep(g)
+				l.update(g)
 			}
 		}
 	}
 }
 
-// keep takes a newer picture of the group.
-func (l *Life) keep(g *forestallpb.GetGroupResponse) {
+// update stores the group's latest state.
+func (l *Life) update(g *forestallpb.GetGroupResponse) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.group, l.ops = g.Group, g.Operations
@@ -450,16 +451,16 @@ func (l *Life) keep(g *forestallpb.GetGroupResponse) {
 		l.events = append(l.events, g.Decision.Reason)
 	}
 	for _, s := range g.Group.Scores {
-		if s.Resource == l.sourceR && s.Percent > l.PeakScore {
+		if s.Resource == l.sourceID && s.Percent > l.PeakScore {
 			l.PeakScore, l.PeakCause = round(s.Percent), s.Cause
 		}
 	}
 }
 
-// untilFailed waits until the source has failed: watched directly from the
-// moment when nobody is routed to it, or seen by its callers before that.
+// untilFailed waits until the source has failed. It watches the source directly, so it also
+// sees a failure after traffic has moved away.
 func (r *runner) untilFailed(ctx context.Context, sc Scenario, l *Life, fault time.Time, lasts time.Duration) error {
-	ctx, cancel := context.WithDeadline(ctx, fault.Add(lasts+recoverIn))
+	ctx, cancel := context.WithDeadline(ctx, fault.Add(lasts+recoverTimeout))
 	defer cancel()
 	args := r.kit.command(r.kit.Watch, sc, Words{"address": l.source, "node": l.node})
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
@@ -473,29 +474,29 @@ func (r *runner) untilFailed(ctx context.Context, sc Scenario, l *Life, fault ti
 		At     time.Time `json:"at"`
 	}
 	if err := json.Unmarshal(out, &seen); err == nil && !seen.Failed && l.Prediction != "off" && !sc.Alone {
-		return nil // it may do well without its callers: when it would have failed, its twin tells
+		return nil // the source may survive without traffic; the control group then provides the failure time
 	} else if err != nil || !seen.Failed {
-		return fmt.Errorf("the source did not fail within %s of the fault", (lasts + recoverIn).Round(time.Second))
+		return fmt.Errorf("the source did not fail within %s of the fault", (lasts + recoverTimeout).Round(time.Second))
 	}
 	s := round(seen.At.Sub(fault).Seconds())
 	l.FailedS, l.failed = &s, seen.At
 	if l.Prediction == "off" {
-		l.recovery(r.untilServing(ctx, l))
+		l.noteRecovery(r.untilServing(ctx, l))
 	}
 	return nil
 }
 
-// recovery notes that a reactive twin did not come back in time: that is a
-// result, not a fault of the run.
-func (l *Life) recovery(err error) {
+// noteRecovery records that a control group did not recover in time. That is a result, not an
+// error.
+func (l *Life) noteRecovery(err error) {
 	if err != nil {
-		l.Note = fmt.Sprintf("not recovered %s after the failure", recoverIn)
+		l.Note = fmt.Sprintf("not recovered %s after the failure", recoverTimeout)
 	}
 }
 
-// untilServing waits until somebody carries the group's work again.
+// untilServing waits until the group has an active resource again.
 func (r *runner) untilServing(ctx context.Context, l *Life) error {
-	return local.Until(ctx, recoverIn, "recovery of "+l.Group, func(context.Context) (bool, error) {
+	return local.Until(ctx, recoverTimeout, "recovery of "+l.Group, func(context.Context) (bool, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for _, res := range l.group.GetResources() {
@@ -507,9 +508,10 @@ func (r *runner) untilServing(ctx context.Context, l *Life) error {
 	})
 }
 
-// untilRecovered waits for the end of the reactive operation.
+// untilRecovered waits until an operation that started after the fault has ended and the group
+// serves.
 func (r *runner) untilRecovered(ctx context.Context, l *Life, fault time.Time) error {
-	if err := local.Until(ctx, recoverIn, "reaction", func(context.Context) (bool, error) {
+	if err := local.Until(ctx, recoverTimeout, "reaction", func(context.Context) (bool, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for _, op := range l.ops {
@@ -524,11 +526,10 @@ func (r *runner) untilRecovered(ctx context.Context, l *Life, fault time.Time) e
 	return r.untilServing(ctx, l)
 }
 
-// killLeader kills the leading server in the middle of a switchover, and
-// starts it again a little later.
+// killLeader kills the leader during a switchover, and restarts it 5 s later.
 func (r *runner) killLeader(ctx context.Context, rep *Report, lasts time.Duration) error {
 	l := rep.Lives[0]
-	if err := local.Until(ctx, r.normal()+lasts+recoverIn, "switchover in progress", func(context.Context) (bool, error) {
+	if err := local.Until(ctx, r.baselineDuration()+lasts+recoverTimeout, "switchover in progress", func(context.Context) (bool, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for _, op := range l.ops {
@@ -546,24 +547,24 @@ func (r *runner) killLeader(ctx context.Context, rep *Report, lasts time.Duratio
 	}
 	p.Kill()
 	rep.Leader = p.Name
-	r.screen.say("killed the leader %s during the switchover", p.Name)
+	r.screen.printf("killed the leader %s during the switchover", p.Name)
 	if err := sleep(ctx, 5*time.Second); err != nil {
 		return err
 	}
 	return p.Start()
 }
 
-// sum reads what is left to tell: where the work is, when it moved, and why.
-func (r *runner) sum(ctx context.Context, l *Life, fault time.Time) error {
+// collectResult records the group's operations, the time of its move and the planner's reason.
+func (r *runner) collectResult(ctx context.Context, l *Life, fault time.Time) error {
 	g, err := r.c.API.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: l.Group})
 	if err != nil {
 		return err
 	}
-	l.keep(g)
+	l.update(g)
 	did := map[string]int{}
 	for _, op := range g.Operations {
 		if !op.CreatedAt.AsTime().After(fault.Add(-baseline / 2)) {
-			continue // the placement
+			continue // the initial placement
 		}
 		what := op.Kind + " " + op.State
 		if did[what]++; did[what] == 1 {
@@ -602,16 +603,16 @@ func (l *Life) explain(ctx context.Context, api forestallpb.ControlPlaneClient, 
 	l.Said, l.Identical = e.Decision.GetReason(), e.Identical
 }
 
-// spared gives the one that moved, and whose source then lived on, the lead over the
-// failure of its twin.
-func (rep *Report) spared() {
+// leadTimeFromControl measures the lead time against the control group's failure, for a group
+// whose source survived the move.
+func (rep *Report) leadTimeFromControl() {
 	for _, l := range rep.Lives {
 		if l.FailedS != nil || l.MovedS == nil {
 			continue
 		}
-		for _, twin := range rep.Lives {
-			if twin.Prediction == "off" && twin.FailedS != nil {
-				lead := round(*twin.FailedS - *l.MovedS)
+		for _, control := range rep.Lives {
+			if control.Prediction == "off" && control.FailedS != nil {
+				lead := round(*control.FailedS - *l.MovedS)
 				l.LeadTimeS = &lead
 				l.Note = "the source survived without traffic; lead time is measured against the control group's failure"
 			}
@@ -619,14 +620,14 @@ func (rep *Report) spared() {
 	}
 }
 
-// judge says why a report does not pass; empty: it does.
-func judge(rep *Report) string {
+// failureReason returns why a scenario failed, or "" if it passed.
+func failureReason(rep *Report) string {
 	for _, l := range rep.Lives {
 		if l.Load.Wrong > 0 || l.Load.Doubled > 0 {
 			return fmt.Sprintf("%s: %d incorrect and %d duplicate responses", l.Group, l.Load.Wrong, l.Load.Doubled)
 		}
 		if l.Prediction == "off" {
-			continue // it is here to compare with
+			continue // the control group is only for comparison
 		}
 		switch rep.Expect {
 		case movedEarly:
@@ -657,7 +658,7 @@ func judge(rep *Report) string {
 	return ""
 }
 
-// generator is a running load.
+// generator is a running load generator.
 type generator struct {
 	p     *exec.Cmd
 	lines sync.WaitGroup
@@ -697,7 +698,8 @@ func (r *runner) load(sc Scenario, l *Life, rate int) (*generator, error) {
 	return g, nil
 }
 
-// finish lets the load verify what it was told, and returns its last word.
+// finish stops the load generator, which then verifies the acknowledged writes, and returns
+// its final report.
 func (g *generator) finish() (Tally, error) {
 	g.ended = true
 	_ = g.p.Process.Signal(syscall.SIGTERM)

@@ -13,8 +13,8 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// screen tells what happens while it happens: redrawn in place on a terminal,
-// line by line elsewhere.
+// screen shows a scenario's progress. It redraws in place on a terminal, and prints lines
+// otherwise.
 type screen struct {
 	out  io.Writer
 	live bool
@@ -22,12 +22,12 @@ type screen struct {
 	stop chan struct{}
 	wg   sync.WaitGroup
 
-	mu    sync.Mutex // guards all below
-	said  []string
-	rep   *Report
-	since time.Time
-	drawn bool
-	shut  bool
+	mu       sync.Mutex // guards all below
+	messages []string
+	rep      *Report
+	since    time.Time
+	drawn    bool
+	closed   bool
 }
 
 func newScreen(o Options) *screen {
@@ -58,8 +58,8 @@ func (s *screen) run() {
 
 func (s *screen) close() {
 	s.mu.Lock()
-	shut := s.shut
-	s.shut = true
+	shut := s.closed
+	s.closed = true
 	s.mu.Unlock()
 	if !shut {
 		close(s.stop)
@@ -67,19 +67,19 @@ func (s *screen) close() {
 	}
 }
 
-// say adds a line to what was told.
-func (s *screen) say(format string, args ...any) {
+// printf adds a timestamped message.
+func (s *screen) printf(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := time.Now().Format(time.TimeOnly) + " " + fmt.Sprintf(format, args...)
-	s.said = append(s.said, l)
+	s.messages = append(s.messages, l)
 	if !s.live {
 		fmt.Fprintln(s.out, l)
 	}
 }
 
 func (s *screen) show(rep *Report) {
-	s.say("%s: %s", rep.Name, rep.Says)
+	s.printf("%s: %s", rep.Name, rep.Says)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.rep, s.since = rep, time.Now()
@@ -90,13 +90,13 @@ func (s *screen) done(rep *Report) {
 	s.rep = nil
 	s.mu.Unlock()
 	if rep.Passed {
-		s.say("%s: passed in %.0f s", rep.Name, rep.TookS)
+		s.printf("%s: passed in %.0f s", rep.Name, rep.TookS)
 	} else {
-		s.say("%s: did NOT pass: %s", rep.Name, rep.Why)
+		s.printf("%s: did NOT pass: %s", rep.Name, rep.Why)
 	}
 }
 
-// line is the short form, for a log.
+// line prints one status line per group, for output that is not a terminal.
 func (s *screen) line() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -150,11 +150,11 @@ func (s *screen) draw() {
 	if s.rep != nil {
 		put("%s", s.strong(fmt.Sprintf("%s: %s   (%.0f s)", s.rep.Name, s.rep.Says, time.Since(s.since).Seconds())))
 		for _, l := range s.rep.Lives {
-			s.life(put, l)
+			s.drawGroup(put, l)
 		}
 	}
 	put("")
-	for _, l := range s.said[max(0, len(s.said)-12):] {
+	for _, l := range s.messages[max(0, len(s.messages)-12):] {
 		put("%s", l)
 	}
 	if !s.drawn {
@@ -171,8 +171,8 @@ func (s *screen) strong(t string) string {
 	return t
 }
 
-// life draws one group: resources with scores and reasons, route, operation, load.
-func (s *screen) life(put func(string, ...any), l *Life) {
+// drawGroup draws one group: resources with scores and reasons, route, operation, load.
+func (s *screen) drawGroup(put func(string, ...any), l *Life) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	put("")

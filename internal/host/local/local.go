@@ -28,23 +28,23 @@ type Process struct {
 	On func(start func() error) error
 
 	cmd  *exec.Cmd
-	done chan struct{} // closed when it has ended
+	done chan struct{} // closed when the process has exited
 }
 
-// Start runs p; it may be started again after it ended.
+// Start starts p. It may be called again after p has exited.
 func (p *Process) Start() error {
 	f, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
-	defer f.Close() //nolint:errcheck // the child has its own
+	defer f.Close()
 	env := p.Env
 	if env == nil {
 		env = os.Environ()
 	}
 	p.cmd = exec.Command(p.Args[0], p.Args[1:]...)
 	p.cmd.Dir, p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = p.Dir, append(env[:len(env):len(env)], childOf+"="+filepath.Dir(p.Log)), f, f
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a Ctrl-C is for us alone
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // keep the terminal's Ctrl-C from reaching the child
 	start := p.cmd.Start
 	if p.On != nil {
 		start = func() error { return p.On(p.cmd.Start) }
@@ -141,7 +141,7 @@ func Until(ctx context.Context, limit time.Duration, what string, f func(context
 	}
 }
 
-// Command is the command line of a process, with spaces.
+// Command returns the command line of a process, joined with spaces.
 func Command(pid int) string {
 	args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	return strings.TrimSpace(strings.ReplaceAll(string(args), "\x00", " "))

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// sleeper is a process that runs until the test ends.
+// sleeper starts a process that runs until the test ends.
 func sleeper(t *testing.T, dir string, env ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command("tail", "-f", filepath.Join(dir, "s1.log"))
@@ -24,13 +24,13 @@ func sleeper(t *testing.T, dir string, env ...string) *exec.Cmd {
 	return cmd
 }
 
-func TestOnlyWhatDescendsFromUsIsSweptAway(t *testing.T) {
+func TestSweepKillsOnlyDescendants(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "s1.log"), []byte("a line\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	reader := sleeper(t, dir, "FORESTALL_CACERT="+dir+"/trust/operator/ca.crt") // somebody who looks around in it
-	other := sleeper(t, dir, resource+"="+dir+"-2/east-1/hello-1")              // of another cluster
+	reader := sleeper(t, dir, "FORESTALL_CACERT="+dir+"/trust/operator/ca.crt") // a user who reads the cluster's files
+	other := sleeper(t, dir, resource+"="+dir+"-2/east-1/hello-1")              // a workload of another cluster
 	workload := sleeper(t, dir, resource+"="+dir+"/east-1/hello-1", group+"=hello")
 	out := filepath.Join(dir, "orphan")
 	p := &Process{Name: "parent", Args: []string{"bash", "-c", `setsid sleep 600 & echo $! > ` + out}, Log: filepath.Join(dir, "parent.log")}

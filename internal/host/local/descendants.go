@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// The marks that descend from what we start. An agent gives a workload an
-// environment of its own, in which its driver puts the resource's folder.
+// Environment variables that mark our descendants. A workload does not inherit its agent's
+// environment, but its driver sets the resource's directory and group.
 const (
 	childOf  = "FORESTALL_CHILD_OF"
 	resource = "FORESTALL_DIR"
@@ -27,7 +27,7 @@ func Below(dir string) []int {
 // Workloads returns the PIDs of a group's processes started by agents under dir,
 // excluding the driver's launch helper.
 func Workloads(dir, of string) []int {
-	return slices.DeleteFunc(matching(func(env []string) bool { return worksFor(env, dir, of) }), func(pid int) bool {
+	return slices.DeleteFunc(matching(func(env []string) bool { return isWorkloadOf(env, dir, of) }), func(pid int) bool {
 		return strings.Contains(Command(pid), "exec-with-limits")
 	})
 }
@@ -36,7 +36,9 @@ func Workloads(dir, of string) []int {
 func Sweep(dir string) { kill(func(env []string) bool { return below(env, dir) }) }
 
 // SweepWorkloads kills a group's processes under dir.
-func SweepWorkloads(dir, of string) { kill(func(env []string) bool { return worksFor(env, dir, of) }) }
+func SweepWorkloads(dir, of string) {
+	kill(func(env []string) bool { return isWorkloadOf(env, dir, of) })
+}
 
 func below(env []string, dir string) bool {
 	return slices.ContainsFunc(env, func(v string) bool {
@@ -45,12 +47,12 @@ func below(env []string, dir string) bool {
 	})
 }
 
-func worksFor(env []string, dir, of string) bool {
+func isWorkloadOf(env []string, dir, of string) bool {
 	return below(env, dir) && slices.Contains(env, group+"="+of)
 }
 
-// environ is what pid was started with; nothing when it is gone, a zombie, or
-// another user's.
+// environ returns the initial environment of pid. It returns nothing if the process has
+// exited, is a zombie or belongs to another user.
 func environ(pid int) []string {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	if err != nil {
@@ -71,14 +73,14 @@ func matching(f func(env []string) bool) []int {
 }
 
 func kill(f func(env []string) bool) {
-	for range 3 { // what is between fork and exec shows its parent's environment first
+	for range 3 { // between fork and exec, a child still shows its parent's environment
 		left := matching(f)
 		if len(left) == 0 {
 			return
 		}
 		for _, pid := range left {
-			// The handle is of one process (a pidfd), not of a number that may be
-			// another's by now: so it is opened first and looked at again.
+			// The PID may have been reused. Open a pidfd first, and then check the environment
+			// again.
 			p, err := os.FindProcess(pid)
 			if err != nil {
 				continue
