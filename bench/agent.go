@@ -19,19 +19,19 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// cost is what one program takes from its host while it watches it.
+// cost is the resource use of one monitoring program.
 type cost struct {
 	Name   string  `json:"name"`
 	CPU    float64 `json:"cpu_seconds_per_minute"`
-	Memory float64 `json:"memory_mb"`         // of pages that several processes share, each has its part (PSS)
-	Values float64 `json:"values_per_second"` // of host and workload, not of itself
+	Memory float64 `json:"memory_mb"`         // proportional set size (PSS)
+	Values float64 `json:"values_per_second"` // host and workload metrics, excluding the program's own
 }
 
-// each is what a value costs, in microseconds of CPU.
-func (c cost) each() float64 { return c.CPU / 60 * 1e6 / c.Values }
+// cpuPerValue returns the CPU time per collected value, in microseconds.
+func (c cost) cpuPerValue() float64 { return c.CPU / 60 * 1e6 / c.Values }
 
-// hostConfig has Netdata look each second, and keep what it sees in memory.
-const hostConfig = `[global]
+// netdataConfig makes Netdata collect every second and store its data in memory.
+const netdataConfig = `[global]
  run as user = root
 [db]
  mode = ram
@@ -51,7 +51,8 @@ const hostConfig = `[global]
  slabinfo = no
 `
 
-// agent measures what an agent says of itself, and Netdata and node_exporter beside it.
+// agent compares the agent's self-reported resource use with Netdata and node_exporter, which
+// run at the same time.
 func agent(ctx context.Context, b *bench, args []string) error {
 	seconds := b.Int("seconds", 60, "how long to measure, after 10 s of warming up")
 	metrics := b.Int("metrics", 1000, "minimum number of metrics that the agent monitors")
@@ -62,7 +63,7 @@ func agent(ctx context.Context, b *bench, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // a temporary directory
+	defer os.RemoveAll(dir)
 	ports, err := local.Ports(2)
 	if err != nil {
 		return err
@@ -73,12 +74,12 @@ func agent(ctx context.Context, b *bench, args []string) error {
 		}
 	}
 	config := filepath.Join(dir, "netdata.conf")
-	if err := os.WriteFile(config, fmt.Appendf(nil, hostConfig, dir, ports[0]), 0o600); err != nil {
+	if err := os.WriteFile(config, fmt.Appendf(nil, netdataConfig, dir, ports[0]), 0o600); err != nil {
 		return err
 	}
 	peers := []*peer{
-		{name: "Netdata, without its apps plugin", args: []string{"netdata", "-D", "-c", config, "-P", filepath.Join(dir, "pid")}, page: "http://" + ports[0] + "/api/v1/allmetrics?format=prometheus", own: []string{"netdata_netdata"}, own1s: true},
-		{name: "node_exporter, read each second", args: []string{"prometheus-node-exporter", "--web.listen-address=" + ports[1]}, page: "http://" + ports[1] + "/metrics", own: []string{"go_", "process_", "promhttp_", "node_scrape_"}},
+		{name: "Netdata, without its apps plugin", args: []string{"netdata", "-D", "-c", config, "-P", filepath.Join(dir, "pid")}, page: "http://" + ports[0] + "/api/v1/allmetrics?format=prometheus", ownPrefixes: []string{"netdata_netdata"}, selfCollects: true},
+		{name: "node_exporter, read each second", args: []string{"prometheus-node-exporter", "--web.listen-address=" + ports[1]}, page: "http://" + ports[1] + "/metrics", ownPrefixes: []string{"go_", "process_", "promhttp_", "node_scrape_"}},
 	}
 	for _, p := range peers {
 		if err := p.start(); err != nil {
@@ -92,7 +93,7 @@ func agent(ctx context.Context, b *bench, args []string) error {
 		go func() { watched <- p.watch(ctx, 10*time.Second, lasts) }()
 	}
 	cmd := exec.CommandContext(ctx, filepath.Join(b.bin, "forestall-agent"), "bench", "-json", "-seconds", strconv.Itoa(*seconds), "-metrics", strconv.Itoa(*metrics))
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it takes down what it started
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // SIGTERM lets it stop its child processes
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	for range peers {
@@ -116,9 +117,9 @@ func agent(ctx context.Context, b *bench, args []string) error {
 		all = append(all, p.cost)
 	}
 	t := tabwriter.NewWriter(os.Stderr, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "\tCPU s/min\tvs Forestall\tmemory MB\tvs Forestall\tvalues/s\tCPU us/value") //nolint:errcheck // to a terminal
+	fmt.Fprintln(t, "\tCPU s/min\tvs Forestall\tmemory MB\tvs Forestall\tvalues/s\tCPU us/value")
 	for _, c := range all {
-		fmt.Fprintf(t, "%s\t%.2f\t%.1fx\t%.0f\t%.1fx\t%.0f\t%.1f\n", c.Name, c.CPU, c.CPU/all[0].CPU, c.Memory, c.Memory/all[0].Memory, c.Values, c.each()) //nolint:errcheck // to a terminal
+		fmt.Fprintf(t, "%s\t%.2f\t%.1fx\t%.0f\t%.1fx\t%.0f\t%.1f\n", c.Name, c.CPU, c.CPU/all[0].CPU, c.Memory, c.Memory/all[0].Memory, c.Values, c.cpuPerValue())
 	}
 	if err := t.Flush(); err != nil {
 		return err
@@ -127,13 +128,13 @@ func agent(ctx context.Context, b *bench, args []string) error {
 	return b.print("agent", figures{"agent": json.RawMessage(out), "costs": all})
 }
 
-// peer is a program that watches the same host.
+// peer is another monitoring program on the same host.
 type peer struct {
-	name, page string
-	args, own  []string // command; prefixes of values that are about itself
-	own1s      bool     // it collects each second by itself
-	cmd        *exec.Cmd
-	cost       cost
+	name, page        string
+	args, ownPrefixes []string // command line; name prefixes of the program's own metrics
+	selfCollects      bool     // it collects every second without being scraped
+	cmd               *exec.Cmd
+	cost              cost
 }
 
 func (p *peer) start() error {
@@ -145,13 +146,13 @@ func (p *peer) start() error {
 	return nil
 }
 
-// stop ends it and what it started.
+// stop kills the peer's process group.
 func (p *peer) stop() {
-	syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) //nolint:errcheck // it may have ended
-	p.cmd.Wait()                                      //nolint:errcheck // killed
+	syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL)
+	p.cmd.Wait()
 }
 
-// watch reads its values as whoever uses it would, and takes what it costs.
+// watch scrapes the peer as in normal use, and measures its CPU and memory use.
 func (p *peer) watch(ctx context.Context, warm, lasts time.Duration) error {
 	if err := sleep(ctx, warm); err != nil {
 		return err
@@ -159,7 +160,7 @@ func (p *peer) watch(ctx context.Context, warm, lasts time.Duration) error {
 	before, begun := p.cpu(), time.Now()
 	values, reads := 0, 0
 	for ; reads == 0 || time.Since(begun) < lasts; reads++ {
-		if !p.own1s || reads == 0 {
+		if !p.selfCollects || reads == 0 {
 			n, err := p.read()
 			if err != nil {
 				return fmt.Errorf("%s: %w", p.name, err)
@@ -182,20 +183,20 @@ func (p *peer) watch(ctx context.Context, warm, lasts time.Duration) error {
 	return nil
 }
 
-// read counts the values on its page that are not about itself.
+// read scrapes the peer and counts the values, excluding its own metrics.
 func (p *peer) read() (n int, err error) {
-	r, err := http.Get(p.page) //nolint:noctx // loopback
+	r, err := http.Get(p.page)
 	if err != nil {
 		return 0, err
 	}
-	defer r.Body.Close() //nolint:errcheck // read to its end
+	defer r.Body.Close()
 	text, err := io.ReadAll(r.Body)
 lines:
 	for line := range strings.Lines(string(text)) {
 		if strings.HasPrefix(line, "#") || strings.TrimSpace(line) == "" {
 			continue
 		}
-		for _, own := range p.own {
+		for _, own := range p.ownPrefixes {
 			if strings.HasPrefix(line, own) {
 				continue lines
 			}
@@ -205,7 +206,7 @@ lines:
 	return n, err
 }
 
-// processes are the peer's, by process group.
+// processes returns the PIDs in the peer's process group.
 func (p *peer) processes() []int {
 	var out []int
 	all, _ := filepath.Glob("/proc/[0-9]*")
@@ -225,7 +226,7 @@ func (p *peer) cpu() (sum time.Duration) {
 		if len(f) > 12 {
 			user, _ := strconv.Atoi(f[11])
 			system, _ := strconv.Atoi(f[12])
-			sum += time.Duration(user+system) * 10 * time.Millisecond // USER_HZ is 100 on every Linux of ours
+			sum += time.Duration(user+system) * 10 * time.Millisecond // USER_HZ is 100 on all supported platforms
 		}
 	}
 	return sum

@@ -17,9 +17,9 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// failover kills the process that carries a group's work and asks for the work
-// through a router on another node: a fresh group each run, policy as by default
-// but for autonomy. Requests begin every 5 ms; the first good answer ends a run.
+// failover kills a group's active instance and measures the time to the first successful
+// response through a router on another node. A request starts every 5 ms. Each run uses a new
+// group with the default policy, except for autonomy.
 func failover(ctx context.Context, b *bench, args []string) error {
 	runs := b.Int("runs", 20, "how often")
 	action := b.String("action", "restart", "on_failure.action of the group: restart or move")
@@ -56,7 +56,7 @@ func killSource(ctx context.Context, c *cluster.Cluster, group, action string) (
 		return 0, 0, err
 	}
 	ask := func(ctx context.Context) error { return get(ctx, ports[0]) }
-	if _, _, err := first(ctx, 10*time.Second, 20*time.Millisecond, ask); err != nil {
+	if _, _, err := firstSuccess(ctx, 10*time.Second, 20*time.Millisecond, ask); err != nil {
 		return 0, 0, fmt.Errorf("before the fault: %w", err)
 	}
 	source := slices.DeleteFunc(local.Workloads(c.Dir, group), func(pid int) bool { return !strings.Contains(local.Command(pid), "--listen "+active.GetAddress()) })
@@ -67,9 +67,9 @@ func killSource(ctx context.Context, c *cluster.Cluster, group, action string) (
 	if err := syscall.Kill(source[0], syscall.SIGKILL); err != nil {
 		return 0, 0, err
 	}
-	for running(source[0]) { // some microseconds; then no answer can be its own
+	for running(source[0]) { // takes microseconds; afterwards no response can come from the killed process
 	}
-	at, failed, err := first(ctx, 60*time.Second, 5*time.Millisecond, ask)
+	at, failed, err := firstSuccess(ctx, 60*time.Second, 5*time.Millisecond, ask)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -79,11 +79,12 @@ func killSource(ctx context.Context, c *cluster.Cluster, group, action string) (
 	if _, err := c.DeleteGroup(ctx, &forestallpb.DeleteGroupRequest{Id: group, Disposition: forestallpb.Disposition_DISPOSITION_RELEASE}); err != nil {
 		return 0, 0, err
 	}
-	local.SweepWorkloads(c.Dir, group) // what a deleted group leaves running
+	local.SweepWorkloads(c.Dir, group) // a released group's workloads keep running
 	return at.Sub(began), failed, nil
 }
 
-// document is the shop's group: one instance in east, one hot standby in west.
+// document returns the spec of a shop group with one instance in east and a hot standby in
+// west.
 func document(bin, group, listen, action string) string {
 	return fmt.Sprintf(`schema: forestall.group/v1
 id: %s
@@ -103,7 +104,7 @@ policy: {autonomy: auto, on_failure: {action: %s}, drill_age: 0s}
 `, group, filepath.Join(bin, "shop"), listen, action)
 }
 
-// ready reports whether the group has its standby and nothing runs.
+// ready reports whether the group has a ready standby and no running operation.
 func ready(ctx context.Context, c *cluster.Cluster, group string) (bool, error) {
 	g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 	if err != nil {
@@ -117,7 +118,7 @@ func ready(ctx context.Context, c *cluster.Cluster, group string) (bool, error) 
 	return false, fmt.Errorf("%s", g.GetDecision().GetReason())
 }
 
-// client opens a connection for each request, as a new caller would.
+// client opens a new connection for each request.
 var client = &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 
 func get(ctx context.Context, address string) error {
@@ -133,15 +134,14 @@ func request(ctx context.Context, method, url string) error {
 	if err != nil {
 		return err
 	}
-	defer res.Body.Close() //nolint:errcheck // the status is all we want
+	defer res.Body.Close()
 	if res.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s: %s", url, res.Status)
 	}
 	return nil
 }
 
-// running reports whether a process runs; one that is dead and not yet buried
-// does not.
+// running reports whether a process exists and is not a zombie.
 func running(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

@@ -13,13 +13,13 @@ import (
 	"time"
 )
 
-// The workload of `bench routing` and those who call it. Both do as little as they can,
-// so that what is between them shows: a request is 8 bytes, the length of its answer,
-// and each answer begins with the address that its origin listens on.
+// This file has the server and clients of `bench routing`. Both do minimal work, so that the
+// proxy's cost dominates. A request is 8 bytes that hold the length of the response. Each
+// response begins with the origin's listen address.
 
-const named = 24 // bytes of an answer that say who gave it; the shortest one
+const addressSize = 24 // bytes of a response that hold the origin's address; also the minimum length
 
-// origin answers until ctx ends; then it gives the answers that are under way.
+// origin accepts connections and serves requests until ctx ends.
 func origin(ctx context.Context, _ *bench, args []string) error {
 	if len(args) != 1 {
 		return errors.New("usage: bench origin HOST:PORT")
@@ -28,9 +28,9 @@ func origin(ctx context.Context, _ *bench, args []string) error {
 	if err != nil {
 		return err
 	}
-	context.AfterFunc(ctx, func() { l.Close() }) //nolint:errcheck // closing is all that is wanted
+	context.AfterFunc(ctx, func() { l.Close() })
 	answer := make([]byte, 1<<20)
-	copy(answer, fmt.Sprintf("%-*s", named, args[0]))
+	copy(answer, fmt.Sprintf("%-*s", addressSize, args[0]))
 	for {
 		c, err := l.Accept()
 		if err != nil {
@@ -41,7 +41,7 @@ func origin(ctx context.Context, _ *bench, args []string) error {
 }
 
 func serve(c net.Conn, answer []byte) {
-	defer c.Close() //nolint:errcheck // closing is all that is wanted
+	defer c.Close()
 	for request := make([]byte, 8); ; {
 		if _, err := io.ReadFull(c, request); err != nil {
 			return
@@ -56,36 +56,36 @@ func serve(c net.Conn, answer []byte) {
 	}
 }
 
-// caller is one connection to an origin, by whatever way.
-type caller struct {
+// originConn is a connection to an origin, direct or through a proxy.
+type originConn struct {
 	net.Conn
 	buf []byte
 }
 
-func call(address string) (*caller, error) {
-	c, err := net.DialTimeout("tcp", address, patience)
+func dialOrigin(address string) (*originConn, error) {
+	c, err := net.DialTimeout("tcp", address, requestTimeout)
 	if err != nil {
 		return nil, err
 	}
-	return &caller{Conn: c, buf: make([]byte, 8)}, nil
+	return &originConn{Conn: c, buf: make([]byte, 8)}, nil
 }
 
-// ask sends one request; the answer is to be read.
-func (c *caller) ask(n uint64) error {
+// send requests a response of n bytes, which the caller must read.
+func (c *originConn) send(n uint64) error {
 	binary.BigEndian.PutUint64(c.buf[:8], n)
 	_, err := c.Write(c.buf[:8])
 	return err
 }
 
-// who asks once, and returns the host that answered.
-func (c *caller) who() (string, error) {
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+// respondingHost sends one request and returns the host that responded.
+func (c *originConn) respondingHost() (string, error) {
+	if err := c.SetDeadline(time.Now().Add(requestTimeout)); err != nil {
 		return "", err
 	}
-	if err := c.ask(named); err != nil {
+	if err := c.send(addressSize); err != nil {
 		return "", err
 	}
-	answer := make([]byte, named)
+	answer := make([]byte, addressSize)
 	if _, err := io.ReadFull(c, answer); err != nil {
 		return "", err
 	}
@@ -93,26 +93,27 @@ func (c *caller) who() (string, error) {
 	return host, err
 }
 
-// once is a request on a connection of its own.
-func once(address string) (string, error) {
-	c, err := call(address)
+// requestOnce sends one request on a new connection and returns the host that responded.
+func requestOnce(address string) (string, error) {
+	c, err := dialOrigin(address)
 	if err != nil {
 		return "", err
 	}
-	defer c.Close() //nolint:errcheck // closing is all that is wanted
-	return c.who()
+	defer c.Close()
+	return c.respondingHost()
 }
 
-// several is n requests on one connection, one at each tick, and how many were answered.
-func several(address string, n int, tick <-chan time.Time) (done int, err error) {
-	c, err := call(address)
+// requestMany sends n requests on one connection, one per tick, and returns how many
+// succeeded.
+func requestMany(address string, n int, tick <-chan time.Time) (done int, err error) {
+	c, err := dialOrigin(address)
 	if err != nil {
 		return 0, err
 	}
-	defer c.Close() //nolint:errcheck // closing is all that is wanted
+	defer c.Close()
 	for done < n {
 		<-tick
-		if _, err := c.who(); err != nil {
+		if _, err := c.respondingHost(); err != nil {
 			return done, err
 		}
 		done++
@@ -120,8 +121,9 @@ func several(address string, n int, tick <-chan time.Time) (done int, err error)
 	return done, nil
 }
 
-// together runs f n times at once, each until it fails or ctx ends, which is no failure.
-func together(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
+// runConcurrently calls f repeatedly in n goroutines, each until f fails or ctx ends. The end
+// of ctx is not an error.
+func runConcurrently(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
 	var all sync.WaitGroup
 	faults := make([]error, n)
 	for i := range n {
@@ -135,19 +137,19 @@ func together(ctx context.Context, n int, f func(ctx context.Context, i int) err
 	return errors.Join(faults...)
 }
 
-// bulk is how many bytes a second come by that way, on n connections.
+// bulk returns the throughput of n connections to address, in bytes per second.
 func bulk(ctx context.Context, address string, n int, lasts time.Duration) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, lasts)
 	defer cancel()
 	var bytes atomic.Int64
 	began := time.Now()
-	err := together(ctx, n, func(ctx context.Context, _ int) error {
-		c, err := call(address)
+	err := runConcurrently(ctx, n, func(ctx context.Context, _ int) error {
+		c, err := dialOrigin(address)
 		if err != nil {
 			return err
 		}
-		defer c.Close() //nolint:errcheck // closing is all that is wanted
-		if err := errors.Join(c.SetDeadline(began.Add(lasts)), c.ask(1<<62)); err != nil {
+		defer c.Close()
+		if err := errors.Join(c.SetDeadline(began.Add(lasts)), c.send(1<<62)); err != nil {
 			return err
 		}
 		buf := make([]byte, 1<<20)
@@ -155,7 +157,7 @@ func bulk(ctx context.Context, address string, n int, lasts time.Duration) (floa
 			got, err := c.Read(buf)
 			bytes.Add(int64(got))
 			if err != nil {
-				<-ctx.Done() // it is the deadline
+				<-ctx.Done() // the read deadline has passed
 				return nil
 			}
 		}
@@ -163,14 +165,15 @@ func bulk(ctx context.Context, address string, n int, lasts time.Duration) (floa
 	return float64(bytes.Load()) / time.Since(began).Seconds(), err
 }
 
-// connections is how many a second are made, asked one thing, and closed, by n callers.
+// connections returns how many connections per second n clients open, use for one request and
+// close.
 func connections(ctx context.Context, address string, n int, lasts time.Duration) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, lasts)
 	defer cancel()
 	var done atomic.Int64
 	began := time.Now()
-	err := together(ctx, n, func(context.Context, int) error {
-		if _, err := once(address); err != nil {
+	err := runConcurrently(ctx, n, func(context.Context, int) error {
+		if _, err := requestOnce(address); err != nil {
 			return err
 		}
 		done.Add(1)
@@ -179,19 +182,20 @@ func connections(ctx context.Context, address string, n int, lasts time.Duration
 	return float64(done.Load()) / time.Since(began).Seconds(), err
 }
 
-// waits is how long each answer took, on n connections that are kept and ask each every.
-func waits(ctx context.Context, address string, n int, every, lasts time.Duration) ([]time.Duration, error) {
+// latencies returns the latency of each request on n persistent connections, which each send
+// at a fixed interval.
+func latencies(ctx context.Context, address string, n int, every, lasts time.Duration) ([]time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, lasts)
 	defer cancel()
 	var mu sync.Mutex // guards all
 	var all []time.Duration
-	err := together(ctx, n, func(ctx context.Context, i int) error {
-		c, err := call(address)
+	err := runConcurrently(ctx, n, func(ctx context.Context, i int) error {
+		c, err := dialOrigin(address)
 		if err != nil {
 			return err
 		}
-		defer c.Close()                                                 //nolint:errcheck // closing is all that is wanted
-		if sleep(ctx, every*time.Duration(i)/time.Duration(n)) != nil { // not all at once
+		defer c.Close()
+		if sleep(ctx, every*time.Duration(i)/time.Duration(n)) != nil { // stagger the connections
 			return nil
 		}
 		tick := time.NewTicker(every)
@@ -207,7 +211,7 @@ func waits(ctx context.Context, address string, n int, every, lasts time.Duratio
 			case <-tick.C:
 			}
 			began := time.Now()
-			if _, err := c.who(); err != nil {
+			if _, err := c.respondingHost(); err != nil {
 				return err
 			}
 			took = append(took, time.Since(began))

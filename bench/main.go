@@ -38,7 +38,7 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// bench is what every measurement is told.
+// bench holds the flags that all benchmarks share.
 type bench struct {
 	*flag.FlagSet
 	bin, dir, profile string
@@ -66,7 +66,7 @@ func run(ctx context.Context, args []string) error {
 	return measurements[args[0]](ctx, b, args[1:])
 }
 
-// parse reads the flags; it may be called once, after a measurement added its own.
+// parse parses the flags. Call it once, after the benchmark has added its own.
 func (b *bench) parse(args []string) (err error) {
 	if err := b.Parse(args); err != nil {
 		return err
@@ -78,7 +78,7 @@ func (b *bench) parse(args []string) (err error) {
 	return err
 }
 
-// with runs f on a fresh cluster and takes it down again.
+// with runs f on a new cluster and then stops the cluster.
 func (b *bench) with(ctx context.Context, cfg cluster.Config, f func(*cluster.Cluster) error) error {
 	cfg.Bin, cfg.Profile = b.bin, b.profile
 	if cfg.Dir == "" {
@@ -86,7 +86,7 @@ func (b *bench) with(ctx context.Context, cfg cluster.Config, f func(*cluster.Cl
 		if err != nil {
 			return err
 		}
-		defer os.RemoveAll(dir) //nolint:errcheck // a temporary directory
+		defer os.RemoveAll(dir)
 		cfg.Dir = dir
 	}
 	c, err := cluster.Up(ctx, cfg)
@@ -100,7 +100,7 @@ func (b *bench) with(ctx context.Context, cfg cluster.Config, f func(*cluster.Cl
 // figures is one line of output.
 type figures map[string]any
 
-// print adds the circumstances and writes the line.
+// print adds the time, machine and version to f, and writes it as one line of JSON.
 func (b *bench) print(name string, f figures) error {
 	f["bench"] = name
 	f["at"] = time.Now().UTC().Format(time.RFC3339)
@@ -114,7 +114,7 @@ func (b *bench) print(name string, f figures) error {
 	return json.NewEncoder(os.Stdout).Encode(f)
 }
 
-// times says what matters of some durations: nearest-rank quantiles, in ms.
+// times returns the count and the nearest-rank quantiles of d, in milliseconds.
 func times(d []time.Duration) figures {
 	if len(d) == 0 {
 		return figures{"n": 0}
@@ -127,9 +127,9 @@ func times(d []time.Duration) figures {
 
 func milliseconds(d time.Duration) float64 { return float64(d.Round(time.Microsecond)) / 1e6 }
 
-// first begins a try every so often, whatever became of the others, and returns
-// when the first succeeded, and how many had failed by then.
-func first(ctx context.Context, limit, every time.Duration, try func(context.Context) error) (at time.Time, failed int, err error) {
+// firstSuccess starts an attempt at each interval, without waiting for earlier ones. It
+// returns the time of the first success and the number of failures before it.
+func firstSuccess(ctx context.Context, limit, every time.Duration, try func(context.Context) error) (at time.Time, failed int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	var tries sync.WaitGroup
 	defer tries.Wait()
@@ -164,8 +164,8 @@ func first(ctx context.Context, limit, every time.Duration, try func(context.Con
 	}
 }
 
-// database measures a group of one PostgreSQL writer beside other managers of
-// such; people read stderr, machines stdout.
+// database compares PostgreSQL failover under Forestall and Patroni. It writes tables to
+// standard error and JSON to standard output.
 func database(ctx context.Context, b *bench, args []string) error {
 	cfg := db.DefaultConfig()
 	contenders := b.String("contenders", strings.Join(cfg.Contenders, ","), "comma-separated contenders to measure")
@@ -185,7 +185,7 @@ func database(ctx context.Context, b *bench, args []string) error {
 	for _, f := range strings.Split(*faults, ",") {
 		cfg.Faults = append(cfg.Faults, db.Fault(f))
 	}
-	b.profile = "" // each contender has its own
+	b.profile = "" // each contender has its own profile
 	cfg.Line = func(line map[string]any) error { return b.print("db", line) }
 	return db.Run(ctx, cfg)
 }
@@ -198,7 +198,7 @@ func joined(faults []db.Fault) string {
 	return strings.Join(out, ",")
 }
 
-// check judges histories anew; one that breaks a rule is an error.
+// check verifies saved histories, and returns an error if any violates a consistency rule.
 func check(_ context.Context, b *bench, args []string) error {
 	if err := b.Parse(args); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// The releases of the demonstration: the second answers later.
+// The releases in the demo. The second responds 20 ms slower.
 const (
 	good = "1.0"
 	bad  = "1.1"
@@ -31,24 +31,24 @@ func releases(c *cluster.Cluster) error {
 		if err := os.MkdirAll(release(c, version), 0o755); err != nil {
 			return err
 		}
-		if err := os.WriteFile(filepath.Join(release(c, version), "shop"), []byte(script), 0o755); err != nil { //nolint:gosec // a program
+		if err := os.WriteFile(filepath.Join(release(c, version), "shop"), []byte(script), 0o755); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// rolled is a rollout, and what callers saw of it.
-type rolled struct {
-	*crowd
-	shares []point // of the old copy's work that the new one got, in percent
+// rolloutRun holds a rollout and its clients' results.
+type rolloutRun struct {
+	*trafficGroup
+	shares []point // percentage of the old instance's traffic that the new one received
 	lasts  time.Duration
 	end    *forestallpb.Operation
 }
 
-// rollOut brings the slower release to g, as a user would, and watches until it ended.
-func rollOut(ctx context.Context, c *cluster.Cluster, g *crowd, rate int) (*rolled, error) {
-	r := &rolled{crowd: &crowd{id: g.id, address: g.address}}
+// rollOut rolls the slower release out to g with the CLI, and records it until it ends.
+func rollOut(ctx context.Context, c *cluster.Cluster, g *trafficGroup, rate int) (*rolloutRun, error) {
+	r := &rolloutRun{trafficGroup: &trafficGroup{id: g.id, address: g.address}}
 	fmt.Fprintf(os.Stderr, "forestall rollout start %s --artifact %s --steps 5,25,50,100\n", g.id, release(c, bad))
 	if out, err := c.Command("forestall", "rollout", "start", g.id, "--artifact", release(c, bad), "--steps", "5,25,50,100", "--soak", "15s", "--yes", "--detach").CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("start a rollout: %w: %s", err, out)
@@ -58,7 +58,7 @@ func rollOut(ctx context.Context, c *cluster.Cluster, g *crowd, rate int) (*roll
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		r.call(calls, began, rate)
+		r.sendRequests(calls, began, rate)
 	}()
 	err := local.Until(ctx, 5*time.Minute, "the end of the rollout", func(ctx context.Context) (bool, error) {
 		now, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: g.id})
@@ -81,8 +81,8 @@ func rollOut(ctx context.Context, c *cluster.Cluster, g *crowd, rate int) (*roll
 	return r, err
 }
 
-// share is which part of the old copy's work the new one has, in percent.
-func (r *rolled) share(g *forestallpb.Group) float64 {
+// share returns the percentage of the old instance's traffic that the new one receives.
+func (r *rolloutRun) share(g *forestallpb.Group) float64 {
 	weights := map[string]float64{}
 	for _, e := range g.GetRoute().GetEndpoints() {
 		if !e.GetDraining() {
@@ -96,17 +96,17 @@ func (r *rolled) share(g *forestallpb.Group) float64 {
 	return 100 * b / (a + b)
 }
 
-func (r *rolled) picture() []byte {
+func (r *rolloutRun) svg() []byte {
 	b := sheet(2)
 	c := frame(b, 0, r.lasts, "The new release's share of one instance's traffic, and its verdicts", 100, "%")
-	c.line(adaptiveInk, "", r.shares)
+	c.line(adaptiveColor, "", r.shares)
 	line, before := 0, ""
 	for _, s := range r.end.GetSteps() {
 		if s.GetMessage() == before {
 			continue
 		}
 		before = s.GetMessage()
-		for i, part := range broken(fmt.Sprintf("%.0f s, %s: %s", s.GetEnded().AsTime().Sub(r.end.GetCreatedAt().AsTime()).Seconds(), s.GetName(), before), 125) {
+		for i, part := range wrapText(fmt.Sprintf("%.0f s, %s: %s", s.GetEnded().AsTime().Sub(r.end.GetCreatedAt().AsTime()).Seconds(), s.GetName(), before), 125) {
 			line++
 			c.text(float64(left+10+20*min(i, 1)), c.top+14*line, "#222", "%s", html.EscapeString(part))
 		}
@@ -117,12 +117,13 @@ func (r *rolled) picture() []byte {
 		p95, _ := r.between(at, at+time.Second)
 		waits = append(waits, point{at, milliseconds(p95)})
 	}
-	late.line(adaptiveInk, "", waits)
+	late.line(adaptiveColor, "", waits)
 	return late.end(10 * time.Second)
 }
 
-// broken is text in lines of at most so many bytes, where its words allow it.
-func broken(text string, most int) (lines []string) {
+// wrapText splits text at spaces into lines of at most the given length, unless a word is
+// longer.
+func wrapText(text string, most int) (lines []string) {
 	for _, word := range strings.Fields(text) {
 		if n := len(lines) - 1; n >= 0 && len(lines[n])+1+len(word) <= most {
 			lines[n] += " " + word
@@ -133,8 +134,8 @@ func broken(text string, most int) (lines []string) {
 	return lines
 }
 
-// judge says what was not as promised.
-func (r *rolled) judge() error {
+// check returns an error unless the release was rolled back at its first step.
+func (r *rolloutRun) check() error {
 	fmt.Fprintf(os.Stderr, "release %s: %s after %.0f s: %s\n", bad, r.end.GetState(), r.lasts.Seconds(), r.end.GetError())
 	if r.end.GetState() != "undone" || !strings.Contains(r.end.GetError(), "at 5 %: fail: ") {
 		return errors.New("a release that is 20 ms slower was not rolled back for latency at 5 %")

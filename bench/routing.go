@@ -22,11 +22,11 @@ import (
 
 // Performance targets of the router. Results are in docs/benchmarks.md.
 const (
-	leastOfHAProxy = 0.8                   // of its bytes a second
-	soonest        = 50 * time.Millisecond // p99 until a new route has its effect, by router and xDS
+	minThroughputRatio = 0.8                   // minimum throughput relative to HAProxy
+	maxPropagation     = 50 * time.Millisecond // p99 until the router and xDS apply a new route
 )
 
-// Where things are: all hosts are this one, by addresses of loopback.
+// Listen addresses. All hosts are loopback addresses of this machine.
 const (
 	routerAt  = "127.0.0.1:7601"
 	haproxyAt = "127.0.0.1:7602"
@@ -35,12 +35,13 @@ const (
 	virtualIP = "10.99.0.1"
 )
 
-// hosts of the nodes; node e1 has the router that is measured, and all that follow it.
+// hosts maps each process to its address. Node e1 runs the measured router and the routing
+// integrations.
 var hosts = map[string]string{
 	"s1": "127.0.0.11", "s2": "127.0.0.12", "s3": "127.0.0.13", "e1": "127.0.0.1", "e2": "127.0.0.2", "w1": "127.0.0.3", cluster.Operator: "127.0.0.1",
 }
 
-// host is a cluster.Host on loopback.
+// host is a simulated host on a loopback address.
 type host string
 
 func (h host) Address() string              { return string(h) }
@@ -50,9 +51,9 @@ func (host) Dial(ctx context.Context, network, address string) (net.Conn, error)
 	return (&net.Dialer{}).DialContext(ctx, network, address)
 }
 
-// routing puts the same load on the agent's router and on an HAProxy that follows the
-// same route, one after the other in short turns, and measures how soon each way of
-// following a route does. It fails where a target is missed.
+// routing alternates the same load between the agent's router and an HAProxy with the same
+// route. It then measures how quickly each integration applies a route change. It fails if a
+// target is missed.
 func routing(ctx context.Context, b *bench, args []string) error {
 	turns := b.Int("turns", 5, "number of runs per workload and proxy")
 	lasts := b.Duration("lasts", 2*time.Second, "duration of each run")
@@ -70,7 +71,7 @@ func routing(ctx context.Context, b *bench, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // a temporary directory
+	defer os.RemoveAll(dir)
 	proxy, err := haproxy(dir)
 	if err != nil {
 		return err
@@ -84,11 +85,11 @@ func routing(ctx context.Context, b *bench, args []string) error {
 		Dir: dir, Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"}, More: map[string]string{"e1": follow},
 		On: func(name string) cluster.Host { return host(hosts[name]) },
 	}, func(c *cluster.Cluster) error {
-		ends, err := flow(ctx, c, fmt.Sprintf("{address: %q, nodes: [e1]}", routerAt))
+		ends, err := startFlowGroup(ctx, c, fmt.Sprintf("{address: %q, nodes: [e1]}", routerAt))
 		if err != nil {
 			return err
 		}
-		ways := []*way{{name: "router", address: routerAt, pid: c.Agents["e1"].PID()}, {name: "HAProxy", address: haproxyAt, pid: proxy.PID()}, {name: "direct", address: ends[0].GetAddress()}}
+		ways := []*proxyPath{{name: "router", address: routerAt, pid: c.Agents["e1"].PID()}, {name: "HAProxy", address: haproxyAt, pid: proxy.PID()}, {name: "direct", address: ends[0].GetAddress()}}
 		for range *turns {
 			for _, w := range ways {
 				if err := w.measure(ctx, *lasts); err != nil {
@@ -96,12 +97,12 @@ func routing(ctx context.Context, b *bench, args []string) error {
 				}
 			}
 		}
-		planes, err := planes(ctx, *iface)
+		planes, err := routeConsumers(ctx, *iface)
 		if err != nil {
 			return err
 		}
-		for _, some := range [][]*plane{planes[:2], planes[2:]} { // fewer at once disturb each other less
-			if err := effects(ctx, c, ends, some, *changes); err != nil {
+		for _, some := range [][]*routeConsumer{planes[:2], planes[2:]} { // measure fewer at once, so that they interfere less
+			if err := measurePropagation(ctx, c, ends, some, *changes); err != nil {
 				return err
 			}
 		}
@@ -113,7 +114,7 @@ func routing(ctx context.Context, b *bench, args []string) error {
 	})
 }
 
-// haproxy starts one as Debian has it. With splice-auto it was no faster.
+// haproxy starts Debian's HAProxy. The option splice-auto made it no faster.
 func haproxy(dir string) (*local.Process, error) {
 	file := filepath.Join(dir, "haproxy.cfg")
 	if err := os.WriteFile(file, fmt.Appendf(nil, `global
@@ -140,9 +141,9 @@ listen flow
 	return p, p.Start()
 }
 
-// flow starts the group: two origins in east, and a standby in west. It returns those
-// that serve.
-func flow(ctx context.Context, c *cluster.Cluster, listen string) ([]*forestallpb.Resource, error) {
+// startFlowGroup starts a group with two origins in east and a standby in west, and returns
+// the active resources.
+func startFlowGroup(ctx context.Context, c *cluster.Cluster, listen string) ([]*forestallpb.Resource, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -189,17 +190,17 @@ func standby(g *forestallpb.GetGroupResponse) bool {
 	})
 }
 
-// way is one by which the same load goes; each field has a figure for each turn.
-type way struct {
+// proxyPath is one path to the origins. Each slice has one value per run.
+type proxyPath struct {
 	name, address string
-	pid           int // of the program between; 0: there is none
+	pid           int // of the proxy; 0 for a direct connection
 
-	bytes, conns []float64       // a second
-	perGB, perK  []time.Duration // of a CPU, for 10^9 bytes and for 1000 connections
-	waits        []time.Duration // p99
+	bytes, conns []float64       // per second
+	perGB, perK  []time.Duration // CPU time per 10^9 bytes, and per 1000 connections
+	waits        []time.Duration // p99 latency
 }
 
-func (w *way) measure(ctx context.Context, lasts time.Duration) error {
+func (w *proxyPath) measure(ctx context.Context, lasts time.Duration) error {
 	before := w.cpu()
 	rate, err := bulk(ctx, w.address, 8, lasts)
 	if err != nil {
@@ -211,7 +212,7 @@ func (w *way) measure(ctx context.Context, lasts time.Duration) error {
 		return err
 	}
 	w.conns, w.perK = append(w.conns, rate), append(w.perK, per(w.cpu()-between, rate*lasts.Seconds()/1000))
-	took, err := waits(ctx, w.address, 16, 16*time.Millisecond, lasts) // 1000 a second
+	took, err := latencies(ctx, w.address, 16, 16*time.Millisecond, lasts) // 1000 requests per second
 	if err != nil || len(took) == 0 {
 		return errors.Join(err, ctx.Err())
 	}
@@ -224,8 +225,8 @@ func per(cpu time.Duration, n float64) time.Duration {
 	return time.Duration(float64(cpu) / max(n, 1e-9))
 }
 
-// cpu is how much the program has used so far.
-func (w *way) cpu() time.Duration {
+// cpu returns the CPU time that the proxy has used.
+func (w *proxyPath) cpu() time.Duration {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", w.pid))
 	if err != nil {
 		return 0
@@ -237,13 +238,13 @@ func (w *way) cpu() time.Duration {
 	return time.Duration(user+system) * 10 * time.Millisecond // USER_HZ is 100 everywhere
 }
 
-// median is that of the turns: this machine has other work too.
+// median returns the median of the runs, which limits the effect of background load.
 func median[T float64 | time.Duration](all []T) T {
 	all = slices.Sorted(slices.Values(all))
 	return all[len(all)/2]
 }
 
-func results(ways []*way, planes []*plane, d drained) figures {
+func results(ways []*proxyPath, planes []*routeConsumer, d drainResult) figures {
 	f := figures{"drains": d.moves, "drains_requests": d.requests, "drains_failed": d.failed}
 	for _, w := range ways {
 		f[w.name] = figures{
@@ -257,11 +258,11 @@ func results(ways []*way, planes []*plane, d drained) figures {
 	return f
 }
 
-// report prints the tables, and says which target was missed.
-func report(ways []*way, planes []*plane, d drained) error {
+// report prints the tables and returns an error for each missed target.
+func report(ways []*proxyPath, planes []*routeConsumer, d drainResult) error {
 	var missed []error
 	t := tabwriter.NewWriter(os.Stderr, 0, 0, 2, ' ', 0)
-	defer t.Flush() //nolint:errcheck // a terminal
+	defer t.Flush()
 	fmt.Fprintln(t, "proxy\tGB/s\tCPU ms/GB\tconnections/s\tCPU ms/1000\tadded p99 latency")
 	direct := ways[len(ways)-1]
 	for _, w := range ways {
@@ -270,15 +271,15 @@ func report(ways []*way, planes []*plane, d drained) error {
 	}
 	ratio := median(ways[0].bytes) / median(ways[1].bytes)
 	fmt.Fprintf(t, "router/HAProxy\t%.2f\t\t%.2f\n\n", ratio, median(ways[0].conns)/median(ways[1].conns))
-	if ratio < leastOfHAProxy {
-		missed = append(missed, fmt.Errorf("the router's throughput is %.2f times HAProxy's, expected %g", ratio, leastOfHAProxy))
+	if ratio < minThroughputRatio {
+		missed = append(missed, fmt.Errorf("the router's throughput is %.2f times HAProxy's, expected %g", ratio, minThroughputRatio))
 	}
 	fmt.Fprintln(t, "time from proposing a route to its effect, including the commit\tp50\tp99")
 	for _, p := range planes {
 		f := times(p.took)
 		fmt.Fprintf(t, "%s\t%.1f ms\t%.1f ms\n", p.name, f["p50_ms"], f["p99_ms"])
-		if p.promised && f["p99_ms"].(float64) > milliseconds(soonest) {
-			missed = append(missed, fmt.Errorf("%s applies a route in %.1f ms, expected at most %s", p.name, f["p99_ms"], soonest))
+		if p.hasTarget && f["p99_ms"].(float64) > milliseconds(maxPropagation) {
+			missed = append(missed, fmt.Errorf("%s applies a route in %.1f ms, expected at most %s", p.name, f["p99_ms"], maxPropagation))
 		}
 	}
 	fmt.Fprintf(t, "\n%d moves, each with a drain, under %.0f requests a second: %d of %d failed\n", d.moves, d.rate, d.failed, d.requests)

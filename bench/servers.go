@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// write is the small command that is measured: it changes one number.
+// write is the measured API call. It changes one number.
 func write(ctx context.Context, api forestallpb.ControlPlaneClient, environment string, n int64) error {
 	_, err := api.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{
 		Environment: &forestallpb.Environment{Id: environment, FailureDomain: []string{"bench", environment}, HourlyCost: float64(n)}, RequestId: fmt.Sprintf("%s-%d", environment, n),
@@ -26,8 +26,8 @@ func write(ctx context.Context, api forestallpb.ControlPlaneClient, environment 
 	return err
 }
 
-// leader takes the leader away and tries a write every 20 ms, at any server,
-// until one is acknowledged.
+// leader kills the leader or hangs its disk, and then tries a write on any server every 20 ms
+// until one succeeds.
 func leader(ctx context.Context, b *bench, args []string) error {
 	runs := b.Int("runs", 20, "how often")
 	fault := b.String("fault", "kill", "kill: SIGKILL; hang: its disk")
@@ -38,7 +38,7 @@ func leader(ctx context.Context, b *bench, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // a temporary directory
+	defer os.RemoveAll(dir)
 	cfg := cluster.Config{Dir: dir, DataDirs: map[string]string{}}
 	disks := map[string]string{}
 	switch *fault {
@@ -73,8 +73,8 @@ func leader(ctx context.Context, b *bench, args []string) error {
 	})
 }
 
-// loseLeader kills the leader, or hangs its disk where it has one of its own,
-// and repairs that afterwards.
+// loseLeader hangs the leader's disk if it has its own, and kills the leader otherwise. It
+// undoes the fault before it returns.
 func loseLeader(ctx context.Context, c *cluster.Cluster, disks map[string]string) (took time.Duration, failed int, err error) {
 	id, err := c.Leader(ctx, "")
 	if err != nil {
@@ -86,7 +86,8 @@ func loseLeader(ctx context.Context, c *cluster.Cluster, disks map[string]string
 	}); err != nil {
 		return 0, 0, err
 	}
-	// What was acknowledged is on the others' disks; what they know of it follows.
+	// Acknowledged entries are already on the followers' disks. Give the followers time to learn
+	// that they are committed.
 	if err := sleep(ctx, 2*time.Second); err != nil {
 		return 0, 0, err
 	}
@@ -100,13 +101,13 @@ func loseLeader(ctx context.Context, c *cluster.Cluster, disks map[string]string
 		c.Server(id).Kill()
 		defer func() { err = errors.Join(err, c.Server(id).Start()) }()
 	}
-	at, failed, err := first(ctx, time.Minute, 20*time.Millisecond, func(ctx context.Context) error {
+	at, failed, err := firstSuccess(ctx, time.Minute, 20*time.Millisecond, func(ctx context.Context) error {
 		return write(ctx, c, "east", time.Now().UnixNano()%1e6)
 	})
 	return at.Sub(began), failed, err
 }
 
-// disk makes a small file system of its own at a directory; undo is never nil.
+// disk mounts a small new file system at a directory. undo is never nil.
 func disk(at string) (undo func(), err error) {
 	undo = func() {}
 	if os.Getuid() != 0 {
@@ -135,8 +136,7 @@ func thaw(at string) error {
 	return nil
 }
 
-// commit measures a small write from call to answer, by some numbers of clients
-// that each write again as soon as they are answered.
+// commit measures the latency of a small write with several numbers of closed-loop clients.
 func commit(ctx context.Context, b *bench, args []string) error {
 	seconds := b.Int("seconds", 10, "duration of the measurement for each number of clients")
 	storage := b.String("storage", "bolt", "Raft log store: bolt or wal")
@@ -164,14 +164,14 @@ func commit(ctx context.Context, b *bench, args []string) error {
 			if api, err = c.Dial(c.Addresses[id[1]-'1']); err != nil { // s1, s2, s3
 				return err
 			}
-			defer api.Close() //nolint:errcheck // nothing is left to lose
+			defer api.Close()
 		}
 		measure := func(system string, put writer) error {
 			for _, n := range clients {
-				if _, _, err := storm(ctx, put, n, time.Second); err != nil { // warm-up
+				if _, _, err := writeConcurrently(ctx, put, n, time.Second); err != nil { // warm-up
 					return err
 				}
-				took, failed, err := storm(ctx, put, n, time.Duration(*seconds)*time.Second)
+				took, failed, err := writeConcurrently(ctx, put, n, time.Duration(*seconds)*time.Second)
 				if err != nil {
 					return err
 				}
@@ -196,8 +196,8 @@ func commit(ctx context.Context, b *bench, args []string) error {
 	})
 }
 
-// storm is n clients that write for a while.
-func storm(ctx context.Context, put writer, n int, lasts time.Duration) (took []time.Duration, failed int, err error) {
+// writeConcurrently runs n closed-loop clients for the given duration.
+func writeConcurrently(ctx context.Context, put writer, n int, lasts time.Duration) (took []time.Duration, failed int, err error) {
 	var next atomic.Int64
 	next.Store(time.Now().UnixNano() % 1e9)
 	var mu sync.Mutex // guards took, failed and err

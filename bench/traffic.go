@@ -19,18 +19,18 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// instances of each group of the demonstration.
+// instances is the size of each group in the demo.
 const instances = 5
 
-// gray are the faults that it shows, one after the other, each on another instance:
-// all probes pass, and some callers suffer.
-var gray = []string{"slow", "errors", "flapping"}
+// grayFaults are injected one after another, each into a different instance. They affect some
+// requests while all probes pass.
+var grayFaults = []string{"slow", "errors", "flapping"}
 
-// traffic puts the same gray faults to two groups of five, at the same time: one whose
-// router may avoid who does worse, and one that follows its route. Then the first gets a
-// release that is slower. It fails unless each sick instance lost most of its work and
-// got it back, callers noticed less than half as much as with fixed weights, no operation
-// was started, and the release was taken back at its first step.
+// traffic injects the same gray faults into two groups of five instances, one with adaptive
+// load balancing and one with fixed weights. It then rolls a slower release out to the first.
+// To pass, each unhealthy instance must lose most of its traffic and regain it, without any
+// operation. The client impact must be less than half that with fixed weights, and the release
+// must be rolled back at its first step.
 func traffic(ctx context.Context, b *bench, args []string) error {
 	each := b.Duration("each", 12*time.Second, "duration of each fault, and of the healthy period after it")
 	rate := b.Int("rate", 100, "requests per second, to each group")
@@ -42,41 +42,41 @@ func traffic(ctx context.Context, b *bench, args []string) error {
 		return fmt.Errorf("traffic: -each %s -rate %d: use at least 1s, and 1 to 1000", *each, *rate)
 	}
 	return b.with(ctx, cluster.Config{Agents: map[string]string{"e1": "east", "e2": "east"}}, func(c *cluster.Cluster) error {
-		s := &show{each: *each}
+		s := &trafficDemo{each: *each}
 		if err := releases(c); err != nil {
 			return err
 		}
 		for _, balance := range []string{"adaptive", "fixed"} {
 			fmt.Fprintf(os.Stderr, "starting %d instances of group %s\n", instances, balance)
-			g, err := begin(ctx, c, balance)
+			g, err := startTrafficGroup(ctx, c, balance)
 			if err != nil {
 				return err
 			}
 			s.groups = append(s.groups, g)
 		}
 		for _, g := range s.groups {
-			if err := g.gather(ctx, c); err != nil {
+			if err := g.awaitInstances(ctx, c); err != nil {
 				return err
 			}
 		}
-		if err := s.play(ctx, c, *rate); err != nil {
+		if err := s.run(ctx, c, *rate); err != nil {
 			return err
 		}
 		s.table(os.Stderr)
-		if err := draw(*out, s.picture()); err != nil {
+		if err := draw(*out, s.svg()); err != nil {
 			return err
 		}
-		if err := s.judge(); err != nil {
+		if err := s.check(); err != nil {
 			return err
 		}
 		r, err := rollOut(ctx, c, s.groups[0], *rate)
 		if err != nil {
 			return err
 		}
-		if err := draw(filepath.Join(filepath.Dir(*out), "release.svg"), r.picture()); err != nil {
+		if err := draw(filepath.Join(filepath.Dir(*out), "release.svg"), r.svg()); err != nil {
 			return err
 		}
-		if err := r.judge(); err != nil {
+		if err := r.check(); err != nil {
 			return err
 		}
 		fmt.Fprintln(os.Stderr, "passed: the unhealthy instance lost and regained traffic without an operation, client impact was less than half that with fixed weights, and the slower release stopped at its first step")
@@ -84,37 +84,38 @@ func traffic(ctx context.Context, b *bench, args []string) error {
 	})
 }
 
-// crowd is a group, what callers saw of it, and what its router did.
-type crowd struct {
+// trafficGroup is a group with its clients' results and its router's weights.
+type trafficGroup struct {
 	id, address string
-	members     []*forestallpb.Resource // by id
-	operations  map[string]bool         // those before the first fault
+	members     []*forestallpb.Resource // sorted by ID
+	operations  map[string]bool         // IDs of the operations seen so far
 
-	mu      sync.Mutex // guards what follows
-	answers []answered
-	weights []weighed
-	started []string // operations, since the first fault
+	mu        sync.Mutex // guards the fields below
+	responses []response
+	weights   []weightSample
+	started   []string // operations that started after the first fault
 }
 
-type answered struct {
-	at, took time.Duration // at: since the demonstration began
+type response struct {
+	at, took time.Duration // at is the time since the demo began
 	failed   bool
 }
 
-// weighed is which part of its weight each member got.
-type weighed struct {
+// weightSample holds the percentage of its configured weight that each instance had at one
+// time.
+type weightSample struct {
 	at    time.Duration
 	parts [instances]float64
 	why   [instances]string
 }
 
-// begin starts a group.
-func begin(ctx context.Context, c *cluster.Cluster, balance string) (*crowd, error) {
+// startTrafficGroup starts a group with the given balancing mode.
+func startTrafficGroup(ctx context.Context, c *cluster.Cluster, balance string) (*trafficGroup, error) {
 	ports, err := local.Ports(1)
 	if err != nil {
 		return nil, err
 	}
-	g := &crowd{id: balance, address: ports[0], operations: map[string]bool{}}
+	g := &trafficGroup{id: balance, address: ports[0], operations: map[string]bool{}}
 	_, err = c.Apply(ctx, fmt.Sprintf(`schema: forestall.group/v1
 id: %s
 kind: service
@@ -134,8 +135,8 @@ policy: {autonomy: auto, drill_age: 0s}
 	return g, err
 }
 
-// gather waits until all instances have all of their weight.
-func (g *crowd) gather(ctx context.Context, c *cluster.Cluster) error {
+// awaitInstances waits until all instances serve at their full weight.
+func (g *trafficGroup) awaitInstances(ctx context.Context, c *cluster.Cluster) error {
 	err := local.Until(ctx, 3*time.Minute, "five instances of "+g.id, func(ctx context.Context) (bool, error) {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: g.id})
 		if err != nil {
@@ -158,38 +159,38 @@ func (g *crowd) gather(ctx context.Context, c *cluster.Cluster) error {
 	return err
 }
 
-// show is one run: a time without a fault, then each fault and as long without any, and
-// after the last one twice as long, in which all get their weights back.
-type show struct {
+// trafficDemo is one run. It begins with a healthy period. Each fault is followed by a healthy
+// period of the same length, and the last by one twice as long, in which all weights recover.
+type trafficDemo struct {
 	each   time.Duration
-	groups []*crowd
+	groups []*trafficGroup
 }
 
-// sick is when the fault of gray with that index lasts.
-func (s *show) sick(i int) (from, until time.Duration) {
+// faultPeriod returns the start and end of the ith gray fault.
+func (s *trafficDemo) faultPeriod(i int) (from, until time.Duration) {
 	return time.Duration(2*i+1) * s.each, time.Duration(2*i+2) * s.each
 }
 
-func (s *show) lasts() time.Duration { return time.Duration(2*len(gray)+2) * s.each }
+func (s *trafficDemo) lasts() time.Duration { return time.Duration(2*len(grayFaults)+2) * s.each }
 
-func (s *show) play(ctx context.Context, c *cluster.Cluster, rate int) error {
+func (s *trafficDemo) run(ctx context.Context, c *cluster.Cluster, rate int) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, s.lasts())
 	var all sync.WaitGroup
 	defer all.Wait()
 	defer cancel()
 	for _, g := range s.groups {
-		all.Go(func() { g.call(ctx, began, rate) })
+		all.Go(func() { g.sendRequests(ctx, began, rate) })
 		all.Go(func() { g.watch(ctx, c, began) })
 	}
-	for i, fault := range gray {
-		from, _ := s.sick(i)
+	for i, fault := range grayFaults {
+		from, _ := s.faultPeriod(i)
 		if err := sleep(ctx, time.Until(began.Add(from))); err != nil {
 			return err
 		}
 		for _, g := range s.groups {
 			fmt.Fprintf(os.Stderr, "%s: %s\n", g.members[i+1].GetId(), fault)
-			if err := harm(ctx, g.members[i+1].GetAddress(), fault, s.each); err != nil {
+			if err := injectFault(ctx, g.members[i+1].GetAddress(), fault, s.each); err != nil {
 				return err
 			}
 		}
@@ -201,16 +202,16 @@ func (s *show) play(ctx context.Context, c *cluster.Cluster, rate int) error {
 	return nil
 }
 
-// harm has an instance of the shop begin a fault that ends by itself.
-func harm(ctx context.Context, address, fault string, lasts time.Duration) error {
+// injectFault starts a fault on a shop instance that ends after lasts.
+func injectFault(ctx context.Context, address, fault string, lasts time.Duration) error {
 	return request(ctx, http.MethodPost, fmt.Sprintf("http://%s/fault?kind=%s&seconds=%g", address, url.QueryEscape(fault), lasts.Seconds()))
 }
 
-// patience is how long a caller waits for an answer.
-const patience = 500 * time.Millisecond
+// requestTimeout is how long a client waits for a response.
+const requestTimeout = 500 * time.Millisecond
 
-// call sends requests on time, whatever became of others.
-func (g *crowd) call(ctx context.Context, began time.Time, rate int) {
+// sendRequests sends requests at a fixed rate, without waiting for responses.
+func (g *trafficGroup) sendRequests(ctx context.Context, began time.Time, rate int) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	tick := time.NewTicker(time.Second / time.Duration(rate))
@@ -221,24 +222,24 @@ func (g *crowd) call(ctx context.Context, began time.Time, rate int) {
 			return
 		case at := <-tick.C:
 			calls.Go(func() {
-				err := g.ask(context.WithoutCancel(ctx))
+				err := g.request(context.WithoutCancel(ctx))
 				took := time.Since(at)
 				g.mu.Lock()
 				defer g.mu.Unlock()
-				g.answers = append(g.answers, answered{at.Sub(began), took, err != nil})
+				g.responses = append(g.responses, response{at.Sub(began), took, err != nil})
 			})
 		}
 	}
 }
 
-func (g *crowd) ask(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (g *trafficGroup) request(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return get(ctx, g.address)
 }
 
-// watch asks the servers, as any user may, which weights are not given.
-func (g *crowd) watch(ctx context.Context, c *cluster.Cluster, began time.Time) {
+// watch polls the API for the weights that adaptive balancing has reduced.
+func (g *trafficGroup) watch(ctx context.Context, c *cluster.Cluster, began time.Time) {
 	for ctx.Err() == nil {
 		if r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: g.id}); err == nil {
 			g.note(r, time.Since(began))
@@ -249,8 +250,8 @@ func (g *crowd) watch(ctx context.Context, c *cluster.Cluster, began time.Time) 
 	}
 }
 
-func (g *crowd) note(r *forestallpb.GetGroupResponse, at time.Duration) {
-	w := weighed{at: at}
+func (g *trafficGroup) note(r *forestallpb.GetGroupResponse, at time.Duration) {
+	w := weightSample{at: at}
 	for i, m := range g.members {
 		w.parts[i] = 100
 		for _, l := range r.GetGroup().GetLostWeights() {
@@ -270,14 +271,15 @@ func (g *crowd) note(r *forestallpb.GetGroupResponse, at time.Duration) {
 	}
 }
 
-// slow is how long an answer takes that its caller notices: usual are 20 to 60 ms.
+// slow is the latency above which a request counts as affected. Normal latency is 20 to 60 ms.
 const slow = 120 * time.Millisecond
 
-// between is what callers saw then: p95, and the percentage that failed or were slow.
-func (g *crowd) between(from, until time.Duration) (p95 time.Duration, spoilt float64) {
+// between returns the p95 latency in a period, and the percentage of requests that failed or
+// were slow.
+func (g *trafficGroup) between(from, until time.Duration) (p95 time.Duration, affected float64) {
 	var took []time.Duration
 	bad := 0
-	for _, a := range g.answers {
+	for _, a := range g.responses {
 		if a.at >= from && a.at < until {
 			took = append(took, a.took)
 			if a.failed || a.took > slow {
@@ -292,8 +294,9 @@ func (g *crowd) between(from, until time.Duration) (p95 time.Duration, spoilt fl
 	return took[(len(took)*95+99)/100-1], 100 * float64(bad) / float64(len(took))
 }
 
-// least is the smallest part of its weight that member i got then, and why.
-func (g *crowd) least(i int, from, until time.Duration) (part float64, why string) {
+// lowestWeight returns the lowest weight of instance i in a period, in percent, and the reason
+// for it.
+func (g *trafficGroup) lowestWeight(i int, from, until time.Duration) (part float64, why string) {
 	part = 100
 	for _, w := range g.weights {
 		if w.at >= from && w.at < until && w.parts[i] < part {
@@ -303,9 +306,9 @@ func (g *crowd) least(i int, from, until time.Duration) (part float64, why strin
 	return part, why
 }
 
-func (s *show) table(to *os.File) {
+func (s *trafficDemo) table(to *os.File) {
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-	defer w.Flush() //nolint:errcheck // a terminal
+	defer w.Flush()
 	fmt.Fprintf(w, "requests failed or over %s, by fault of one in five\tadaptive weights\tfixed weights\tweight kept\treason\n", slow)
 	row := func(name string, from, until time.Duration, kept, why string) {
 		_, adaptive := s.groups[0].between(from, until)
@@ -313,19 +316,19 @@ func (s *show) table(to *os.File) {
 		fmt.Fprintf(w, "%s\t%.1f %%\t%.1f %%\t%s\t%s\n", name, adaptive, fixed, kept, why)
 	}
 	row("well", 0, s.each, "", "")
-	for i, fault := range gray {
-		from, until := s.sick(i)
-		part, why := s.groups[0].least(i+1, from, until)
+	for i, fault := range grayFaults {
+		from, until := s.faultPeriod(i)
+		part, why := s.groups[0].lowestWeight(i+1, from, until)
 		row(fault, from, until, fmt.Sprintf("%.0f %%", part), why)
 	}
 }
 
-// judge says what was not as promised.
-func (s *show) judge() error {
+// check returns an error for each pass condition that was not met.
+func (s *trafficDemo) check() error {
 	var wrong []error
-	for i, fault := range gray {
-		from, until := s.sick(i)
-		if part, _ := s.groups[0].least(i+1, from, until); part > 50 {
+	for i, fault := range grayFaults {
+		from, until := s.faultPeriod(i)
+		if part, _ := s.groups[0].lowestWeight(i+1, from, until); part > 50 {
 			wrong = append(wrong, fmt.Errorf("%s: the instance kept %.0f %% of its weight", fault, part))
 		}
 		_, adaptive := s.groups[0].between(from, until)

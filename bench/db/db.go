@@ -20,8 +20,7 @@ import (
 // Fault names a failure or an operation that the benchmark applies to the primary.
 type Fault string
 
-// The faults. "Processes of the server" are PostgreSQL's own: the postmaster and
-// its children.
+// The faults. The server processes are the postmaster and its children.
 const (
 	Kill           Fault = "kill"            // SIGKILL of the postmaster
 	Stop           Fault = "stop"            // SIGSTOP of all server processes, then SIGCONT after the failover
@@ -94,7 +93,7 @@ func DefaultConfig() Config {
 	}
 }
 
-// contenders are those that can be asked for, by name.
+// contenders returns the constructor of each contender, by name.
 func contenders(cfg Config) map[string]func() Contender {
 	all := map[string]func() Contender{}
 	for _, s := range patroniSettings {
@@ -142,17 +141,17 @@ func Run(ctx context.Context, cfg Config) error {
 		}
 	}
 	machine := Machine(cfg.Dir)
-	cfg.say("machine: %s", inOrder(machine))
+	cfg.logf("machine: %s", formatMap(machine))
 	all := contenders(cfg)
 	results := make([]*result, 0, len(cfg.Contenders))
 	for _, name := range cfg.Contenders {
 		results = append(results, &result{name: name, ended: map[Fault]error{}})
 	}
-	for n := range cfg.Rounds { // in turn, so that what else the machine does meets all alike
+	for n := range cfg.Rounds { // interleave the contenders, so that background load affects all of them equally
 		for _, r := range results {
 			for left := cfg.Faults; len(left) > 0 && r.down == nil; {
 				var err error
-				if left, err = life(ctx, cfg, all[r.name](), n+1, left, r); err != nil {
+				if left, err = runContender(ctx, cfg, all[r.name](), n+1, left, r); err != nil {
 					return errors.Join(err, report(cfg, results, machine))
 				}
 			}
@@ -161,29 +160,29 @@ func Run(ctx context.Context, cfg Config) error {
 	return report(cfg, results, machine)
 }
 
-// life starts a contender and strikes it with faults until one leaves it broken;
-// it returns those that are left. An error is one of the bench.
-func life(ctx context.Context, cfg Config, c Contender, n int, faults []Fault, r *result) (left []Fault, err error) {
+// runContender starts a contender and injects faults until it fails to recover from one. It
+// returns the remaining faults. An error means that the benchmark itself failed.
+func runContender(ctx context.Context, cfg Config, c Contender, n int, faults []Fault, r *result) (left []Fault, err error) {
 	dir, err := os.MkdirTemp(cfg.Dir, "forestall-bench-")
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // a temporary directory
+	defer os.RemoveAll(dir)
 	defer c.End()
 	r.about = c.About()
-	cfg.say("%s: starting: %s", r.name, inOrder(r.about))
+	cfg.logf("%s: starting: %s", r.name, formatMap(r.about))
 	if r.down = c.Start(ctx, dir); r.down != nil {
-		cfg.say("%s: round %d: did not start: %v", r.name, n, r.down)
+		cfg.logf("%s: round %d: did not start: %v", r.name, n, r.down)
 		return nil, ctx.Err()
 	}
 	for i, f := range faults {
-		one, err := once(ctx, cfg, c, f, fmt.Sprintf("%s-%s-%d", r.name, f, n))
+		one, err := runTrial(ctx, cfg, c, f, fmt.Sprintf("%s-%s-%d", r.name, f, n))
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 		if err != nil {
 			r.ended[f] = err
-			cfg.say("%s: round %d: %s: %v", r.name, n, f, err)
+			cfg.logf("%s: round %d: %s: %v", r.name, n, f, err)
 			return faults[i+1:], nil
 		}
 		one.Bound = c.Bound(f)
@@ -192,7 +191,7 @@ func life(ctx context.Context, cfg Config, c Contender, n int, faults []Fault, r
 		if err != nil {
 			return nil, err
 		}
-		cfg.say("%s", line)
+		cfg.logf("%s", line)
 		if one.Unhealed != "" {
 			return faults[i+1:], nil
 		}
@@ -200,12 +199,12 @@ func life(ctx context.Context, cfg Config, c Contender, n int, faults []Fault, r
 	return nil, nil
 }
 
-// say tells a person how far the bench is.
-func (c Config) say(format string, args ...any) {
-	fmt.Fprintf(c.Log, format+"\n", args...) //nolint:errcheck // a progress line
+// logf prints a progress line.
+func (c Config) logf(format string, args ...any) {
+	fmt.Fprintf(c.Log, format+"\n", args...)
 }
 
-// historyFile is where a run's history goes; io.Discard when they are not kept.
+// historyFile creates the file for a run's history. Without Config.Out, writes are discarded.
 func historyFile(cfg Config, run string) (io.WriteCloser, error) {
 	if cfg.Out == "" {
 		return nopCloser{io.Discard}, nil

@@ -28,9 +28,10 @@ var (
 	west  = history.Writer{Node: "127.0.0.1:2", Term: 2, Life: 1}
 )
 
-// story is a history with a write every 10 ms, each tenth on a connection of
-// its own; by says whom each went to: 'e'ast, east 'a'gain, 'w'est, or '-' nobody.
-func story(by string) history.History {
+// historyOf returns a history with a write every 10 ms, every tenth on a new connection. Each
+// letter of by names the server that acknowledged a write: 'e' for east, 'a' for east after a
+// restart, 'w' for west, or '-' if the write failed.
+func historyOf(by string) history.History {
 	h := history.History{Run: "r", Final: &history.Final{Writer: west}}
 	for i, c := range by {
 		w := history.Write{ID: history.ID{Client: 1, Seq: int64(i)}, Fresh: i%10 == 9, Invoked: time.Duration(i) * 10 * ms, Outcome: history.OK}
@@ -53,7 +54,7 @@ func story(by string) history.History {
 	return h
 }
 
-func TestATrialSaysWhatCallersFelt(t *testing.T) {
+func TestTrialReportsOutcomeAndPauses(t *testing.T) {
 	of := func(ms float64) *float64 { return &ms }
 	for _, c := range []struct {
 		name         string
@@ -77,7 +78,7 @@ func TestATrialSaysWhatCallersFelt(t *testing.T) {
 			want: trial{Outcome: "unmoved"},
 		},
 		{
-			name: "not hurt", by: strings.Repeat("e", 60), struck: 195 * ms, end: 595 * ms,
+			name: "unaffected", by: strings.Repeat("e", 60), struck: 195 * ms, end: 595 * ms,
 			want: trial{Outcome: "unmoved", Pause: of(10), FreshPause: of(100)},
 		},
 		{
@@ -85,19 +86,19 @@ func TestATrialSaysWhatCallersFelt(t *testing.T) {
 			want: trial{Outcome: "moved", FirstGood: of(206), Pause: of(200), FreshFirstGood: of(296), FreshPause: of(300), LostBefore: 1, LostAfter: 1, LastLost: of(6)},
 		},
 		{
-			name: "the resumed writer hurts once more", by: strings.Repeat("e", 20) + strings.Repeat("-", 5) + strings.Repeat("w", 15) + strings.Repeat("-", 10) + strings.Repeat("w", 10),
+			name: "the resumed primary causes a second pause", by: strings.Repeat("e", 20) + strings.Repeat("-", 5) + strings.Repeat("w", 15) + strings.Repeat("-", 10) + strings.Repeat("w", 10),
 			struck: 195 * ms, end: 395 * ms, resumed: true,
 			want: trial{Outcome: "moved", FirstGood: of(56), Pause: of(60), FreshFirstGood: of(96), FreshPause: of(100), AfterResume: of(106)},
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			h := story(c.by)
+			h := historyOf(c.by)
 			h.Final.IDs = slices.DeleteFunc(h.Final.IDs, func(id history.ID) bool { return slices.Contains(c.lose, id.Seq) })
 			if c.want.Outcome == "restarted" || c.want.Outcome == "unmoved" {
 				h.Final.Writer = east
 			}
 			var got trial
-			got.judge(h, c.struck, c.end, c.resumed, east)
+			got.evaluate(h, c.struck, c.end, c.resumed, east)
 			got.Report = history.Report{}
 			if diff := cmp.Diff(c.want, got); diff != "" {
 				t.Error(diff)
@@ -106,7 +107,7 @@ func TestATrialSaysWhatCallersFelt(t *testing.T) {
 	}
 }
 
-func TestWritesAreSteadyWhenAllOfLateWentWell(t *testing.T) {
+func TestSteadyRequiresRecentSuccessfulWrites(t *testing.T) {
 	long := int(2*quiet/(10*ms)) + 1
 	for _, c := range []struct {
 		name string
@@ -114,41 +115,41 @@ func TestWritesAreSteadyWhenAllOfLateWentWell(t *testing.T) {
 		want bool
 	}{
 		{"all went well", strings.Repeat("e", long), true},
-		{"it is too early to say", strings.Repeat("e", long/4), false},
+		{"the history is too short", strings.Repeat("e", long/4), false},
 		{"one failed just now", strings.Repeat("e", long-1) + "-", false},
 		{"the failure is long past", "-" + strings.Repeat("e", long), true},
 		{"nothing was tried", "", false},
 	} {
-		h := story(c.by)
+		h := historyOf(c.by)
 		if got := steady(h, time.Duration(len(c.by))*10*ms); got != c.want {
 			t.Errorf("%s: %t", c.name, got)
 		}
 	}
-	h := story(strings.Repeat("e", long))
+	h := historyOf(strings.Repeat("e", long))
 	h.Writes = slices.DeleteFunc(h.Writes, history.Fresh)
 	if steady(h, time.Duration(long)*10*ms) {
-		t.Error("steady though no new caller was heard of")
+		t.Error("steady without any write on a new connection")
 	}
 }
 
-func TestAFaultIsNoticedByFailuresOrByAnotherWriter(t *testing.T) {
+func TestAffectedDetectsFailedWritesAndNewPrimary(t *testing.T) {
 	for by, want := range map[string]bool{"eeee": false, "ee-e": true, "eeew": true, "eeea": true, "-eee": false} {
-		if got := affected(story(by), 15*ms, east); got != want {
+		if got := affected(historyOf(by), 15*ms, east); got != want {
 			t.Errorf("%s: %t", by, got)
 		}
 	}
 }
 
-func TestAMoveWithoutAnyFailureIsWatchedUntilAllWhoWaitedAreServed(t *testing.T) {
+func TestSettlingWaitsForQuietPeriodAfterMove(t *testing.T) {
 	var s settling
 	for _, c := range []struct {
 		affected, steady bool
 		now              time.Duration
 		want             bool
 	}{
-		{false, true, time.Second, false},           // nothing has happened yet
-		{true, true, 2 * time.Second, false},        // another writer answers somebody
-		{true, false, 2*time.Second + quiet, false}, // somebody else fails
+		{false, true, time.Second, false},           // no effect yet
+		{true, true, 2 * time.Second, false},        // another primary has acknowledged a write
+		{true, false, 2*time.Second + quiet, false}, // another client's write fails
 		{true, true, 2*time.Second + quiet - 1, false},
 		{true, true, 2*time.Second + quiet, true},
 	} {
@@ -158,7 +159,7 @@ func TestAMoveWithoutAnyFailureIsWatchedUntilAllWhoWaitedAreServed(t *testing.T)
 	}
 }
 
-func TestARunThatNeverRecoveredIsLongerThanAnyOther(t *testing.T) {
+func TestUnrecoveredRunRanksAsLongest(t *testing.T) {
 	a, b := 10.0, 20.0
 	got := spreadOf([]*float64{&b, nil, &a})
 	if diff := cmp.Diff(spread{"min": &a, "p50": &b, "p99": nil, "max": nil}, got); diff != "" {
@@ -169,7 +170,7 @@ func TestARunThatNeverRecoveredIsLongerThanAnyOther(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeMeasuredIsRefused(t *testing.T) {
+func TestRunRejectsInvalidConfig(t *testing.T) {
 	for name, change := range map[string]func(*Config){
 		"contender": func(c *Config) { c.Contenders = []string{"nobody"} },
 		"fault":     func(c *Config) { c.Faults = []Fault{"earthquake"} },
@@ -188,7 +189,7 @@ func TestWhatCannotBeMeasuredIsRefused(t *testing.T) {
 	}
 }
 
-func TestAContenderThatDoesNotStartIsAResult(t *testing.T) {
+func TestContenderStartFailureIsReportedAsResult(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.Dir, cfg.Bin, cfg.Sync = t.TempDir(), filepath.Join(t.TempDir(), "empty"), false
 	cfg.Contenders, cfg.Faults, cfg.Rounds = []string{"forestall-fast"}, []Fault{Kill}, 3
@@ -206,8 +207,8 @@ func TestAContenderThatDoesNotStartIsAResult(t *testing.T) {
 	}
 }
 
-// family is a process with a child, which never end by themselves.
-func family(t *testing.T) int {
+// processWithChild starts a process with one child. Both run until the test ends.
+func processWithChild(t *testing.T) int {
 	t.Helper()
 	cmd := exec.Command("bash", "-c", "sleep 600 & wait")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -224,7 +225,7 @@ func family(t *testing.T) int {
 	return cmd.Process.Pid
 }
 
-// states are the letters of /proc/PID/stat of a process and its children.
+// states returns the state letters from /proc/PID/stat of a process and its children.
 func states(t *testing.T, pid int) string {
 	t.Helper()
 	all, err := faults.Tree(pid)
@@ -235,7 +236,7 @@ func states(t *testing.T, pid int) string {
 	for _, p := range all {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Pid))
 		if errors.Is(err, os.ErrNotExist) {
-			continue // init was quicker
+			continue // init has already reaped it
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -245,10 +246,10 @@ func states(t *testing.T, pid int) string {
 	return string(out)
 }
 
-func TestFaultsStrikeWhatTheySayAndHeal(t *testing.T) {
+func TestFaultsSignalExpectedProcessesAndHeal(t *testing.T) {
 	for _, c := range []struct {
 		fault           Fault
-		server, manager string // states of each with its child
+		server, manager string // expected states of each process and its child
 		restarted       bool
 	}{
 		{StopPostmaster, "TS", "SS", false},
@@ -258,9 +259,9 @@ func TestFaultsStrikeWhatTheySayAndHeal(t *testing.T) {
 		{Node, "Z", "Z", true},
 	} {
 		t.Run(string(c.fault), func(t *testing.T) {
-			server, manager := family(t), family(t)
+			server, manager := processWithChild(t), processWithChild(t)
 			restarted := false
-			hit, err := strike(c.fault, server, manager, func() error { restarted = true; return nil })
+			hit, err := faultInjector(c.fault, server, manager, func() error { restarted = true; return nil })
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -289,14 +290,14 @@ func TestFaultsStrikeWhatTheySayAndHeal(t *testing.T) {
 			}
 		})
 	}
-	if _, err := strike("earthquake", os.Getpid(), os.Getpid(), nil); err == nil {
-		t.Error("an unknown fault was done")
+	if _, err := faultInjector("earthquake", os.Getpid(), os.Getpid(), nil); err == nil {
+		t.Error("an unknown fault was accepted")
 	}
 }
 
-func TestAPostmasterFileThatNamesAStrangerIsNotBelieved(t *testing.T) {
+func TestStalePostmasterPIDFileIsRejected(t *testing.T) {
 	data := t.TempDir()
-	for name, text := range map[string]string{"garbage": "x\n", "a stranger": fmt.Sprintf("%d\n%s\n", os.Getpid(), data), "nobody": "0\n"} {
+	for name, text := range map[string]string{"garbage": "x\n", "an unrelated process": fmt.Sprintf("%d\n%s\n", os.Getpid(), data), "no process": "0\n"} {
 		if err := os.WriteFile(filepath.Join(data, "postmaster.pid"), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -304,5 +305,5 @@ func TestAPostmasterFileThatNamesAStrangerIsNotBelieved(t *testing.T) {
 			t.Errorf("%s: %d", name, pid)
 		}
 	}
-	killServers(data) // and so nobody is killed
+	killServers(data) // must not kill the test process
 }

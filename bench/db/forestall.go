@@ -22,9 +22,9 @@ import (
 
 const group = "bench"
 
-// ours is Forestall with three servers, the writer in the east, a standby in the
-// west, and the clients' router on a node of its own.
-type ours struct {
+// forestallContender runs three servers, a primary in east, a standby in west, and the
+// clients' router on a separate node.
+type forestallContender struct {
 	bin, profile string
 	grace        time.Duration // on_failure.grace
 	lease        string        // lease_ttl; empty: the default, 4 s
@@ -33,24 +33,24 @@ type ours struct {
 	c            *cluster.Cluster
 }
 
-// newForestall has the defaults of profile lan; with fast, all three that bound a
-// failover are as short as one site allows.
-func newForestall(bin, profile string, sync bool) *ours {
-	o := &ours{bin: bin, profile: profile, grace: 3 * time.Second, sync: sync}
+// newForestall uses the defaults with the profile lan. With the profile fast, the Raft
+// timeouts, the grace period and the lease are as short as a single site allows.
+func newForestall(bin, profile string, sync bool) *forestallContender {
+	o := &forestallContender{bin: bin, profile: profile, grace: 3 * time.Second, sync: sync}
 	if profile == "fast" {
 		o.grace, o.lease = time.Second, "2s"
 	}
 	return o
 }
 
-func (o *ours) Name() string { return "forestall-" + o.profile }
+func (o *forestallContender) Name() string { return "forestall-" + o.profile }
 
 // Period returns the interval at which scores are computed.
-func (o *ours) Period() time.Duration { return time.Second }
+func (o *forestallContender) Period() time.Duration { return time.Second }
 
-func (o *ours) Writer() string { return o.front }
+func (o *forestallContender) Writer() string { return o.front }
 
-func (o *ours) About() map[string]string {
+func (o *forestallContender) About() map[string]string {
 	return map[string]string{
 		"forestall": version(filepath.Join(o.bin, "forestall-server"), "version"), "profile": o.profile,
 		"postgresql": version(filepath.Join(postgresBin, "postgres"), "--version"), "servers": "3", "sync": fmt.Sprint(o.sync),
@@ -58,11 +58,11 @@ func (o *ours) About() map[string]string {
 	}
 }
 
-func (o *ours) Start(ctx context.Context, dir string) error {
+func (o *forestallContender) Start(ctx context.Context, dir string) error {
 	if _, err := os.Stat(filepath.Join(postgresBin, "postgres")); err != nil {
 		return fmt.Errorf("make bench-deps installs it: %w", err)
 	}
-	if err := os.Chmod(dir, 0o711); err != nil { // PostgreSQL's user passes through
+	if err := os.Chmod(dir, 0o711); err != nil { // the user postgres must traverse it
 		return err
 	}
 	o.dir = dir
@@ -70,7 +70,7 @@ func (o *ours) Start(ctx context.Context, dir string) error {
 	if err := os.WriteFile(secret, []byte(rand.Text()+"\n"), 0o600); err != nil {
 		return err
 	}
-	passes := filepath.Join(dir, "callers.pgpass") // the servers ask callers for none
+	passes := filepath.Join(dir, "callers.pgpass") // PostgreSQL trusts these clients, so the password is unused
 	if err := os.WriteFile(passes, []byte("*:*:*:"+history.Role+":unused\n"), 0o600); err != nil {
 		return err
 	}
@@ -83,24 +83,24 @@ func (o *ours) Start(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	// An environment of its own, where no rule puts a server.
+	// The router has its own environment, so that no database is placed on its node.
 	if _, err := o.c.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "clients", FailureDomain: []string{"loopback", "clients"}}}); err != nil {
 		return err
 	}
 	if err := o.c.StartAgent(ctx, "c1", "clients"); err != nil {
 		return err
 	}
-	// A busy machine may need longer than Apply waits; Healthy does.
+	// On a busy machine Apply can time out. Healthy waits longer.
 	if _, err := o.c.Apply(ctx, o.document(secret, passes)); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("create the PostgreSQL group: %w", err)
 	}
 	return o.Healthy(ctx)
 }
 
-// document is the group.
-func (o *ours) document(secret, passes string) string {
+// document returns the group spec.
+func (o *forestallContender) document(secret, passes string) string {
 	waits := "sync: 0"
-	if o.sync { // not strict, as Patroni here
+	if o.sync { // non-strict, like the Patroni contenders
 		waits = "sync: 1\n  sync_policy: degrade_after 1s"
 	}
 	return fmt.Sprintf(`schema: forestall.group/v1
@@ -123,9 +123,9 @@ policy: {autonomy: auto, autonomy_for: {failover: auto}, on_failure: {action: mo
 `, group, secret, history.Role, waits, o.front, passes, o.grace)
 }
 
-// writer is the resource that carries the work, while another is ready to take
-// it over and nothing is under way.
-func (o *ours) writer(ctx context.Context) (active *forestallpb.Resource, err error) {
+// writer returns the active resource. It fails unless a standby is ready and no operation is
+// running.
+func (o *forestallContender) writer(ctx context.Context) (active *forestallpb.Resource, err error) {
 	g, err := o.c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 	if err != nil {
 		return nil, err
@@ -146,7 +146,7 @@ func (o *ours) writer(ctx context.Context) (active *forestallpb.Resource, err er
 	return active, nil
 }
 
-func (o *ours) Healthy(ctx context.Context) error {
+func (o *forestallContender) Healthy(ctx context.Context) error {
 	return local.Until(ctx, 4*time.Minute, "ready standby", func(ctx context.Context) (bool, error) {
 		if _, err := o.writer(ctx); err != nil {
 			return false, err
@@ -155,7 +155,7 @@ func (o *ours) Healthy(ctx context.Context) error {
 	})
 }
 
-func (o *ours) Aim(ctx context.Context, f Fault) (Strike, error) {
+func (o *forestallContender) Aim(ctx context.Context, f Fault) (Strike, error) {
 	r, err := o.writer(ctx)
 	if err != nil {
 		return nil, err
@@ -170,13 +170,13 @@ func (o *ours) Aim(ctx context.Context, f Fault) (Strike, error) {
 	if err != nil {
 		return nil, err
 	}
-	agent := o.c.Agents[r.GetNode()] // the guardian is its child, so it is struck with it
-	return strike(f, pid, agent.PID(), agent.Start)
+	agent := o.c.Agents[r.GetNode()] // the guardian is the agent's child, so the fault affects it too
+	return faultInjector(f, pid, agent.PID(), agent.Start)
 }
 
-// postmasterAt finds the server of a node that listens at an address: the fourth
-// line of postmaster.pid is its port.
-func (o *ours) postmasterAt(node, address string) (int, error) {
+// postmasterAt returns the PID of the node's postmaster that listens on address. The fourth
+// line of postmaster.pid is the port.
+func (o *forestallContender) postmasterAt(node, address string) (int, error) {
 	_, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return 0, err
@@ -184,11 +184,11 @@ func (o *ours) postmasterAt(node, address string) (int, error) {
 	found := 0
 	err = filepath.WalkDir(filepath.Join(o.dir, node), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.Name() != "postmaster.pid" {
-			return nil //nolint:nilerr // files come and go while it runs
+			return nil // ignore files that disappear during the walk
 		}
 		text, err := os.ReadFile(path)
 		if err != nil {
-			return nil //nolint:nilerr // as above
+			return nil
 		}
 		lines := strings.Split(string(text), "\n")
 		if pid, err := postmaster(filepath.Dir(path)); err == nil && len(lines) > 3 && lines[3] == port {
@@ -202,7 +202,7 @@ func (o *ours) postmasterAt(node, address string) (int, error) {
 	return found, err
 }
 
-func (o *ours) Bound(f Fault) string {
+func (o *forestallContender) Bound(f Fault) string {
 	switch f {
 	case Starve:
 		return "no failover is expected"
@@ -217,7 +217,7 @@ func (o *ours) Bound(f Fault) string {
 }
 
 // Trace returns the steps of the latest move.
-func (o *ours) Trace(ctx context.Context) (string, error) {
+func (o *forestallContender) Trace(ctx context.Context) (string, error) {
 	g, err := o.c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 	if err != nil {
 		return "", err
@@ -232,14 +232,14 @@ func (o *ours) Trace(ctx context.Context) (string, error) {
 	if newest == nil {
 		return "no move", nil
 	}
-	said := []string{newest.GetKind() + " " + newest.GetState()}
+	steps := []string{newest.GetKind() + " " + newest.GetState()}
 	for _, s := range newest.GetSteps() {
-		said = append(said, fmt.Sprintf("%s %d ms", s.GetName(), s.GetEnded().AsTime().Sub(s.GetBegan().AsTime()).Milliseconds()))
+		steps = append(steps, fmt.Sprintf("%s %d ms", s.GetName(), s.GetEnded().AsTime().Sub(s.GetBegan().AsTime()).Milliseconds()))
 	}
-	return strings.Join(said, ", "), nil
+	return strings.Join(steps, ", "), nil
 }
 
-func (o *ours) End() {
+func (o *forestallContender) End() {
 	if o.dir == "" {
 		return
 	}

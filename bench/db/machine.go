@@ -40,7 +40,7 @@ func load() string {
 	return strings.TrimSpace(string(data))
 }
 
-// version is the first line that a program says of itself.
+// version returns the first line of a program's version output.
 func version(program string, args ...string) string {
 	out, err := exec.Command(program, args...).Output()
 	if err != nil {
@@ -50,8 +50,8 @@ func version(program string, args ...string) string {
 	return strings.TrimSpace(first)
 }
 
-// inOrder is a map on one line.
-func inOrder[V any](m map[string]V) string {
+// formatMap formats a map on one line, sorted by key.
+func formatMap[V any](m map[string]V) string {
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		out = append(out, fmt.Sprintf("%s=%v", k, m[k]))

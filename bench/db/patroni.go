@@ -19,7 +19,7 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// Debian's paths of what make bench-deps installs.
+// Paths of the Debian programs that `make bench-deps` installs.
 const (
 	postgresBin = "/usr/lib/postgresql/15/bin"
 	patroniBin  = "/usr/bin/patroni"
@@ -27,26 +27,26 @@ const (
 	haproxyBin  = "/usr/sbin/haproxy"
 )
 
-// settings are Patroni's timers and HAProxy's check of them. Seconds.
+// settings holds Patroni's timers, in seconds, and HAProxy's health check settings.
 type settings struct {
 	name                                   string
 	ttl, loopWait, retryTimeout, startWait int
 	check, checkTimeout                    string
-	checkDelay                             string // what the check adds, for Bound
+	checkDelay                             string // delay that the health check adds, for Bound
 }
 
-// patroniSettings: the defaults; the minimum that Patroni's documentation allows
-// (docs/dynamic_configuration.rst: ttl 20, loop_wait 1, retry_timeout 3), with a
-// killed server given up at once; and the lowest that was seen to work at all,
-// which its documentation does not allow (3/1/1 lost its own lock).
+// patroniSettings has three variants. "default" uses Patroni's defaults. "minimum" uses the
+// lowest documented values (docs/dynamic_configuration.rst: ttl 20, loop_wait 1, retry_timeout
+// 3) and fails over at once after a crash. "forced" uses the lowest values that worked, which
+// the documentation does not allow. With 3/1/1, the primary lost its own lock.
 var patroniSettings = []settings{
 	{"default", 30, 10, 10, 300, "inter 3s fall 3 rise 2", "5s", "9 s down, 6 s up"},
 	{"minimum", 20, 1, 3, 0, "inter 200ms fall 1 rise 1", "300ms", "0.2 s"},
 	{"forced", 5, 1, 2, 0, "inter 100ms fall 1 rise 1", "300ms", "0.1 s"},
 }
 
-// patroni is two PostgreSQL servers under Patroni, three etcd servers, because a
-// contender has three servers to agree on who leads as well, and HAProxy.
+// patroni runs two PostgreSQL servers under Patroni, HAProxy, and three etcd servers to match
+// Forestall's three servers.
 type patroni struct {
 	set   settings
 	sync  bool
@@ -86,7 +86,7 @@ func (p *patroni) Start(ctx context.Context, dir string) error {
 			return fmt.Errorf("make bench-deps installs it: %w", err)
 		}
 	}
-	if err := os.Chmod(dir, 0o711); err != nil { // PostgreSQL's user passes through
+	if err := os.Chmod(dir, 0o711); err != nil { // the user postgres must traverse it
 		return err
 	}
 	p.dir = dir
@@ -105,7 +105,7 @@ func (p *patroni) Start(ctx context.Context, dir string) error {
 			return err
 		}
 	}
-	for _, n := range p.nodes { // the second copies the first
+	for _, n := range p.nodes { // one at a time, because the second clones the first
 		if err := n.Start(); err != nil {
 			return err
 		}
@@ -138,13 +138,13 @@ func (p *patroni) startEtcd(ctx context.Context, ports []string) error {
 		p.etcds = append(p.etcds, e)
 	}
 	return local.Until(ctx, 30*time.Second, "etcd leader", func(ctx context.Context) (bool, error) {
-		res, err := ask(ctx, p.http, http.MethodGet, "http://"+ports[0]+"/health", nil, nil)
+		res, err := httpRequest(ctx, p.http, http.MethodGet, "http://"+ports[0]+"/health", nil, nil)
 		return err == nil && res == http.StatusOK, err
 	})
 }
 
-// prepare writes the configuration of a node, with the settings of all of them
-// where they belong in Patroni: what the first puts into etcd.
+// prepare writes a node's Patroni configuration. The cluster-wide settings are in
+// bootstrap.dcs, which the first node stores in etcd.
 func (p *patroni) prepare(n *patroniNode, etcds []string) error {
 	home := filepath.Dir(n.data)
 	if err := os.Mkdir(home, 0o700); err != nil {
@@ -160,7 +160,7 @@ func (p *patroni) prepare(n *patroniNode, etcds []string) error {
 			"dcs": m{
 				"ttl": p.set.ttl, "loop_wait": p.set.loopWait, "retry_timeout": p.set.retryTimeout,
 				"primary_start_timeout": p.set.startWait, "master_start_timeout": p.set.startWait,
-				"maximum_lag_on_failover": 1 << 20, "synchronous_mode": p.sync, // not strict: with two servers that would end every write at the first fault
+				"maximum_lag_on_failover": 1 << 20, "synchronous_mode": p.sync, // not strict: with two servers, strict mode would block all writes after the first fault
 				"postgresql": m{"use_pg_rewind": true, "parameters": m{"max_connections": 200, "shared_buffers": "64MB"}},
 			},
 			"initdb": []any{m{"encoding": "UTF8"}, m{"locale": "C.UTF-8"}, "data-checksums"},
@@ -174,7 +174,7 @@ func (p *patroni) prepare(n *patroniNode, etcds []string) error {
 		},
 		"watchdog": m{"mode": "off"},
 	}
-	text, err := json.Marshal(config) // which is YAML too
+	text, err := json.Marshal(config) // JSON is valid YAML
 	if err != nil {
 		return err
 	}
@@ -219,8 +219,9 @@ listen pg
 	return p.proxy.Start()
 }
 
-// ask makes a request and returns the status.
-func ask(ctx context.Context, client *http.Client, method, url string, body []byte, into any) (int, error) {
+// httpRequest sends a request and returns the status code. It decodes a successful response if
+// into is not nil.
+func httpRequest(ctx context.Context, client *http.Client, method, url string, body []byte, into any) (int, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return 0, err
@@ -229,7 +230,7 @@ func ask(ctx context.Context, client *http.Client, method, url string, body []by
 	if err != nil {
 		return 0, err
 	}
-	defer res.Body.Close() //nolint:errcheck // it was read
+	defer res.Body.Close()
 	text, err := io.ReadAll(res.Body)
 	if err == nil && into != nil && res.StatusCode == http.StatusOK {
 		err = json.Unmarshal(text, into)
@@ -238,11 +239,11 @@ func ask(ctx context.Context, client *http.Client, method, url string, body []by
 }
 
 func (p *patroni) get(ctx context.Context, n *patroniNode, path string, into any) (bool, error) {
-	status, err := ask(ctx, p.http, http.MethodGet, "http://"+n.rest+path, nil, into)
+	status, err := httpRequest(ctx, p.http, http.MethodGet, "http://"+n.rest+path, nil, into)
 	return status == http.StatusOK, err
 }
 
-// primary is the one node that says it is.
+// primary returns the node that reports itself as the primary.
 func (p *patroni) primary(ctx context.Context) (*patroniNode, error) {
 	for _, n := range p.nodes {
 		if ok, err := p.get(ctx, n, "/primary", nil); ok && err == nil {
@@ -281,15 +282,15 @@ func (p *patroni) Healthy(ctx context.Context) error {
 	})
 }
 
-// streams reports whether a standby has replayed all that the server sent.
+// streams reports whether a standby is streaming with less than 64 KiB left to replay.
 func streams(ctx context.Context, address string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	c, err := pgx.Connect(ctx, as("postgres", address))
+	c, err := pgx.Connect(ctx, dsn("postgres", address))
 	if err != nil {
 		return false, err
 	}
-	defer c.Close(ctx) //nolint:errcheck // nothing is outstanding
+	defer c.Close(ctx)
 	var n int
 	err = c.QueryRow(ctx, "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND sent_lsn - replay_lsn < 65536").Scan(&n)
 	return n > 0, errors.Join(err, fmt.Errorf("%d standbys stream", n))
@@ -307,16 +308,16 @@ func (p *patroni) Aim(ctx context.Context, f Fault) (Strike, error) {
 	if err != nil {
 		return nil, err
 	}
-	return strike(f, pid, n.PID(), n.Start)
+	return faultInjector(f, pid, n.PID(), n.Start)
 }
 
-// switchover returns when all is over; what it did is seen in the writes.
+// switchover returns when Patroni has finished. The write history shows its effect.
 func (p *patroni) switchover(ctx context.Context, from *patroniNode) error {
 	body, err := json.Marshal(map[string]string{"leader": from.name})
 	if err != nil {
 		return err
 	}
-	status, err := ask(ctx, &http.Client{Timeout: time.Minute}, http.MethodPost, "http://"+from.rest+"/switchover", body, nil)
+	status, err := httpRequest(ctx, &http.Client{Timeout: time.Minute}, http.MethodPost, "http://"+from.rest+"/switchover", body, nil)
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("switchover: status %d", status)
 	}
@@ -362,5 +363,5 @@ func (p *patroni) End() {
 	}
 }
 
-// tail is the end of a log.
+// tail returns the last 1000 bytes of a log.
 func tail(s string) string { return s[max(0, len(s)-1000):] }

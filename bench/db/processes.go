@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall/test/faults"
 )
 
-// postmaster is the process that holds a PostgreSQL data directory.
+// postmaster returns the PID of the postmaster of a data directory.
 func postmaster(data string) (int, error) {
 	text, err := os.ReadFile(filepath.Join(data, "postmaster.pid"))
 	if err != nil {
@@ -27,16 +27,16 @@ func postmaster(data string) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("%s/postmaster.pid: %q", data, first)
 	}
-	// A file that outlived its process names nobody, or a stranger.
+	// A stale PID file can name a process that has exited or an unrelated one.
 	if at, err := os.Readlink(fmt.Sprintf("/proc/%d/cwd", pid)); err != nil || at != data {
 		return 0, fmt.Errorf("%s: process %d is not its postmaster: %w", data, pid, os.ErrProcessDone)
 	}
 	return pid, nil
 }
 
-// strike is how a fault is done to a server and, where the fault asks for it, to
-// what manages it on its node; again starts that manager anew.
-func strike(f Fault, server, manager int, again func() error) (Strike, error) {
+// faultInjector returns a function that injects f into a server and, for Freeze and Node, into
+// its manager. again restarts the manager.
+func faultInjector(f Fault, server, manager int, again func() error) (Strike, error) {
 	one, err := os.FindProcess(server)
 	if err != nil {
 		return nil, err
@@ -55,13 +55,13 @@ func strike(f Fault, server, manager int, again func() error) (Strike, error) {
 		}, nil
 	case Freeze:
 		return func() (func() error, error) {
-			above, err := faults.Stop(manager) // first: it must not see its server stop
+			above, err := faults.Stop(manager) // first, so that the manager does not see the server stop
 			if err != nil {
 				return resume(above), err
 			}
 			below, err := faults.Stop(server)
 			all := append(above, below...)
-			rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] }) // as a host resumes
+			rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] }) // a resumed host wakes its processes in any order
 			return resume(all), err
 		}, nil
 	case Node:
@@ -80,15 +80,15 @@ func strike(f Fault, server, manager int, again func() error) (Strike, error) {
 	return nil, fmt.Errorf("fault %q does not apply to processes", f)
 }
 
-// starve has two busy loops on each core compete with all there is, and most of all
-// with servers, agents and clients, whose session they share: to the kernel that is
-// one group, and each session of PostgreSQL another (sched(7), autogroup).
+// starve runs two busy loops per core. They compete mostly with the servers, agents and
+// clients, which share their session. The kernel schedules each session as one group, and each
+// PostgreSQL session is separate (see autogroup in sched(7)).
 func starve() (heal func() error, err error) {
 	var loops []*exec.Cmd
 	end := func() (err error) {
 		for _, l := range loops {
 			err = errors.Join(err, l.Process.Kill())
-			l.Wait() //nolint:errcheck // it was killed
+			l.Wait()
 		}
 		return err
 	}
@@ -102,12 +102,12 @@ func starve() (heal func() error, err error) {
 	return end, nil
 }
 
-// killServers kills what runs in data directories below dir. Its processes write
-// over the environment by which they could be known (PostgreSQL's ps_status.c).
+// killServers kills the PostgreSQL servers whose data directories are under dir. local.Sweep
+// cannot find them, because they overwrite their environment (PostgreSQL's ps_status.c).
 func killServers(dir string) {
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.Name() != "postmaster.pid" {
-			return nil //nolint:nilerr // files come and go while it runs
+			return nil // ignore files that disappear during the walk
 		}
 		if pid, err := postmaster(filepath.Dir(path)); err == nil {
 			if all, err := faults.Tree(pid); err == nil {
@@ -118,7 +118,7 @@ func killServers(dir string) {
 	})
 }
 
-// asPostgres is a command line that gives up root, which PostgreSQL refuses.
+// asPostgres wraps a command line to drop root, because PostgreSQL refuses to run as root.
 func asPostgres(args ...string) []string {
 	if os.Getuid() != 0 {
 		return args

@@ -13,35 +13,35 @@ import (
 	"github.com/forestall/forestall/test/history"
 )
 
-// result is what is known of one contender.
+// result holds the results of one contender.
 type result struct {
 	name  string
 	about map[string]string
 	runs  []trial
-	ended map[Fault]error // the newest run that could not be completed, and why
-	down  error           // it did not start
+	ended map[Fault]error // error of the latest incomplete run, by fault
+	down  error           // why the contender did not start
 }
 
-// report prints, for machines, one line for each contender and fault, and for
-// people one table of them all.
+// report emits a machine-readable line for each contender and fault, and prints one table of
+// all of them.
 func report(cfg Config, results []*result, machine map[string]any) error {
 	t := tabwriter.NewWriter(cfg.Table, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "\n%s\nload now: %s\n\n", inOrder(machine), load()) //nolint:errcheck // Flush tells
+	fmt.Fprintf(t, "\n%s\nload now: %s\n\n", formatMap(machine), load())
 	fmt.Fprintln(t, "fault\tcontender\truns\tfirst good s\tpause s p50\tp99\tnew callers s\tafter resume s\tfailed\tlost before+after fault\toutcome\tviolations\tbounded by")
 	for _, f := range cfg.Faults {
 		for _, r := range results {
 			runs := slices.DeleteFunc(slices.Clone(r.runs), func(run trial) bool { return run.Fault != f })
 			line := summary(runs)
-			fmt.Fprintf(t, "%s\t%s\t%d\t", f, r.name, len(runs)) //nolint:errcheck // as above
+			fmt.Fprintf(t, "%s\t%s\t%d\t", f, r.name, len(runs))
 			if len(runs) == 0 {
-				fmt.Fprintf(t, "no run: %v\n", cmp.Or(r.why(f), errNotAsked)) //nolint:errcheck // as above
+				fmt.Fprintf(t, "no run: %v\n", cmp.Or(r.incompleteReason(f), errInterrupted))
 			} else {
-				fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%v\t%v+%v\t%v\t%s\t%s\n", //nolint:errcheck // as above
+				fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%v\t%v+%v\t%v\t%s\t%s\n",
 					seconds(line["first_good_ms"], "p50"), seconds(line["pause_ms"], "p50"), seconds(line["pause_ms"], "p99"), seconds(line["fresh_first_good_ms"], "p50"), seconds(line["pause_after_resume_ms"], "p50"),
-					line["failed"], line["lost_before_fault"], line["lost_after_fault"], inOrder(line["outcomes"].(map[string]int)), broken(runs), runs[0].Bound)
+					line["failed"], line["lost_before_fault"], line["lost_after_fault"], formatMap(line["outcomes"].(map[string]int)), formatViolations(runs), runs[0].Bound)
 			}
 			line["contender"], line["fault"], line["about"], line["rate"], line["timeout_ms"] = r.name, f, r.about, cfg.Rate, milliseconds(cfg.Timeout)
-			if why := r.why(f); why != nil {
+			if why := r.incompleteReason(f); why != nil {
 				line["not_completed"] = why.Error()
 			}
 			if err := cfg.Line(line); err != nil {
@@ -52,21 +52,21 @@ func report(cfg Config, results []*result, machine map[string]any) error {
 	return t.Flush()
 }
 
-// why says what kept a run from being completed; nil if nothing did.
-func (r *result) why(f Fault) error {
+// incompleteReason returns why a run of f did not complete, or nil.
+func (r *result) incompleteReason(f Fault) error {
 	if r.ended[f] == nil && r.down != nil {
 		return fmt.Errorf("did not start: %w", r.down)
 	}
 	return r.ended[f]
 }
 
-// errNotAsked is why there is no run of a contender that did not fail.
-var errNotAsked = errors.New("the bench was interrupted")
+// errInterrupted explains a missing run of a contender that did not fail.
+var errInterrupted = errors.New("the bench was interrupted")
 
-// spread is some figures of several runs, null where that run has none.
+// spread holds quantiles over several runs. A quantile is nil if its run has no value.
 type spread map[string]*float64
 
-// summary puts runs of one contender and fault together.
+// summary aggregates the runs of one contender and fault.
 func summary(runs []trial) map[string]any {
 	failed, before, after, outcomes := 0, 0, 0, map[string]int{}
 	kinds := map[string]int{}
@@ -92,8 +92,8 @@ func summary(runs []trial) map[string]any {
 	}
 }
 
-// spreadOf gives quantiles in which a run that has no figure, because nobody took
-// over, is longer than any that has.
+// spreadOf returns quantiles of values. A nil value, from a run without a failover, ranks
+// above all others.
 func spreadOf(values []*float64) spread {
 	const endless = time.Duration(1<<63 - 1)
 	var d []time.Duration
@@ -115,7 +115,7 @@ func spreadOf(values []*float64) spread {
 	return s
 }
 
-// seconds is one figure for people.
+// seconds formats one quantile of a spread in seconds.
 func seconds(of any, name string) string {
 	v := of.(spread)[name]
 	if v == nil {
@@ -124,8 +124,8 @@ func seconds(of any, name string) string {
 	return fmt.Sprintf("%.3f", *v/1000)
 }
 
-// broken lists which rules some runs broke, and how often.
-func broken(runs []trial) string {
+// formatViolations lists the violated rules with their counts.
+func formatViolations(runs []trial) string {
 	n := map[string]int{}
 	for _, r := range runs {
 		for _, v := range r.Violations {

@@ -12,16 +12,16 @@ import (
 	"github.com/forestall/forestall/test/history"
 )
 
-// How a run is laid out.
+// Durations of a run's phases.
 const (
-	warmUp = 3 * time.Second // of clients, before the fault
-	// quiet is how long writes must go well until the database counts as
-	// recovered, and is struck again by the old writer's return: longer than a
-	// write's time limit, so that none is still under way.
+	warmUp = 3 * time.Second // client load before the fault
+	// quiet is how long writes must succeed before the database counts as recovered and the
+	// former primary is resumed. It exceeds the write timeout, so that no earlier write is still
+	// in flight.
 	quiet = 3500 * time.Millisecond
 )
 
-// trial is what one fault did. Times are in milliseconds.
+// trial is the result of one fault. Times are in milliseconds.
 type trial struct {
 	Contender string `json:"contender"`
 	Fault     Fault  `json:"fault"`
@@ -51,18 +51,18 @@ type trial struct {
 	// Unhealed is the reason why no standby was available afterwards.
 	Unhealed string `json:"unhealed,omitempty"`
 	Bound    string `json:"bounded_by"`
-	Load     string `json:"load_average"` // when the fault struck
+	Load     string `json:"load_average"` // when the fault was injected
 
 	history.Report
 }
 
-// once strikes a healthy contender once.
-func once(ctx context.Context, cfg Config, c Contender, f Fault, name string) (_ trial, err error) {
+// runTrial injects one fault into a healthy contender and measures its effect.
+func runTrial(ctx context.Context, cfg Config, c Contender, f Fault, name string) (_ trial, err error) {
 	run := trial{Contender: c.Name(), Fault: f, Name: name}
 	if err := c.Healthy(ctx); err != nil {
 		return run, fmt.Errorf("before the fault: %w", err)
 	}
-	clients, admin := as(history.Role, c.Writer()), as("postgres", c.Writer())
+	clients, admin := dsn(history.Role, c.Writer()), dsn("postgres", c.Writer())
 	if err := retry(ctx, cfg.Limit, "table", func(ctx context.Context) error { return history.Prepare(ctx, admin, nil) }); err != nil {
 		return run, err
 	}
@@ -113,7 +113,7 @@ func once(ctx context.Context, cfg Config, c Contender, f Fault, name string) (_
 			return calm.over(affected(h, struck, before), steady(h, rec.Now()), rec.Now()), nil
 		})
 		if err != nil && ctx.Err() == nil {
-			return nil // not recovered, or never hurt: the figures say which
+			return nil // not recovered, or never affected; the trial's figures show which
 		}
 		return err
 	}
@@ -135,7 +135,7 @@ func once(ctx context.Context, cfg Config, c Contender, f Fault, name string) (_
 		if err := heal(); err != nil {
 			return run, fmt.Errorf("heal: %w", err)
 		}
-		if err := pause(ctx, 2*quiet); err != nil { // what was resumed acts now, or never
+		if err := pause(ctx, 2*quiet); err != nil { // give the resumed processes time to disturb the clients
 			return run, err
 		}
 		if err := settle(cfg.Limit); err != nil {
@@ -157,23 +157,23 @@ func once(ctx context.Context, cfg Config, c Contender, f Fault, name string) (_
 	if err != nil {
 		return run, err
 	}
-	run.judge(h, struck, end, heal != nil, before)
+	run.evaluate(h, struck, end, heal != nil, before)
 	return run, nil
 }
 
-// judge fills in what the history says.
-func (r *trial) judge(h history.History, struck, end time.Duration, resumed bool, before history.Writer) {
+// evaluate computes the trial's figures from the history.
+func (r *trial) evaluate(h history.History, struck, end time.Duration, resumed bool, before history.Writer) {
 	r.Report = history.Check(h)
 	for _, w := range r.Lost {
 		if w.Ended < struck {
 			r.LostBefore++
 		} else {
 			r.LostAfter++
-			last := milliseconds(w.Ended - struck) // they are in the order of the acknowledgements
+			last := milliseconds(w.Ended - struck) // Lost is in acknowledgement order
 			r.LastLost = &last
 		}
 	}
-	during := h // what the return of the old writer did is not the fault's
+	during := h // exclude the effects of resuming the former primary
 	during.Writes = slices.DeleteFunc(slices.Clone(h.Writes), func(w history.Write) bool { return w.Ended > end })
 	r.FirstGood, r.Pause = gap(during, struck, end, history.Every)
 	r.FreshFirstGood, r.FreshPause = gap(during, struck, end, history.Fresh)
@@ -203,13 +203,13 @@ func gap(h history.History, from, to time.Duration, of func(history.Write) bool)
 
 func milliseconds(d time.Duration) float64 { return float64(d.Round(10*time.Microsecond)) / 1e6 }
 
-// as is the connection string of a role.
-func as(role, address string) string {
+// dsn returns the connection string for a role.
+func dsn(role, address string) string {
 	return "postgres://" + role + "@" + address + "/postgres?sslmode=disable"
 }
 
-// steady reports whether all writes that ended lately went well, on old
-// connections and on new ones.
+// steady reports whether all writes in the last quiet period succeeded, on both pooled and new
+// connections.
 func steady(h history.History, now time.Duration) bool {
 	if len(h.Writes) == 0 || h.Writes[0].Ended > now-quiet {
 		return false
@@ -225,12 +225,11 @@ func steady(h history.History, now time.Duration) bool {
 	return old && fresh
 }
 
-// settling waits until all has gone well for long enough since callers first
-// noticed something: that may be another writer, and no failure at all, while some
-// of them still wait for it.
+// settling waits for a quiet period after clients first noticed the fault. The first sign may
+// be a new primary instead of a failed write, while other clients are still waiting.
 type settling struct {
 	noticed bool
-	at      time.Duration // when it was first seen that they had
+	at      time.Duration // when the effect was first noticed
 }
 
 func (s *settling) over(affected, steady bool, now time.Duration) bool {
@@ -240,7 +239,7 @@ func (s *settling) over(affected, steady bool, now time.Duration) bool {
 	return s.noticed && steady && now-s.at >= quiet
 }
 
-// affected reports whether callers could notice something since the fault.
+// affected reports whether a write has failed or reached another primary since the fault.
 func affected(h history.History, struck time.Duration, before history.Writer) bool {
 	for i := len(h.Writes) - 1; i >= 0 && h.Writes[i].Ended >= struck; i-- {
 		if w := h.Writes[i]; w.Outcome != history.OK || w.Writer != before {
@@ -250,7 +249,7 @@ func affected(h history.History, struck time.Duration, before history.Writer) bo
 	return false
 }
 
-// newestWriter is who acknowledged last.
+// newestWriter returns the server that acknowledged the latest write.
 func newestWriter(h history.History) history.Writer {
 	for i := len(h.Writes) - 1; i >= 0; i-- {
 		if h.Writes[i].Outcome == history.OK {
@@ -260,7 +259,7 @@ func newestWriter(h history.History) history.Writer {
 	return history.Writer{}
 }
 
-// retry asks until it succeeds.
+// retry calls f until it succeeds or limit passes.
 func retry(ctx context.Context, limit time.Duration, what string, f func(context.Context) error) error {
 	return local.Until(ctx, limit, what, func(ctx context.Context) (bool, error) {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)

@@ -22,32 +22,32 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// plane is one way by which clients follow a route.
-type plane struct {
-	name     string
-	promised bool                                  // its p99 has a target
-	leads    func(context.Context) (string, error) // to which host it leads now
-	took     []time.Duration                       // from each proposal of a route until it led there
+// routeConsumer is one mechanism that applies a route, such as the router or DNS.
+type routeConsumer struct {
+	name      string
+	hasTarget bool                                  // its p99 has a performance target
+	target    func(context.Context) (string, error) // returns the host that it currently routes to
+	took      []time.Duration                       // time from each route proposal until it took effect
 }
 
-func planes(ctx context.Context, iface string) ([]*plane, error) {
-	told, err := xds(ctx)
+func routeConsumers(ctx context.Context, iface string) ([]*routeConsumer, error) {
+	fromXDS, err := xds(ctx)
 	if err != nil {
 		return nil, err
 	}
-	all := []*plane{
-		{name: "router", promised: true, leads: func(context.Context) (string, error) { return once(routerAt) }},
-		{name: "xDS", promised: true, leads: told},
-		{name: "HAProxy", leads: func(context.Context) (string, error) { return once(haproxyAt) }},
-		{name: "DNS", leads: lookUp},
+	all := []*routeConsumer{
+		{name: "router", hasTarget: true, target: func(context.Context) (string, error) { return requestOnce(routerAt) }},
+		{name: "xDS", hasTarget: true, target: fromXDS},
+		{name: "HAProxy", target: func(context.Context) (string, error) { return requestOnce(haproxyAt) }},
+		{name: "DNS", target: lookUp},
 	}
 	if iface != "" {
-		all = append(all, &plane{name: "virtual IP", leads: func(context.Context) (string, error) { return holder(iface) }})
+		all = append(all, &routeConsumer{name: "virtual IP", target: func(context.Context) (string, error) { return holder(iface) }})
 	}
 	return all, nil
 }
 
-// lookUp asks the agent's DNS.
+// lookUp queries the agent's DNS server.
 func lookUp(ctx context.Context) (string, error) {
 	m := new(dns.Msg)
 	m.SetQuestion("flow.bench.test.", dns.TypeA)
@@ -63,7 +63,7 @@ func lookUp(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// holder is the host that has the virtual IP address: e1, or else the other one.
+// holder returns the host that has the virtual IP address, e1 or e2.
 func holder(iface string) (string, error) {
 	i, err := net.InterfaceByName(iface)
 	if err != nil {
@@ -76,13 +76,14 @@ func holder(iface string) (string, error) {
 	return hosts["e2"], err
 }
 
-// xds is a client that is told of endpoints, as Envoy and gRPC are.
+// xds subscribes to endpoints as Envoy and gRPC clients do. It returns a function that reports
+// the host with the highest weight.
 func xds(ctx context.Context) (leads func(context.Context) (string, error), err error) {
 	conn, err := grpc.NewClient(xdsAt, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return nil, err
 	}
-	context.AfterFunc(ctx, func() { conn.Close() }) //nolint:errcheck // closing is all that is wanted
+	context.AfterFunc(ctx, func() { conn.Close() })
 	stream, err := discovery.NewAggregatedDiscoveryServiceClient(conn).StreamAggregatedResources(ctx, grpc.WaitForReady(true))
 	if err != nil {
 		return nil, err
@@ -102,7 +103,7 @@ func xds(ctx context.Context) (leads func(context.Context) (string, error), err 
 			for _, r := range m.GetResources() {
 				var all endpointv3.ClusterLoadAssignment
 				if r.UnmarshalTo(&all) == nil {
-					host := weightiest(&all)
+					host := heaviestEndpoint(&all)
 					last.Store(&host)
 				}
 			}
@@ -114,7 +115,7 @@ func xds(ctx context.Context) (leads func(context.Context) (string, error), err 
 	return func(context.Context) (string, error) { return *last.Load(), nil }, nil
 }
 
-func weightiest(all *endpointv3.ClusterLoadAssignment) (host string) {
+func heaviestEndpoint(all *endpointv3.ClusterLoadAssignment) (host string) {
 	most := uint32(0)
 	for _, l := range all.GetEndpoints() {
 		for _, e := range l.GetLbEndpoints() {
@@ -126,10 +127,10 @@ func weightiest(all *endpointv3.ClusterLoadAssignment) (host string) {
 	return host
 }
 
-// effects sends all work to one endpoint and to the other by turns, and notes when each
-// plane leads there. The time begins when the leader asks the others to agree on the new
-// route, so that the commit itself is within.
-func effects(ctx context.Context, c *cluster.Cluster, ends []*forestallpb.Resource, planes []*plane, changes int) error {
+// measurePropagation routes all traffic to the two endpoints in turn, and records when each
+// consumer applies the change. The time starts when the leader proposes the route, so it
+// includes the Raft commit.
+func measurePropagation(ctx context.Context, c *cluster.Cluster, ends []*forestallpb.Resource, planes []*routeConsumer, changes int) error {
 	for i := range changes + 1 {
 		to, other := ends[i%2], ends[(i+1)%2]
 		host, _, err := net.SplitHostPort(to.GetAddress())
@@ -152,7 +153,7 @@ func effects(ctx context.Context, c *cluster.Cluster, ends []*forestallpb.Resour
 			return fmt.Errorf("change %d: %w", i, err)
 		}
 		for j, p := range planes {
-			if i > 0 { // the first may change nothing
+			if i > 0 { // the first change may have no effect
 				p.took = append(p.took, ats[j].Sub(began))
 			}
 		}
@@ -167,12 +168,12 @@ func redirect(ctx context.Context, c *cluster.Cluster, weights map[string]int32)
 	if err != nil {
 		return time.Time{}, err
 	}
-	op, err := ended(ctx, c, r.GetOperation().GetId())
+	op, err := awaitOperation(ctx, c, r.GetOperation().GetId())
 	return op.GetEndedAt().AsTime(), err
 }
 
-// ended waits for the end of an operation, which must be good.
-func ended(ctx context.Context, c *cluster.Cluster, id string) (op *forestallpb.Operation, err error) {
+// awaitOperation waits for an operation to end, and returns an error if it failed.
+func awaitOperation(ctx context.Context, c *cluster.Cluster, id string) (op *forestallpb.Operation, err error) {
 	err = local.Until(ctx, time.Minute, "the end of "+id, func(ctx context.Context) (bool, error) {
 		r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id})
 		op = r.GetOperation()
@@ -184,17 +185,17 @@ func ended(ctx context.Context, c *cluster.Cluster, id string) (op *forestallpb.
 	return op, err
 }
 
-// until looks again and again whether the plane leads to host, less often where nothing
-// is promised: each look costs the others time. It returns when the first one began that
-// was led there.
-func (p *plane) until(ctx context.Context, host string) (time.Time, error) {
+// until polls until the consumer routes to host, and returns the start time of that poll.
+// Consumers without a performance target are polled less often, because polling slows the
+// others down.
+func (p *routeConsumer) until(ctx context.Context, host string) (time.Time, error) {
 	every := 5 * time.Millisecond
-	if p.promised {
+	if p.hasTarget {
 		every = 2 * time.Millisecond
 	}
 	for {
 		began := time.Now()
-		at, err := p.leads(ctx)
+		at, err := p.target(ctx)
 		if err == nil && at == host {
 			return began, nil
 		}
@@ -204,27 +205,26 @@ func (p *plane) until(ctx context.Context, host string) (time.Time, error) {
 	}
 }
 
-// drained is what callers saw while endpoints were drained and stopped.
-type drained struct {
+// drainResult holds the clients' results while endpoints were drained and stopped.
+type drainResult struct {
 	moves, requests, failed int
-	rate                    float64 // requests a second that there were
-	why                     error   // of the first that failed
+	rate                    float64 // achieved requests per second
+	why                     error   // errors of the failed requests
 }
 
-// drains moves an endpoint to the standby, again and again, while requests come at rate,
-// ten on each connection.
-func drains(ctx context.Context, c *cluster.Cluster, moves, rate int) (d drained, err error) {
+// drains runs switchovers while clients send rate requests per second, ten per connection.
+func drains(ctx context.Context, c *cluster.Cluster, moves, rate int) (d drainResult, err error) {
 	load, stop := context.WithCancel(ctx)
 	const callers, each = 50, 10
 	var mu sync.Mutex // guards d
 	began := time.Now()
 	var all sync.WaitGroup
 	all.Go(func() {
-		_ = together(load, callers, func(ctx context.Context, _ int) error {
+		_ = runConcurrently(load, callers, func(ctx context.Context, _ int) error {
 			tick := time.NewTicker(time.Second * callers / time.Duration(rate))
 			defer tick.Stop()
 			for ctx.Err() == nil {
-				done, err := several(routerAt, each, tick.C)
+				done, err := requestMany(routerAt, each, tick.C)
 				mu.Lock()
 				if d.requests += done; err != nil {
 					d.requests++
@@ -247,7 +247,7 @@ func drains(ctx context.Context, c *cluster.Cluster, moves, rate int) (d drained
 	return d, err
 }
 
-// move has the standby take over from an endpoint, once there is one.
+// move waits for a ready standby and switches one endpoint over to it.
 func move(ctx context.Context, c *cluster.Cluster) error {
 	if err := local.Until(ctx, time.Minute, "standby", func(ctx context.Context) (bool, error) {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "flow"})
@@ -259,6 +259,6 @@ func move(ctx context.Context, c *cluster.Cluster) error {
 	if err != nil {
 		return err
 	}
-	_, err = ended(ctx, c, r.GetOperation().GetId())
+	_, err = awaitOperation(ctx, c, r.GetOperation().GetId())
 	return err
 }
