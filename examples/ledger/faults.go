@@ -17,15 +17,15 @@ import (
 	"github.com/forestall/forestall/test/faults"
 )
 
-// postmaster asks the server at an address for its process.
+// postmaster returns the postmaster PID of the local server at address.
 func postmaster(ctx context.Context, address string) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerIn)
+	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
-	c, err := pgx.Connect(ctx, as("postgres", address))
+	c, err := pgx.Connect(ctx, dsn("postgres", address))
 	if err != nil {
 		return 0, err
 	}
-	defer c.Close(ctx) //nolint:errcheck // nothing is outstanding
+	defer c.Close(ctx)
 	var backend int
 	if err := c.QueryRow(ctx, "SELECT pg_backend_pid()").Scan(&backend); err != nil {
 		return 0, err
@@ -36,13 +36,13 @@ func postmaster(ctx context.Context, address string) (int, error) {
 	return 0, fmt.Errorf("%s: the server is not on this machine", address)
 }
 
-// disk is the directory around a server's data, wherever that is mounted for the
-// server; the caller closes it.
+// disk opens the parent of a server's data directory, in the server's mount namespace. The
+// caller must close it.
 func disk(pid int) (*os.Root, error) {
-	return os.OpenRoot(fmt.Sprintf("/proc/%d/cwd/..", pid)) // a server works in its data directory
+	return os.OpenRoot(fmt.Sprintf("/proc/%d/cwd/..", pid)) // PostgreSQL's working directory is its data directory
 }
 
-// inject does a fault to the server at an address, and returns when it is over.
+// inject injects a fault into the server at an address, and returns when the fault ends.
 func inject(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("inject", flag.ContinueOnError)
 	target := fs.String("target", "", "host:port of the PostgreSQL server (not a router)")
@@ -72,7 +72,7 @@ func inject(ctx context.Context, args []string) error {
 	return fmt.Errorf("-fault %q: use disk-fill, sync-slow, kill or stop", *fault)
 }
 
-// node runs a program whose syncs can be made slow: fault sync-slow.
+// node runs a program whose fsync calls the fault sync-slow can delay.
 func node(_ context.Context, args []string) error {
 	fs := flag.NewFlagSet("node", flag.ContinueOnError)
 	syncs := fs.String("syncs", "", "file that controls the fsync delay")
@@ -89,15 +89,16 @@ func node(_ context.Context, args []string) error {
 	return faults.ExecSlowable(*syncs, []string{self, "keep"}, fs.Args())
 }
 
-// keep is the other half of node.
-func keep(_ context.Context, args []string) error { return faults.KeepSyncs(args[0]) }
+// superviseSyncs is the supervisor process that node starts.
+func superviseSyncs(_ context.Context, args []string) error { return faults.KeepSyncs(args[0]) }
 
-// tooSlow is how long a sync takes when the callers' sessions, 16 and those of a
-// moment, carry 200 writes a second no more: a commit waits for two.
+// tooSlow is the fsync latency at which the clients can no longer commit 200 writes per
+// second. They have 16 pooled sessions and a few short-lived ones, and a commit waits for two
+// syncs.
 const tooSlow = 45 * time.Millisecond
 
-// slowSyncs makes each sync take longer in a straight line, tooSlow after lasts, and goes
-// on until the third of that; it undoes it when ctx ends.
+// slowSyncs raises the fsync delay linearly, to tooSlow after lasts and up to three times
+// that. It removes the delay when ctx ends.
 func slowSyncs(ctx context.Context, file string, lasts time.Duration) (err error) {
 	defer func() { err = errors.Join(err, faults.SlowSyncs(file, 0)) }()
 	for began := time.Now(); ctx.Err() == nil; wait(ctx, 100*time.Millisecond) {
@@ -109,18 +110,18 @@ func slowSyncs(ctx context.Context, file string, lasts time.Duration) (err error
 	return nil
 }
 
-// runaway is the log that nobody rotates. Where it is already, the disk is being
-// filled, and with it all that is on it.
+// runaway is the log file that fills the disk. If it exists, another injector is already
+// filling that disk.
 const runaway = "runaway.log"
 
-// fill lets a log beside the server's data grow so that the room on its disk
-// shrinks to nothing in a straight line over lasts, and takes it away when ctx ends.
+// fill grows a log file beside the server's data, so that the free space falls linearly to
+// zero over lasts. It deletes the file when ctx ends.
 func fill(ctx context.Context, pid int, lasts time.Duration) (err error) {
 	root, err := disk(pid)
 	if err != nil {
 		return err
 	}
-	defer root.Close() //nolint:errcheck // only looked at
+	defer root.Close()
 	f, err := root.OpenFile(runaway, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return nil
@@ -139,7 +140,7 @@ func fill(ctx context.Context, pid int, lasts time.Duration) (err error) {
 		if err != nil {
 			return err
 		}
-		// What others write or give back meanwhile bends no line.
+		// Follow the linear schedule, regardless of what other processes write or free.
 		want := int64(float64(room) * (1 - time.Since(began).Seconds()/lasts.Seconds()))
 		for ; left > max(0, want) && err == nil; left -= int64(len(block)) {
 			_, err = f.Write(block)
@@ -151,7 +152,7 @@ func fill(ctx context.Context, pid int, lasts time.Duration) (err error) {
 	return nil
 }
 
-// free is the room on the file system of f, in bytes.
+// free returns the free space on f's file system, in bytes.
 func free(f *os.File) (int64, error) {
 	var s unix.Statfs_t
 	if err := unix.Fstatfs(int(f.Fd()), &s); err != nil {
@@ -160,12 +161,11 @@ func free(f *os.File) (int64, error) {
 	return int64(s.Bavail) * s.Bsize, nil
 }
 
-// segment is what PostgreSQL's log grows by: a server that finds no room for the
-// next one ends (PANIC).
+// segment is the size of a WAL segment. PostgreSQL panics if it has no space for the next one.
 const segment = 16 << 20
 
-// watch looks at the disk of the server at an address until it has no room for
-// more log, or is too slow, and prints when that was.
+// watch waits until the disk of the server at an address has no space for a WAL segment or is
+// too slow, and prints the time.
 func watch(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("watch", flag.ContinueOnError)
 	target := fs.String("target", "", "host:port of the PostgreSQL server (not a router)")
@@ -181,12 +181,12 @@ func watch(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer root.Close() //nolint:errcheck // only looked at
+	defer root.Close()
 	at, err := root.Open(".")
 	if err != nil {
 		return err
 	}
-	defer at.Close() //nolint:errcheck // as above
+	defer at.Close()
 	for ; ctx.Err() == nil; wait(ctx, 100*time.Millisecond) {
 		room, err := free(at)
 		if err != nil {

@@ -1,6 +1,6 @@
 # The group of the demo. `forestall dev` fills in ${id}, ${listen}, ${files} (this
-# folder), ${secret} (a file with a password, made for each cluster), ${floor}, and
-# for how many standbys a write waits.
+# directory), ${secret} (a password file created for each cluster), ${floor} and
+# the number of synchronous standbys.
 schema: forestall.group/v1
 id: ${id}
 kind: database
@@ -12,7 +12,7 @@ caller_timeout: 5s
 postgres:
   password_file: "${secret}"
   settings: {max_connections: "200", shared_buffers: 64MB, max_wal_size: 96MB, min_wal_size: 48MB}
-  # Whoever asks on this machine may: the faults and the checking callers.
+  # Trust local connections, from the fault injector and the load generator.
   hba: ["host all postgres,history 127.0.0.1/32 trust"]
   ${sync}
 probes:
@@ -23,7 +23,7 @@ standbys:
     environment: west
     tier: hot
     count: 1
-# Departures from the defaults, so that a whole life fits into a minute.
+# These settings differ from the defaults so that a scenario takes about a minute.
 policy:
   autonomy: auto
   horizon: 25s

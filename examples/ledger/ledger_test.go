@@ -15,7 +15,7 @@ import (
 
 const ms = time.Millisecond
 
-// wrote is a write that was acknowledged, or not.
+// wrote returns a write that was acknowledged if ok is true.
 func wrote(seq int64, at, took time.Duration, ok bool) history.Write {
 	w := history.Write{ID: history.ID{Client: 1, Seq: seq}, Invoked: at, Ended: at + took, Outcome: history.OK, Writer: history.Writer{Node: "east:1", Term: 1}}
 	if !ok {
@@ -24,7 +24,7 @@ func wrote(seq int64, at, took time.Duration, ok bool) history.Write {
 	return w
 }
 
-func TestALineTellsThePausesThatEndedSinceTheOneBefore(t *testing.T) {
+func TestTallyReportsPauseSincePreviousLine(t *testing.T) {
 	h := history.History{Run: "r", Writes: []history.Write{wrote(1, 0, ms, true), wrote(2, 9*ms, ms, true), wrote(3, 10*ms, ms, false)}}
 	began := time.Now()
 	failed := began.Add(10 * ms)
@@ -44,20 +44,21 @@ func TestALineTellsThePausesThatEndedSinceTheOneBefore(t *testing.T) {
 	}
 }
 
-func TestTheLastLineTellsWhatIsLostAndWhichRuleIsBroken(t *testing.T) {
+func TestFinalTallyReportsLostWritesAndViolations(t *testing.T) {
 	h := history.History{
 		Run: "r", Writes: []history.Write{wrote(1, 0, ms, true), wrote(2, 9*ms, ms, true)},
 		Final: &history.Final{Writer: history.Writer{Node: "east:1", Term: 1}, IDs: []history.ID{{Client: 1, Seq: 1}, {Client: 7, Seq: 1}}},
 	}
 	got := tally{}
-	got.judge(history.Check(h))
+	got.finish(history.Check(h))
 	if !got.Final || got.Lost != 1 || got.Wrong != 1 || got.Error == "" {
 		t.Errorf("%+v", got)
 	}
 }
 
-func TestARunawayLogIsTakenAwayWithItsFaultAndMadeOnce(t *testing.T) {
-	// The process in whose directory's parent it grows is this one.
+func TestDiskFillCreatesLogOnceAndRemovesIt(t *testing.T) {
+	// This process stands in for the postmaster, so the log grows in the parent of its working
+	// directory.
 	at := filepath.Join(t.TempDir(), "data")
 	if err := os.Mkdir(at, 0o700); err != nil {
 		t.Fatal(err)
@@ -67,7 +68,7 @@ func TestARunawayLogIsTakenAwayWithItsFaultAndMadeOnce(t *testing.T) {
 	if err := os.WriteFile(log, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := fill(t.Context(), os.Getpid(), time.Hour); err != nil { // another has begun it
+	if err := fill(t.Context(), os.Getpid(), time.Hour); err != nil { // the existing log means that another injector is running
 		t.Fatal(err)
 	}
 	if err := os.Remove(log); err != nil {

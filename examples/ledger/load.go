@@ -16,15 +16,15 @@ import (
 	"github.com/forestall/forestall/test/history"
 )
 
-// tally is what the callers saw; a line of it is printed each second.
+// tally holds the clients' results. It is printed as one line of JSON each second.
 type tally struct {
 	Final  bool    `json:"final,omitempty"`
 	Sent   int     `json:"sent"`
 	OK     int     `json:"ok"`
-	Failed int     `json:"failed"` // refused, or without an answer
-	Slow   int     `json:"slow"`   // acknowledged, later than slow
-	Wrong  int     `json:"wrong"`  // rules broken, but for lost writes
-	Lost   int     `json:"lost"`   // acknowledged, and not there at the end
+	Failed int     `json:"failed"` // rejected or unanswered
+	Slow   int     `json:"slow"`   // acknowledged, but later than the constant slow
+	Wrong  int     `json:"wrong"`  // rule violations other than lost writes
+	Lost   int     `json:"lost"`   // acknowledged, but missing at the end
 	P50MS  float64 `json:"p50_ms"` // since the last line
 	P99MS  float64 `json:"p99_ms"`
 	GapMS  float64 `json:"longest_gap_ms"` // between two acknowledgements
@@ -32,19 +32,19 @@ type tally struct {
 	PauseMS      float64    `json:"pause_ms"`
 	FirstFailure *time.Time `json:"first_failure,omitempty"`
 	LastFailure  *time.Time `json:"last_failure,omitempty"`
-	Error        string     `json:"error,omitempty"` // the newest; at the end all kinds, or what the check found first
+	Error        string     `json:"error,omitempty"` // the latest error; in the final line, all error kinds or the first violation
 
-	seen   int           // of the history's writes
-	lastOK time.Duration // when the newest acknowledgement came
+	seen   int           // number of the history's writes that have been counted
+	lastOK time.Duration // time of the latest acknowledgement
 }
 
-// slow is when callers begin to complain.
+// slow is the latency above which a write counts as slow.
 const slow = 250 * time.Millisecond
 
-// answerIn bounds what is asked of a database that may be moving.
-const answerIn = 30 * time.Second
+// retryTimeout limits requests to a database that may be switching over.
+const retryTimeout = 30 * time.Second
 
-// load writes until ctx ends, then reads back and checks.
+// load writes until ctx ends, and then reads the rows back and checks the history.
 func load(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("load", flag.ContinueOnError)
 	target := fs.String("target", "", "host:port of a router")
@@ -69,17 +69,17 @@ func load(ctx context.Context, args []string) error {
 		if err != nil {
 			return err
 		}
-		defer f.Close() //nolint:errcheck // Finish tells
+		defer f.Close()
 		out = f
 	}
-	if err := retry(ctx, func(ctx context.Context) error { return history.Prepare(ctx, as("postgres", *target), nil) }); err != nil {
+	if err := retry(ctx, func(ctx context.Context) error { return history.Prepare(ctx, dsn("postgres", *target), nil) }); err != nil {
 		return err
 	}
-	// Rows of several runs lie in one table.
+	// Several runs share one table, so each needs a unique name.
 	run := fmt.Sprintf("ledger-%d-%d", os.Getpid(), time.Now().UnixNano())
 	began := time.Now()
 	rec := history.NewRecorder(out, run)
-	dsn := as(history.Role, *target)
+	dsn := dsn(history.Role, *target)
 	stop, err := history.Crowd(ctx, history.Client{Run: run, DSN: dsn, Rate: *rate, Timeout: *timeout, To: rec})
 	if err != nil {
 		return err
@@ -110,11 +110,11 @@ func load(ctx context.Context, args []string) error {
 		return err
 	}
 	t.read(h, began)
-	t.judge(history.Check(h))
+	t.finish(history.Check(h))
 	return json.NewEncoder(os.Stdout).Encode(t)
 }
 
-// read takes what is new in a history that began at a time.
+// read counts the new writes in h. began is the start time of the history.
 func (t *tally) read(h history.History, began time.Time) {
 	var took []time.Duration
 	t.PauseMS = 0
@@ -143,8 +143,8 @@ func (t *tally) read(h history.History, began time.Time) {
 	t.P50MS, t.P99MS = milliseconds(history.Quantile(took, 50)), milliseconds(history.Quantile(took, 99))
 }
 
-// judge ends the tally with what the whole history proves.
-func (t *tally) judge(r history.Report) {
+// finish adds the result of the consistency check and marks the tally as final.
+func (t *tally) finish(r history.Report) {
 	t.Final, t.Lost = true, len(r.Lost)
 	if len(r.Kinds) > 0 {
 		var kinds []string
@@ -161,9 +161,9 @@ func (t *tally) judge(r history.Report) {
 	}
 }
 
-// retry asks until it succeeds, or for as long as a database may be moving.
+// retry calls f until it succeeds or retryTimeout passes.
 func retry(ctx context.Context, f func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, answerIn)
+	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
 	for {
 		err := once(ctx, f)

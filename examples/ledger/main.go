@@ -14,7 +14,7 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	verbs := map[string]func(context.Context, []string) error{"load": load, "watch": watch, "inject": inject, "node": node, "keep": keep}
+	verbs := map[string]func(context.Context, []string) error{"load": load, "watch": watch, "inject": inject, "node": node, "keep": superviseSyncs}
 	if len(os.Args) < 2 || verbs[os.Args[1]] == nil {
 		fmt.Fprintln(os.Stderr, "usage: ledger load|watch|inject|node -h")
 		os.Exit(2)
@@ -25,7 +25,7 @@ func main() {
 	}
 }
 
-// as is the connection string of a role.
-func as(role, address string) string {
+// dsn returns the connection string for a role.
+func dsn(role, address string) string {
 	return "postgres://" + role + "@" + address + "/postgres?sslmode=disable"
 }

@@ -22,47 +22,47 @@ import (
 	"time"
 )
 
-// kind is a gradual fault of a real life, or a harmless look-alike. Each part is a
-// function of x, which is 0 when it begins and 1 when the time is up.
+// kind is a gradual fault, or a harmless pattern that resembles one. Each effect is a function
+// of x, which is 0 at the start and 1 at the end of the fault's duration.
 type kind struct {
-	of     string                  // what it uses up: a name of supplies
-	share  func(x float64) float64 // of that, as much as was left when it began
-	slow   func(x float64) float64 // how much longer requests take, as a share of callersLimit
-	orders bool                    // slow is for orders only, one request in ten
-	wrong  func(x float64) float64 // share of requests that find data wrong and read them again
-	fails  func(x float64) float64 // share of requests that come to nothing
+	supply string                  // key in faults.supplies of the resource that it consumes
+	share  func(x float64) float64 // consumed share of the headroom that the supply had at the start
+	slow   func(x float64) float64 // added latency, as a share of clientTimeout
+	orders bool                    // the latency applies only to orders, which are one request in ten
+	wrong  func(x float64) float64 // share of requests that read corrupt data and retry
+	fails  func(x float64) float64 // share of requests that fail
 }
 
-// callersLimit is how long callers wait for an answer.
-const callersLimit = 500 * time.Millisecond
+// clientTimeout is how long clients wait for a response.
+const clientTimeout = 500 * time.Millisecond
 
 var kinds = map[string]kind{
-	"memory-leak":     {of: "memory", share: line},
-	"descriptor-leak": {of: "descriptors", share: line},
-	"thread-leak":     {of: "threads", share: line},
-	"pool-drain":      {of: "connections", share: line},
-	"disk-fill":       {of: "disk", share: line},
-	"inode-fill":      {of: "inodes", share: line},
+	"memory-leak":     {supply: "memory", share: line},
+	"descriptor-leak": {supply: "descriptors", share: line},
+	"thread-leak":     {supply: "threads", share: line},
+	"pool-drain":      {supply: "connections", share: line},
+	"disk-fill":       {supply: "disk", share: line},
+	"inode-fill":      {supply: "inodes", share: line},
 	"latency-creep":   {slow: line},
-	"slow-query":      {slow: line, orders: true}, // no index: each order reads through all that there are
-	"log-errors":      {wrong: line},              // a disk that goes bad; when nothing is read well any more it ends
+	"slow-query":      {slow: line, orders: true}, // a missing index: each order scans all earlier orders
+	"log-errors":      {wrong: line},              // a failing disk; the process exits once every read fails
 
-	// Gray faults: they go as far as they go at once, and pass no limit; each probe passes.
+	// Gray faults start at full strength, reach no limit and pass every probe.
 	"slow":     {slow: func(x float64) float64 { return 0.3 * during(x, 1) }},
 	"errors":   {fails: func(x float64) float64 { return 0.3 * during(x, 1) }},
 	"flapping": {slow: func(x float64) float64 { return 0.3 * during(x, 1) * during(math.Mod(3*x, 1), 0.5) }},
 
 	"none":           {},
-	"memory-plateau": {of: "memory", share: func(x float64) float64 { return min(x, 0.4) }},               // as fast as a leak
-	"cache-warm-up":  {of: "memory", share: func(x float64) float64 { return 0.45 * x / (x + 0.35) }},     // ever slower
-	"batch":          {of: "disk", share: func(x float64) float64 { return min(4*x, 0.3) }},               // a third of the room, at once
-	"log-rotation":   {of: "disk", share: func(x float64) float64 { return 0.35 * math.Mod(2.5*x+1, 1) }}, // nearly as fast as a leak, each time
-	"backup": { // copies all that there is, reads the disk for it, and takes the copy away when it is elsewhere
-		of: "disk", share: func(x float64) float64 { return 0.7 * x * during(x, 0.6) },
+	"memory-plateau": {supply: "memory", share: func(x float64) float64 { return min(x, 0.4) }},               // grows as fast as a leak, then stops
+	"cache-warm-up":  {supply: "memory", share: func(x float64) float64 { return 0.45 * x / (x + 0.35) }},     // growth slows down
+	"batch":          {supply: "disk", share: func(x float64) float64 { return min(4*x, 0.3) }},               // quickly takes a third of the free space
+	"log-rotation":   {supply: "disk", share: func(x float64) float64 { return 0.35 * math.Mod(2.5*x+1, 1) }}, // each cycle grows almost as fast as a leak
+	"backup": { // copies all data, which slows reads, and deletes the copy after its upload
+		supply: "disk", share: func(x float64) float64 { return 0.7 * x * during(x, 0.6) },
 		slow: func(x float64) float64 { return 0.03 * during(x, 0.6) },
 	},
-	"deploy": { // another version comes up beside this one, which then goes; its cache is cold
-		of: "memory", share: func(x float64) float64 { return 0.35*during(x, 0.15) + 0.05 },
+	"deploy": { // a new version starts beside the old one and replaces it, with a cold cache
+		supply: "memory", share: func(x float64) float64 { return 0.35*during(x, 0.15) + 0.05 },
 		slow:  func(x float64) float64 { return 0.08 * math.Exp(-x/0.1) },
 		wrong: func(x float64) float64 { return 0.02 * during(x, 0.05) },
 	},
@@ -70,7 +70,7 @@ var kinds = map[string]kind{
 
 func line(x float64) float64 { return x }
 
-// during is 1 until end, and then 0.
+// during returns 1 while x is below end, and 0 afterwards.
 func during(x, end float64) float64 {
 	if x < end {
 		return 1
@@ -78,20 +78,20 @@ func during(x, end float64) float64 {
 	return 0
 }
 
-// running is the fault that is under way.
-type running struct {
+// activeFault is the fault in progress.
+type activeFault struct {
 	kind
 	began time.Time
-	lasts time.Duration // until its limit is reached
-	room  int64         // what was left of its supply when it began
+	lasts time.Duration // time until the limit is reached
+	room  int64         // headroom of the supply at the start
 }
 
-func (r *running) x() float64 { return time.Since(r.began).Seconds() / r.lasts.Seconds() }
+func (r *activeFault) x() float64 { return time.Since(r.began).Seconds() / r.lasts.Seconds() }
 
-// faults advance with time, not with load.
+// faults runs the injected faults. They advance with time, not with load.
 type faults struct {
 	supplies map[string]supply
-	now      atomic.Pointer[running]
+	now      atomic.Pointer[activeFault]
 	mu       sync.Mutex // guards the supplies
 }
 
@@ -100,11 +100,11 @@ func newFaults(s *shop) *faults {
 		"memory": &memory{}, "descriptors": &descriptors{}, "threads": &threads{limit: s.threads},
 		"connections": &connections{pool: s.pool}, "disk": &disk{items: s.items}, "inodes": &inodes{dir: filepath.Join(s.items.dir, "..", "spool")},
 	}}
-	f.now.Store(&running{})
+	f.now.Store(&activeFault{})
 	return f
 }
 
-// handle begins a fault: POST /fault?kind=memory-leak&seconds=30.
+// handle starts a fault: POST /fault?kind=memory-leak&seconds=30.
 func (f *faults) handle(w http.ResponseWriter, r *http.Request) {
 	seconds, err := strconv.ParseFloat(r.FormValue("seconds"), 64)
 	if err != nil || seconds <= 0 {
@@ -121,13 +121,13 @@ func (f *faults) handle(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "kind: use kill, or one of "+strings.Join(slices.Sorted(maps.Keys(kinds)), ", "), http.StatusBadRequest)
 		return
 	}
-	next := &running{kind: k, began: time.Now(), lasts: time.Duration(seconds * float64(time.Second))}
-	if k.of != "" {
+	next := &activeFault{kind: k, began: time.Now(), lasts: time.Duration(seconds * float64(time.Second))}
+	if k.supply != "" {
 		f.mu.Lock()
-		next.room = f.supplies[k.of].left()
+		next.room = f.supplies[k.supply].left()
 		f.mu.Unlock()
 		if next.room <= 0 {
-			http.Error(w, "there is no limit of "+k.of+" to run into", http.StatusConflict)
+			http.Error(w, "there is no limit of "+k.supply+" to run into", http.StatusConflict)
 			return
 		}
 	}
@@ -150,11 +150,11 @@ func (f *faults) run(ctx context.Context) {
 	}
 }
 
-func (f *faults) advance(r *running) {
+func (f *faults) advance(r *activeFault) {
 	switch {
-	case r.of != "":
+	case r.supply != "":
 		f.mu.Lock()
-		err := f.supplies[r.of].hold(int64(r.share(r.x()) * float64(r.room)))
+		err := f.supplies[r.supply].hold(int64(r.share(r.x()) * float64(r.room)))
 		f.mu.Unlock()
 		if err != nil {
 			f.die(err)
@@ -164,37 +164,37 @@ func (f *faults) advance(r *running) {
 	}
 }
 
-// delay is what is added to a request now.
+// delay returns the latency to add to a request.
 func (f *faults) delay(order bool) time.Duration {
 	r := f.now.Load()
 	if r.slow == nil || r.orders && !order {
 		return 0
 	}
-	return time.Duration(r.slow(r.x()) * (0.9 + 0.1*rand.Float64()) * float64(callersLimit))
+	return time.Duration(r.slow(r.x()) * (0.9 + 0.1*rand.Float64()) * float64(clientTimeout))
 }
 
-// misread reports whether what a request reads comes wrong from the disk at first.
+// misread reports whether a request's first read returns corrupt data.
 func (f *faults) misread() bool {
 	r := f.now.Load()
 	return r.wrong != nil && rand.Float64() < r.wrong(r.x())
 }
 
-// refuses reports whether a request is to fail.
+// refuses reports whether a request must fail.
 func (f *faults) refuses() bool {
 	r := f.now.Load()
 	return r.fails != nil && rand.Float64() < r.fails(r.x())
 }
 
-// die ends the process the way a full disk does.
+// die logs a fatal error and exits, as a service does on a full disk.
 func (f *faults) die(err error) {
 	log.Printf("ERROR fatal: %v", err)
 	os.Exit(1)
 }
 
-// cpuThrottle is done to an instance, not by it, and lasts until inject is told to end.
+// cpuThrottle is applied from outside the instance, and lasts until inject is stopped.
 const cpuThrottle = "cpu-throttle"
 
-// inject asks an instance to begin a fault.
+// inject makes an instance start a fault.
 func inject(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("inject", flag.ContinueOnError)
 	target := fs.String("target", "", "host:port of the instance")
@@ -215,7 +215,7 @@ func inject(ctx context.Context, args []string) error {
 	res, err := http.DefaultClient.Do(req)
 	if err != nil {
 		if *fault == "kill" {
-			return nil // it died in mid-answer, as asked
+			return nil // the instance was killed before it responded
 		}
 		return err
 	}

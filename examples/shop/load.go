@@ -18,31 +18,32 @@ import (
 	"time"
 )
 
-// tally is what the load generator saw; a line of it is printed each second.
+// tally holds the load generator's results. It is printed as one line of JSON each second.
 type tally struct {
 	Final   bool    `json:"final,omitempty"`
 	Sent    int     `json:"sent"`
 	OK      int     `json:"ok"`
 	Failed  int     `json:"failed"`
-	Slow    int     `json:"slow"` // answered well, later than the slow limit
+	Slow    int     `json:"slow"` // successful, but later than the slow limit
 	Wrong   int     `json:"wrong"`
-	Lost    int     `json:"lost"`             // acknowledged, and not there at the end
-	Unread  bool    `json:"unread,omitempty"` // nobody could be asked at the end: Lost is all that was acknowledged
-	Doubled int     `json:"doubled"`          // there more than once at the end
+	Lost    int     `json:"lost"`             // acknowledged, but missing at the end
+	Unread  bool    `json:"unread,omitempty"` // the final read failed, so Lost counts every acknowledged write
+	Doubled int     `json:"doubled"`          // present more than once at the end
 	P50MS   float64 `json:"p50_ms"`           // since the last line
 	P99MS   float64 `json:"p99_ms"`
-	GapMS   float64 `json:"longest_gap_ms"` // between two good answers
+	GapMS   float64 `json:"longest_gap_ms"` // between two successful responses
 	// Stalled counts the failed requests that timed out because the machine stalled.
 	// StallMS is the total duration of all stalls.
 	Stalled int     `json:"stalled"`
 	StallMS float64 `json:"stall_ms"`
-	// FirstFailure and Recovered bound the time in which requests failed.
+	// FirstFailure and LastFailure bound the period in which requests failed.
 	FirstFailure *time.Time `json:"first_failure,omitempty"`
 	LastFailure  *time.Time `json:"last_failure,omitempty"`
-	Error        string     `json:"error,omitempty"` // the newest that was not caused by a stall
+	Error        string     `json:"error,omitempty"` // the latest error that was not caused by a stall
 }
 
-// generator is an open loop: requests start on time, whatever became of others.
+// generator is an open-loop load generator: requests start on schedule without waiting for
+// responses.
 type generator struct {
 	target  string
 	timeout time.Duration
@@ -60,7 +61,7 @@ type generator struct {
 
 func newClient(timeout time.Duration) *http.Client {
 	return &http.Client{Timeout: timeout, Transport: &http.Transport{
-		DisableKeepAlives: true, // each request is a connection of its own: weights are exact
+		DisableKeepAlives: true, // one connection per request, so that routing weights apply exactly
 		DialContext:       (&net.Dialer{Timeout: timeout}).DialContext,
 	}}
 }
@@ -69,7 +70,7 @@ func load(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("load", flag.ContinueOnError)
 	target := fs.String("target", "", "host:port of a router")
 	rate := fs.Int("rate", 200, "requests per second")
-	timeout := fs.Duration("timeout", callersLimit, "request timeout")
+	timeout := fs.Duration("timeout", clientTimeout, "request timeout")
 	slow := fs.Duration("slow", 250*time.Millisecond, "responses that take longer than this count as slow")
 	lasts := fs.Duration("duration", 0, "how long to run; 0 runs until interrupted")
 	seed := fs.Uint64("seed", 1, "random seed for the order of requests")
@@ -92,20 +93,20 @@ func load(ctx context.Context, args []string) error {
 		ctx, cancel = context.WithTimeout(ctx, *lasts)
 		defer cancel()
 	}
-	g.fire(ctx, rhythm{*rate, *day}, rand.New(rand.NewPCG(*seed, 1)))
+	g.sendRequests(ctx, schedule{*rate, *day}, rand.New(rand.NewPCG(*seed, 1)))
 	g.verify()
 	g.print(true)
 	return nil
 }
 
-// rhythm is how often requests come.
-type rhythm struct {
-	rate int           // per second, at midnight
-	day  time.Duration // 0: it is always midnight
+// schedule is the request rate over time.
+type schedule struct {
+	rate int           // requests per second at the daily minimum
+	day  time.Duration // period of the load cycle; 0 keeps the rate constant
 }
 
-// every is the time to the next request, at t since the beginning.
-func (r rhythm) every(t time.Duration) time.Duration {
+// every returns the interval between requests at time t since the start.
+func (r schedule) every(t time.Duration) time.Duration {
 	rate := float64(r.rate)
 	if r.day > 0 {
 		rate *= 1.25 - 0.25*math.Cos(2*math.Pi*t.Seconds()/r.day.Seconds())
@@ -115,7 +116,7 @@ func (r rhythm) every(t time.Duration) time.Duration {
 
 // next returns when the request after the one due at last is due. It skips the requests
 // that were missed during a stall, because sending them at once would overload the target.
-func (r rhythm) next(began, last time.Time) time.Time {
+func (r schedule) next(began, last time.Time) time.Time {
 	const maxCatchUp = 25 * time.Millisecond
 	if now := time.Now(); now.Sub(last) > maxCatchUp {
 		last = now
@@ -123,7 +124,7 @@ func (r rhythm) next(began, last time.Time) time.Time {
 	return last.Add(r.every(last.Sub(began)))
 }
 
-func (g *generator) fire(ctx context.Context, often rhythm, r *rand.Rand) {
+func (g *generator) sendRequests(ctx context.Context, often schedule, r *rand.Rand) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	lines := time.NewTicker(time.Second)
@@ -145,12 +146,12 @@ func (g *generator) fire(ctx context.Context, often rhythm, r *rand.Rand) {
 		case <-time.After(time.Until(next)):
 			continue
 		}
-		// A line was printed: the request that was due is sent late by microseconds.
+		// Printing the line delays the next request by microseconds.
 		time.Sleep(time.Until(next))
 	}
 }
 
-// request sends one and checks the answer: checksum, id, and the request's id.
+// request sends one request and checks the response's checksum, item ID and request ID.
 func (g *generator) request(method, id string, n int) {
 	began := time.Now()
 	err := g.exchange(method, id, strconv.Itoa(n))
@@ -224,7 +225,7 @@ func (g *generator) exchange(method, id, rid string) error {
 	return nil
 }
 
-// verify asks whoever serves now for everything that was acknowledged.
+// verify checks that the active instance has every acknowledged item exactly once.
 func (g *generator) verify() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -268,15 +269,14 @@ func (g *generator) print(final bool) {
 	_ = json.NewEncoder(os.Stdout).Encode(g.t)
 }
 
-// watch sends reads and an order, always the same, straight to one instance until it
-// fails either: three refused in a row, or a whole second without an answer within the
-// callers' limit (so that one slow moment of a busy host is no failure). It prints
-// when that began.
+// watch sends a fixed read and a fixed order directly to one instance until either fails, and
+// prints when the failure began. A failure is three errors in a row. Timeouts must also span a
+// second, so that a brief stall of a busy host does not count.
 func watch(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("watch", flag.ContinueOnError)
 	target := fs.String("target", "", "host:port of the instance (not a router)")
 	rate := fs.Int("rate", 50, "requests per second")
-	timeout := fs.Duration("timeout", callersLimit, "request timeout")
+	timeout := fs.Duration("timeout", clientTimeout, "request timeout")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -284,7 +284,7 @@ func watch(ctx context.Context, args []string) error {
 	tick := time.NewTicker(time.Second / time.Duration(*rate))
 	defer tick.Stop()
 	type answer struct {
-		to  int // of asked
+		to  int // index into asked
 		at  time.Time
 		err error
 	}

@@ -79,7 +79,7 @@ func TestRequestsMissedDuringStallAreSkipped(t *testing.T) {
 		for delay, want := range map[time.Duration]time.Duration{0: 5 * ms, 20 * ms: 5 * ms, time.Second: 1005 * ms} {
 			due := time.Now()
 			time.Sleep(delay)
-			if got := (rhythm{rate: 200}).next(due, due).Sub(due); got != want {
+			if got := (schedule{rate: 200}).next(due, due).Sub(due); got != want {
 				t.Errorf("after a delay of %s the next request is due at %s, want %s", delay, got, want)
 			}
 		}

@@ -20,8 +20,8 @@ import (
 	"time"
 )
 
-// Shape of the work: a request takes base, and longer the more of them there
-// are at once, as with one contended resource.
+// Parameters of the simulated work. A request takes base, plus a delay that grows with
+// concurrency, as with one contended resource.
 const (
 	stockItems  = 4000
 	workingSet  = 16 << 20
@@ -37,26 +37,26 @@ var buckets = []float64{.002, .005, .01, .02, .03, .05, .075, .1, .15, .2, .25, 
 type shop struct {
 	items   *store
 	faults  *faults
-	slower  time.Duration // than it should be
-	failing float64       // share of requests that it cannot answer, though it is well
-	threads int64         // the most that it may have; 0: the runtime's own limit
-	pool    chan struct{} // holds one for each connection that is in use
+	slower  time.Duration // latency added to every response
+	failing float64       // share of requests that fail while probes pass
+	threads int64         // thread limit; 0 uses the Go runtime's limit
+	pool    chan struct{} // has one element for each connection in use
 	cache   []byte        // the working set
-	source  string        // to copy from; empty: none
+	source  string        // instance to replicate from; empty for none
 
-	open     atomic.Int64 // requests not yet answered
-	inFlight atomic.Int64 // of them, those that contend
+	open     atomic.Int64 // requests in progress
+	inFlight atomic.Int64 // requests in progress that count towards contention
 	draining atomic.Bool
 	requests atomic.Uint64
 	failed   atomic.Uint64
-	seconds  atomic.Uint64 // of latency, in microseconds
+	seconds  atomic.Uint64 // total latency, in microseconds
 	counts   []atomic.Uint64
-	synced   atomic.Bool // has all that the source had when last asked
+	synced   atomic.Bool // the initial copy from the source is complete
 	lag      atomic.Int64
 
 	ctx     context.Context
 	address string
-	peers   sync.Map // address of each instance that is followed
+	peers   sync.Map // addresses of the instances that this one replicates from
 }
 
 func serve(ctx context.Context, args []string) error {
@@ -168,19 +168,19 @@ func (s *shop) routes() http.Handler {
 	return mux
 }
 
-// work wraps a request: time, contention, faults, counts.
+// work wraps a handler with the simulated latency, contention, faults and metrics.
 func (s *shop) work(f func(http.ResponseWriter, *http.Request) (item, int)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		began := time.Now()
 		s.open.Add(1)
 		defer s.open.Add(-1)
-		select { // as long as it takes: callers wait, and go
+		select { // wait for a pooled connection until the client gives up
 		case s.pool <- struct{}{}:
 			defer func() { <-s.pool }()
 		case <-r.Context().Done():
 			return
 		}
-		time.Sleep(s.slower + s.faults.delay(r.Method == http.MethodPut)) // a slow dependency: contends for nothing here
+		time.Sleep(s.slower + s.faults.delay(r.Method == http.MethodPut)) // simulates a slow dependency, so it adds no contention
 		if s.faults.misread() {
 			log.Printf("ERROR %s: wrong checksum, reading it again", r.URL.Path)
 		}
@@ -230,9 +230,9 @@ func (s *shop) metrics(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintf(w, "shop_request_seconds_bucket{le=\"+Inf\"} %d\nshop_request_seconds_sum %g\nshop_request_seconds_count %d\n", sum, float64(s.seconds.Load())/1e6, sum)
 }
 
-// feed sends the items from position ?after= on, then each new one, with a
-// line of the total after every batch so that a follower knows its lag. Who
-// follows is followed in turn, so that both have what either accepted.
+// feed streams the items from position ?after= on, and then each new item. After each batch it
+// sends the total, from which a replica computes its lag. It also starts to replicate from
+// that replica, so that both have every item that either accepted.
 func (s *shop) feed(w http.ResponseWriter, r *http.Request) {
 	at, _ := strconv.Atoi(r.URL.Query().Get("after"))
 	s.follow(r.URL.Query().Get("peer"))
@@ -259,7 +259,8 @@ func (s *shop) feed(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// follow copies from peer, once, and goes on for as long as this instance lives.
+// follow starts to replicate from peer, unless it already does. Replication continues until
+// this instance stops.
 func (s *shop) follow(peer string) {
 	if _, twice := s.peers.LoadOrStore(peer, true); peer == "" || twice {
 		return

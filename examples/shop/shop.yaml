@@ -1,5 +1,5 @@
 # The group of the demo. `forestall dev` fills in ${id}, ${listen} and ${kit}
-# (the folder of the shop binary); the other words are filled in by the agent
+# (the directory of the shop binary). The agent fills in the other variables
 # for each instance.
 schema: forestall.group/v1
 id: ${id}
@@ -35,7 +35,7 @@ standbys:
     count: 1
     minimum: {availability: 80}
     hourly_cost: 0.05
-# Departures from the defaults, so that a whole life fits into a minute.
+# These settings differ from the defaults so that a scenario takes about a minute.
 policy:
   autonomy: auto
   horizon: 25s

@@ -12,8 +12,8 @@ import (
 	"sync"
 )
 
-// item is one thing in the shop. Items are only ever added, and adding one
-// twice is adding it once: so instances that copy from each other agree.
+// item is one record. Items are only added, and adding is idempotent, so instances that
+// replicate from each other converge.
 type item struct {
 	ID   string `json:"id"`
 	Body string `json:"body"`
@@ -27,18 +27,19 @@ var errFull = errors.New("no space left in the data directory")
 // store keeps items in a log file and in memory.
 type store struct {
 	dir   string
-	limit int64 // bytes of the data directory; 0 = none
+	limit int64 // size limit of the data directory in bytes; 0 means none
 
 	mu     sync.RWMutex // guards all below
 	file   *os.File
-	used   int64 // bytes, of which filled are of no use
+	used   int64 // bytes in use, including the filled bytes that a fault has added
 	filled int64
 	items  map[string]item
-	order  []item        // in the order they came: the feed
+	order  []item        // in insertion order, for the feed
 	grown  chan struct{} // closed and replaced when order grows
 }
 
-// openStore reads the log; a torn last line, as a killed process leaves it, is cut.
+// openStore reads the log. It truncates an incomplete last line, which a killed process can
+// leave.
 func openStore(dir string, limit int64) (*store, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -77,7 +78,7 @@ func (s *store) keep(it item) {
 	}
 }
 
-// add stores it, once.
+// add stores an item unless it already exists.
 func (s *store) add(it item) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,7 +101,7 @@ func (s *store) add(it item) error {
 	return nil
 }
 
-// spend takes n bytes of the directory's limit; mu is held.
+// spend counts n bytes against the directory's limit. The caller holds mu.
 func (s *store) spend(n int64) error {
 	if s.limit > 0 && s.used+n > s.limit {
 		return errFull
@@ -133,7 +134,7 @@ func (s *store) size() (items int, used int64) {
 	return len(s.order), s.used
 }
 
-// fill makes a log that nobody needs n bytes long, more or less than it was.
+// fill grows or shrinks a filler log to n bytes.
 func (s *store) fill(n int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -154,7 +155,7 @@ func (s *store) fill(n int64) error {
 	return err
 }
 
-// stock makes the first items of a new shop.
+// stock creates the initial items of a new shop.
 func (s *store) stock(n int) error {
 	for i := range n {
 		it := item{ID: fmt.Sprintf("stock-%05d", i), Body: fmt.Sprintf("%0512d", i)}

@@ -12,14 +12,14 @@ import (
 
 var errUnreadable = errors.New("the disk is unreadable")
 
-// supply is something of which a process has only so much, and ends or fails
-// without. One goroutine at a time uses it.
+// supply is a limited resource that a fault can exhaust, which makes the process exit or fail.
+// It is not safe for concurrent use.
 type supply interface {
-	left() int64        // that nobody uses; 0 or less: it has no limit
-	hold(n int64) error // has n in all that are of no use to anybody; an error is the end
+	left() int64        // returns the unused amount, or at most 0 if there is no limit
+	hold(n int64) error // wastes a total of n units; an error is fatal
 }
 
-// memory up to the kernel's limit, or the cgroup's. What is given back stays mapped.
+// memory is bounded by an rlimit or a cgroup limit. Released blocks stay mapped.
 type memory struct {
 	blocks [][]byte
 }
@@ -40,7 +40,8 @@ func (m *memory) hold(n int64) error {
 	return nil
 }
 
-// memoryLimit is the soft RLIMIT_DATA, or the limit in the environment; 0 = none.
+// memoryLimit returns the soft RLIMIT_DATA, or else the limit in the environment. 0 means no
+// limit.
 func memoryLimit() int64 {
 	var r syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_DATA, &r) == nil && r.Cur < 1<<50 {
@@ -50,7 +51,7 @@ func memoryLimit() int64 {
 	return n
 }
 
-// status is a number of /proc/self/status.
+// status returns a numeric field of /proc/self/status.
 func status(key string) int64 {
 	b, _ := os.ReadFile("/proc/self/status")
 	for l := range strings.Lines(string(b)) {
@@ -62,7 +63,8 @@ func status(key string) int64 {
 	return 0
 }
 
-// descriptors that are never closed. Without any no connection is accepted.
+// descriptors leaks file descriptors. When none is left, the process cannot accept
+// connections.
 type descriptors struct {
 	files []*os.File
 }
@@ -80,14 +82,14 @@ func (d *descriptors) hold(n int64) error {
 	for int64(len(d.files)) < n {
 		f, err := os.Open(os.DevNull)
 		if err != nil {
-			return nil // the next that is closed will do
+			return nil // retry after another descriptor is closed
 		}
 		d.files = append(d.files, f)
 	}
 	return nil
 }
 
-// threads that wait for ever. The runtime ends the process that has too many.
+// threads leaks blocked threads. The Go runtime exits when there are too many.
 type threads struct {
 	limit, held int64
 }
@@ -104,7 +106,7 @@ func (t *threads) hold(n int64) error {
 	return nil
 }
 
-// connections to a database, borrowed and not returned. Without any each request waits.
+// connections leaks pooled database connections. When none is left, every request waits.
 type connections struct {
 	pool chan struct{}
 	held int64
@@ -114,12 +116,12 @@ func (c *connections) left() int64 { return int64(cap(c.pool)) - c.held }
 
 func (c *connections) hold(n int64) error {
 	for ; c.held < n; c.held++ {
-		go func() { c.pool <- struct{}{} }() // waits for its turn, as any request does
+		go func() { c.pool <- struct{}{} }() // queues for a connection like a request
 	}
 	return nil
 }
 
-// disk takes the room of the data directory, by a log that nobody reads.
+// disk fills the data directory with a log file.
 type disk struct {
 	items *store
 }
@@ -131,8 +133,7 @@ func (d *disk) left() int64 {
 
 func (d *disk) hold(n int64) error { return d.items.fill(n) }
 
-// inodes of the disk, by files with nothing in them. Only on a small one are there few
-// enough to run out.
+// inodes uses up inodes with empty files. This works only on a small file system.
 type inodes struct {
 	dir  string
 	held int64
