@@ -37,7 +37,7 @@ func (s *suite) awaitPrimaries(ctx context.Context, n nemesis, r *round, l load,
 		asking, cancel := context.WithTimeout(ctx, 5*time.Second)
 		g, _ := s.world.GetGroup(asking, &forestallpb.GetGroupRequest{Id: db.id}) // the servers may be down
 		cancel()
-		r.broke("availability: %s has no working primary %s after the fault began; last decision: %q", db.id, availableWithin, g.GetDecision().GetReason())
+		r.addViolation("availability: %s has no working primary %s after the fault began; last decision: %q", db.id, availableWithin, g.GetDecision().GetReason())
 	}
 	return nil
 }
@@ -68,13 +68,13 @@ func available(writes []history.Write, since time.Duration) bool {
 
 var manualOperations = []forestall.OperationKind{forestall.Switchover, forestall.Failover, forestall.Failback, forestall.RollingRestart, forestall.Drill}
 
-// interfere acts as an impatient operator. In half of the rounds it orders an operation
-// shortly after the fault, whatever the group's state, and sometimes cancels it. The
-// cluster may refuse either request, but must keep every invariant.
-func (s *suite) interfere(ctx context.Context, n nemesis, r *round, dice *rand.Rand) error {
-	kind := manualOperations[dice.IntN(len(manualOperations))]
-	delay, cancelAfter := time.Duration(dice.Int64N(int64(3*time.Second))), time.Duration(dice.Int64N(int64(time.Second)))
-	skip, cancels := dice.IntN(2) == 0, dice.IntN(3) == 0
+// interfere simulates an impatient operator. In half of the rounds it starts an operation
+// shortly after the fault, regardless of the group's state, and sometimes cancels it. The
+// cluster may reject either request, but must keep every invariant.
+func (s *suite) interfere(ctx context.Context, n nemesis, r *round, random *rand.Rand) error {
+	kind := manualOperations[random.IntN(len(manualOperations))]
+	delay, cancelAfter := time.Duration(random.Int64N(int64(3*time.Second))), time.Duration(random.Int64N(int64(time.Second)))
+	skip, cancels := random.IntN(2) == 0, random.IntN(3) == 0
 	if n.then != "" {
 		kind, skip, cancels = n.then, false, false
 	}

@@ -108,10 +108,10 @@ func (r *round) checkDatabase(l workload, h history.History) {
 	writes := routed(h.Writes)
 	o := outcome{Group: l.id, Pause: pauseOf(writes, r.Struck.Sub(r.Began), r.Undone.Sub(r.Began)), Report: history.Check(h), load: l, history: h}
 	for _, v := range o.Violations {
-		r.broke("%s: %s, %d times: %s", l.id, v.Rule, v.Times, v.Detail)
+		r.addViolation("%s: %s, %d times: %s", l.id, v.Rule, v.Times, v.Detail)
 	}
 	if o.Acknowledged == 0 {
-		r.broke("%s: no write was acknowledged, so the history proves nothing", l.id)
+		r.addViolation("%s: no write was acknowledged, so the history proves nothing", l.id)
 	}
 	if l.id == r.Target {
 		r.DatabasePause = o.Pause

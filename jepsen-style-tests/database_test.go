@@ -60,7 +60,7 @@ func TestCheckDatabaseFindsViolationsInEachGroup(t *testing.T) {
 	}
 }
 
-func TestWorkloadsWriteToEachCopyUnderTheirOwnName(t *testing.T) {
+func TestWorkloadWritesToEachCopyWithUniqueRunName(t *testing.T) {
 	runs := map[string]bool{}
 	for _, db := range (scenario{}).databases() {
 		db.fronts = []string{"router:" + db.port}
@@ -122,13 +122,13 @@ func TestCheckSwitchoversRequiresEachMoveAndNoOutage(t *testing.T) {
 
 func TestReplicationFaultsComeFirstAndTargetThreeCopies(t *testing.T) {
 	for seed := range uint64(20) {
-		dice := rand.New(rand.NewPCG(seed, 0))
-		pass := shuffled(nemeses(), dice)
+		random := rand.New(rand.NewPCG(seed, 0))
+		pass := shuffled(nemeses(), random)
 		if len(pass) != len(nemeses()) {
 			t.Fatalf("a pass has %d of %d faults", len(pass), len(nemeses()))
 		}
 		for _, n := range pass[:len(replicationFaults())] {
-			if db := n.target(scenario{}.databases(), dice); !n.replication || db.copies != 3 {
+			if db := n.target(scenario{}.databases(), random); !n.replication || db.copies != 3 {
 				t.Errorf("seed %d: %s of %s is among the first faults", seed, n.name, db.id)
 			}
 		}

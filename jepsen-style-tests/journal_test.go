@@ -17,7 +17,7 @@ func TestJournalBlocksWritersUntilResumed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer j.close() //nolint:errcheck // the test has read the log
+	defer j.close()
 	if err := j.hang(); err != nil {
 		t.Fatal(err)
 	}

@@ -30,9 +30,9 @@ import (
 	"github.com/forestall/forestall/test/history"
 )
 
-// control is the first round of each run. Its clients read from whichever server
-// they ask, without asking others, while one hears nothing of the leader, and it must be
-// judged illegal: so a run that finds nothing is known to have looked.
+// control is the first round of each run. Its clients do stale reads while one server is cut
+// off from the leader. The checker must find that history non-linearizable, which proves that
+// it can detect violations.
 const control = "control"
 
 func main() {
@@ -48,17 +48,17 @@ func main() {
 
 // suite is one run.
 type suite struct {
-	seed   uint64
-	dir    string // of all that runs; it goes at the end
-	out    string // folder of the report
-	world  *world
-	apis   []api // first one of all servers, then of each
-	rounds []round
-	story  story
-	shop   struct {
+	seed     uint64
+	dir      string // working directory of the cluster; removed at the end
+	out      string // directory of the report
+	world    *world
+	apis     []api // a client for all servers, followed by one for each server
+	rounds   []round
+	timeline timeline
+	shop     struct {
 		tally
 		began   time.Time
-		seconds []history.Write // since then
+		seconds []history.Write // request outcomes, timed from began
 	}
 }
 
@@ -82,7 +82,7 @@ func run(ctx context.Context, args []string) (err error) {
 		fmt.Fprintf(fs.Output(), "\nexample (one reproducible minute of two faults):\n  forestall-jepsen --seed 7 --nemesis leader-kill,disk-hung --duration 1m\n")
 		fmt.Fprintf(fs.Output(), "\nnemeses:\n")
 		for _, n := range nemeses() {
-			fmt.Fprintf(fs.Output(), "  %-20s %s\n", n.name, n.says)
+			fmt.Fprintf(fs.Output(), "  %-20s %s\n", n.name, n.description)
 		}
 	}
 	if err := fs.Parse(args); err != nil {
@@ -139,9 +139,9 @@ func (s *suite) run(ctx context.Context, bin string, chosen []nemesis, lasts tim
 	if err := s.dial(); err != nil {
 		return err
 	}
-	defer s.hangUp()
+	defer s.closeClients()
 	fmt.Printf("%d servers, %d agents, %d databases and a shop are up after %s\n", len(s.world.Servers), len(s.world.Agents), len(s.world.databases), time.Since(began).Round(time.Second))
-	shop, err := s.world.shoppers(s.seed)
+	shop, err := s.world.startShopLoad(s.seed)
 	if err != nil {
 		return err
 	}
@@ -150,21 +150,21 @@ func (s *suite) run(ctx context.Context, bin string, chosen []nemesis, lasts tim
 		return err
 	}
 	defer watchers.stop()
-	err = s.all(ctx, chosen, lasts)
+	err = s.runRounds(ctx, chosen, lasts)
 	if err == nil && len(s.rounds) > 0 {
 		last := &s.rounds[len(s.rounds)-1]
 		before := len(last.Violations)
 		if e := s.world.healthy(ctx, 2*limit); e != nil {
-			last.broke("recovery: %v", e)
+			last.addViolation("recovery: %v", e)
 		}
 		if e := recheck(ctx, s.rounds, s.world.readBack); e != nil {
-			last.broke("durability: %v", e)
+			last.addViolation("durability: %v", e)
 		}
-		if e := s.heard(ctx, watchers); e != nil {
-			last.broke("watch: %v", e)
+		if e := s.checkWatches(ctx, watchers); e != nil {
+			last.addViolation("watch: %v", e)
 		}
-		if e := s.panicked(); e != nil {
-			last.broke("crash: %v", e)
+		if e := s.checkPanics(); e != nil {
+			last.addViolation("crash: %v", e)
 		}
 		for _, v := range last.Violations[before:] {
 			fmt.Println("   ", v)
@@ -176,23 +176,23 @@ func (s *suite) run(ctx context.Context, bin string, chosen []nemesis, lasts tim
 	return errors.Join(err, e, s.report(os.Stdout))
 }
 
-// typical is how long a round takes.
-const typical = 15 * time.Second
+// typicalRound is the usual duration of a round.
+const typicalRound = 15 * time.Second
 
-// all does the control round, and then harm of all chosen kinds, in an order by the
-// seed, again and again until time is up.
-func (s *suite) all(ctx context.Context, chosen []nemesis, lasts time.Duration) error {
+// runRounds runs the control round, and then repeats the chosen faults in seeded random order
+// until time is up.
+func (s *suite) runRounds(ctx context.Context, chosen []nemesis, lasts time.Duration) error {
 	began := time.Now()
-	deck := []nemesis{{name: control, lasts: 3 * time.Second, strike: leader(func(w *world, h string) (func() error, error) {
+	deck := []nemesis{{name: control, lasts: 3 * time.Second, inject: leader(func(w *world, h string) (func() error, error) {
 		return w.between([]string{h}, []string{w.next(h)}, lan.Link{Cut: true}), nil
 	})}}
-	for number := 0; number < 2 || time.Since(began)+typical < lasts; number++ {
+	for number := 0; number < 2 || time.Since(began)+typicalRound < lasts; number++ {
 		if len(deck) == 0 {
 			deck = shuffled(chosen, rand.New(rand.NewPCG(s.seed, uint64(number))))
 		}
-		r, err := s.fight(ctx, deck[0], number)
+		r, err := s.runRound(ctx, deck[0], number)
 		deck = deck[1:]
-		if err = errors.Join(err, s.story.add(ctx, s.world)); err != nil {
+		if err = errors.Join(err, s.timeline.add(ctx, s.world)); err != nil {
 			for _, v := range r.Violations {
 				fmt.Println("   ", v)
 			}
@@ -204,7 +204,7 @@ func (s *suite) all(ctx context.Context, chosen []nemesis, lasts time.Duration) 
 	return nil
 }
 
-// dial makes a client for all servers, and one for each.
+// dial creates a client for all servers, and one for each server.
 func (s *suite) dial() error {
 	for i, server := range append([]string{""}, servers...) {
 		addresses := s.world.Addresses
@@ -220,14 +220,14 @@ func (s *suite) dial() error {
 	return nil
 }
 
-func (s *suite) hangUp() {
+func (s *suite) closeClients() {
 	for _, a := range s.apis {
-		a.Close() //nolint:errcheck // nothing is left to lose
+		a.Close()
 	}
 }
 
-// heard waits until each watch has caught up, and compares them.
-func (s *suite) heard(ctx context.Context, w *watchers) error {
+// checkWatches waits until each watch has caught up, and compares their events.
+func (s *suite) checkWatches(ctx context.Context, w *watchers) error {
 	status, err := s.apis[0].ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "pulse", FailureDomain: []string{"the", "end"}}})
 	if err != nil {
 		return err
@@ -238,12 +238,12 @@ func (s *suite) heard(ctx context.Context, w *watchers) error {
 	}); err != nil {
 		return err
 	}
-	return w.judge()
+	return w.check()
 }
 
-// panicked looks for programs that ended by a fault of their own: not by their disk's,
-// which is where Raft gives up.
-func (s *suite) panicked() error {
+// checkPanics searches the logs for panics and fatal errors. It ignores those caused by a
+// failed or full disk, on which Raft panics by design.
+func (s *suite) checkPanics() error {
 	logs, err := filepath.Glob(filepath.Join(s.dir, "*.log"))
 	for _, name := range logs {
 		text, e := os.ReadFile(name)
@@ -258,7 +258,7 @@ func (s *suite) panicked() error {
 	return err
 }
 
-// keepLogs copies what all processes said to where the report goes, workloads too.
+// keepLogs copies the logs of all processes, including workloads, to the report directory.
 func (s *suite) keepLogs() error {
 	logs, err := filepath.Glob(filepath.Join(s.dir, "*.log"))
 	for _, name := range logs {

@@ -24,124 +24,124 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// nemesis does one kind of harm.
+// nemesis is one kind of fault.
 type nemesis struct {
-	name string
-	says string
-	// lasts is for how long the harm is left alone; 0: 4 to 8 s.
+	name        string
+	description string
+	// lasts is how long the fault stays in place. 0 means a random 4 to 8 s.
 	lasts time.Duration
 	// disruptsAll exempts a fault from the availability check because it impairs every
 	// host that could be the primary.
 	disruptsAll bool
 	// then is the manual operation that follows the fault; empty: chosen by the seed.
 	then forestall.OperationKind
-	// planned means that the strike consists of switchovers, and injects no fault.
+	// planned means that the nemesis runs switchovers and injects no fault.
 	planned bool
-	// environment means that the fault affects the whole environment of the struck host.
+	// environment means that the fault affects the whole environment of the target host.
 	environment bool
 	// replication marks the faults of replicationFaults.
 	replication bool
-	// strike does it to a cluster in good health and tells to whom. undo ends it,
-	// and is not nil unless nothing was done.
-	strike strike
+	// inject injects the fault into a healthy cluster. It returns the target's name and a
+	// function that removes the fault, which is nil only if nothing was injected.
+	inject injector
 }
 
-// failover is longer than a database needs to fail over: a lease, a grace, and what
-// the probes and a promotion take.
+// failover exceeds the time that a database failover takes: a lease, the grace period, the
+// probes and the promotion.
 const failover = 14 * time.Second
 
-// nemeses are all there are, each server's before each database's.
+// nemeses returns all faults, those of the servers before those of the databases.
 func nemeses() []nemesis {
 	return append([]nemesis{
-		{name: "none", says: "no fault (baseline)", strike: none},
+		{name: "none", description: "no fault (baseline)", inject: none},
 
-		// The process.
-		{name: "leader-kill", says: "SIGKILL of the leading server", strike: leader(func(w *world, h string) (func() error, error) {
+		// Process faults.
+		{name: "leader-kill", description: "SIGKILL of the leading server", inject: leader(func(w *world, h string) (func() error, error) {
 			w.Server(h).Kill()
-			return nothing, nil // whoever supervises it starts it again, once the harm is over
+			return nothing, nil // supervise restarts the server after the fault
 		})},
-		{name: "leader-pause", says: "the leader's host is suspended, then resumed", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "leader-pause", description: "the leader's host is suspended, then resumed", inject: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Resume, w.hosts[h].Pause()
 		})},
-		{name: "quorum-lost", says: "SIGKILL of two of three servers", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "quorum-lost", description: "SIGKILL of two of three servers", inject: leader(func(w *world, h string) (func() error, error) {
 			w.Server(h).Kill()
 			w.Server(w.next(h)).Kill()
 			return nothing, nil
 		})},
-		{name: "leader-out-of-files", says: "the leader runs out of file descriptors", strike: leader(func(w *world, h string) (func() error, error) {
-			return files(w.Server(h).PID())
+		{name: "leader-out-of-files", description: "the leader runs out of file descriptors", inject: leader(func(w *world, h string) (func() error, error) {
+			return limitFiles(w.Server(h).PID())
 		})},
 
-		{name: "leader-starved", says: "the leader's host gets 1 % of a core", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "leader-starved", description: "the leader's host gets 1 % of a core", inject: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Feed, w.hosts[h].Starve()
 		})},
-		{name: "leader-out-of-memory", says: "the leader runs out of memory and is killed", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "leader-out-of-memory", description: "the leader runs out of memory and is killed", inject: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Feed, w.hosts[h].Squeeze(w.Server(h).PID())
 		})},
-		{name: "leader-clock", says: "the leader is started again with a clock that is an hour ahead", strike: leader(func(w *world, h string) (func() error, error) {
-			return w.ahead(w.Server(h))
+		{name: "leader-clock", description: "the leader is started again with a clock that is an hour ahead", inject: leader(func(w *world, h string) (func() error, error) {
+			return w.restartWithClockAhead(w.Server(h))
 		})},
 
-		// The network.
-		{name: "leader-cut-off", says: "the leader is partitioned from the cluster, but not from clients", strike: leader(func(w *world, h string) (func() error, error) {
+		// Network faults.
+		{name: "leader-cut-off", description: "the leader is partitioned from the cluster, but not from clients", inject: leader(func(w *world, h string) (func() error, error) {
 			return w.between([]string{h}, w.others(h), lan.Link{Cut: true}), nil
 		})},
-		{name: "leader-mute", says: "packets from the leader to the cluster are dropped", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "leader-mute", description: "packets from the leader to the cluster are dropped", inject: leader(func(w *world, h string) (func() error, error) {
 			return w.oneWay([]string{h}, w.others(h), lan.Link{Cut: true}), nil
 		})},
-		{name: "leader-deaf", says: "packets from the cluster to the leader are dropped", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "leader-deaf", description: "packets from the cluster to the leader are dropped", inject: leader(func(w *world, h string) (func() error, error) {
 			return w.oneWay(w.others(h), []string{h}, lan.Link{Cut: true}), nil
 		})},
-		{name: "link-cut", says: "the link between the leader and one follower is cut", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "link-cut", description: "the link between the leader and one follower is cut", inject: leader(func(w *world, h string) (func() error, error) {
 			return w.between([]string{h}, []string{w.next(h)}, lan.Link{Cut: true}), nil
 		})},
-		{name: "loss", says: "30 % packet loss between all hosts", disruptsAll: true, strike: network(lan.Link{Loss: 0.3})},
-		{name: "distance", says: "40 to 60 ms delay each way, with 2 % reordering, 2 % duplication and 1 % corruption", strike: network(lan.Link{
+		{name: "loss", description: "30 % packet loss between all hosts", disruptsAll: true, inject: network(lan.Link{Loss: 0.3})},
+		{name: "distance", description: "40 to 60 ms delay each way, with 2 % reordering, 2 % duplication and 1 % corruption", inject: network(lan.Link{
 			Delay: 40 * time.Millisecond, Jitter: 20 * time.Millisecond, Reorder: 0.02, Duplicate: 0.02, Corrupt: 0.01,
 		})},
-		{name: "narrow", says: "the leader is limited to 32 kB/s to each other host", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "narrow", description: "the leader is limited to 32 kB/s to each other host", inject: leader(func(w *world, h string) (func() error, error) {
 			return w.oneWay([]string{h}, w.others(h), lan.Link{Rate: 32 << 10}), nil
 		})},
-		{name: "garbage", says: "random bytes are sent to every port of every server", strike: garbage},
-		{name: "environment-cut-off", says: "the primary's environment is partitioned from the others, but not from clients", lasts: failover, environment: true, strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "garbage", description: "random bytes are sent to every port of every server", inject: garbage},
+		{name: "environment-cut-off", description: "the primary's environment is partitioned from the others, but not from clients", lasts: failover, environment: true, inject: writer(func(w *world, h string) (func() error, error) {
 			inside := w.scenario.environmentOf(h)
 			return w.between(inside, w.others(inside...), lan.Link{Cut: true}), nil
 		})},
-		{name: "environment-lost", says: "every host of the primary's environment, including a server, loses power", lasts: failover, environment: true, strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "environment-lost", description: "every host of the primary's environment, including a server, loses power", lasts: failover, environment: true, inject: writer(func(w *world, h string) (func() error, error) {
 			inside := w.scenario.environmentOf(h)
 			return w.each(inside, (*host.Host).Reboot), w.each(inside, (*host.Host).LosePower)()
 		})},
-		{name: "node-cut-off", says: "the primary's host is partitioned from the cluster, but not from clients and their router", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "node-cut-off", description: "the primary's host is partitioned from the cluster, but not from clients and their router", lasts: failover, inject: writer(func(w *world, h string) (func() error, error) {
 			return w.between([]string{h}, w.others(h, "c1"), lan.Link{Cut: true}), nil
 		})},
 
-		// The disk.
-		{name: "disk-hung", says: "writes to the leader's disk hang", strike: leader(func(w *world, h string) (func() error, error) {
+		// Disk faults.
+		{name: "disk-hung", description: "writes to the leader's disk hang", inject: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Unhang, w.hosts[h].Hang()
 		})},
-		{name: "disk-slow", says: "each sync of the leader takes 300 ms longer", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "disk-slow", description: "each sync of the leader takes 300 ms longer", inject: leader(func(w *world, h string) (func() error, error) {
 			return func() error { return w.hosts[h].Slow(0) }, w.hosts[h].Slow(300 * time.Millisecond)
 		})},
-		{name: "disk-full", says: "the leader's disk is full, and is freed", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "disk-full", description: "the leader's disk is full, and is freed", inject: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Free, w.hosts[h].Fill()
 		})},
-		{name: "disk-broken", says: "the leader's disk returns errors until the host reboots", strike: leader(func(w *world, h string) (func() error, error) {
+		{name: "disk-broken", description: "the leader's disk returns errors until the host reboots", inject: leader(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Reboot, w.hosts[h].Break()
 		})},
-		{name: "power-lost", says: "all servers lose power and unsynced data at once", strike: func(_ context.Context, w *world, _ database, _ *mathrand.Rand) (string, func() error, error) {
+		{name: "power-lost", description: "all servers lose power and unsynced data at once", inject: func(_ context.Context, w *world, _ database, _ *mathrand.Rand) (string, func() error, error) {
 			return "all servers", w.each(servers, (*host.Host).Reboot), w.each(servers, (*host.Host).LosePower)()
 		}},
 
-		{name: "log-damaged", says: "bits in the leader's Raft log are flipped while it is down", strike: leaderLog(damage)},
-		{name: "log-torn", says: "the leader's Raft log is truncated while it is down", strike: leaderLog(func(f *os.File, size int64, dice *mathrand.Rand) error {
-			return f.Truncate(size/2 + dice.Int64N(size/2))
+		{name: "log-damaged", description: "bits in the leader's Raft log are flipped while it is down", inject: leaderLog(damage)},
+		{name: "log-torn", description: "the leader's Raft log is truncated while it is down", inject: leaderLog(func(f *os.File, size int64, random *mathrand.Rand) error {
+			return f.Truncate(size/2 + random.Int64N(size/2))
 		})},
-		{name: "gossip-key", says: "the leader restarts with a wrong gossip key", strike: leader(func(w *world, h string) (func() error, error) {
-			return w.strangeKey(h)
+		{name: "gossip-key", description: "the leader restarts with a wrong gossip key", inject: leader(func(w *world, h string) (func() error, error) {
+			return w.useWrongGossipKey(h)
 		})},
 
-		// The nodes of the database.
-		{name: "postgres-kill", says: "SIGKILL of every postmaster on the primary's host", strike: writer(func(w *world, h string) (func() error, error) {
+		// Faults of the database nodes.
+		{name: "postgres-kill", description: "SIGKILL of every postmaster on the primary's host", inject: writer(func(w *world, h string) (func() error, error) {
 			all, err := w.hosts[h].Processes()
 			for _, p := range all {
 				if strings.Contains(local.Command(p.Pid), "/bin/postgres -D") {
@@ -150,29 +150,29 @@ func nemeses() []nemesis {
 			}
 			return nothing, err
 		})},
-		{name: "agent-kill", says: "SIGKILL of the primary's agent", strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "agent-kill", description: "SIGKILL of the primary's agent", inject: writer(func(w *world, h string) (func() error, error) {
 			w.Agents[h].Kill()
 			return nothing, nil
 		})},
-		{name: "node-clock", says: "the primary's agent restarts with a clock that is an hour ahead", strike: writer(func(w *world, h string) (func() error, error) {
-			return w.ahead(w.Agents[h])
+		{name: "node-clock", description: "the primary's agent restarts with a clock that is an hour ahead", inject: writer(func(w *world, h string) (func() error, error) {
+			return w.restartWithClockAhead(w.Agents[h])
 		})},
-		{name: "node-lost", says: "the primary's host loses power and unsynced data", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "node-lost", description: "the primary's host loses power and unsynced data", lasts: failover, inject: writer(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Reboot, w.hosts[h].LosePower()
 		})},
-		{name: "node-pause", says: "the primary's host is suspended, then resumed", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "node-pause", description: "the primary's host is suspended, then resumed", lasts: failover, inject: writer(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Resume, w.hosts[h].Pause()
 		})},
-		{name: "node-unreachable", says: "only the servers can reach the primary's host", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "node-unreachable", description: "only the servers can reach the primary's host", lasts: failover, inject: writer(func(w *world, h string) (func() error, error) {
 			return w.between([]string{h}, append(w.others(append([]string{h}, servers...)...), cluster.Operator), lan.Link{Cut: true}), nil
 		})},
-		{name: "standby-lost", says: "the standby's host loses power", strike: standby(func(_ context.Context, h *host.Host) (func() error, error) {
+		{name: "standby-lost", description: "the standby's host loses power", inject: standby(func(_ context.Context, h *host.Host) (func() error, error) {
 			return h.Reboot, h.LosePower()
 		})},
-		{name: "standby-stall", says: "the standby's host freezes for 2.5 s, then an operator orders a switchover", then: forestall.Switchover, strike: standby(func(ctx context.Context, h *host.Host) (func() error, error) {
+		{name: "standby-stall", description: "the standby's host freezes for 2.5 s, then an operator orders a switchover", then: forestall.Switchover, inject: standby(func(ctx context.Context, h *host.Host) (func() error, error) {
 			return nothing, errors.Join(h.Pause(), sleep(ctx, 2500*time.Millisecond), h.Resume())
 		})},
-		{name: "node-disk-hung", says: "writes to the primary's disk hang", lasts: failover, strike: writer(func(w *world, h string) (func() error, error) {
+		{name: "node-disk-hung", description: "writes to the primary's disk hang", lasts: failover, inject: writer(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Unhang, w.hosts[h].Hang()
 		})},
 	}, replicationFaults()...)
@@ -180,12 +180,12 @@ func nemeses() []nemesis {
 
 func nothing() error { return nil }
 
-// none does no harm.
+// none injects no fault.
 func none(context.Context, *world, database, *mathrand.Rand) (string, func() error, error) {
 	return "nobody", nothing, nil
 }
 
-// each does the same to some hosts.
+// each returns a function that applies f to the named hosts.
 func (w *world) each(names []string, f func(*host.Host) error) func() error {
 	return func() (err error) {
 		for _, name := range names {
@@ -195,8 +195,8 @@ func (w *world) each(names []string, f func(*host.Host) error) func() error {
 	}
 }
 
-// files lets a process have no more files than it has, nearly.
-func files(pid int) (undo func() error, err error) {
+// limitFiles lowers a process's open file limit to 10, so that it can open almost no new file.
+func limitFiles(pid int) (undo func() error, err error) {
 	var before unix.Rlimit
 	if err := unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &before); err != nil {
 		return nil, err
@@ -209,29 +209,29 @@ func files(pid int) (undo func() error, err error) {
 	}, unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 10, Max: before.Max}, nil)
 }
 
-// garbage speaks nonsense to all that servers listen at.
+// garbage sends random bytes to every port of every server.
 func garbage(ctx context.Context, w *world, _ database, _ *mathrand.Rand) (string, func() error, error) {
 	for range 50 {
 		for _, h := range servers {
 			for _, at := range []struct{ network, port string }{{"tcp", "7501"}, {"tcp", "7502"}, {"udp", "7502"}} {
 				c, err := w.hosts[cluster.Operator].Dial(ctx, at.network, net.JoinHostPort(w.hosts[h].Address(), at.port))
 				if err != nil {
-					continue // refused: just as well
+					continue // a refused connection is acceptable
 				}
 				noise := make([]byte, 1400)
-				rand.Read(noise)      //nolint:errcheck // never fails
-				_, _ = c.Write(noise) // it may be hung up on
-				c.Close()             //nolint:errcheck // as above
+				rand.Read(noise)
+				_, _ = c.Write(noise) // the server may close the connection
+				c.Close()
 			}
 		}
 	}
 	return "all servers", nothing, nil
 }
 
-type strike = func(context.Context, *world, database, *mathrand.Rand) (string, func() error, error)
+type injector = func(context.Context, *world, database, *mathrand.Rand) (string, func() error, error)
 
-// leader strikes the host whose server leads.
-func leader(f func(w *world, host string) (undo func() error, err error)) strike {
+// leader injects a fault on the leader's host.
+func leader(f func(w *world, host string) (undo func() error, err error)) injector {
 	return func(ctx context.Context, w *world, _ database, _ *mathrand.Rand) (string, func() error, error) {
 		h, err := w.leader(ctx)
 		if err != nil {
@@ -242,29 +242,29 @@ func leader(f func(w *world, host string) (undo func() error, err error)) strike
 	}
 }
 
-// leader is the host whose server leads. One that succeeded another there is called
-// s1.2 (docs/adr/0145).
+// leader returns the leader's host. A server that has rejoined under a new ID has a name such
+// as s1.2 (docs/adr/0145).
 func (w *world) leader(ctx context.Context) (string, error) {
 	id, err := w.Leader(ctx, "")
 	h, _, _ := strings.Cut(id, ".")
 	return h, err
 }
 
-// next is another server's host.
+// next returns the host of another server.
 func (w *world) next(host string) string {
 	return servers[(slices.Index(servers, host)+1)%len(servers)]
 }
 
-// leaderLog kills the leading server and does harm to the file of its log.
-func leaderLog(harm func(f *os.File, size int64, dice *mathrand.Rand) error) strike {
-	return func(ctx context.Context, w *world, _ database, dice *mathrand.Rand) (string, func() error, error) {
+// leaderLog kills the leader and corrupts its Raft log file.
+func leaderLog(corrupt func(f *os.File, size int64, random *mathrand.Rand) error) injector {
+	return func(ctx context.Context, w *world, _ database, random *mathrand.Rand) (string, func() error, error) {
 		h, err := w.leader(ctx)
 		if err != nil {
 			return "", nil, err
 		}
 		w.Server(h).Kill()
 		logs, err := filepath.Glob(w.hosts[h].Path("raft", "raft.db"))
-		later, err2 := filepath.Glob(w.hosts[h].Path("*", "raft", "raft.db")) // of successors: the last counts
+		later, err2 := filepath.Glob(w.hosts[h].Path("*", "raft", "raft.db")) // logs of later server IDs; the last one is current
 		if err := errors.Join(err, err2); err != nil {
 			return h, nil, err
 		}
@@ -273,23 +273,23 @@ func leaderLog(harm func(f *os.File, size int64, dice *mathrand.Rand) error) str
 		if err != nil {
 			return h, nil, err
 		}
-		defer f.Close() //nolint:errcheck // synced
+		defer f.Close()
 		size, err := f.Seek(0, io.SeekEnd)
 		if err == nil {
-			err = harm(f, size, dice)
+			err = corrupt(f, size, random)
 		}
 		return h, nothing, errors.Join(err, f.Sync())
 	}
 }
 
-// damage turns some bits.
-func damage(f *os.File, size int64, dice *mathrand.Rand) error {
+// damage flips 16 random bits.
+func damage(f *os.File, size int64, random *mathrand.Rand) error {
 	for range 16 {
-		at, b := dice.Int64N(size), []byte{0}
+		at, b := random.Int64N(size), []byte{0}
 		if _, err := f.ReadAt(b, at); err != nil {
 			return err
 		}
-		b[0] ^= 1 << dice.IntN(8)
+		b[0] ^= 1 << random.IntN(8)
 		if _, err := f.WriteAt(b, at); err != nil {
 			return err
 		}
@@ -297,8 +297,8 @@ func damage(f *os.File, size int64, dice *mathrand.Rand) error {
 	return nil
 }
 
-// ahead starts a program again as the build of it whose clock is an hour ahead.
-func (w *world) ahead(p *local.Process) (undo func() error, err error) {
+// restartWithClockAhead restarts a program from the build whose clock is an hour ahead.
+func (w *world) restartWithClockAhead(p *local.Process) (undo func() error, err error) {
 	i := slices.IndexFunc(p.Args, func(word string) bool { return filepath.Dir(word) == w.Bin })
 	right := p.Args[i]
 	again := func(program string) error {
@@ -309,8 +309,8 @@ func (w *world) ahead(p *local.Process) (undo func() error, err error) {
 	return func() error { return again(right) }, again(filepath.Join(w.Bin, "ahead", filepath.Base(right)))
 }
 
-// strangeKey has a server speak gossip that nobody understands.
-func (w *world) strangeKey(h string) (undo func() error, err error) {
+// useWrongGossipKey restarts a server with a random gossip key.
+func (w *world) useWrongGossipKey(h string) (undo func() error, err error) {
 	file := filepath.Join(w.Dir, "trust", h, "gossip.key")
 	before, err := os.ReadFile(file)
 	if err != nil {
@@ -321,12 +321,12 @@ func (w *world) strangeKey(h string) (undo func() error, err error) {
 		return errors.Join(os.WriteFile(file, key, 0o600), w.Server(h).Start())
 	}
 	other := make([]byte, len(before))
-	rand.Read(other) //nolint:errcheck // never fails
+	rand.Read(other)
 	return func() error { return again(before) }, again(other)
 }
 
-// writer strikes the host on which the database writes.
-func writer(f func(w *world, host string) (undo func() error, err error)) strike {
+// writer injects a fault on the host of the database's primary.
+func writer(f func(w *world, host string) (undo func() error, err error)) injector {
 	return func(ctx context.Context, w *world, db database, _ *mathrand.Rand) (string, func() error, error) {
 		r, _, err := w.copiesOf(ctx, db)
 		if err != nil {
@@ -338,26 +338,26 @@ func writer(f func(w *world, host string) (undo func() error, err error)) strike
 }
 
 // standby injects a fault on the host of one of the database's synchronous standbys.
-func standby(f func(context.Context, *host.Host) (undo func() error, err error)) strike {
-	return func(ctx context.Context, w *world, db database, dice *mathrand.Rand) (string, func() error, error) {
+func standby(f func(context.Context, *host.Host) (undo func() error, err error)) injector {
+	return func(ctx context.Context, w *world, db database, random *mathrand.Rand) (string, func() error, error) {
 		_, standbys, err := w.copiesOf(ctx, db)
 		if err != nil {
 			return "", nil, err
 		}
-		node := standbys[dice.IntN(len(standbys))].GetNode()
+		node := standbys[random.IntN(len(standbys))].GetNode()
 		undo, err := f(ctx, w.hosts[node])
 		return node, undo, err
 	}
 }
 
-// network does the same to all that the cluster's hosts send each other.
-func network(l lan.Link) strike {
+// network applies a link fault to all traffic between the cluster's hosts.
+func network(l lan.Link) injector {
 	return func(_ context.Context, w *world, _ database, _ *mathrand.Rand) (string, func() error, error) {
 		return "all", w.oneWay(w.others(), w.others(), l), nil
 	}
 }
 
-// oneWay decides what befalls all frames from some hosts to others, until undone.
+// oneWay applies a link fault to the frames from some hosts to others, until undo is called.
 func (w *world) oneWay(from, to []string, l lan.Link) (undo func() error) {
 	set := func(l lan.Link) {
 		for _, a := range from {
@@ -375,7 +375,7 @@ func (w *world) between(a, b []string, l lan.Link) (undo func() error) {
 	return func() error { return errors.Join(there(), back()) }
 }
 
-// choose is the nemeses of those names; all for none.
+// choose returns the named nemeses, or all of them if names is empty.
 func choose(names []string) (chosen []nemesis, err error) {
 	all := nemeses()
 	if len(names) == 0 {
@@ -393,9 +393,9 @@ func choose(names []string) (chosen []nemesis, err error) {
 
 // shuffled returns one pass over the chosen faults in random order. The replication faults
 // come first, because a cluster's time may end before the pass does.
-func shuffled(chosen []nemesis, dice *mathrand.Rand) []nemesis {
+func shuffled(chosen []nemesis, random *mathrand.Rand) []nemesis {
 	var first, rest []nemesis
-	for _, i := range dice.Perm(len(chosen)) {
+	for _, i := range random.Perm(len(chosen)) {
 		if n := chosen[i]; n.replication {
 			first = append(first, n)
 		} else {
@@ -407,8 +407,8 @@ func shuffled(chosen []nemesis, dice *mathrand.Rand) []nemesis {
 
 // target returns the database that a fault is aimed at. Databases that share its hosts are
 // affected too.
-func (n nemesis) target(all []database, dice *mathrand.Rand) database {
-	db := all[dice.IntN(len(all))]
+func (n nemesis) target(all []database, random *mathrand.Rand) database {
+	db := all[random.IntN(len(all))]
 	for _, other := range all {
 		if n.replication && other.copies > db.copies {
 			db = other

@@ -23,12 +23,12 @@ import (
 // cluster injects them first, into its database with the most copies.
 func replicationFaults() []nemesis {
 	all := []nemesis{
-		{name: "agent-disk-hung", says: "writes to the primary's disk hang, and so do its agent's log writes", lasts: failover, strike: writer((*world).hangAgent)},
-		{name: "agent-disk-cut-off", says: "agent-disk-hung and node-cut-off at once; the disk recovers first", lasts: failover, strike: writer(hangAndCutOff)},
-		{name: "wal-full", says: "the primary's disk is full when it needs a new WAL segment", lasts: failover, strike: fillPrimaryWAL},
-		{name: "standby-wal-full", says: "a standby's disk is full when it needs a new WAL segment", lasts: failover, strike: fillStandbyWAL},
-		{name: "replay-delayed", says: "a query delays replay on each standby, then the primary's host loses power", lasts: failover, strike: delayReplay},
-		{name: "switchovers", says: "an operator orders three switchovers in a row", lasts: quiet, planned: true, strike: switchOver},
+		{name: "agent-disk-hung", description: "writes to the primary's disk hang, and so do its agent's log writes", lasts: failover, inject: writer((*world).hangAgent)},
+		{name: "agent-disk-cut-off", description: "agent-disk-hung and node-cut-off at once; the disk recovers first", lasts: failover, inject: writer(hangAndCutOff)},
+		{name: "wal-full", description: "the primary's disk is full when it needs a new WAL segment", lasts: failover, inject: fillPrimaryWAL},
+		{name: "standby-wal-full", description: "a standby's disk is full when it needs a new WAL segment", lasts: failover, inject: fillStandbyWAL},
+		{name: "replay-delayed", description: "a query delays replay on each standby, then the primary's host loses power", lasts: failover, inject: delayReplay},
+		{name: "switchovers", description: "an operator orders three switchovers in a row", lasts: quiet, planned: true, inject: switchOver},
 	}
 	for i := range all {
 		all[i].replication = true
@@ -80,7 +80,7 @@ func (w *world) query(ctx context.Context, on *forestallpb.Resource, sql string,
 	if err != nil {
 		return err
 	}
-	defer c.Close(ctx) //nolint:errcheck // nothing is outstanding
+	defer c.Close(ctx)
 	if len(results) > 0 {
 		return c.QueryRow(ctx, sql).Scan(results...)
 	}
@@ -106,12 +106,12 @@ func fillPrimaryWAL(ctx context.Context, w *world, db database, _ *rand.Rand) (s
 	return w.fillWAL(ctx, primary.GetNode())
 }
 
-func fillStandbyWAL(ctx context.Context, w *world, db database, dice *rand.Rand) (string, func() error, error) {
+func fillStandbyWAL(ctx context.Context, w *world, db database, random *rand.Rand) (string, func() error, error) {
 	_, standbys, err := w.copiesOf(ctx, db)
 	if err != nil {
 		return "", nil, err
 	}
-	return w.fillWAL(ctx, standbys[dice.IntN(len(standbys))].GetNode())
+	return w.fillWAL(ctx, standbys[random.IntN(len(standbys))].GetNode())
 }
 
 // fillWAL makes every database on a host run out of space for WAL.
@@ -227,7 +227,7 @@ func switchOver(ctx context.Context, w *world, db database, _ *rand.Rand) (strin
 	return db.id, nothing, nil
 }
 
-// move orders a switchover, and waits until all copies replicate from the new primary.
+// move starts a switchover, and waits until all copies replicate from the new primary.
 func (w *world) move(ctx context.Context, db database) error {
 	before, _, err := w.copiesOf(ctx, db)
 	if err != nil {
@@ -251,7 +251,7 @@ func (w *world) move(ctx context.Context, db database) error {
 func (r *round) checkSwitchovers() {
 	for _, o := range r.Databases {
 		if o.Pause > plannedPause {
-			r.broke("%s: no commit for %s during planned switchovers; the limit is %s", o.Group, short(o.Pause), plannedPause)
+			r.addViolation("%s: no commit for %s during planned switchovers; the limit is %s", o.Group, short(o.Pause), plannedPause)
 		}
 		var primaries []string
 		for _, w := range o.history.Writes {
@@ -260,7 +260,7 @@ func (r *round) checkSwitchovers() {
 			}
 		}
 		if moves := len(slices.Compact(primaries)) - 1; o.Group == r.Target && moves < switchovers {
-			r.broke("%s: clients saw %d of %d switchovers", o.Group, moves, switchovers)
+			r.addViolation("%s: clients saw %d of %d switchovers", o.Group, moves, switchovers)
 		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/forestall/forestall/test/history"
 )
 
-// String is the line of a round.
+// String returns the round's summary for the console.
 func (r round) String() string {
 	if r.Nemesis == control && len(r.Violations) == 0 {
 		return fmt.Sprintf("%3d control: stale reads of %d records; %d were detected as not linearizable (at least 1 is expected)", r.Number, records, len(r.Records.Illegal))
@@ -41,7 +41,7 @@ func (r round) String() string {
 
 func short(d time.Duration) string { return d.Round(10 * time.Millisecond).String() }
 
-// sum is what all rounds of a nemesis came to.
+// sum holds the totals of all rounds of one nemesis.
 type sum struct {
 	Nemesis             string
 	Times               int
@@ -50,7 +50,7 @@ type sum struct {
 	Violations          int
 }
 
-// P50 and the like are for the tables.
+// quantiles formats the p50 and p99 of d, in seconds.
 func quantiles(d []time.Duration) string {
 	return fmt.Sprintf("%.2f %.2f", history.Quantile(d, 50).Seconds(), history.Quantile(d, 99).Seconds())
 }
@@ -89,13 +89,14 @@ func (s *suite) sums() []sum {
 	}, func(a, b sum) int { return cmp.Compare(a.Nemesis, b.Nemesis) })
 }
 
-// report prints the table, writes page and lines, and returns what is wrong.
+// report prints the table and writes report.html and rounds.jsonl. It returns an error if
+// there were violations or the run is inconclusive.
 func (s *suite) report(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "\nnemesis\ttimes\tok\tfailed\tunknown\tservers' pause s, p50 p99\tdatabase's\tviolations") //nolint:errcheck // to a terminal
+	fmt.Fprintln(t, "\nnemesis\ttimes\tok\tfailed\tunknown\tservers' pause s, p50 p99\tdatabase's\tviolations")
 	violations, judged := 0, false
 	for _, n := range s.sums() {
-		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%d\t%s\t%s\t%d\n", n.Nemesis, n.Times, n.OK, n.Failed, n.Unknown, quantiles(n.Pauses), quantiles(n.Database), n.Violations) //nolint:errcheck // as above
+		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%d\t%s\t%s\t%d\n", n.Nemesis, n.Times, n.OK, n.Failed, n.Unknown, quantiles(n.Pauses), quantiles(n.Database), n.Violations)
 		violations += n.Violations
 	}
 	err := t.Flush()
@@ -103,7 +104,7 @@ func (s *suite) report(w io.Writer) error {
 		judged = judged || r.Nemesis == control && len(r.Records.Illegal) > 0
 	}
 	err = errors.Join(err, s.write("rounds.jsonl", lines(s.rounds)), s.write("report.html", s.page))
-	fmt.Fprintf(w, "\nshop: %d ok, %d failed, %d incorrect, %d duplicated, %d lost with their host\nreport: %s\n", //nolint:errcheck // as above
+	fmt.Fprintf(w, "\nshop: %d ok, %d failed, %d incorrect, %d duplicated, %d lost with their host\nreport: %s\n",
 		s.shop.OK, s.shop.Failed, s.shop.Wrong, s.shop.Doubled, s.shop.Lost, filepath.Join(s.out, "report.html"))
 	violations += s.shop.Wrong + s.shop.Doubled
 	if violations > 0 {
@@ -123,7 +124,7 @@ func (s *suite) write(name string, f func(io.Writer) error) error {
 	return errors.Join(f(file), file.Close())
 }
 
-// lines writes each of some things as JSON.
+// lines returns a function that writes each element as a line of JSON.
 func lines[T any](all []T) func(io.Writer) error {
 	return func(w io.Writer) error {
 		for _, one := range all {
@@ -135,13 +136,14 @@ func lines[T any](all []T) func(io.Writer) error {
 	}
 }
 
-// story is what the cluster says of itself, which keeps only the newest.
-type story struct {
+// timeline accumulates the cluster's operations and decisions, because the cluster keeps only
+// the latest.
+type timeline struct {
 	operations map[string]*forestallpb.Operation
 	decisions  map[string]*forestallpb.Decision
 }
 
-func (s *story) add(ctx context.Context, w *world) error {
+func (s *timeline) add(ctx context.Context, w *world) error {
 	if s.operations == nil {
 		s.operations, s.decisions = map[string]*forestallpb.Operation{}, map[string]*forestallpb.Decision{}
 	}
@@ -162,29 +164,30 @@ func (s *story) add(ctx context.Context, w *world) error {
 //go:embed report.html
 var page string
 
-// The lanes of the picture, each this high, and its scale.
+// The height of a lane in the timeline chart, in pixels, and the chart's time scale.
 const (
 	lane     = 24
 	perPixel = 100 * time.Millisecond
 )
 
-// mark is a bar in a lane; times are pixels.
+// mark is a bar in a lane. Positions are in pixels.
 type mark struct {
 	Lane, X, Width int
 	Class, Says    string
 }
 
-// column is what became of operations that ended in one pixel.
+// column counts the outcomes of the operations that ended within one pixel.
 type column struct{ X, OK, Bad int }
 
-// clients are those of one kind; Y is where their columns stand.
+// clients is the chart of one kind of client. Y is the baseline of its columns.
 type clients struct {
 	Name    string
 	Y       int
 	Columns []column
 }
 
-// page draws harm, operations, decisions and clients on one line of time.
+// page writes the HTML report, with faults, operations, decisions and client results on one
+// time axis.
 func (s *suite) page(w io.Writer) error {
 	if len(s.rounds) == 0 {
 		return nil
@@ -222,8 +225,8 @@ func (s *suite) page(w io.Writer) error {
 		put("faults", class, r.String(), r.Struck, r.Undone)
 		beats, writes = append(beats, columns(r.beats, at(r.Began))...), append(writes, columns(r.writes, at(r.Began))...)
 	}
-	for _, id := range slices.Sorted(maps.Keys(s.story.operations)) {
-		o := s.story.operations[id]
+	for _, id := range slices.Sorted(maps.Keys(s.timeline.operations)) {
+		o := s.timeline.operations[id]
 		end := time.Now()
 		if o.GetEndedAt() != nil {
 			end = o.GetEndedAt().AsTime()
@@ -234,8 +237,8 @@ func (s *suite) page(w io.Writer) error {
 		}
 		put("operations of "+o.GetGroup(), "operation "+o.GetState(), says, o.GetCreatedAt().AsTime(), end)
 	}
-	for _, id := range slices.Sorted(maps.Keys(s.story.decisions)) {
-		d := s.story.decisions[id]
+	for _, id := range slices.Sorted(maps.Keys(s.timeline.decisions)) {
+		d := s.timeline.decisions[id]
 		put("decisions on "+d.GetGroup(), "decision", strings.TrimSpace(d.GetOperation()+" "+d.GetReason()), d.GetAt().AsTime(), d.GetAt().AsTime())
 	}
 	data.Height = len(data.Lanes) * lane
@@ -258,7 +261,7 @@ func (s *suite) page(w io.Writer) error {
 	return t.Execute(w, data)
 }
 
-// columns counts writes by the pixel in which they ended, x being that of time 0.
+// columns counts writes by the pixel in which they ended. x is the position of time 0.
 func columns(writes []history.Write, x int) (out []column) {
 	for _, w := range writes {
 		at := x + int(w.Ended/perPixel)

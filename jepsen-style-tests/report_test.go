@@ -22,8 +22,9 @@ func TestMain(m *testing.M) {
 
 var noon = time.Date(2026, 12, 18, 12, 0, 0, 0, time.UTC)
 
-// fought is a round of 10 s with harm from second 2 to 6, during which nothing commits.
-func fought(nemesis string, violations ...string) round {
+// sampleRound returns a round of 10 s with a fault from second 2 to 6, during which nothing
+// commits.
+func sampleRound(nemesis string, violations ...string) round {
 	r := round{Nemesis: nemesis, Whom: "s1", Began: noon, Struck: noon.Add(2 * time.Second), Undone: noon.Add(6 * time.Second), Ended: noon.Add(10 * time.Second), Violations: violations}
 	for s := range 10 {
 		if s < 2 || s > 6 {
@@ -34,39 +35,39 @@ func fought(nemesis string, violations ...string) round {
 	return r
 }
 
-func TestARunFailsByWhatItFoundOrWhenItCannotHaveLooked(t *testing.T) {
-	looked := fought(control)
+func TestReportFailsOnViolationOrMissedControl(t *testing.T) {
+	looked := sampleRound(control)
 	looked.Records = register.Verdict{Illegal: []string{"r"}}
 	for name, c := range map[string]struct {
 		rounds []round
 		want   string // part of the error; empty: none
 	}{
-		"clean":          {[]round{looked, fought("leader-kill")}, ""},
-		"violation":      {[]round{looked, fought("leader-kill", "two <writers>")}, "seed 7"},
-		"blind":          {[]round{fought(control), fought("leader-kill")}, "inconclusive"},
+		"clean":          {[]round{looked, sampleRound("leader-kill")}, ""},
+		"violation":      {[]round{looked, sampleRound("leader-kill", "two <writers>")}, "seed 7"},
+		"control missed": {[]round{sampleRound(control), sampleRound("leader-kill")}, "inconclusive"},
 		"without rounds": {nil, ""},
 	} {
 		s := suite{seed: 7, out: t.TempDir(), dir: t.TempDir(), world: &world{}, rounds: c.rounds}
-		s.story.operations = map[string]*forestallpb.Operation{"o": {Kind: "failover", Group: "ledger", State: "done", CreatedAt: timestamppb.New(noon.Add(3 * time.Second)), EndedAt: timestamppb.New(noon.Add(4 * time.Second))}}
-		var said strings.Builder
-		err := s.report(&said)
+		s.timeline.operations = map[string]*forestallpb.Operation{"o": {Kind: "failover", Group: "ledger", State: "done", CreatedAt: timestamppb.New(noon.Add(3 * time.Second)), EndedAt: timestamppb.New(noon.Add(4 * time.Second))}}
+		var output strings.Builder
+		err := s.report(&output)
 		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}
 		if len(c.rounds) == 0 {
 			continue
 		}
-		if !strings.Contains(said.String(), "6.00 6.00") {
-			t.Errorf("%s: no pause of 6 s in\n%s", name, said.String())
+		if !strings.Contains(output.String(), "6.00 6.00") {
+			t.Errorf("%s: no pause of 6 s in\n%s", name, output.String())
 		}
 		page, err := os.ReadFile(filepath.Join(s.out, "report.html"))
 		for _, part := range []string{"operations of ledger", "failover of ledger: done"} {
 			if !strings.Contains(string(page), part) {
-				t.Errorf("%s: the page (%v) does not say %q", name, err, part)
+				t.Errorf("%s: the page (%v) does not contain %q", name, err, part)
 			}
 		}
 		if strings.Contains(string(page), "<writers>") || strings.Contains(string(page), "<script src") {
-			t.Errorf("%s: the page has foreign parts", name)
+			t.Errorf("%s: the page has unescaped or external content", name)
 		}
 	}
 }

@@ -18,59 +18,59 @@ import (
 	"github.com/forestall/forestall/test/history"
 )
 
-// How a round is laid out.
+// Timing and load of a round.
 const (
-	warmUp = time.Second             // of all clients, before the harm
-	quiet  = 1500 * time.Millisecond // in which all must go well, for it to be over
-	limit  = time.Minute             // within which it must be, once undone
-	// Callers give up after these.
+	warmUp = time.Second             // client load before the fault
+	quiet  = 1500 * time.Millisecond // how long all writes must succeed for recovery
+	limit  = time.Minute             // maximum time to recover after the fault is removed
+	// Client timeouts.
 	apiTimeout      = 2 * time.Second
 	databaseTimeout = 3 * time.Second
-	beat            = 100 * time.Millisecond // between two writes that show when servers commit
+	beat            = 100 * time.Millisecond // interval of the writes that measure control plane availability
 	records         = 3
-	// Writes to each database per second: by way of the router, on connections that are
-	// kept and on new ones, and past it, to each of its servers. A login costs as much as
-	// some 20 writes, and one machine carries all hosts.
+	// Writes per second to each database: through the router on persistent and on new
+	// connections, and directly to each copy. A login costs as much as about 20 writes, and one
+	// machine runs all hosts.
 	keptRate, freshRate, directRate = 10, 1, 1
 )
 
-// round is one harm and what came of it.
+// round is one fault and its results.
 type round struct {
 	Number  int       `json:"number"`
 	Nemesis string    `json:"nemesis"`
-	Target  string    `json:"target"` // the database that the fault and the operator aim at
+	Target  string    `json:"target"` // the database that the fault and the manual operation target
 	Whom    string    `json:"whom"`
-	Manual  string    `json:"manual,omitempty"` // the operation ordered during the fault
+	Manual  string    `json:"manual,omitempty"` // the manual operation started during the fault
 	Began   time.Time `json:"began"`
 	Struck  time.Time `json:"struck"`
 	Undone  time.Time `json:"undone"`
 	Ended   time.Time `json:"ended"`
-	// The longest times without a commit that the harm caused, of the control plane
-	// and of the target.
+	// The longest times without a commit during the fault, for the control plane and for the
+	// target database.
 	Pause         time.Duration    `json:"pause_ns"`
 	DatabasePause time.Duration    `json:"database_pause_ns"`
 	Records       register.Verdict `json:"records"`
 	Databases     []outcome        `json:"databases"`
 	Violations    []string         `json:"violations,omitempty"`
 
-	beats, writes []history.Write // for the picture; times since Began
+	beats, writes []history.Write // for the report's chart; times are since Began
 }
 
-func (r *round) broke(format string, args ...any) {
+func (r *round) addViolation(format string, args ...any) {
 	r.Violations = append(r.Violations, fmt.Sprintf(format, args...))
 }
 
-// load is all clients of a round.
+// load is the set of clients in a round.
 type load struct {
 	name      string
 	ops       *register.Recorder
 	pulse     *pulse
 	databases []workload
-	stop      func() // returns when each operation has its outcome; may be called again
+	stop      func() // waits for outstanding operations; may be called more than once
 }
 
-// begin starts them.
-func (s *suite) begin(ctx context.Context, r *round) (load, error) {
+// startLoad starts the clients of a round.
+func (s *suite) startLoad(ctx context.Context, r *round) (load, error) {
 	l := load{name: fmt.Sprintf("round-%d", r.Number), ops: register.NewRecorder(), pulse: &pulse{began: r.Began}}
 	ctx, cancel := context.WithCancel(ctx)
 	var clients sync.WaitGroup
@@ -104,16 +104,16 @@ func (s *suite) begin(ctx context.Context, r *round) (load, error) {
 	return l, nil
 }
 
-// fight does one round: load, harm, recovery, judgement. An error is one of the
-// suite, or a cluster that cannot go on.
-func (s *suite) fight(ctx context.Context, n nemesis, number int) (r round, err error) {
-	dice := rand.New(rand.NewPCG(s.seed, uint64(number)))
+// runRound starts the load, injects a fault, waits for recovery and checks the histories. An
+// error means that the suite failed or the cluster cannot continue.
+func (s *suite) runRound(ctx context.Context, n nemesis, number int) (r round, err error) {
+	random := rand.New(rand.NewPCG(s.seed, uint64(number)))
 	if err := s.world.healthy(ctx, 2*limit); err != nil {
 		return r, fmt.Errorf("before %s: %w", n.name, err)
 	}
-	db := n.target(s.world.databases, dice)
+	db := n.target(s.world.databases, random)
 	r = round{Number: number, Nemesis: n.name, Target: db.id, Began: time.Now()}
-	l, err := s.begin(ctx, &r)
+	l, err := s.startLoad(ctx, &r)
 	if err != nil {
 		return r, err
 	}
@@ -121,7 +121,7 @@ func (s *suite) fight(ctx context.Context, n nemesis, number int) (r round, err 
 	if err := sleep(ctx, warmUp); err != nil {
 		return r, err
 	}
-	if err := s.harm(ctx, n, db, &r, l, dice); err != nil {
+	if err := s.injectFault(ctx, n, db, &r, l, random); err != nil {
 		return r, fmt.Errorf("%s of %s: %w", n.name, r.Whom, err)
 	}
 	if err := local.Until(ctx, limit, "recovery", func(context.Context) (bool, error) {
@@ -137,31 +137,31 @@ func (s *suite) fight(ctx context.Context, n nemesis, number int) (r round, err 
 		if ctx.Err() != nil {
 			return r, ctx.Err()
 		}
-		r.broke("liveness: %v after the fault was removed", err)
+		r.addViolation("liveness: %v after the fault was removed", err)
 	}
 	l.stop()
 	r.Ended = time.Now()
-	err = s.judge(ctx, &r, l)
+	err = s.checkRound(ctx, &r, l)
 	if n.planned {
 		r.checkSwitchovers()
 	}
 	return r, err
 }
 
-// harm injects a fault, checks availability while it persists, and always removes it.
-func (s *suite) harm(ctx context.Context, n nemesis, db database, r *round, l load, dice *rand.Rand) (err error) {
+// injectFault injects a fault, checks availability while it persists, and always removes it.
+func (s *suite) injectFault(ctx context.Context, n nemesis, db database, r *round, l load, random *rand.Rand) (err error) {
 	lasts := n.lasts
 	if lasts == 0 {
-		lasts = 4*time.Second + time.Duration(dice.Int64N(int64(4*time.Second)))
+		lasts = 4*time.Second + time.Duration(random.Int64N(int64(4*time.Second)))
 	}
 	striking, cancel := context.WithTimeout(ctx, 3*limit)
 	defer cancel()
 	r.Struck = time.Now()
-	whom, undo, err := n.strike(striking, s.world, db, dice)
-	r.Whom = whom
+	target, undo, err := n.inject(striking, s.world, db, random)
+	r.Whom = target
 	injected := time.Now() // some faults take a while to prepare
 	if err == nil {
-		err = s.interfere(ctx, n, r, dice)
+		err = s.interfere(ctx, n, r, random)
 	}
 	if err == nil {
 		err = sleep(ctx, lasts-time.Since(injected))
@@ -176,8 +176,8 @@ func (s *suite) harm(ctx context.Context, n nemesis, db database, r *round, l lo
 	return err
 }
 
-// judge reads back, compares, and fills in what the histories prove.
-func (s *suite) judge(ctx context.Context, r *round, l load) error {
+// checkRound reads the databases back, checks all histories and records the results in r.
+func (s *suite) checkRound(ctx context.Context, r *round, l load) error {
 	for _, db := range l.databases {
 		final, err := s.world.readBack(ctx, db)
 		if err != nil {
@@ -194,7 +194,7 @@ func (s *suite) judge(ctx context.Context, r *round, l load) error {
 	r.Records = register.Check(l.ops.History(), 20*time.Second)
 	for _, name := range r.Records.Illegal {
 		if r.Nemesis != control {
-			r.broke("linearizability: the history of %s is not linearizable", name)
+			r.addViolation("linearizability: the history of %s is not linearizable", name)
 		}
 	}
 	if r.Records.Picture != nil {
@@ -202,19 +202,19 @@ func (s *suite) judge(ctx context.Context, r *round, l load) error {
 			return err
 		}
 	}
-	if err := s.same(ctx, l); err != nil {
-		r.broke("replication: %v", err)
+	if err := s.checkReplicasEqual(ctx, l); err != nil {
+		r.addViolation("replication: %v", err)
 	}
-	return s.forget(ctx, l.name)
+	return s.deleteRecords(ctx, l.name)
 }
 
-// pauseOf is the longest time without an acknowledgement that a harm caused; where
-// it did not end, as long as it lasted.
+// pauseOf returns the longest time without an acknowledgement during a fault. A pause that has
+// not ended counts up to the end of the fault.
 func pauseOf(writes []history.Write, from, to time.Duration) time.Duration {
 	return history.History{Writes: writes}.Gap(from, to, history.Every).Length()
 }
 
-// steady reports whether there were writes since then, and all went well.
+// steady reports whether there were writes after since, and all of them succeeded.
 func steady(writes []history.Write, since time.Duration) bool {
 	n := len(writes)
 	for ; n > 0 && writes[n-1].Ended > since; n-- {
@@ -225,8 +225,8 @@ func steady(writes []history.Write, since time.Duration) bool {
 	return n < len(writes)
 }
 
-// same waits until all servers hold the same of what a round wrote, each by itself.
-func (s *suite) same(ctx context.Context, l load) error {
+// checkReplicasEqual waits until stale reads from all servers return the same records.
+func (s *suite) checkReplicasEqual(ctx context.Context, l load) error {
 	return local.Until(ctx, 20*time.Second, "identical state on all servers", func(ctx context.Context) (bool, error) {
 		var first *forestallpb.ListEnvironmentsResponse
 		for _, api := range s.apis[1:] {
@@ -234,7 +234,7 @@ func (s *suite) same(ctx context.Context, l load) error {
 			if err != nil {
 				return false, err
 			}
-			r.Index = 0 // of the last entry, which may be of anything
+			r.Index = 0 // the index of the last applied entry, which may be unrelated
 			if first == nil {
 				first = r
 			}
@@ -246,8 +246,8 @@ func (s *suite) same(ctx context.Context, l load) error {
 	})
 }
 
-// forget deletes the records of a round.
-func (s *suite) forget(ctx context.Context, name string) error {
+// deleteRecords deletes the records of a round.
+func (s *suite) deleteRecords(ctx context.Context, name string) error {
 	for i := range records {
 		if _, err := s.world.DeleteEnvironment(ctx, &forestallpb.DeleteEnvironmentRequest{Id: fmt.Sprintf("%s-%d", name, i), RequestId: fmt.Sprintf("%s-%d-gone", name, i)}); err != nil {
 			return err
@@ -256,12 +256,12 @@ func (s *suite) forget(ctx context.Context, name string) error {
 	return nil
 }
 
-// pulses is how many records the pulse writes in turn: one entry of the log has one
-// write of each, and none is to wait for another.
+// pulses is the number of records that the pulse writes in turn. A Raft entry holds only one
+// write per record, so writes to the same record would wait for each other.
 const pulses = int(apiTimeout / beat)
 
-// pulse writes to the control plane at a steady rate, whatever becomes of its
-// writes, which shows when it commits.
+// pulse writes to the control plane at a fixed rate without waiting for responses, to measure
+// when it commits.
 type pulse struct {
 	began time.Time
 
@@ -297,7 +297,7 @@ func (p *pulse) run(ctx context.Context, api *client.Client, name string) {
 			}
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			w.Ended = time.Since(p.began) // under the lock: in order
+			w.Ended = time.Since(p.began) // set under the lock, so that writes is sorted by time
 			p.writes = append(p.writes, w)
 		})
 	}

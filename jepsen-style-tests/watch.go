@@ -13,14 +13,14 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// watchers follow the events of each server by themselves, through all that is done
-// to it, and must all have seen the same.
+// watchers has one event watch per server, which runs through all faults. All watches must
+// receive the same events.
 type watchers struct {
 	stop func()
 	seen []*seen
 }
 
-// seen is what one of them was told: each event's place, in the order of arrival.
+// seen holds the revision of each event that one watch received, in order of arrival.
 type seen struct {
 	server string
 
@@ -44,7 +44,7 @@ func (s *suite) watch(ctx context.Context) (*watchers, error) {
 		one := &seen{server: api.server}
 		w.seen = append(w.seen, one)
 		following.Go(func() {
-			_ = api.Follow(ctx, client.Watching{After: from}, one.add) // it ends with ctx; one that ended before saw too little
+			_ = api.Follow(ctx, client.Watching{After: from}, one.add) // returns when ctx ends; an early return shows up as missing events
 		})
 	}
 	return w, nil
@@ -56,7 +56,7 @@ func (s *seen) add(m *forestallpb.WatchResponse) error {
 	switch i := m.GetItem().(type) {
 	case *forestallpb.WatchResponse_Event:
 		s.events = append(s.events, convert.RevisionOf(i.Event))
-	case *forestallpb.WatchResponse_Resync: // it was told that it missed some, and begins anew
+	case *forestallpb.WatchResponse_Resync: // the watch missed events and starts again
 		s.events = nil
 	}
 	return nil
@@ -66,7 +66,7 @@ func order(a, b convert.Revision) int {
 	return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(a.Seq, b.Seq))
 }
 
-// until reports whether all of them have come as far as index.
+// until returns an error unless every watch has reached index.
 func (w *watchers) until(index uint64) error {
 	for _, s := range w.seen {
 		s.mu.Lock()
@@ -80,8 +80,8 @@ func (w *watchers) until(index uint64) error {
 	return nil
 }
 
-// judge looks for events that were doubled, out of order, or withheld from one.
-func (w *watchers) judge() error {
+// check stops the watches and looks for duplicate, reordered or missing events.
+func (w *watchers) check() error {
 	w.stop()
 	var all [][]convert.Revision
 	for _, s := range w.seen {
@@ -90,8 +90,8 @@ func (w *watchers) judge() error {
 	return compare(all)
 }
 
-// compare reports where sequences differ, from where all have begun to where the
-// first ends.
+// compare checks that each sequence is strictly increasing, and that all are equal in the
+// range that they share.
 func compare(all [][]convert.Revision) error {
 	var from, to convert.Revision
 	for i, events := range all {

@@ -29,19 +29,19 @@ const diskSize = 2 << 30
 // shop is the ID of the HTTP service's group.
 const shop = "shop"
 
-// world is a cluster on hosts of its own, with databases and a shop.
+// world is a cluster on simulated hosts, with databases and a shop.
 type world struct {
 	*cluster.Cluster
-	lan       *lan.Switch
-	hosts     map[string]*host.Host
-	journals  map[string]*journal // of the agents
-	scenario  scenario
-	databases []database
-	store     string // the shop's address
+	lan         *lan.Switch
+	hosts       map[string]*host.Host
+	journals    map[string]*journal // of the agents
+	scenario    scenario
+	databases   []database
+	shopAddress string
 }
 
-// build makes the hosts and starts all that runs on them, in dir, which must be
-// empty. The caller calls down, also after an error.
+// build boots the hosts and starts the cluster and its groups in dir, which must be empty. The
+// caller must call down, even after an error.
 func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world, error) {
 	w := &world{lan: lan.New(seed), hosts: map[string]*host.Host{}, journals: map[string]*journal{}, scenario: scenarioOf(seed)}
 	environments := w.scenario.environments()
@@ -64,7 +64,7 @@ func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world
 		}
 		w.databases = append(w.databases, db)
 	}
-	w.store = net.JoinHostPort(w.hosts[routers[0]].Address(), "8080")
+	w.shopAddress = net.JoinHostPort(w.hosts[routers[0]].Address(), "8080")
 	var err error
 	w.Cluster, err = cluster.Up(ctx, cluster.Config{
 		Bin: bin, Dir: dir,
@@ -103,7 +103,7 @@ func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world
 func (w *world) populate(ctx context.Context) error {
 	secret, passes := filepath.Join(w.Dir, "secret"), filepath.Join(w.Dir, "callers.pgpass")
 	if err := errors.Join(os.WriteFile(secret, []byte(rand.Text()+"\n"), 0o600),
-		os.WriteFile(passes, []byte("*:*:*:"+history.Role+":unused\n"), 0o600)); err != nil { // the servers ask callers for none
+		os.WriteFile(passes, []byte("*:*:*:"+history.Role+":unused\n"), 0o600)); err != nil { // PostgreSQL trusts these clients, so the password is unused
 		return err
 	}
 	router, wildcard := w.hosts[w.scenario.routers()[0]], "0.0.0.0"
@@ -115,7 +115,7 @@ func (w *world) populate(ctx context.Context) error {
 	for _, db := range w.databases {
 		specs = append(specs, w.scenario.databaseSpec(db, secret, hba, net.JoinHostPort(wildcard, db.port), passes))
 	}
-	for _, text := range append(specs, fmt.Sprintf(shopGroup, shop, w.Bin, w.store, router.Name)) {
+	for _, text := range append(specs, fmt.Sprintf(shopGroup, shop, w.Bin, w.shopAddress, router.Name)) {
 		if _, err := w.Apply(ctx, text); err != nil && !errors.Is(err, context.DeadlineExceeded) { // a busy machine may need longer
 			return err
 		}
@@ -150,13 +150,13 @@ standbys:
 policy: {autonomy: auto, on_failure: {action: move, grace: 2s}, drill_age: 0s, cool_down: 1s, hold_down: 2s}
 `
 
-// dsn is the connection string of a role.
+// dsn returns the connection string for a role.
 func dsn(role, address string) string {
 	return "postgres://" + role + "@" + address + "/postgres?sslmode=disable"
 }
 
-// healthy waits until nothing is left of the last fault: three servers with a
-// leader, all agents, and for each group all standbys, ready to take over at once.
+// healthy waits until the cluster has fully recovered: three servers with a leader, all agents
+// connected, and all standbys of every group ready.
 func (w *world) healthy(ctx context.Context, limit time.Duration) error {
 	return local.Until(ctx, limit, "good health", func(ctx context.Context) (bool, error) {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
@@ -187,7 +187,7 @@ func (w *world) protected(ctx context.Context, group string, copies int) (active
 	}
 	g := r.GetGroup()
 	held := g.GetSync().GetHeld()
-	for _, r := range g.GetResources() { // by what they do: a machine that is busy with tests makes many look Degraded
+	for _, r := range g.GetResources() { // use the role instead of the state, because a busy machine makes many resources Degraded
 		switch {
 		case r.GetPhase() != string(forestall.Steady):
 		case r.GetRole() == string(forestall.RoleWriter), r.GetRole() == string(forestall.RoleServing):
@@ -203,7 +203,7 @@ func (w *world) protected(ctx context.Context, group string, copies int) (active
 	return active, standbys, nil
 }
 
-// others are all hosts that the cluster has but for some.
+// others returns the cluster's hosts except the given ones.
 func (w *world) others(than ...string) (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(w.hosts)) {
 		if name != cluster.Operator && !slices.Contains(than, name) {
@@ -213,7 +213,7 @@ func (w *world) others(than ...string) (out []string) {
 	return out
 }
 
-// supervise starts what has ended, as systemd does, on hosts that are up.
+// supervise restarts exited servers and agents on running hosts, as systemd would.
 func (w *world) supervise() error {
 	for name, h := range w.hosts {
 		p := w.Agents[name]
@@ -230,7 +230,7 @@ func (w *world) supervise() error {
 	return nil
 }
 
-// down ends every host, and with it all that runs there.
+// down stops every host and all of its processes.
 func (w *world) down() error {
 	var errs []error
 	if w.Cluster != nil && w.Client != nil {

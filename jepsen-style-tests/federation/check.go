@@ -30,8 +30,8 @@ const (
 	direct = 100
 )
 
-// play runs one round under load, and checks what the clients observed.
-func (w *world) play(ctx context.Context, run string, r round) error {
+// runRound runs one round under load, and checks what the clients observed.
+func (w *world) runRound(ctx context.Context, run string, r round) error {
 	if r.name == localRound {
 		if err := w.addLocalStandby(ctx); err != nil {
 			return err
@@ -82,7 +82,7 @@ func (w *world) play(ctx context.Context, run string, r round) error {
 	}
 	stop()
 	fmt.Println()
-	return errors.Join(w.judge(ctx, run, rows, struck, resumed), reportShoppers(shoppers))
+	return errors.Join(w.checkHistory(ctx, run, rows, struck, resumed), reportShopLoad(shoppers))
 }
 
 // write starts database clients in both datacenters.
@@ -117,7 +117,7 @@ func available(writes []history.Write, since time.Duration) bool {
 	})
 }
 
-func (w *world) judge(ctx context.Context, run string, rows *history.Recorder, from, to time.Duration) error {
+func (w *world) checkHistory(ctx context.Context, run string, rows *history.Recorder, from, to time.Duration) error {
 	final, err := history.ReadBack(ctx, dsn(history.Role, w.west.router("5432")), w.west.client().Dial, run)
 	if err != nil {
 		return err
@@ -137,7 +137,7 @@ func (w *world) judge(ctx context.Context, run string, rows *history.Recorder, f
 	return err
 }
 
-func reportShoppers(shoppers []*local.Process) (err error) {
+func reportShopLoad(shoppers []*local.Process) (err error) {
 	ok, failed := 0, 0
 	for _, p := range shoppers {
 		var tally struct{ OK, Failed int }

@@ -70,7 +70,7 @@ func run(ctx context.Context) (err error) {
 	}
 	for i, r := range chosen {
 		fmt.Printf("\n== %s %s: %s\n", time.Now().Format(time.TimeOnly), r.name, r.what)
-		if err := w.play(ctx, fmt.Sprint("round-", i), r); err != nil {
+		if err := w.runRound(ctx, fmt.Sprint("round-", i), r); err != nil {
 			return fmt.Errorf("%s: %w", r.name, err)
 		}
 	}

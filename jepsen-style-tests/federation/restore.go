@@ -59,7 +59,7 @@ func restoreOne(ctx context.Context, w *world, owner *site) error {
 	if err := errors.Join(owner.loseServers(), owner.restore(ctx)); err != nil {
 		return err
 	}
-	// Operators accept every group after a restore. Only the effect on the clients is judged.
+	// Operators accept every group after a restore. Only the effect on the clients is checked.
 	for range 5 {
 		_ = owner.cli("group accept ledger --reason restored")
 		time.Sleep(time.Second)

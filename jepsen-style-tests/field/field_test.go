@@ -40,7 +40,7 @@ standbys:
 policy: {autonomy: auto}
 `
 
-func TestField(t *testing.T) {
+func TestAdoptedPostgresSurvivesChangesAndFailures(t *testing.T) {
 	s := newSite(t)
 	s.createPair()
 	s.install()
@@ -162,7 +162,7 @@ func (s *site) succeeded(kind forestall.OperationKind) error {
 	return fmt.Errorf("no %s has succeeded", kind)
 }
 
-// move orders a planned move as soon as a dry run permits it.
+// move starts a planned move as soon as a dry run permits it.
 func (s *site) move(kind, to string) {
 	s.until(5*time.Minute, "the guards of a "+kind, func() error {
 		_, err := s.try(workstation, "forestall group %s db --reason test --dry-run", kind)

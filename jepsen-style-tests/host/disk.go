@@ -14,41 +14,41 @@ import (
 	"github.com/forestall/forestall/test/faults"
 )
 
-// Requests of ioctl_fs(2) that package unix has no name for.
+// File system ioctl requests (ioctl_fs(2)) that package unix does not define.
 const (
 	freeze   = 0xc0045877
 	thaw     = 0xc0045878
 	shutdown = 0x8004587d // EXT4_IOC_SHUTDOWN
-	// noFlush leaves in memory what nobody synced, as a power failure does.
+	// noFlush discards unsynced data at shutdown, as a power failure does.
 	noFlush = 2
 )
 
-// memory is where disks are, if there is room: thousands of syncs, which a standby
-// that is made anew waits for, are not to depend on what else the machine's disk does.
+// Disk images are stored in memory if enough is free. Rebuilding a standby waits for thousands
+// of syncs, which must not depend on other load on the machine's disk.
 const (
-	memory = "/dev/shm"
-	room   = 4 << 30
+	memory        = "/dev/shm"
+	minFreeMemory = 4 << 30
 )
 
-// image is the file that holds the host's disk. Its name tells the host's folder.
+// image returns the path of the host's disk image. The file name encodes the host's directory.
 func (h *Host) image() string {
 	if h.disk == "" {
 		h.disk = h.Home + ".img"
 		var s unix.Statfs_t
-		if err := unix.Statfs(memory, &s); err == nil && int64(s.Bavail)*s.Bsize > room {
+		if err := unix.Statfs(memory, &s); err == nil && int64(s.Bavail)*s.Bsize > minFreeMemory {
 			h.disk = filepath.Join(memory, Mark+strings.ReplaceAll(h.Home, "/", "+")+".img")
 		}
 	}
 	return h.disk
 }
 
-// disk asks the file system at a directory for something.
+// disk sends an ioctl request to the file system at a directory.
 func disk(at string, request uintptr, argument uint32) error {
 	f, err := os.Open(at)
 	if err != nil {
 		return err
 	}
-	defer f.Close() //nolint:errcheck // only asked
+	defer f.Close()
 	if _, _, e := unix.Syscall(unix.SYS_IOCTL, f.Fd(), request, uintptr(unsafe.Pointer(&argument))); e != 0 {
 		return fmt.Errorf("%s: %w", at, e)
 	}
@@ -70,7 +70,7 @@ func (h *Host) syncs() string { return h.Home + ".syncs" }
 // Slow adds a delay of d to every fsync of the programs started with Command.
 func (h *Host) Slow(d time.Duration) error { return faults.SlowSyncs(h.syncs(), d) }
 
-// filler takes the room of a full disk.
+// filler is the file that Fill creates.
 const filler = "filler"
 
 // Fill uses up all free space on the host's disk. Another call takes the space that
@@ -80,7 +80,7 @@ func (h *Host) Fill() error {
 	if err != nil {
 		return err
 	}
-	defer f.Close() //nolint:errcheck // its content means nothing
+	defer f.Close()
 	for size := int64(1 << 30); size >= 512; size /= 2 {
 		for err = nil; err == nil; {
 			at, _ := f.Seek(0, 2)

@@ -35,11 +35,11 @@ type Host struct {
 	Home string      // absolute path at which the host's disk is mounted
 	Size int64       // disk size in bytes; with 0, Home is an ordinary directory
 
-	first *exec.Cmd
-	ends  io.Closer // once closed, the first process ends
-	disk  string    // file; chosen by image
+	init      *exec.Cmd
+	initStdin io.Closer // closing it makes the init process exit
+	disk      string    // path of the disk image; set by image
 
-	cgroup, fed string // where it is while starved, and before and after; cgroup is empty else
+	cgroup, originalCgroup string // the limiting cgroup (empty without a limit), and the cgroup to return to
 }
 
 // Address returns the host's IP address.
@@ -73,30 +73,30 @@ func (h *Host) Boot() (err error) {
 	if err != nil {
 		return err
 	}
-	h.first = exec.Command(self)
-	h.first.Env = []string{"PATH=" + os.Getenv("PATH"), firstProcess + "=" + h.Name, "HOME_DIR=" + h.Home}
+	h.init = exec.Command(self)
+	h.init.Env = []string{"PATH=" + os.Getenv("PATH"), firstProcess + "=" + h.Name, "HOME_DIR=" + h.Home}
 	if h.Size > 0 {
-		h.first.Env = append(h.first.Env, "IMAGE="+h.image())
+		h.init.Env = append(h.init.Env, "IMAGE="+h.image())
 	}
-	h.first.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWNS | unix.CLONE_NEWNET | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS}
-	h.first.Stderr = os.Stderr
-	if h.ends, err = h.first.StdinPipe(); err != nil {
+	h.init.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWNS | unix.CLONE_NEWNET | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS}
+	h.init.Stderr = os.Stderr
+	if h.initStdin, err = h.init.StdinPipe(); err != nil {
 		return err
 	}
-	says, err := h.first.StdoutPipe()
+	stdout, err := h.init.StdoutPipe()
 	if err != nil {
 		return err
 	}
-	if err := h.first.Start(); err != nil {
+	if err := h.init.Start(); err != nil {
 		return fmt.Errorf("boot %s: %w", h.Name, err)
 	}
-	if line, err := bufio.NewReader(says).ReadString('\n'); err != nil || line != ready {
+	if line, err := bufio.NewReader(stdout).ReadString('\n'); err != nil || line != ready {
 		return fmt.Errorf("boot %s: unexpected output %q: %w", h.Name, line, errors.Join(err, h.Crash()))
 	}
 	return h.plug()
 }
 
-// format makes the disk, unless it is there.
+// format creates the disk image unless it exists.
 func (h *Host) format() error {
 	f, err := os.OpenFile(h.image(), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, os.ErrExist) {
@@ -111,7 +111,7 @@ func (h *Host) format() error {
 	return run("mkfs.ext4", "-q", "-m", "0", "-E", "root_owner=0:0", h.image())
 }
 
-// plug gives it a device at the switch.
+// plug connects the host to the switch.
 func (h *Host) plug() error {
 	return h.inside([]string{"net"}, func() error {
 		device, err := lan.Device("lan0")
@@ -121,7 +121,7 @@ func (h *Host) plug() error {
 		h.LAN.Plug(h.Port, device)
 		address := []string{"address", "add", h.Address() + "/24", "dev", "lan0"}
 		if h.IPv6 {
-			address = []string{"address", "add", h.Address() + "/64", "dev", "lan0", "nodad"} // nobody else has it
+			address = []string{"address", "add", h.Address() + "/64", "dev", "lan0", "nodad"} // the address is unique, so skip duplicate detection
 		}
 		for _, args := range [][]string{{"link", "set", "lan0", "address", lan.HardwareAddress(h.Port), "up"}, address} {
 			if err := run("ip", args...); err != nil {
@@ -132,20 +132,21 @@ func (h *Host) plug() error {
 	})
 }
 
-// inside runs f on a thread that is in name spaces of the host, by their names in
-// /proc. What f starts is there, too; and what it dials comes from there.
+// inside runs f on a thread in the given namespaces of the host, named as in /proc/PID/ns.
+// Processes that f starts and sockets that it opens belong to those namespaces.
 func (h *Host) inside(spaces []string, f func() error) error {
 	kinds := map[string]int{"net": unix.CLONE_NEWNET, "pid": unix.CLONE_NEWPID, "mnt": unix.CLONE_NEWNS, "ipc": unix.CLONE_NEWIPC, "uts": unix.CLONE_NEWUTS}
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // for good: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		if unix.Gettid() == unix.Getpid() {
-			defer runtime.UnlockOSThread() // but the first never ends, and would keep the host's mounts: while we hold it, another is found
+			defer runtime.UnlockOSThread() // the main thread never exits and would pin the host's mounts; hold it so that the nested call gets another thread
 			done <- h.inside(spaces, f)
 			return
 		}
 		done <- func() error {
-			// Threads of one program share their root and may not leave its mounts before.
+			// Threads share their file system attributes, and must unshare them before entering a
+			// mount namespace.
 			if err := unix.Unshare(unix.CLONE_FS); err != nil {
 				return fmt.Errorf("unshare: %w", err)
 			}
@@ -165,16 +166,16 @@ func (h *Host) inside(spaces []string, f func() error) error {
 	return <-done
 }
 
-// proc is a file of the first process.
+// proc returns a path in the /proc directory of the host's init process.
 func (h *Host) proc(name ...string) string {
-	return filepath.Join(append([]string{"/proc", strconv.Itoa(h.first.Process.Pid)}, name...)...)
+	return filepath.Join(append([]string{"/proc", strconv.Itoa(h.init.Process.Pid)}, name...)...)
 }
 
 // Start calls f in the host's namespaces, so that a process which f starts runs on the
 // host. The caller must wait for that process, because the host cannot stop until it
 // is reaped.
 func (h *Host) Start(f func() error) error {
-	return h.inside([]string{"net", "ipc", "uts", "pid", "mnt"}, f) // the last changes what /proc is
+	return h.inside([]string{"net", "ipc", "uts", "pid", "mnt"}, f) // enter mnt last, because it replaces /proc
 }
 
 // Dial connects from the host to host:port, an IP address.
@@ -210,10 +211,10 @@ func (h *Host) Processes() (faults.Processes, error) {
 	var all faults.Processes
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
-		if err != nil || pid == h.first.Process.Pid {
+		if err != nil || pid == h.init.Process.Pid {
 			continue
 		}
-		// The handle first: the number may be another's a moment later.
+		// Open the handle before checking the namespace, because the PID may be reused.
 		p, err := os.FindProcess(pid)
 		if err != nil {
 			continue
@@ -226,7 +227,7 @@ func (h *Host) Processes() (faults.Processes, error) {
 }
 
 // Up reports whether the host is running.
-func (h *Host) Up() bool { return h.first != nil }
+func (h *Host) Up() bool { return h.init != nil }
 
 // Reboot crashes the host if it is running, and boots it again.
 func (h *Host) Reboot() error { return errors.Join(h.Crash(), h.Boot()) }
@@ -236,7 +237,7 @@ func (h *Host) LosePower() error { return errors.Join(h.Break(), h.Crash()) }
 
 // Pause suspends all of the host's processes, as when a virtual machine is paused.
 func (h *Host) Pause() error {
-	for range 3 { // what was forked meanwhile
+	for range 3 { // repeat to catch processes that were forked meanwhile
 		all, err := h.Processes()
 		if err != nil {
 			return err
@@ -270,17 +271,17 @@ func (h *Host) Scrap() error {
 
 // Crash kills all of the host's processes at once. It is idempotent.
 func (h *Host) Crash() error {
-	if h.first == nil {
+	if h.init == nil {
 		return nil
 	}
 	err := h.Feed()
 	h.LAN.Unplug(h.Port)
-	h.ends.Close() //nolint:errcheck // it ends anyway
-	if e := h.first.Process.Kill(); !errors.Is(e, os.ErrProcessDone) {
+	h.initStdin.Close()
+	if e := h.init.Process.Kill(); !errors.Is(e, os.ErrProcessDone) {
 		err = errors.Join(err, e)
 	}
-	h.first.Wait() //nolint:errcheck // it was killed
-	h.first = nil
+	h.init.Wait()
+	h.init = nil
 	return err
 }
 

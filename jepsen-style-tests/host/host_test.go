@@ -21,11 +21,11 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// two are hosts that see each other.
-func two(t *testing.T) (a, b *Host) {
+// bootTwoHosts boots two hosts on one switch.
+func bootTwoHosts(t *testing.T) (a, b *Host) {
 	t.Helper()
 	if os.Getuid() != 0 {
-		t.Skip("hosts of their own need name spaces, which only root may make")
+		t.Skip("creating namespaces needs root")
 	}
 	s := lan.New(1)
 	t.Cleanup(s.Close)
@@ -44,8 +44,8 @@ func two(t *testing.T) (a, b *Host) {
 	return hosts[0], hosts[1]
 }
 
-func TestAHostIsAMachineOfItsOwn(t *testing.T) {
-	a, b := two(t)
+func TestHostHasOwnNetworkProcessesAndDisk(t *testing.T) {
+	a, b := bootTwoHosts(t)
 	var l net.Listener
 	if err := b.inside([]string{"net"}, func() (err error) {
 		l, err = net.Listen("tcp", b.Address()+":80")
@@ -61,24 +61,25 @@ func TestAHostIsAMachineOfItsOwn(t *testing.T) {
 		t.Fatal(err)
 	}
 	if from, _, _ := net.SplitHostPort(c.LocalAddr().String()); from != a.Address() {
-		t.Errorf("a calls from %s", from)
+		t.Errorf("a connects from %s", from)
 	}
 	c.Close()
 
-	// What runs there sees its own processes, name and disk, and ends with it.
-	p := local.Process{Name: "sh", Args: []string{"sh", "-c", `echo $$ $(hostname) $(ls /proc | grep -c '^[0-9]') > "$0/said"; sync; sleep 60 & wait`, a.Home}, Log: filepath.Join(t.TempDir(), "log")}
+	// A process on the host sees only the host's processes, name and disk, and exits with the
+	// host.
+	p := local.Process{Name: "sh", Args: []string{"sh", "-c", `echo $$ $(hostname) $(ls /proc | grep -c '^[0-9]') > "$0/output"; sync; sleep 60 & wait`, a.Home}, Log: filepath.Join(t.TempDir(), "log")}
 	if err := a.Start(p.Start); err != nil {
 		t.Fatal(err)
 	}
-	if err := local.Until(t.Context(), 5*time.Second, "word of a", func(context.Context) (bool, error) {
-		said, err := os.ReadFile(a.Path("said"))
-		f := strings.Fields(string(said))
-		return len(f) == 3 && f[0] != "1" && f[1] == "a" && len(f[2]) == 1, errors.Join(err, errors.New(string(said)))
+	if err := local.Until(t.Context(), 5*time.Second, "output from host a", func(context.Context) (bool, error) {
+		output, err := os.ReadFile(a.Path("output"))
+		f := strings.Fields(string(output))
+		return len(f) == 3 && f[0] != "1" && f[1] == "a" && len(f[2]) == 1, errors.Join(err, errors.New(string(output)))
 	}); err != nil {
 		t.Error(err)
 	}
-	if _, err := os.Stat(filepath.Join(a.Home, "said")); err == nil {
-		t.Error("its disk is seen outside")
+	if _, err := os.Stat(filepath.Join(a.Home, "output")); err == nil {
+		t.Error("the host's disk is visible outside it")
 	}
 	if err := local.Until(t.Context(), 5*time.Second, "sh and sleep alone", func(context.Context) (bool, error) {
 		all, err := a.Processes()
@@ -95,25 +96,25 @@ func TestAHostIsAMachineOfItsOwn(t *testing.T) {
 	if err := a.Boot(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(a.Path("said")); err != nil {
+	if _, err := os.Stat(a.Path("output")); err != nil {
 		t.Errorf("after the next boot: %v", err)
 	}
 }
 
-func TestAHostEndsWithWhoeverBootedItEvenWhileItsDiskHangs(t *testing.T) {
-	a, _ := two(t)
+func TestHostWithHungDiskExitsWithParent(t *testing.T) {
+	a, _ := bootTwoHosts(t)
 	p := local.Process{Name: "sh", Args: []string{"sh", "-c", `while :; do echo >> "$0/log"; sync "$0/log"; done`, a.Home}, Log: filepath.Join(t.TempDir(), "log")}
 	if err := errors.Join(a.Start(p.Start), a.Hang()); err != nil {
 		t.Fatal(err)
 	}
-	a.ends.Close() // as the end of this process would
+	a.initStdin.Close() // as if this process had exited
 	if _, err := p.Wait(5 * time.Second); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestDisksHangBreakAndFillUp(t *testing.T) {
-	a, _ := two(t)
+	a, _ := bootTwoHosts(t)
 	write := func(name string, sync bool) error {
 		f, err := os.Create(a.Path(name))
 		if err != nil {
@@ -132,7 +133,7 @@ func TestDisksHangBreakAndFillUp(t *testing.T) {
 	go func() { written <- write("hung", true) }()
 	select {
 	case err := <-written:
-		t.Errorf("a hung disk answers: %v", err)
+		t.Errorf("a write to a hung disk returned: %v", err)
 	case <-time.After(200 * time.Millisecond):
 	}
 	if err := a.Unhang(); err != nil {
@@ -145,7 +146,7 @@ func TestDisksHangBreakAndFillUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := write("full", true); !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("a full disk answers %v", err)
+		t.Errorf("a write to a full disk returned %v", err)
 	}
 	if err := a.Free(); err != nil {
 		t.Fatal(err)
@@ -154,15 +155,15 @@ func TestDisksHangBreakAndFillUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := write("broken", true); !errors.Is(err, syscall.EIO) {
-		t.Errorf("a broken disk answers %v", err)
+		t.Errorf("a write to a broken disk returned %v", err)
 	}
 	if err := errors.Join(a.Crash(), a.Boot()); err != nil {
 		t.Fatal(err)
 	}
 	if text, err := os.ReadFile(a.Path("kept")); err != nil || string(text) != "words" {
-		t.Errorf("what was synced: %q, %v", text, err)
+		t.Errorf("synced data: %q, %v", text, err)
 	}
 	if text, _ := os.ReadFile(a.Path("lost")); len(text) > 0 {
-		t.Errorf("what was not synced is there: %q", text)
+		t.Errorf("unsynced data survived: %q", text)
 	}
 }

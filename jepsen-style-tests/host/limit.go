@@ -8,18 +8,18 @@ import (
 	"strings"
 )
 
-// limit is what all in a cgroup get together: a file of version 1 of cgroups, or of 2.
+// limit is a resource limit in a cgroup v1 or v2 control file.
 type limit struct{ dir, controller, file, value string }
 
-// The first of each whose file is there counts.
+// In each list, the first limit whose control file exists is used.
 var (
-	percent  = []limit{{"/sys/fs/cgroup/cpu", "cpu", "cpu.cfs_quota_us", "1000"}, {"/sys/fs/cgroup", "", "cpu.max", "1000 100000"}}
-	megabyte = []limit{{"/sys/fs/cgroup/memory", "memory", "memory.limit_in_bytes", "1048576"}, {"/sys/fs/cgroup", "", "memory.max", "1048576"}}
+	cpuLimits    = []limit{{"/sys/fs/cgroup/cpu", "cpu", "cpu.cfs_quota_us", "1000"}, {"/sys/fs/cgroup", "", "cpu.max", "1000 100000"}}
+	memoryLimits = []limit{{"/sys/fs/cgroup/memory", "memory", "memory.limit_in_bytes", "1048576"}, {"/sys/fs/cgroup", "", "memory.max", "1048576"}}
 )
 
 // Starve limits the host to 1 % of a CPU core until Feed is called.
 func (h *Host) Starve() error {
-	if err := h.confine(percent); err != nil {
+	if err := h.confine(cpuLimits); err != nil {
 		return err
 	}
 	return h.move(h.cgroup)
@@ -28,14 +28,14 @@ func (h *Host) Starve() error {
 // Squeeze limits a process to 1 MB of additional memory until Feed is called. The
 // kernel kills the process if it needs more.
 func (h *Host) Squeeze(pid int) error {
-	if err := h.confine(megabyte); err != nil {
+	if err := h.confine(memoryLimits); err != nil {
 		return err
 	}
 	return join(h.cgroup, pid)
 }
 
-// confine makes a cgroup with a limit. The host has one only while something there is
-// to be short of something: each would get as much of the machine as all that is in none.
+// confine creates a cgroup with a limit. A host has a cgroup only during a fault, because the
+// scheduler would give each cgroup as much CPU as all ungrouped processes together.
 func (h *Host) confine(to []limit) error {
 	for _, l := range to {
 		dir := filepath.Join(l.dir, fmt.Sprintf("%s%d-%s", Mark, os.Getpid(), h.Name))
@@ -43,7 +43,7 @@ func (h *Host) confine(to []limit) error {
 			continue
 		}
 		if err := os.WriteFile(filepath.Join(dir, l.file), []byte(l.value), 0); err == nil {
-			h.cgroup, h.fed = dir, filepath.Join(l.dir, own(l.controller))
+			h.cgroup, h.originalCgroup = dir, filepath.Join(l.dir, currentCgroup(l.controller))
 			return nil
 		}
 		if err := os.Remove(dir); err != nil {
@@ -58,7 +58,7 @@ func (h *Host) Feed() error {
 	if h.cgroup == "" {
 		return nil
 	}
-	err := h.move(h.fed)
+	err := h.move(h.originalCgroup)
 	if err == nil {
 		err = os.Remove(h.cgroup)
 	}
@@ -66,9 +66,9 @@ func (h *Host) Feed() error {
 	return err
 }
 
-// move puts all that runs on the host into a cgroup.
+// move moves all of the host's processes into a cgroup.
 func (h *Host) move(dir string) error {
-	for range 3 { // what was forked meanwhile
+	for range 3 { // repeat to catch processes that were forked meanwhile
 		all, err := h.Processes()
 		if err != nil {
 			return err
@@ -82,7 +82,7 @@ func (h *Host) move(dir string) error {
 	return nil
 }
 
-// join puts a process into a cgroup, unless it is gone.
+// join moves a process into a cgroup, unless it has exited.
 func join(dir string, pid int) error {
 	err := os.WriteFile(filepath.Join(dir, "cgroup.procs"), []byte(strconv.Itoa(pid)), 0)
 	if _, gone := os.Stat(fmt.Sprintf("/proc/%d", pid)); gone != nil {
@@ -91,8 +91,8 @@ func join(dir string, pid int) error {
 	return err
 }
 
-// own is the cgroup of this process, as a controller has it.
-func own(controller string) string {
+// currentCgroup returns this process's cgroup for a controller.
+func currentCgroup(controller string) string {
 	text, _ := os.ReadFile("/proc/self/cgroup")
 	for line := range strings.Lines(string(text)) {
 		if f := strings.SplitN(strings.TrimSpace(line), ":", 3); len(f) == 3 && (f[1] == controller || strings.HasPrefix(f[1], controller+",")) {

@@ -35,7 +35,7 @@ func Sweep() (err error) {
 			err = errors.Join(err, os.Remove(image))
 		}
 	}
-	for _, l := range slices.Concat(percent, megabyte) {
+	for _, l := range slices.Concat(cpuLimits, memoryLimits) {
 		left, _ := filepath.Glob(filepath.Join(l.dir, Mark+"*"))
 		for _, dir := range left {
 			var pid int
@@ -61,7 +61,7 @@ func Workplace() (dir string, remove func() error, err error) {
 	if err != nil {
 		return "", nil, err
 	}
-	if err := errors.Join(syscall.Flock(int(lock.Fd()), syscall.LOCK_EX), os.Chmod(dir, 0o711)); err != nil { // PostgreSQL's user passes through
+	if err := errors.Join(syscall.Flock(int(lock.Fd()), syscall.LOCK_EX), os.Chmod(dir, 0o711)); err != nil { // the user postgres must traverse it
 		return "", nil, err
 	}
 	return dir, func() error { return errors.Join(os.RemoveAll(dir), lock.Close()) }, nil

@@ -15,7 +15,7 @@ import (
 
 var noon = time.Date(2026, 12, 18, 12, 0, 0, 0, time.UTC)
 
-func newLane(link Link) *lane { return &lane{link: link, dice: rand.New(rand.NewPCG(1, 1))} }
+func newLane(link Link) *lane { return &lane{link: link, random: rand.New(rand.NewPCG(1, 1))} }
 
 // pass sends n frames of 100 bytes, one each millisecond.
 func pass(l *lane, n int) (out []arrival) {
@@ -27,7 +27,7 @@ func pass(l *lane, n int) (out []arrival) {
 	return out
 }
 
-func TestShares(t *testing.T) {
+func TestLinkAppliesConfiguredFaultRates(t *testing.T) {
 	damaged := func(all []arrival) (n int) {
 		for i, a := range all {
 			want := make([]byte, 100)
@@ -69,7 +69,7 @@ func TestJitterDelaysAndNeverReorders(t *testing.T) {
 	}
 }
 
-func TestWhatIsReorderedArrivesBeforeWhatWasSentEarlier(t *testing.T) {
+func TestReorderedFramesOvertakeEarlierOnes(t *testing.T) {
 	overtook := 0
 	all := pass(newLane(Link{Delay: 40 * time.Millisecond, Reorder: 0.1}), 1000)
 	for i, a := range all[1:] {
@@ -82,8 +82,8 @@ func TestWhatIsReorderedArrivesBeforeWhatWasSentEarlier(t *testing.T) {
 	}
 }
 
-func TestASlowLinkHoldsBackHalfASecondAndLosesTheRest(t *testing.T) {
-	all := pass(newLane(Link{Rate: 10_000}), 2000) // ten times what it can carry
+func TestRateLimitedLinkDropsFramesBeyondBacklog(t *testing.T) {
+	all := pass(newLane(Link{Rate: 10_000}), 2000) // ten times the link's rate
 	if n := len(all); n < 200 || n > 270 {
 		t.Errorf("%d frames of 100 bytes arrived in 2 s and what follows, at 10 kB/s", n)
 	}
@@ -92,14 +92,14 @@ func TestASlowLinkHoldsBackHalfASecondAndLosesTheRest(t *testing.T) {
 	}
 }
 
-func TestTheSameSeedDoesTheSame(t *testing.T) {
+func TestSameSeedGivesSameFaults(t *testing.T) {
 	link := Link{Delay: time.Millisecond, Jitter: time.Second, Loss: 0.5, Duplicate: 0.5, Reorder: 0.5, Corrupt: 0.5}
 	if !cmp.Equal(pass(newLane(link), 100), pass(newLane(link), 100), cmp.AllowUnexported(arrival{})) {
 		t.Error("two lanes of one seed differ")
 	}
 }
 
-// wire is a device whose other end is the test.
+// wire is a fake device that the test reads and writes.
 type wire struct {
 	in, out chan []byte
 }
@@ -116,7 +116,7 @@ func (w wire) Read(b []byte) (int, error) {
 func (w wire) Write(b []byte) (int, error) { w.out <- slices.Clone(b); return len(b), nil }
 func (w wire) Close() error                { close(w.in); return nil }
 
-func TestFramesFindTheirPortAndEachDirectionIsItsOwn(t *testing.T) {
+func TestSwitchForwardsFramesWithPerDirectionFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(1)
 		defer s.Close()

@@ -25,20 +25,20 @@ type Link struct {
 	Rate      int     // bytes per second; 0: no limit
 }
 
-// backlog is how much a slow link holds back, in time; what comes on top is lost,
-// as in a router whose queue is full.
+// backlog is the queue length of a rate-limited link, in time. Further frames are dropped, as
+// by a router with a full queue.
 const backlog = 500 * time.Millisecond
 
 // lane is one direction between two ports.
 type lane struct {
-	mu   sync.Mutex // guards all below
-	link Link
-	dice *rand.Rand
-	free time.Time // when a limited rate has passed all before on
-	last time.Time // when the last frame arrives that overtook none
+	mu     sync.Mutex // guards all below
+	link   Link
+	random *rand.Rand
+	free   time.Time // when the rate limiter will have sent all queued frames
+	last   time.Time // arrival time of the latest frame that was not reordered
 }
 
-// arrival is a frame at the other end.
+// arrival is a frame with its delivery time.
 type arrival struct {
 	at    time.Time
 	frame []byte
@@ -50,12 +50,12 @@ func (l *lane) set(link Link) {
 	l.link = link
 }
 
-// pass says when a frame that is sent now arrives, and how: not at all, once or
-// twice. The frame is the lane's to keep, and left as it is.
+// pass returns zero, one or two deliveries for a frame that is sent now. It may retain the
+// frame, but does not modify it.
 func (l *lane) pass(now time.Time, frame []byte) []arrival {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.link.Cut || l.dice.Float64() < l.link.Loss {
+	if l.link.Cut || l.random.Float64() < l.link.Loss {
 		return nil
 	}
 	at := now
@@ -69,23 +69,23 @@ func (l *lane) pass(now time.Time, frame []byte) []arrival {
 		l.free = l.free.Add(time.Duration(len(frame)) * time.Second / time.Duration(l.link.Rate))
 		at = l.free
 	}
-	if l.dice.Float64() >= l.link.Reorder {
+	if l.random.Float64() >= l.link.Reorder {
 		at = at.Add(l.link.Delay)
 		if l.link.Jitter > 0 {
-			at = at.Add(time.Duration(l.dice.Int64N(int64(l.link.Jitter))))
+			at = at.Add(time.Duration(l.random.Int64N(int64(l.link.Jitter))))
 		}
 		if at.Before(l.last) {
 			at = l.last
 		}
 		l.last = at
 	}
-	if l.dice.Float64() < l.link.Corrupt {
+	if l.random.Float64() < l.link.Corrupt {
 		frame = slices.Clone(frame)
-		bit := l.dice.IntN(8 * (len(frame) - header))
+		bit := l.random.IntN(8 * (len(frame) - header))
 		frame[header+bit/8] ^= 1 << (bit % 8)
 	}
 	out := []arrival{{at, frame}}
-	if l.dice.Float64() < l.link.Duplicate {
+	if l.random.Float64() < l.link.Duplicate {
 		out = append(out, out[0])
 	}
 	return out

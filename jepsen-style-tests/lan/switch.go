@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// header is an Ethernet header: two addresses and a type.
+// header is the size of an Ethernet header: two addresses and a type.
 const header = 14
 
 // Ports is the number of ports on a switch.
@@ -57,7 +57,7 @@ func New(seed uint64) *Switch {
 	s := &Switch{late: make(chan late, 1024), done: make(chan struct{})}
 	for from := range s.lanes {
 		for to := range s.lanes[from] {
-			s.lanes[from][to].dice = rand.New(rand.NewPCG(seed, uint64(from*Ports+to)))
+			s.lanes[from][to].random = rand.New(rand.NewPCG(seed, uint64(from*Ports+to)))
 		}
 	}
 	s.ends.Go(s.deliver)
@@ -78,7 +78,7 @@ func (s *Switch) Unplug(port int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ports[port] != nil {
-		s.ports[port].Close() //nolint:errcheck // nothing is kept in it
+		s.ports[port].Close()
 		s.ports[port] = nil
 	}
 }
@@ -100,14 +100,15 @@ func (s *Switch) read(from int, device io.Reader) {
 	for {
 		n, err := device.Read(buffer)
 		if err != nil {
-			return // unplugged, or its host is gone
+			return // the device was unplugged or its host has stopped
 		}
 		if n <= header {
 			continue
 		}
 		frame := append([]byte(nil), buffer[:n]...)
 		for to := range s.ports {
-			// The last byte of the destination names the port, unless all are meant.
+			// The last byte of the destination address is the port. Multicast frames go to all
+			// ports.
 			if to != from && (frame[0]&1 == 1 || int(frame[5]) == to) {
 				s.send(from, to, frame)
 			}
@@ -133,17 +134,17 @@ func (s *Switch) write(to int, frame []byte) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if s.ports[to] != nil {
-		_, _ = s.ports[to].Write(frame) // one that is down loses it, as hardware does
+		_, _ = s.ports[to].Write(frame) // a device that is down drops the frame, as hardware does
 	}
 }
 
-// late is a frame on its way to a port.
+// late is a delayed frame with its destination port.
 type late struct {
 	arrival
 	to int
 }
 
-// deliver writes delayed frames when their time has come, in order.
+// deliver writes delayed frames in order as they become due.
 func (s *Switch) deliver() {
 	var waiting queue
 	timer := time.NewTimer(time.Hour)
@@ -168,7 +169,7 @@ func (s *Switch) deliver() {
 
 type queued struct {
 	late
-	n int // those of one time stay in order
+	n int // sequence number, which orders frames that are due at the same time
 }
 
 type queue []queued

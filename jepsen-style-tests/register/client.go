@@ -43,7 +43,7 @@ func (r *Recorder) value() int64 {
 func (r *Recorder) add(o Operation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	o.Returned = time.Since(r.began) // under the lock, so that the order is that of the times
+	o.Returned = time.Since(r.began) // set under the lock, so that the history is sorted by time
 	r.all = append(r.all, o)
 }
 
@@ -68,7 +68,7 @@ type Client struct {
 func (c *Client) Run(ctx context.Context) {
 	tick := time.NewTicker(c.Every)
 	defer tick.Stop()
-	seen := map[string]uint64{} // revisions
+	seen := map[string]uint64{} // latest known revision of each record
 	for {
 		select {
 		case <-ctx.Done():
@@ -86,15 +86,15 @@ func (c *Client) Run(ctx context.Context) {
 		default:
 			o.Kind = Get
 		}
-		o = c.ask(context.WithoutCancel(ctx), o)
+		o = c.execute(context.WithoutCancel(ctx), o)
 		if o.Outcome == OK && o.Revision > 0 {
 			seen[o.Record] = o.Revision
 		}
 	}
 }
 
-// ask carries o out and records what came of it.
-func (c *Client) ask(ctx context.Context, o Operation) Operation {
+// execute sends o and records its outcome.
+func (c *Client) execute(ctx context.Context, o Operation) Operation {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	if o.Kind != Get {
@@ -110,7 +110,7 @@ func (c *Client) ask(ctx context.Context, o Operation) Operation {
 			Environment: &forestallpb.Environment{Id: o.Record, FailureDomain: []string{"register", o.Record}, HourlyCost: float64(o.Value)},
 			Etag:        o.If, RequestId: fmt.Sprintf("%s-%d", o.Record, o.Value),
 		})
-		if e := r.GetEnvironment(); int64(e.GetHourlyCost()) == o.Value { // else somebody wrote since, and the answer is theirs
+		if e := r.GetEnvironment(); int64(e.GetHourlyCost()) == o.Value { // otherwise the response shows a later write by another client
 			o.Revision = e.GetIndex()
 		}
 	}
@@ -122,7 +122,7 @@ func (c *Client) ask(ctx context.Context, o Operation) Operation {
 	return o
 }
 
-// read finds a record; one that was never written has value and revision 0.
+// read returns a record. One that was never written has value and revision 0.
 func (c *Client) read(ctx context.Context, record string) (value int64, revision uint64, err error) {
 	r, err := c.API.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{Consistency: c.Read})
 	for _, e := range r.GetEnvironments() {
@@ -133,15 +133,16 @@ func (c *Client) read(ctx context.Context, record string) (value int64, revision
 	return 0, 0, err
 }
 
-// outcome takes the API at its word: what it calls safe to repeat was not done.
+// outcome classifies an error. A request that the API marks as safe to retry counts as not
+// applied.
 func outcome(err error) Outcome {
-	e, told := errors.AsType[*convert.Error](err)
+	e, fromAPI := errors.AsType[*convert.Error](err)
 	switch {
 	case err == nil:
 		return OK
 	case errors.Is(err, forestall.ErrConflict):
 		return Conflict
-	case told && e.Retry == convert.RetrySafe:
+	case fromAPI && e.Retry == convert.RetrySafe:
 		return Fail
 	}
 	return Unknown

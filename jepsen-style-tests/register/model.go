@@ -19,7 +19,7 @@ type Kind string
 const (
 	Get Kind = "get"
 	Put Kind = "put"
-	Set Kind = "set if" // the record is still at the revision that was read
+	Set Kind = "set if" // compare-and-set on the revision that was read
 )
 
 // Outcome is the result of an operation as the client saw it.
@@ -49,8 +49,8 @@ type Operation struct {
 	Server   string        `json:"server,omitempty"` // the server that was called; empty means any
 }
 
-// state is a record. Where a write may have been done and nobody was told its
-// revision, that is 0 and only known to be above floor.
+// state is the modelled state of a record. After a write that returned no revision, revision
+// is 0 and the real one is only known to exceed floor.
 type state struct {
 	value           int64
 	revision, floor uint64
@@ -63,8 +63,8 @@ func (s state) at(revision uint64) bool {
 
 func (s state) known() uint64 { return max(s.revision, s.floor) }
 
-// step is what a record may have become when an operation took its turn; nothing
-// when it cannot have been answered so.
+// step returns the possible states after applying o. It returns none if o's response is
+// impossible in state s.
 func (s state) step(o Operation) []state {
 	done := state{value: o.Value, revision: o.Revision}
 	maybe := []state{s, {value: o.Value, floor: s.known()}}
@@ -112,13 +112,13 @@ func Check(history []Operation, limit time.Duration) (v Verdict) {
 		switch o.Outcome {
 		case Fail:
 			v.Failed++
-			continue // whoever reads its value later reads what nobody wrote
+			continue // a later read of its value is then a violation
 		case Unknown:
 			v.Unknown++
 			if o.Kind == Get {
 				continue
 			}
-			returned = math.MaxInt64 // it may yet be done
+			returned = math.MaxInt64 // it may still be applied at any time
 		}
 		if records[o.Record] == nil {
 			names = append(names, o.Record)

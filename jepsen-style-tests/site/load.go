@@ -133,7 +133,7 @@ func (l *load) reportOutages(lost, off time.Time) (longest time.Duration) {
 	return longest
 }
 
-// checkWrites reads each database and compares it with what its clients were told.
+// checkWrites reads each database and compares it with the acknowledged writes.
 func (l *load) checkWrites(ctx context.Context) (problems error) {
 	for _, g := range l.w.groups {
 		if !g.database {

@@ -250,7 +250,7 @@ func (w *world) powerOn() error {
 	return nil
 }
 
-// down ends every host, and with it everything that runs there.
+// down stops every host and all of its processes.
 func (w *world) down() (err error) {
 	if w.Cluster != nil && w.Client != nil {
 		err = w.Close()

@@ -13,13 +13,13 @@ import (
 	"github.com/forestall/forestall/test/faults"
 )
 
-// firstProcess is the variable by which a program is told that it is the first
-// process of the host it names.
+// firstProcess is the environment variable that makes the program run as the init process of
+// the named host.
 const firstProcess = "FORESTALL_JEPSEN_HOST"
 
 const ready = "ready\n"
 
-// Words by which this program is asked to be another.
+// Arguments that make the program run as the fsync wrapper or as its supervisor.
 const (
 	slowable = "host-slowable"
 	keeper   = "host-keep-syncs"
@@ -46,26 +46,26 @@ func First() {
 	if name == "" {
 		return
 	}
-	if err := settle(name, os.Getenv("HOME_DIR"), os.Getenv("IMAGE")); err != nil {
+	if err := setUpNamespaces(name, os.Getenv("HOME_DIR"), os.Getenv("IMAGE")); err != nil {
 		fmt.Fprintf(os.Stderr, "host %s: %v\n", name, err)
 		os.Exit(1)
 	}
-	signal.Ignore(syscall.SIGCHLD) // the kernel buries orphans
+	signal.Ignore(syscall.SIGCHLD) // the kernel then reaps orphans
 	fmt.Print(ready)
-	io.Copy(io.Discard, os.Stdin) //nolint:errcheck // until whoever booted us is gone, or wants us to be
+	io.Copy(io.Discard, os.Stdin) // blocks until the parent exits or closes the pipe
 	if os.Getenv("IMAGE") != "" {
-		disk(os.Getenv("HOME_DIR"), thaw, 0) //nolint:errcheck // where it hangs, nobody could end
+		disk(os.Getenv("HOME_DIR"), thaw, 0) // processes cannot exit while the disk is frozen
 	}
-	os.Exit(0) // and with us all others here
+	os.Exit(0) // the kernel then kills the rest of the PID namespace
 }
 
-// settle makes the host's own views of the machine.
-func settle(name, home, image string) error {
-	// What is mounted from here on is nobody else's.
+// setUpNamespaces sets up the host's mounts, host name and loopback interface.
+func setUpNamespaces(name, home, image string) error {
+	// Keep later mounts from propagating to other namespaces.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("private mounts: %w", err)
 	}
-	if image != "" { // before anything hides it
+	if image != "" { // mount it before the new /dev/shm hides the image
 		if err := run("mount", "-o", "loop", image, home); err != nil {
 			return err
 		}

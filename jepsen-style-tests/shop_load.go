@@ -12,22 +12,22 @@ import (
 	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
-// shoppers are the callers of the shop, from the first round to the last: its own
-// load generator, which says each second what it has seen since it began.
-type shoppers struct {
+// shopLoad is the shop's load generator, which runs through all rounds and prints its totals
+// every second.
+type shopLoad struct {
 	process local.Process
 	began   time.Time
 }
 
-func (w *world) shoppers(seed uint64) (*shoppers, error) {
-	s := &shoppers{began: time.Now(), process: local.Process{
+func (w *world) startShopLoad(seed uint64) (*shopLoad, error) {
+	s := &shopLoad{began: time.Now(), process: local.Process{
 		Name: "shoppers", Log: filepath.Join(w.Dir, "shoppers.log"), On: w.hosts[cluster.Operator].Start,
-		Args: []string{filepath.Join(w.Bin, "shop"), "load", "--target", w.store, "--rate", "10", "--timeout", "2s", "--seed", fmt.Sprint(seed)},
+		Args: []string{filepath.Join(w.Bin, "shop"), "load", "--target", w.shopAddress, "--rate", "10", "--timeout", "2s", "--seed", fmt.Sprint(seed)},
 	}}
 	return s, s.process.Start()
 }
 
-// tally is a line of theirs.
+// tally is one line of the load generator's output.
 type tally struct {
 	Final   bool   `json:"final"`
 	OK      int    `json:"ok"`
@@ -38,9 +38,9 @@ type tally struct {
 	Error   string `json:"error"`
 }
 
-// end waits until they have looked for what they bought. Many may write to the shop,
-// and copies follow: what was sold as a host was lost may go with it.
-func (s *shoppers) end() (last tally, seconds []history.Write, err error) {
+// end stops the load generator and waits for its final verification. The shop has several
+// writers and replicates asynchronously, so the loss of a host may lose recent orders.
+func (s *shopLoad) end() (last tally, seconds []history.Write, err error) {
 	s.process.Stop(20 * time.Second)
 	for i, line := range strings.Split(strings.TrimSpace(s.process.Said()), "\n") {
 		before := last
