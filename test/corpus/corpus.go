@@ -39,10 +39,10 @@ func Keep(t testing.TB, dir, name string, b []byte) {
 			t.Errorf("the encoding of %s is not in the corpus. Check that the last release can read it (docs/adr/0176), then run: make wire-corpus", name)
 			return
 		}
-		if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // test data
+		if err := os.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(path, b, 0o644); err != nil { //nolint:gosec // test data
+		if err := os.WriteFile(path, b, 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return
@@ -59,9 +59,9 @@ func Files(t testing.TB, dir string) []string {
 	return files
 }
 
-// bare is indented JSON without the fields that have no value: one that was added since
-// changes no meaning.
-func bare(text string) string {
+// withoutZeroFields removes zero-valued fields from indented JSON, so that adding a field does
+// not change a sample's recorded form.
+func withoutZeroFields(text string) string {
 	var out strings.Builder
 	for line := range strings.Lines(text) {
 		line = strings.TrimSuffix(strings.TrimSpace(line), ",")
@@ -77,12 +77,12 @@ func bare(text string) string {
 func Means(t testing.TB, file, meaning string) {
 	t.Helper()
 	path := file[:len(file)-len("bin")] + "meaning"
-	had, err := os.ReadFile(path) //nolint:gosec // beside a file of the corpus
+	had, err := os.ReadFile(path)
 	switch {
-	case err == nil && bare(string(had)) != bare(meaning):
+	case err == nil && withoutZeroFields(string(had)) != withoutZeroFields(meaning):
 		t.Errorf("%s now decodes differently:\n%s", file, meaning)
 	case errors.Is(err, fs.ErrNotExist) && *write:
-		err = os.WriteFile(path, []byte(meaning), 0o644) //nolint:gosec // test data
+		err = os.WriteFile(path, []byte(meaning), 0o644)
 	}
 	if err != nil {
 		t.Error(err)

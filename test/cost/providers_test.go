@@ -66,7 +66,8 @@ func (s subject) untilListed(cluster, want string) {
 	})
 }
 
-// checkContract takes a host through its life. verify gets each expected list.
+// checkContract creates, stops, starts and destroys a host. It calls verify with each expected
+// host list.
 func (s subject) checkContract(verify func(want string)) {
 	s.untilListed("ours", "")
 	for _, step := range [][3]string{

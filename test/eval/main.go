@@ -182,8 +182,8 @@ func setNames(roots []string, want string) []string {
 	return out
 }
 
-// selfScores replaces the scores by a trivial detector's, to see that the
-// figures do not flatter it.
+// selfScores replaces the scores with those of a trivial detector, to check that the metrics
+// do not overrate it.
 func selfScores(kind string, series []*Series, seed int64) error {
 	rng := rand.New(rand.NewSource(seed))
 	for _, s := range series {

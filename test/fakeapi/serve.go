@@ -19,7 +19,7 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 )
 
-// as is the metadata in which tests say whose certificate they would show:
+// as is the metadata key that stands in for a client certificate. Its value is
 // role/name/access.
 const as = "test-certificate"
 
@@ -43,7 +43,7 @@ func Serve(t testing.TB) *Server {
 	go func() { done <- s.GRPC.Serve(s.l) }()
 	t.Cleanup(func() {
 		s.GRPC.Stop()
-		if err := <-done; err != nil && !errors.Is(err, grpc.ErrServerStopped) { // stopped before it began
+		if err := <-done; err != nil && !errors.Is(err, grpc.ErrServerStopped) { // the server was stopped before Serve began
 			t.Errorf("serve: %v", err)
 		}
 	})
@@ -69,7 +69,7 @@ func (s *Server) Conn(t testing.TB, identity string) *grpc.ClientConn {
 	return conn
 }
 
-// Options dial the server with a certificate of identity.
+// options returns dial options that authenticate as identity.
 func (s *Server) options(identity string) []grpc.DialOption {
 	show := func(ctx context.Context) context.Context { return metadata.AppendToOutgoingContext(ctx, as, identity) }
 	return []grpc.DialOption{

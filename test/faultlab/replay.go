@@ -106,8 +106,9 @@ type Lesson struct {
 	Examples []consolidate.Example
 }
 
-// Study extracts training examples for the default horizon and a short one. The host's
-// telemetry is left out: all runs shared one host, whose load has no bearing on their fate.
+// Study extracts training examples for the default horizon and a short one. It omits the
+// host's telemetry, because all runs shared one host and its load did not affect their
+// outcome.
 func Study(r Recorded) (Lesson, error) {
 	const perRun = 60
 	l := Lesson{Run: r.Run}

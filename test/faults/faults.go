@@ -50,7 +50,7 @@ func Parent(pid int) int {
 	if err != nil {
 		return 0
 	}
-	// The name, in brackets, may hold anything.
+	// The command name, in parentheses, may contain any character.
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	if len(fields) < 2 {
 		return 0

@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// The test program is also the two that stand between a command and its syncs.
+// TestMain also runs the test binary as the fsync wrapper and as its supervisor.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 2 && os.Args[1] == "keep" {
 		if err := KeepSyncs(os.Args[2]); err != nil {
@@ -30,34 +30,34 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func TestSyncsWaitAndFailAsTheyAreTold(t *testing.T) {
+func TestSyncsAreDelayedOrFailedOnRequest(t *testing.T) {
 	dir := t.TempDir()
 	file, data := dir+"/syncs", dir+"/data"
 	if err := os.WriteFile(data, []byte("kept"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// A child's, too.
+	// The sync runs in a child process, which inherits the filter.
 	sync := func() (*exec.Cmd, *strings.Builder) {
-		cmd, said := exec.Command(os.Args[0], "slowable", file, "sh", "-c", "sync "+data+"; exit $?"), &strings.Builder{}
-		cmd.Stdout, cmd.Stderr = said, said
+		cmd, output := exec.Command(os.Args[0], "slowable", file, "sh", "-c", "sync "+data+"; exit $?"), &strings.Builder{}
+		cmd.Stdout, cmd.Stderr = output, output
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		return cmd, said
+		return cmd, output
 	}
-	if cmd, said := sync(); cmd.Wait() != nil {
-		t.Errorf("a sync that nobody delays: %s", said)
+	if cmd, output := sync(); cmd.Wait() != nil {
+		t.Errorf("a sync without a delay: %s", output)
 	}
 	if err := FailSyncs(file); err != nil {
 		t.Fatal(err)
 	}
-	if cmd, said := sync(); cmd.Wait() == nil || !strings.Contains(said.String(), "Input/output error") {
-		t.Errorf("a sync that is to fail: %q", said)
+	if cmd, output := sync(); cmd.Wait() == nil || !strings.Contains(output.String(), "Input/output error") {
+		t.Errorf("a sync that must fail: %q", output)
 	}
 	if err := SlowSyncs(file, HangSyncs); err != nil {
 		t.Fatal(err)
 	}
-	cmd, said := sync()
+	cmd, output := sync()
 	if err := local.Until(t.Context(), time.Minute, "sync that hangs", func(context.Context) (bool, error) {
 		all, err := Tree(cmd.Process.Pid)
 		return slices.ContainsFunc(all, func(p *os.Process) bool {
@@ -71,11 +71,11 @@ func TestSyncsWaitAndFailAsTheyAreTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	if cmd.Wait() != nil {
-		t.Errorf("a sync that was let go: %s", said)
+		t.Errorf("a released sync: %s", output)
 	}
 }
 
-// state is the letter of /proc/PID/stat.
+// state returns the state letter from /proc/PID/stat.
 func state(p *os.Process) string {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Pid))
 	if err != nil {
@@ -84,7 +84,7 @@ func state(p *os.Process) string {
 	return string(stat[strings.LastIndexByte(string(stat), ')')+2])
 }
 
-func TestATreeIsStoppedWholeAndGoesOn(t *testing.T) {
+func TestProcessTreeIsStoppedAndResumed(t *testing.T) {
 	cmd := exec.Command("bash", "-c", "bash -c 'sleep 600 & wait' & wait")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {

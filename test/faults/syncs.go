@@ -15,24 +15,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A disk that takes longer to keep what it is given. Each fsync and fdatasync of a
-// process and of all that descends from it is reported to another process, which
-// lets it go on when its time has come (seccomp_unotify(2)). The files
-// are real, and so are their syncs: they begin later.
+// This file simulates a slow disk. Each fsync and fdatasync of a process and its descendants
+// is reported to a supervisor, which lets it continue after a delay (seccomp_unotify(2)). The
+// files and the syncs are real; the syncs only start later.
 
 // HangSyncs makes SlowSyncs block all syncs indefinitely.
 const HangSyncs = time.Duration(1<<63 - 1)
 
 // SlowSyncs delays by d each sync of the program that ExecSlowable started with file,
 // including syncs that are already waiting.
-func SlowSyncs(file string, d time.Duration) error { return tellSyncs(file, d.String()) }
+func SlowSyncs(file string, d time.Duration) error { return setSyncs(file, d.String()) }
 
 // FailSyncs makes each sync fail with an I/O error without running it.
-func FailSyncs(file string) error { return tellSyncs(file, failed) }
+func FailSyncs(file string) error { return setSyncs(file, failed) }
 
 const failed = "EIO"
 
-func tellSyncs(file, what string) error {
+func setSyncs(file, what string) error {
 	next := file + ".next"
 	if err := os.WriteFile(next, []byte(what), 0o600); err != nil {
 		return err
@@ -88,7 +87,7 @@ func ExecSlowable(file string, keeper, program []string) error {
 	if err := theirs.Close(); err != nil {
 		return err
 	}
-	runtime.LockOSThread() // the filter is this thread's, which becomes the program
+	runtime.LockOSThread() // the filter applies to this thread, which then calls exec
 	listener, err := filterSyncs()
 	if err != nil {
 		return fmt.Errorf("watch syncs: %w", err)
@@ -99,8 +98,8 @@ func ExecSlowable(file string, keeper, program []string) error {
 	return syscall.Exec(path, program, os.Environ())
 }
 
-// filterSyncs installs the filter on the calling thread and returns the
-// descriptor by which its syncs are kept.
+// filterSyncs installs the seccomp filter on the calling thread and returns its notification
+// descriptor.
 func filterSyncs() (int, error) {
 	const number, yes, no = 0, 2, 0 // offset in struct seccomp_data; jumps
 	program := []unix.SockFilter{
@@ -116,7 +115,8 @@ func filterSyncs() (int, error) {
 		}
 	}
 	prog := unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]}
-	// Nothing but its end interrupts who waits (Linux 5.19): each signal would begin its wait anew.
+	// Only fatal signals interrupt a waiting sync (Linux 5.19). Otherwise each signal would
+	// restart the delay.
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV | unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW
 	listener, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&prog)))
 	if errno != 0 {
@@ -149,7 +149,8 @@ func KeepSyncs(file string) error {
 		return fmt.Errorf("take over: %w", err)
 	}
 	for {
-		// A receive that waits would not notice the end of them all before Linux 6.11.
+		// Poll first: before Linux 6.11, a blocked receive does not return when the last process
+		// exits.
 		ready := []unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}
 		if _, err := unix.Poll(ready, -1); err != nil && !errors.Is(err, unix.EINTR) {
 			return err
@@ -162,17 +163,17 @@ func KeepSyncs(file string) error {
 		}
 		var n notice
 		if err := control(listener, unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&n)); err != nil {
-			if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINTR) { // it was killed meanwhile
+			if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINTR) { // the process was killed meanwhile
 				continue
 			}
 			return err
 		}
-		go keep(listener, file, n.ID, time.Now())
+		go answerSync(listener, file, n.ID, time.Now())
 	}
 }
 
-// keep lets one sync go on, or fail, when its time has come.
-func keep(listener int, file string, id uint64, began time.Time) {
+// answerSync continues or fails one sync after its delay.
+func answerSync(listener int, file string, id uint64, began time.Time) {
 	v := verdict{ID: id, Flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
 	for {
 		d, fail, err := readSyncs(file)
@@ -183,9 +184,9 @@ func keep(listener int, file string, id uint64, began time.Time) {
 		if fail || err != nil || left <= 0 {
 			break
 		}
-		time.Sleep(min(left, 50*time.Millisecond)) // it may be told otherwise
+		time.Sleep(min(left, 50*time.Millisecond)) // reread the delay, which may change
 	}
-	// Who was killed meanwhile needs no answer.
+	// This fails if the process was killed meanwhile.
 	_ = control(listener, unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&v))
 }
 
@@ -198,7 +199,7 @@ func control(fd int, request uint, arg unsafe.Pointer) error {
 
 // takeListener receives a descriptor over the socket at fd.
 func takeListener(fd int) (int, error) {
-	defer unix.Close(fd) //nolint:errcheck // it has served
+	defer unix.Close(fd)
 	rights := make([]byte, unix.CmsgSpace(4))
 	_, n, _, _, err := unix.Recvmsg(fd, make([]byte, 1), rights, unix.MSG_CMSG_CLOEXEC)
 	if err != nil {

@@ -44,10 +44,10 @@ func Check(h History) Report {
 	var acks []Write
 	for _, w := range h.Writes {
 		if _, twice := made[w.ID]; twice {
-			r.broke(RuleMalformed, "write %v was made twice", w.ID)
+			r.addViolation(RuleMalformed, "write %v was made twice", w.ID)
 		}
 		if w.Ended < w.Invoked {
-			r.broke(RuleMalformed, "write %v ended before it was made", w.ID)
+			r.addViolation(RuleMalformed, "write %v ended before it was made", w.ID)
 		}
 		made[w.ID] = w.Outcome
 		switch w.Outcome {
@@ -68,10 +68,10 @@ func Check(h History) Report {
 	return r
 }
 
-// survivors compares what was acknowledged with what is there.
+// survivors compares the acknowledged writes with the final read.
 func (r *Report) survivors(f *Final, made map[ID]Outcome, acks []Write) {
 	if f == nil {
-		r.broke(RuleMalformed, "there is no final read")
+		r.addViolation(RuleMalformed, "there is no final read")
 		return
 	}
 	there := make(map[ID]bool, len(f.IDs))
@@ -79,30 +79,30 @@ func (r *Report) survivors(f *Final, made map[ID]Outcome, acks []Write) {
 		there[id] = true
 		switch outcome, ok := made[id]; {
 		case !ok:
-			r.broke(RuleGhost, "write %v is present but was never sent", id)
+			r.addViolation(RuleGhost, "write %v is present but was never sent", id)
 		case outcome == Fail:
-			r.broke(RuleGhost, "write %v is present but was rejected", id)
+			r.addViolation(RuleGhost, "write %v is present but was rejected", id)
 		}
 	}
 	for _, w := range acks {
 		if !there[w.ID] {
 			r.Lost = append(r.Lost, w)
-			r.broke(RuleLost, "write %v, acknowledged by %s in term %d at %s", w.ID, w.Writer.Node, w.Writer.Term, w.Ended)
+			r.addViolation(RuleLost, "write %v, acknowledged by %s in term %d at %s", w.ID, w.Writer.Node, w.Writer.Term, w.Ended)
 		}
 	}
 }
 
-// terms looks for two acknowledged histories. acks are in the order in which
-// the clients were answered.
+// terms checks that only one server acknowledged writes at a time. acks is in acknowledgement
+// order.
 func (r *Report) terms(f *Final, acks []Write) {
 	first := map[uint64]string{}
-	newest := make([]Write, 0, len(acks)) // of acks[:i+1], the one of the highest term
+	newest := make([]Write, 0, len(acks)) // newest[i] is the write with the highest term in acks[:i+1]
 	for _, w := range acks {
 		switch node, ok := first[w.Writer.Term]; {
 		case !ok:
 			first[w.Writer.Term] = w.Writer.Node
 		case node != w.Writer.Node:
-			r.broke(RuleTwoWriters, "%s acknowledged a write in term %d, which belongs to %s", w.Writer.Node, w.Writer.Term, node)
+			r.addViolation(RuleTwoWriters, "%s acknowledged a write in term %d, which belongs to %s", w.Writer.Node, w.Writer.Term, node)
 		}
 		if n := len(newest); n > 0 && newest[n-1].Writer.Term >= w.Writer.Term {
 			newest = append(newest, newest[n-1])
@@ -111,24 +111,24 @@ func (r *Report) terms(f *Final, acks []Write) {
 		}
 	}
 	for _, w := range acks {
-		// All that was acknowledged before w was even made. What overlapped it
-		// proves nothing: its answer may have been on the way.
+		// Compare w only with writes that were acknowledged before it began. An overlapping write
+		// proves nothing, because its response may have been in transit.
 		before := sort.Search(len(acks), func(i int) bool { return acks[i].Ended >= w.Invoked })
 		if before == 0 {
 			continue
 		}
 		if n := newest[before-1]; n.Writer.Term > w.Writer.Term {
-			r.broke(RuleStale, "%s acknowledged %v in term %d, made at %s; %s had acknowledged in term %d at %s",
+			r.addViolation(RuleStale, "%s acknowledged %v in term %d, made at %s; %s had acknowledged in term %d at %s",
 				w.Writer.Node, w.ID, w.Writer.Term, w.Invoked, n.Writer.Node, n.Writer.Term, n.Ended)
 		}
 	}
 	if n := len(newest); f != nil && n > 0 && newest[n-1].Writer.Term > f.Writer.Term {
-		r.broke(RuleAbandoned, "%s survived in term %d; %s had acknowledged in term %d", f.Writer.Node, f.Writer.Term, newest[n-1].Writer.Node, newest[n-1].Writer.Term)
+		r.addViolation(RuleAbandoned, "%s survived in term %d; %s had acknowledged in term %d", f.Writer.Node, f.Writer.Term, newest[n-1].Writer.Node, newest[n-1].Writer.Term)
 	}
 }
 
-// broke counts, and keeps the words of the first.
-func (r *Report) broke(rule, format string, args ...any) {
+// addViolation counts a violation, and keeps the description of the rule's first one.
+func (r *Report) addViolation(rule, format string, args ...any) {
 	for i := range r.Violations {
 		if r.Violations[i].Rule == rule {
 			r.Violations[i].Times++

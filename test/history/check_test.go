@@ -20,7 +20,7 @@ var (
 	west = Writer{Node: "west:5432", Term: 2}
 )
 
-// wrote is a write of client 1 that lasts a millisecond.
+// wrote returns a write of client 1 that takes a millisecond.
 func wrote(seq int64, at time.Duration, o Outcome, by Writer) Write {
 	w := Write{ID: ID{1, seq}, Invoked: at, Ended: at + ms, Outcome: o, Writer: by}
 	if o != OK {
@@ -29,8 +29,8 @@ func wrote(seq int64, at time.Duration, o Outcome, by Writer) Write {
 	return w
 }
 
-// moved is a good run: two writes in the east, one that nobody knows of, one that
-// was refused, two in the west.
+// moved returns a valid history: two writes in east, one with an unknown outcome, one
+// rejected, and two in west.
 func moved() History {
 	return History{
 		Run: "r",
@@ -50,26 +50,26 @@ func rules(r Report) []string {
 	return out
 }
 
-func TestPlantedViolationsAreFlagged(t *testing.T) {
+func TestCheckDetectsEachViolation(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		plant func(*History)
 		want  []string
 	}{
 		{"nothing", func(*History) {}, nil},
-		{"an unknown write turns out to be done", func(h *History) { h.Final.IDs = append(h.Final.IDs, ID{1, 3}) }, nil},
+		{"an unknown write was applied", func(h *History) { h.Final.IDs = append(h.Final.IDs, ID{1, 3}) }, nil},
 		{"an acknowledged write is lost", func(h *History) { h.Final.IDs = h.Final.IDs[1:] }, []string{RuleLost}},
-		{"a refused write is there", func(h *History) { h.Final.IDs = append(h.Final.IDs, ID{1, 4}) }, []string{RuleGhost}},
-		{"a write that nobody made is there", func(h *History) { h.Final.IDs = append(h.Final.IDs, ID{2, 1}) }, []string{RuleGhost}},
+		{"a rejected write is present", func(h *History) { h.Final.IDs = append(h.Final.IDs, ID{1, 4}) }, []string{RuleGhost}},
+		{"an unsent write is present", func(h *History) { h.Final.IDs = append(h.Final.IDs, ID{2, 1}) }, []string{RuleGhost}},
 		{"two servers acknowledge in one term", func(h *History) { h.Writes[5].Writer.Node = "north:5432" }, []string{RuleTwoWriters}},
-		{"the old writer resumes and acknowledges", func(h *History) { h.Writes[5].Writer = east }, []string{RuleStale}},
-		{"the old writer's answer was on the way", func(h *History) { h.Writes[5].Writer, h.Writes[5].Invoked = east, 20*ms }, nil},
-		{"the old writer survives with what it has", func(h *History) {
+		{"the former primary resumes and acknowledges", func(h *History) { h.Writes[5].Writer = east }, []string{RuleStale}},
+		{"the former primary's response was in transit", func(h *History) { h.Writes[5].Writer, h.Writes[5].Invoked = east, 20*ms }, nil},
+		{"the former primary survives with its old data", func(h *History) {
 			h.Final = &Final{Writer: east, IDs: []ID{{1, 1}, {1, 2}}}
 		}, []string{RuleLost, RuleAbandoned}},
-		{"nobody read what survived", func(h *History) { h.Final = nil }, []string{RuleMalformed}},
-		{"a name is used twice", func(h *History) { h.Writes[5].Seq = 5; h.Final.IDs = h.Final.IDs[:3] }, []string{RuleMalformed}},
-		{"an answer comes before its question", func(h *History) { h.Writes[0].Invoked = 3 * ms }, []string{RuleMalformed}},
+		{"the final read is missing", func(h *History) { h.Final = nil }, []string{RuleMalformed}},
+		{"an ID is used twice", func(h *History) { h.Writes[5].Seq = 5; h.Final.IDs = h.Final.IDs[:3] }, []string{RuleMalformed}},
+		{"a response precedes its request", func(h *History) { h.Writes[0].Invoked = 3 * ms }, []string{RuleMalformed}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			h := moved()
@@ -91,10 +91,9 @@ func TestFailuresAreCountedByKind(t *testing.T) {
 	}
 }
 
-// honest draws what clients see of a database that keeps its word: one writer
-// at a time, and each write is done, or not, at one moment between its question
-// and its answer.
-func honest(t *rapid.T) History {
+// consistentHistory generates the history of a correct database. It has one primary at a time,
+// and each write is applied, if at all, at one instant between its request and its response.
+func consistentHistory(t *rapid.T) History {
 	h := History{Run: "r", Final: &Final{}}
 	n := rapid.IntRange(1, 60).Draw(t, "writes")
 	moves := rapid.SliceOfN(rapid.IntRange(0, 1000), 0, 4).Draw(t, "moves")
@@ -127,9 +126,9 @@ func honest(t *rapid.T) History {
 	return h
 }
 
-func TestADatabaseThatKeepsItsWordIsNeverAccused(t *testing.T) {
+func TestConsistentHistoryHasNoViolations(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		if r := Check(honest(t)); len(r.Violations) > 0 {
+		if r := Check(consistentHistory(t)); len(r.Violations) > 0 {
 			t.Fatalf("%+v", r.Violations)
 		}
 	})
@@ -137,7 +136,7 @@ func TestADatabaseThatKeepsItsWordIsNeverAccused(t *testing.T) {
 
 func TestEachLostWriteIsFound(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h := honest(t)
+		h := consistentHistory(t)
 		acked := map[ID]bool{}
 		for _, w := range h.Writes {
 			acked[w.ID] = w.Outcome == OK
@@ -162,7 +161,7 @@ func TestEachLostWriteIsFound(t *testing.T) {
 	})
 }
 
-func TestTheGapIsTheLongestPauseThatCallersFelt(t *testing.T) {
+func TestGapIsLongestPauseBetweenAcknowledgements(t *testing.T) {
 	h := moved() // acknowledged at 1, 6, 21 and 26 ms
 	h.Writes[5].Fresh = true
 	for _, c := range []struct {
@@ -172,10 +171,10 @@ func TestTheGapIsTheLongestPauseThatCallersFelt(t *testing.T) {
 		want     Gap
 	}{
 		{"in the middle", 8 * ms, 30 * ms, Every, Gap{From: 6 * ms, To: 21 * ms}},
-		{"before what is asked for", 22 * ms, 30 * ms, Every, Gap{From: 21 * ms, To: 26 * ms}},
+		{"an earlier gap is ignored", 22 * ms, 30 * ms, Every, Gap{From: 21 * ms, To: 26 * ms}},
 		{"not over yet", 8 * ms, 100 * ms, Every, Gap{From: 26 * ms, To: 100 * ms, Open: true}},
-		{"of some only", 8 * ms, 30 * ms, Fresh, Gap{From: 26 * ms, To: 30 * ms, Open: true}},
-		{"of none", 8 * ms, 30 * ms, func(Write) bool { return false }, Gap{To: 30 * ms, Open: true}},
+		{"selected writes only", 8 * ms, 30 * ms, Fresh, Gap{From: 26 * ms, To: 30 * ms, Open: true}},
+		{"no write selected", 8 * ms, 30 * ms, func(Write) bool { return false }, Gap{To: 30 * ms, Open: true}},
 	} {
 		if diff := cmp.Diff(c.want, h.Gap(c.from, c.to, c.of)); diff != "" {
 			t.Errorf("%s: %s", c.name, diff)
@@ -191,11 +190,11 @@ func TestQuantilesAreNearestRank(t *testing.T) {
 		}
 	}
 	if Quantile(nil, 50) != 0 {
-		t.Error("of nothing: not 0")
+		t.Error("the quantile of no values is not 0")
 	}
 }
 
-func TestWhatIsRecordedIsReadBack(t *testing.T) {
+func TestRecordedHistoryRoundTrips(t *testing.T) {
 	var file bytes.Buffer
 	r := NewRecorder(&file, "run-1")
 	r.ended(wrote(1, 0, OK, east))
@@ -214,7 +213,7 @@ func TestWhatIsRecordedIsReadBack(t *testing.T) {
 	}
 }
 
-func TestAFileThatCannotBeTrustedIsRefused(t *testing.T) {
+func TestReadRejectsMalformedFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/bad/*.jsonl")
 	if err != nil || len(files) < 5 {
 		t.Fatal(files, err)
@@ -245,7 +244,7 @@ func FuzzRead(f *testing.F) {
 			return
 		}
 		if h.Final == nil || h.Run == "" {
-			t.Errorf("accepted without its ends: %+v", h)
+			t.Errorf("accepted without a run name or final read: %+v", h)
 		}
 		Check(h)
 		h.Gap(0, time.Second, Every)

@@ -13,8 +13,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// who is the server's own word on who it is. A standby cannot answer it.
-const who = `host(inet_server_addr()) || ':' || inet_server_port(),
+// identityColumns selects the server's address, timeline and start time. It fails on a
+// standby.
+const identityColumns = `host(inet_server_addr()) || ':' || inet_server_port(),
 	('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint,
 	(extract(epoch from pg_postmaster_start_time()) * 1000000)::bigint`
 
@@ -39,7 +40,7 @@ func (c Client) Write(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("client %d: %w", c.ID, err)
 	}
-	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec // one round trip, and nothing that a pooler in between must keep
+	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec // one round trip, and no prepared statement that a connection pooler would have to track
 	if c.Dial != nil {
 		cfg.DialFunc = c.Dial
 	}
@@ -48,7 +49,7 @@ func (c Client) Write(ctx context.Context) error {
 	var writes sync.WaitGroup
 	began := time.Now()
 	for seq := int64(1); ; seq++ {
-		// A late tick is made up for, so that a stall of ours hides no write.
+		// Catch up on late ticks, so that a stall of this process omits no write.
 		next := time.NewTimer(time.Until(began.Add(time.Duration(float64(seq) / c.Rate * float64(time.Second)))))
 		select {
 		case <-ctx.Done():
@@ -58,19 +59,19 @@ func (c Client) Write(ctx context.Context) error {
 			return nil
 		case <-next.C:
 		}
-		writes.Go(func() { c.one(p, seq) })
+		writes.Go(func() { c.writeOne(p, seq) })
 	}
 }
 
-// How a crowd is made up.
+// The mix of clients that Crowd starts.
 const (
-	// One in freshShare writes is made on a new connection, freshMin a second at least:
-	// a login costs PostgreSQL as much as some 20 writes.
+	// One in freshShare writes uses a new connection, and at least freshMin per second do. A
+	// login costs PostgreSQL as much as about 20 writes.
 	freshShare, freshMin = 40, 5
-	pools                = 4 // clients with connections that they keep
-	// poolSize is that of each. More sessions than a server has use for make it
-	// slower, and cost it a login each when it fails: PostgreSQL's wiki (Number Of
-	// Database Connections) advises twice the cores and one more.
+	pools                = 4 // number of clients with a connection pool
+	// poolSize is the size of each pool. Excess sessions slow a server down, and each needs a
+	// login after a failure. The PostgreSQL wiki (Number Of Database Connections) advises twice
+	// the cores plus one.
 	poolSize = 4
 )
 
@@ -91,14 +92,14 @@ func Crowd(ctx context.Context, c Client) (stop func(), err error) {
 		if id == pools {
 			c.Rate, c.Connections = fresh, 0
 		}
-		clients.Go(func() { _ = c.Write(ctx) }) // the string was parsed before
+		clients.Go(func() { _ = c.Write(ctx) }) // the DSN was validated above
 	}
 	return func() { cancel(); clients.Wait() }, nil
 }
 
-// one makes one write and records what became of it. It outlives the context of
-// its client: a write that was begun has an outcome.
-func (c Client) one(p *pool, seq int64) {
+// writeOne sends one write and records its outcome. It ignores the client's context, so that
+// every started write gets an outcome.
+func (c Client) writeOne(p *pool, seq int64) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.Timeout)
 	defer cancel()
 	w := Write{ID: ID{Client: c.ID, Seq: seq}, Fresh: c.Connections == 0, Invoked: c.To.Now()}
@@ -108,14 +109,13 @@ func (c Client) one(p *pool, seq int64) {
 		w.Outcome, w.Kind = Fail, "connect: "+kind(err) // nothing was sent
 		return
 	}
-	// Scan returns after the server said that it is ready again, and only that
-	// comes after the commit.
-	err = conn.QueryRow(ctx, "INSERT INTO history_writes (run, client, seq) VALUES ($1, $2, $3) RETURNING "+who, c.Run, c.ID, seq).
+	// Scan returns after ReadyForQuery, which the server sends only after the commit.
+	err = conn.QueryRow(ctx, "INSERT INTO history_writes (run, client, seq) VALUES ($1, $2, $3) RETURNING "+identityColumns, c.Run, c.ID, seq).
 		Scan(&w.Writer.Node, &w.Writer.Term, &w.Writer.Life)
-	doubtful := conn.PgConn().CustomData()[warned] != nil
-	p.put(conn, err == nil && !doubtful && !w.Fresh)
+	unreplicated := conn.PgConn().CustomData()[warned] != nil
+	p.put(conn, err == nil && !unreplicated && !w.Fresh)
 	switch refused, ok := errors.AsType[*pgconn.PgError](err); {
-	case err == nil && !doubtful:
+	case err == nil && !unreplicated:
 		w.Outcome = OK
 	case err == nil:
 		w.Outcome, w.Kind = Unknown, "write: not replicated"
@@ -129,7 +129,7 @@ func (c Client) one(p *pool, seq int64) {
 	}
 }
 
-// kind says in few words what went wrong, so that failures can be counted.
+// kind returns a short category for an error, by which failures are counted.
 func kind(err error) string {
 	var netErr net.Error
 	switch e, ok := errors.AsType[*pgconn.PgError](err); {
@@ -145,12 +145,12 @@ func kind(err error) string {
 	return "lost"
 }
 
-// warned is where a connection keeps that its server warned it.
+// warned is the CustomData key that marks a connection that has received a warning.
 const warned = "forestall/history.warned"
 
-// notice sees what makes an acknowledgement worthless: the warning that the wait
-// for synchronous standbys was given up (syncrep.c, SyncRepWaitForLSN). It has no
-// SQLSTATE of its own; but no write of ours gives cause for any other warning.
+// notice detects the warning that the server stopped waiting for synchronous standbys
+// (syncrep.c, SyncRepWaitForLSN), which invalidates the acknowledgement. That warning has no
+// SQLSTATE of its own, but these writes cause no other.
 func notice(c *pgconn.PgConn, n *pgconn.Notice) {
 	if n.SeverityUnlocalized == "WARNING" {
 		c.CustomData()[warned] = true
@@ -159,18 +159,18 @@ func notice(c *pgconn.PgConn, n *pgconn.Notice) {
 
 var errPoolFull = errors.New("every connection is busy")
 
-// connectFor is how long a connection for the pool may take: libpq's shortest.
+// connectFor is the pool's connect timeout, which is libpq's minimum.
 const connectFor = 2 * time.Second
 
-// pool keeps connections. It looks at none before it is used again, nor does it
-// repeat anything: what a connection has become is for the history to tell. One
-// that comes too late for its caller is kept for the next, as pools do: else many
-// callers with little patience keep a busy server busy with nothing but logins.
+// pool is a connection pool without health checks or retries, so that the history shows every
+// broken connection. A connection that is established after its requester has timed out is
+// kept for the next. Otherwise clients with short timeouts would overload a busy server with
+// logins.
 type pool struct {
-	cfg   *pgx.ConnConfig
-	slots chan struct{}  // one for each connection, also while it is made; without capacity: each write has its own
-	idle  chan *pgx.Conn // as many fit
-	gone  sync.WaitGroup // connections that are being made or taken down
+	cfg     *pgx.ConnConfig
+	slots   chan struct{}  // one element per open or pending connection; unbuffered if each write connects separately
+	idle    chan *pgx.Conn // same capacity as slots
+	pending sync.WaitGroup // connections that are being opened or closed
 }
 
 func newPool(cfg *pgx.ConnConfig, limit int) *pool {
@@ -189,11 +189,11 @@ func (p *pool) get(ctx context.Context) (*pgx.Conn, error) {
 	failed, tooLate := make(chan error, 1), errPoolFull
 	for free := p.slots; ; {
 		select {
-		case c := <-p.idle: // perhaps one that another caller made
+		case c := <-p.idle: // possibly opened for another request
 			return c, nil
 		case free <- struct{}{}:
-			free, tooLate = nil, context.DeadlineExceeded // one each
-			p.gone.Go(func() { failed <- p.make() })
+			free, tooLate = nil, context.DeadlineExceeded // open at most one connection per request
+			p.pending.Go(func() { failed <- p.make() })
 		case err := <-failed:
 			if err != nil {
 				return nil, err
@@ -204,7 +204,7 @@ func (p *pool) get(ctx context.Context) (*pgx.Conn, error) {
 	}
 }
 
-// make adds a connection to the idle ones.
+// make opens a connection and adds it to the idle ones.
 func (p *pool) make() error {
 	ctx, cancel := context.WithTimeout(context.Background(), connectFor)
 	defer cancel()
@@ -228,9 +228,9 @@ func (p *pool) put(c *pgx.Conn, again bool) {
 	p.drop(c)
 }
 
-// drop closes a connection without waiting for it: its server may be stopped.
+// drop closes a connection in the background, because its server may be suspended.
 func (p *pool) drop(c *pgx.Conn) {
-	p.gone.Go(func() {
+	p.pending.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		_ = c.Close(ctx)
@@ -238,13 +238,13 @@ func (p *pool) drop(c *pgx.Conn) {
 	})
 }
 
-// close waits for those that are being made, and takes all down.
+// close waits for pending connections and then closes all.
 func (p *pool) close() {
-	p.gone.Wait()
+	p.pending.Wait()
 	for len(p.idle) > 0 {
 		p.drop(<-p.idle)
 	}
-	p.gone.Wait()
+	p.pending.Wait()
 }
 
 // Role is the clients' database role. It is not a superuser, so it cannot use
@@ -258,7 +258,7 @@ func Prepare(ctx context.Context, dsn string, dial pgconn.DialFunc) error {
 	if err != nil {
 		return fmt.Errorf("prepare: %w", err)
 	}
-	defer c.Close(ctx) //nolint:errcheck // nothing is outstanding
+	defer c.Close(ctx)
 	for _, statement := range []string{
 		"CREATE TABLE IF NOT EXISTS history_writes (run text, client int, seq bigint, PRIMARY KEY (run, client, seq))",
 		"DO $$BEGIN CREATE ROLE " + Role + " LOGIN; EXCEPTION WHEN duplicate_object THEN NULL; END$$",
@@ -289,8 +289,8 @@ func ReadBack(ctx context.Context, dsn string, dial pgconn.DialFunc, run string)
 	if err != nil {
 		return f, fmt.Errorf("read back: %w", err)
 	}
-	defer c.Close(ctx) //nolint:errcheck // nothing is outstanding
-	if err := c.QueryRow(ctx, "SELECT "+who).Scan(&f.Writer.Node, &f.Writer.Term, &f.Writer.Life); err != nil {
+	defer c.Close(ctx)
+	if err := c.QueryRow(ctx, "SELECT "+identityColumns).Scan(&f.Writer.Node, &f.Writer.Term, &f.Writer.Life); err != nil {
 		return f, fmt.Errorf("read back: %w", err)
 	}
 	rows, err := c.Query(ctx, "SELECT client, seq FROM history_writes WHERE run = $1", run)

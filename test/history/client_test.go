@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// answer is how a server that is not there behaves once it has a write.
-type answer func(*pgproto3.Backend, net.Conn)
+// responder is a fake server's reaction to a write.
+type responder func(*pgproto3.Backend, net.Conn)
 
 func row(b *pgproto3.Backend) {
 	b.Send(&pgproto3.ParseComplete{})
@@ -49,7 +49,7 @@ func dieBeforeTheCommit(b *pgproto3.Backend, c net.Conn) {
 
 func silence(*pgproto3.Backend, net.Conn) {}
 
-func object(severity, code string) answer {
+func respondWithError(severity, code string) responder {
 	return func(b *pgproto3.Backend, c net.Conn) {
 		b.Send(&pgproto3.ErrorResponse{Severity: severity, SeverityUnlocalized: severity, Code: code})
 		if severity == "ERROR" {
@@ -62,9 +62,9 @@ func object(severity, code string) answer {
 	}
 }
 
-// serve is one connection of a server that answers each write alike.
-func serve(c net.Conn, how answer) {
-	defer c.Close() //nolint:errcheck // both ends are ours
+// serve runs one connection of a fake server that reacts to every write in the same way.
+func serve(c net.Conn, how responder) {
+	defer c.Close()
 	b := pgproto3.NewBackend(c, c)
 	if m, err := b.ReceiveStartupMessage(); err != nil {
 		return
@@ -85,7 +85,7 @@ func serve(c net.Conn, how answer) {
 	}
 }
 
-// write lets a client write for a while to what dial gives it.
+// write runs a client for 98 ms against dial and returns its history.
 func write(t *testing.T, connections int, dial func(context.Context, string, string) (net.Conn, error)) History {
 	t.Helper()
 	to := NewRecorder(io.Discard, "r")
@@ -98,19 +98,19 @@ func write(t *testing.T, connections int, dial func(context.Context, string, str
 	return to.SoFar()
 }
 
-func TestAWriteIsAcknowledgedOnlyAfterItsCommit(t *testing.T) {
+func TestWriteIsAcknowledgedOnlyAfterCommit(t *testing.T) {
 	for _, c := range []struct {
 		name    string
-		how     answer
+		how     responder
 		outcome Outcome
 		kind    string
 	}{
 		{"committed", acknowledge, OK, ""},
-		{"the row came and the commit did not", dieBeforeTheCommit, Unknown, "write: lost"},
+		{"the row was returned without a commit", dieBeforeTheCommit, Unknown, "write: lost"},
 		{"committed, but the wait for the standby was given up", warnAndAcknowledge, Unknown, "write: not replicated"},
-		{"nothing came", silence, Unknown, "write: timeout"},
-		{"rolled back", object("ERROR", "25006"), Fail, "write: SQLSTATE 25006"},
-		{"the backend was ended", object("FATAL", "57P01"), Unknown, "write: SQLSTATE 57P01"},
+		{"no response", silence, Unknown, "write: timeout"},
+		{"rolled back", respondWithError("ERROR", "25006"), Fail, "write: SQLSTATE 25006"},
+		{"the backend was ended", respondWithError("FATAL", "57P01"), Unknown, "write: SQLSTATE 57P01"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -139,7 +139,7 @@ func TestAWriteIsAcknowledgedOnlyAfterItsCommit(t *testing.T) {
 	}
 }
 
-func TestWhatWasNeverSentIsAFailure(t *testing.T) {
+func TestUnsentWriteCountsAsFailed(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		dial func(context.Context, string, string) (net.Conn, error)
@@ -153,7 +153,7 @@ func TestWhatWasNeverSentIsAFailure(t *testing.T) {
 			go func() {
 				b := pgproto3.NewBackend(theirs, theirs)
 				if _, err := b.ReceiveStartupMessage(); err == nil {
-					object("FATAL", "57P03")(b, theirs)
+					respondWithError("FATAL", "57P03")(b, theirs)
 				}
 			}()
 			return ours, nil
@@ -171,7 +171,7 @@ func TestWhatWasNeverSentIsAFailure(t *testing.T) {
 	}
 }
 
-func TestASilentServerDelaysNoWrite(t *testing.T) {
+func TestUnresponsiveServerDoesNotDelayLaterWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := write(t, 1, func(context.Context, string, string) (net.Conn, error) {
 			ours, theirs := net.Pipe()
@@ -189,7 +189,7 @@ func TestASilentServerDelaysNoWrite(t *testing.T) {
 	})
 }
 
-func TestAConnectionThatComesTooLateIsKeptForTheNextWrite(t *testing.T) {
+func TestLateConnectionIsKeptForNextWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to := NewRecorder(io.Discard, "r")
 		ctx, cancel := context.WithTimeout(t.Context(), 1505*ms)
@@ -198,7 +198,7 @@ func TestAConnectionThatComesTooLateIsKeptForTheNextWrite(t *testing.T) {
 		c := Client{ID: 1, Run: "r", DSN: "postgres://a@127.0.0.1:1/postgres?sslmode=disable", Rate: 10, Timeout: 300 * ms, Connections: 1, To: to}
 		c.Dial = func(context.Context, string, string) (net.Conn, error) {
 			dialed.Add(1)
-			time.Sleep(950 * ms) // longer than any caller waits; on the bubble's clock
+			time.Sleep(950 * ms) // longer than the write timeout, in synctest's fake time
 			ours, theirs := net.Pipe()
 			go serve(theirs, acknowledge)
 			return ours, nil
@@ -206,7 +206,7 @@ func TestAConnectionThatComesTooLateIsKeptForTheNextWrite(t *testing.T) {
 		if err := c.Write(ctx); err != nil {
 			t.Fatal(err)
 		}
-		for _, w := range to.SoFar().Writes { // made at 100, 200, ...; the connection comes at 1050 ms
+		for _, w := range to.SoFar().Writes { // writes start every 100 ms, and the connection is ready at 1050 ms
 			if want := w.Ended >= 1050*ms; (w.Outcome == OK) != want {
 				t.Errorf("%+v", w)
 			}
@@ -217,7 +217,7 @@ func TestAConnectionThatComesTooLateIsKeptForTheNextWrite(t *testing.T) {
 	})
 }
 
-func TestFreshClientsConnectForEachWriteAndOthersDoNot(t *testing.T) {
+func TestOnlyUnpooledClientsConnectForEachWrite(t *testing.T) {
 	for connections, want := range map[int]int64{0: 9, 20: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			var dialed atomic.Int64

@@ -51,7 +51,7 @@ type Write struct {
 	Writer  Writer        `json:"writer,omitzero"`
 }
 
-// Mark is something that the tester did.
+// Mark is an action of the test, such as an injected fault.
 type Mark struct {
 	At   time.Duration `json:"at_ns"`
 	What string        `json:"what"`
@@ -79,15 +79,15 @@ type line struct {
 	Final *Final `json:"final,omitempty"`
 }
 
-// Recorder collects a history from many clients and writes it down, one JSON
-// object per line. Its methods may be called concurrently.
+// Recorder collects a history from many clients and writes it as one JSON object per line. Its
+// methods may be called concurrently.
 type Recorder struct {
 	began time.Time
 
-	mu  sync.Mutex // guards what follows
+	mu  sync.Mutex // guards the fields below
 	h   History
 	out *bufio.Writer
-	err error // the first of out
+	err error // the first error from writing to out
 }
 
 // NewRecorder begins a history now.
@@ -131,11 +131,11 @@ func (r *Recorder) SoFar() History {
 	return h
 }
 
-// ended notes a write that ends now.
+// ended records a write that has just ended.
 func (r *Recorder) ended(w Write) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	w.Ended = r.Now() // under the lock, so that the order is that of the times
+	w.Ended = r.Now() // set under the lock, so that Writes is sorted by time
 	r.h.Writes = append(r.h.Writes, w)
 	r.put(line{Write: &w})
 }

@@ -70,7 +70,7 @@ policy: {autonomy: auto, autonomy_for: {switchover: %s}, drill_age: 0s, canary: 
 
 func (s *site) alerts() source { return get("http://" + s.alertmanager + "/api/v2/alerts") }
 
-func TestIntegration(t *testing.T) {
+func TestMonitoringGuideExamples(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 1)
 	// Prometheus returns a sample for five minutes, with the time of the query.
@@ -148,7 +148,7 @@ func (s *site) checkDashboard() {
 	}
 }
 
-func TestOutsideDataMovesAGroup(t *testing.T) {
+func TestExternalSignalTriggersSwitchover(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes two minutes")
 	}

@@ -11,15 +11,15 @@ import (
 	"strings"
 )
 
-// deciding are the packages whose every condition is changed by Generated.
-var deciding = []string{"server/fsm", "server/scheduler", "server/operation", "server/lease", "agent/lease", "agent/guardian"}
+// decisionPackages are the packages in which Generated mutates every condition.
+var decisionPackages = []string{"server/fsm", "server/scheduler", "server/operation", "server/lease", "agent/lease", "agent/guardian"}
 
 // Generated returns automatically derived mutants of the decision-making packages.
 // Each one negates a condition, or removes a check, a subcondition or a guard from a
 // list.
 func Generated(root string) ([]Mutant, error) {
 	var all []Mutant
-	for _, pkg := range deciding {
+	for _, pkg := range decisionPackages {
 		files, err := filepath.Glob(filepath.Join(root, pkg, "*.go"))
 		if err != nil {
 			return nil, err
@@ -43,7 +43,7 @@ func Generated(root string) ([]Mutant, error) {
 	return all, nil
 }
 
-// generate changes one file.
+// generate returns the mutants of one file.
 func generate(name string, src []byte) ([]Mutant, error) {
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, name, src, parser.SkipObjectResolution)
@@ -63,7 +63,7 @@ func generate(name string, src []byte) ([]Mutant, error) {
 		all = append(all, Mutant{ID: id, File: name, from: at(n.Pos()), to: at(n.End()), text: text, around: around(src, at(n.Pos()), at(n.End()))})
 	}
 	text := func(n ast.Node) string { return string(src[at(n.Pos()):at(n.End())]) }
-	// parts leaves out what is joined by op, however deep.
+	// parts adds a mutant that removes each operand of && and ||, at any depth.
 	var parts func(e ast.Expr)
 	parts = func(e ast.Expr) {
 		switch e := e.(type) {

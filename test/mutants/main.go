@@ -48,8 +48,8 @@ func main() {
 	}
 }
 
-// choose gives the places of those that are asked for, in the order in which they are
-// tried. All get into the tests' programs, which so stay the same.
+// choose returns the indexes of the selected mutants, in the order in which to run them. The
+// test binaries always contain all mutants, so a different selection needs no rebuild.
 func choose(all []Mutant, o options) ([]int, error) {
 	only, err := regexp.Compile(o.only)
 	if err != nil {
@@ -90,7 +90,7 @@ func run(ctx context.Context, o options) error {
 		}
 		return nil
 	}
-	bin := filepath.Join(root, "bin", "_mutants") // where ./... looks for no packages
+	bin := filepath.Join(root, "bin", "_mutants") // the underscore hides the directory from ./...
 	r := &runner{root: root, dir: filepath.Join(bin, map[bool]string{false: "planted", true: "generated"}[o.generated]), results: results{}, binaries: map[string]string{}, passes: map[string]bool{}, sources: map[string]string{}}
 	if err := os.MkdirAll(r.dir, 0o755); err != nil {
 		return err
@@ -112,7 +112,7 @@ func run(ctx context.Context, o options) error {
 	}
 	quickest := slices.Clone(chosen)
 	slices.SortStableFunc(quickest, func(a, b int) int { return cost(all[a]) - cost(all[b]) })
-	for next := range suites { // what one suite may see is not left to a slower one
+	for next := range suites { // run the faster suites on all mutants before the slower ones
 		for _, i := range quickest {
 			m := all[i]
 			if was, err := r.known(m); err != nil || was != nil {

@@ -18,15 +18,15 @@ type Mutant struct {
 	Safety bool   // the bug can cause split brain, lost writes or diverging servers
 
 	File     string // path relative to the module root
-	from, to int    // bytes of File that are replaced
-	text     string // by this
-	around   string // the function or variable in which that is
+	from, to int    // byte range of File that is replaced
+	text     string // the replacement
+	around   string // source of the enclosing declaration
 }
 
-// around is the declaration in src which has the bytes from from to to.
+// around returns the declaration in src that contains the given byte range.
 func around(src []byte, from, to int) string {
 	begin := max(0, bytes.LastIndex(src[:from], []byte("\n\n")))
-	for begin > 0 && slices.Contains([]byte("\t \n"), src[begin+2]) { // a blank line inside
+	for begin > 0 && slices.Contains([]byte("\t \n"), src[begin+2]) { // skip blank lines inside the declaration
 		begin = max(0, bytes.LastIndex(src[:begin], []byte("\n\n")))
 	}
 	end := len(src)
@@ -38,10 +38,10 @@ func around(src []byte, from, to int) string {
 	return string(src[begin:end])
 }
 
-// planted are the bugs that a person thought of, one file for each rule of
-// docs/concepts.md. One begins with a line "@ NAME FILE" or "@ NAME FILE safety"
-// and a line that says what goes wrong. What follows is read as a diff without line
-// numbers: its lines with a space or a minus are in FILE exactly once.
+// planted holds the predefined mutants, in one file for each safety rule in docs/concepts.md.
+// A mutant begins with the line "@ NAME FILE" or "@ NAME FILE safety", followed by a line that
+// describes the bug. The rest is a diff without line numbers, whose context and removed lines
+// must occur exactly once in FILE.
 //
 //go:embed planted/*.diff
 var planted embed.FS
@@ -101,7 +101,7 @@ func parse(root, rule, text string) (Mutant, error) {
 	}
 	m.from = bytes.Index(src, old)
 	m.to, m.text = m.from+len(old), is.String()
-	for m.from < m.to && m.text != "" && src[m.from] == m.text[0] { // of the lines around it nothing is changed
+	for m.from < m.to && m.text != "" && src[m.from] == m.text[0] { // trim the unchanged context
 		m.from, m.text = m.from+1, m.text[1:]
 	}
 	for m.from < m.to && m.text != "" && src[m.to-1] == m.text[len(m.text)-1] {

@@ -11,7 +11,7 @@ import (
 
 const root = "../.."
 
-func TestEveryPlantedBugIsStillInTheSourceOnceAndInPlace(t *testing.T) {
+func TestPredefinedMutantsMatchSource(t *testing.T) {
 	all, err := Planted(root)
 	if err != nil {
 		t.Fatal(err)
@@ -21,7 +21,7 @@ func TestEveryPlantedBugIsStillInTheSourceOnceAndInPlace(t *testing.T) {
 	}
 	for i, m := range all {
 		if slices.ContainsFunc(all[:i], func(o Mutant) bool { return o.ID == m.ID }) {
-			t.Errorf("%s is there twice", m.ID)
+			t.Errorf("%s is defined twice", m.ID)
 		}
 		if len(relevant(m)) == 0 {
 			t.Errorf("%s: no suite runs %s", m.ID, m.File)
@@ -29,7 +29,7 @@ func TestEveryPlantedBugIsStillInTheSourceOnceAndInPlace(t *testing.T) {
 	}
 }
 
-func TestWhatIsArguedIsABugThatThereIs(t *testing.T) {
+func TestJustificationsNameExistingMutants(t *testing.T) {
 	planted, err := Planted(root)
 	if err != nil {
 		t.Fatal(err)
@@ -38,14 +38,14 @@ func TestWhatIsArguedIsABugThatThereIs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, why := range arguments() {
+	for name, why := range justifications() {
 		if !slices.ContainsFunc(append(planted, made...), func(m Mutant) bool { return m.ID == name }) || why == "" {
-			t.Errorf("%s: there is no such bug any more, or no reason is given (%q): take it out of argued.txt", name, why)
+			t.Errorf("%s: the mutant no longer exists or has no reason (%q); remove it from argued.txt", name, why)
 		}
 	}
 }
 
-// guarded is a program whose answer tells which of its mutants is awake.
+// guarded is a program whose output shows which of its mutants is enabled.
 const guarded = `package main
 
 import "fmt"
@@ -75,8 +75,8 @@ func main() {
 }
 `
 
-// TestOneProgramHasEveryMutantAndOneOfThemAwake runs a program with each.
-func TestOneProgramHasEveryMutantAndOneOfThemAwake(t *testing.T) {
+// TestWovenProgramEnablesOneMutantAtATime builds one program and runs it with each mutant.
+func TestWovenProgramEnablesOneMutantAtATime(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{"go.mod": "module m\n\ngo 1.26\n", "main.go": guarded} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
@@ -116,7 +116,7 @@ func TestOneProgramHasEveryMutantAndOneOfThemAwake(t *testing.T) {
 	}
 	for i, m := range append([]Mutant{{}}, all...) {
 		cmd := exec.Command("./m")
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), variable+"="+string(rune('0'+i)))
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), mutantVariable+"="+string(rune('0'+i)))
 		out, err := cmd.Output()
 		if got := string(out); err != nil || got != want[m.ID] {
 			t.Errorf("%q: got %s, want %s, %v", m.ID, got, want[m.ID], err)

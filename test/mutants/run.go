@@ -22,14 +22,14 @@ import (
 // suite is the tests of a package.
 type suite struct {
 	pkg   string
-	drawn bool   // some of its tests draw what they try (rapid)
-	skip  string // tests that would see nothing more, or fail where the machine is busy
+	drawn bool   // it has property tests (rapid)
+	skip  string // tests that add no coverage or are flaky on a busy machine
 }
 
-// limit is how long a suite may take.
+// limit is the timeout of one suite.
 const limit = 15 * time.Minute
 
-// suites are those that may see what goes wrong, the cheapest first.
+// suites lists the suites that can catch mutants, cheapest first.
 var suites = []suite{
 	{pkg: "server/lease"},
 	{pkg: "internal/host/virt"},
@@ -71,7 +71,7 @@ type Result struct {
 	Hours   float64 `json:"hours,omitempty"`  // simulated time covered
 }
 
-// results are kept from one run to the next: by mutant and suite.
+// results is the cache of results, by mutant and suite.
 type results map[string]map[string]Result
 
 func (r results) read(path string) error {
@@ -93,24 +93,24 @@ func (r results) write(path string) error {
 	return os.WriteFile(path, append(text, '\n'), 0o644)
 }
 
-// runner tries mutants.
+// runner runs test suites against mutants.
 type runner struct {
 	root, dir string
 	overlay   string
 	results   results
-	binaries  map[string]string // test programs by package
+	binaries  map[string]string // test binaries by package
 	passes    map[string]bool   // tests that pass without any mutant, by suite and name
 	sources   map[string]string // hash of the Go files of a package
-	changed   time.Time         // when any Go file was last
+	changed   time.Time         // latest modification time of any Go file
 }
 
-// newest is when any of the Go files that tests are made of was changed last.
+// newest returns the latest modification time of the Go files that the tests are built from.
 func newest(root, dir string) (last time.Time, err error) {
 	err = filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && strings.HasPrefix(dir+"/", path+"/"): // it is among them
+		case d.IsDir() && strings.HasPrefix(dir+"/", path+"/"): // dir is below this directory
 			return nil
 		case d.IsDir() && slices.Contains([]string{"bin", "mutants", "node_modules", ".git"}, d.Name()):
 			return filepath.SkipDir
@@ -126,7 +126,7 @@ func newest(root, dir string) (last time.Time, err error) {
 	return last, err
 }
 
-// source is the hash of what a package's tests say and of what they test.
+// source returns a hash of a package's Go files, including its tests.
 func (r *runner) source(pkg string) (string, error) {
 	if sum, ok := r.sources[pkg]; ok {
 		return sum, nil
@@ -147,8 +147,9 @@ func (r *runner) source(pkg string) (string, error) {
 	return r.sources[pkg], nil
 }
 
-// key tells a result from one of other sources. Who caught a mutant does so for as
-// long as the function with it is the same; who did not may do with another test.
+// key returns a result's cache key. A caught mutant stays caught while its enclosing
+// declaration is unchanged. A survivor is rerun after any change to its package or the suite,
+// which may have added a test.
 func (r *runner) key(m Mutant, s suite, caught bool) (string, error) {
 	h := sha256.New()
 	fmt.Fprintf(h, "%s\x00%s", m.around, m.text)
@@ -164,15 +165,15 @@ func (r *runner) key(m Mutant, s suite, caught bool) (string, error) {
 	return fmt.Sprintf("%x", h.Sum(nil)[:8]), nil
 }
 
-// result is what is known of a mutant and a suite.
+// result returns the cached result of a suite for a mutant, and whether it is still valid.
 func (r *runner) result(m Mutant, s suite) (Result, bool, error) {
 	res, ok := r.results[m.ID][s.pkg]
 	key, err := r.key(m, s, res.Caught != "")
 	return res, ok && res.Key == key, err
 }
 
-// known is what is known of a mutant, once one suite has caught it or all that run
-// what it changes have not; nil: not yet.
+// known returns a mutant's final result, once a suite has caught it or all relevant suites
+// have passed. Until then it returns nil.
 func (r *runner) known(m Mutant) (*row, error) {
 	out := row{ID: m.ID, Says: m.Says, Safety: m.Safety}
 	all := true
@@ -192,12 +193,13 @@ func (r *runner) known(m Mutant) (*row, error) {
 		}
 	}
 	if !all {
-		return nil, nil //nolint:nilnil // nothing is known
+		return nil, nil
 	}
 	return &out, nil
 }
 
-// relevant are the suites that run what m changes: that of its package first.
+// relevant returns the suites that run the mutated code, starting with that of its own
+// package.
 func relevant(m Mutant) []suite {
 	own := filepath.Dir(m.File)
 	var list []suite
@@ -218,12 +220,12 @@ func relevant(m Mutant) []suite {
 	return list
 }
 
-// cost is the place, among all suites, of the one that a mutant comes to first.
+// cost returns the index in suites of the mutant's first relevant suite.
 func cost(m Mutant) int {
 	return slices.IndexFunc(suites, func(s suite) bool { return s.pkg == relevant(m)[0].pkg })
 }
 
-// within says which other suites run a package.
+// within lists, for each package, the other suites that run its code.
 var within = map[string][]string{
 	".":                        {"server/fsm", "server/operation", "server/scheduler", "internal/analysis/simulator"},
 	"agent":                    {"sim/bubble"},
@@ -246,7 +248,8 @@ var within = map[string][]string{
 	"server/scheduler":         {"internal/analysis/simulator", "sim/bubble"},
 }
 
-// try has the suite at place next run with one mutant awake, unless that is known.
+// try runs the mutant's relevant suite at index next with the mutant enabled, unless the
+// result is cached.
 func (r *runner) try(ctx context.Context, m Mutant, number, next int) error {
 	all := relevant(m)
 	if next >= len(all) {
@@ -267,18 +270,18 @@ func (r *runner) try(ctx context.Context, m Mutant, number, next int) error {
 		return res, err
 	}
 	var hint Result
-	if s.drawn { // most are seen in a few of what is drawn; but some tests want to see more
+	if s.drawn { // a few random cases catch most mutants, but some tests need more to pass
 		if hint, err = run("", "-rapid.checks=5"); err != nil {
 			return err
 		}
 	}
-	res, err := run(strings.TrimPrefix(hint.Caught, hung))
+	res, err := run(strings.TrimPrefix(hint.Caught, panicOrTimeout))
 	if err == nil && res.Caught == "" && hint.Caught != "" {
 		res, err = run("")
 	}
 	res.Seconds = took
 	if err == nil && res.Caught != "" {
-		err = r.sound(ctx, s, path, res.Caught)
+		err = r.verifyPassesUnmutated(ctx, s, path, res.Caught)
 	}
 	if err == nil {
 		res.Key, err = r.key(m, s, res.Caught != "")
@@ -293,13 +296,14 @@ func (r *runner) try(ctx context.Context, m Mutant, number, next int) error {
 	return nil
 }
 
-// sound checks once that a test which caught a mutant passes without it. After a panic or
-// timeout, it checks the whole suite, which may simply be too slow for this machine.
-func (r *runner) sound(ctx context.Context, s suite, path, test string) error {
+// verifyPassesUnmutated checks once that a test which caught a mutant passes without it. After
+// a panic or timeout, it checks the whole suite, which may simply be too slow for this
+// machine.
+func (r *runner) verifyPassesUnmutated(ctx context.Context, s suite, path, test string) error {
 	if r.passes[s.pkg+test] {
 		return nil
 	}
-	res, err := r.run(ctx, s, path, 0, strings.TrimPrefix(test, hung))
+	res, err := r.run(ctx, s, path, 0, strings.TrimPrefix(test, panicOrTimeout))
 	if err == nil && res.Caught != "" {
 		err = fmt.Errorf("%s of %s fails without any mutant; fix that first", test, s.pkg)
 	}
@@ -307,7 +311,7 @@ func (r *runner) sound(ctx context.Context, s suite, path, test string) error {
 	return err
 }
 
-// compiled gives the test program of s, with all mutants asleep.
+// compiled returns the test binary of s, in which all mutants are disabled by default.
 func (r *runner) compiled(ctx context.Context, s suite) (string, error) {
 	if path, ok := r.binaries[s.pkg]; ok {
 		return path, nil
@@ -326,18 +330,19 @@ func (r *runner) compiled(ctx context.Context, s suite) (string, error) {
 	return path, nil
 }
 
-// hung is who catches what brings a whole test program down.
-const hung = "(panic or timeout)"
+// panicOrTimeout is reported as the catching test when a mutant crashes or hangs the whole
+// test binary.
+const panicOrTimeout = "(panic or timeout)"
 
 var (
 	failed = regexp.MustCompile(`(?m)^\s*--- FAIL: ([^\s/]+)`)
 	hours  = regexp.MustCompile(`([\d.]+) hours of a group`)
 )
 
-// run has a suite run, or one test of it, with one mutant awake; 0: none.
+// run runs a suite, or one test of it, with the given mutant enabled. Number 0 enables none.
 func (r *runner) run(ctx context.Context, s suite, path string, number int, test string, args ...string) (Result, error) {
 	args = append(args, "-test.failfast", "-test.timeout="+limit.String())
-	if s.drawn { // what goes wrong need not be small enough for a person, nor be kept
+	if s.drawn { // failing cases need not be minimized or saved
 		args = append(args, "-rapid.nofailfile", "-rapid.shrinktime=1ms")
 	}
 	if s.skip != "" {
@@ -349,7 +354,7 @@ func (r *runner) run(ctx context.Context, s suite, path string, number int, test
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Join(r.root, s.pkg), &out, &out
-	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d", variable, number))
+	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d", mutantVariable, number))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	began := time.Now()
@@ -363,7 +368,7 @@ func (r *runner) run(ctx context.Context, s suite, path string, number int, test
 	case ctx.Err() != nil:
 		return res, ctx.Err()
 	case errors.As(err, &exit):
-		res.Caught = hung
+		res.Caught = panicOrTimeout
 		if f := failed.FindSubmatch(out.Bytes()); f != nil {
 			res.Caught = string(f[1])
 		}

@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// variable names, to a test, the mutant that it is to have.
-const variable = "FORESTALL_MUTANT"
+// mutantVariable is the environment variable that enables a mutant in a test binary.
+const mutantVariable = "FORESTALL_MUTANT"
 
 // switches is the file that is added to each package with mutants.
 const switches = `package %s
@@ -24,7 +24,7 @@ import (
 	"strconv"
 )
 
-var mutantOn, _ = strconv.Atoi(os.Getenv("` + variable + `"))
+var mutantOn, _ = strconv.Atoi(os.Getenv("` + mutantVariable + `"))
 
 func orMutant[T any](is T, n int, other T) T {
 	if mutantOn == n {
@@ -44,7 +44,7 @@ func Weave(root, dir string, all []Mutant) (overlay string, err error) {
 	put := func(name, text string) error {
 		to := filepath.Join(dir, strings.ReplaceAll(name, "/", "_"))
 		replace[filepath.Join(root, name)] = to
-		if old, err := os.ReadFile(to); err == nil && string(old) == text { // and what is made of it is as good
+		if old, err := os.ReadFile(to); err == nil && string(old) == text { // keep the file's modification time, so that nothing is rebuilt
 			return nil
 		}
 		return os.WriteFile(to, []byte(text), 0o644)
@@ -94,7 +94,8 @@ func apply(src string, edits ...edit) string {
 	return src
 }
 
-// weave gives a file with some mutants, by number, and the name of its package.
+// weave returns the package name and the source of a file with the given mutants, which are
+// keyed by number.
 func weave(name string, src []byte, some map[int]Mutant) (pkg, text string, err error) {
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, name, src, parser.SkipObjectResolution)
@@ -149,7 +150,7 @@ func weave(name string, src []byte, some map[int]Mutant) (pkg, text string, err 
 	return file.Name.Name, apply(string(src), edits...) + copies.String() + "\n", nil
 }
 
-// parameter is what the one at i is called, also where the source does not name it.
+// parameter returns the name of parameter i, and generates one if it is unnamed.
 func parameter(n *ast.Ident, i int) string {
 	if n == nil || n.Name == "_" {
 		return fmt.Sprintf("mutant%d", i)
@@ -157,7 +158,7 @@ func parameter(n *ast.Ident, i int) string {
 	return n.Name
 }
 
-// parameters calls f with each, the receiver first.
+// parameters calls f for each parameter, starting with the receiver.
 func parameters(d *ast.FuncDecl, f func(i int, field *ast.Field, name *ast.Ident)) {
 	i := 0
 	for _, list := range []*ast.FieldList{d.Recv, d.Type.Params} {
@@ -177,7 +178,7 @@ func parameters(d *ast.FuncDecl, f func(i int, field *ast.Field, name *ast.Ident
 	}
 }
 
-// named gives names to parameters that have none.
+// named returns the edits that name the unnamed parameters.
 func named(d *ast.FuncDecl, at func(token.Pos) int) (edits []edit) {
 	parameters(d, func(i int, field *ast.Field, n *ast.Ident) {
 		switch {
@@ -190,7 +191,7 @@ func named(d *ast.FuncDecl, at func(token.Pos) int) (edits []edit) {
 	return edits
 }
 
-// call goes to another function in place of d.
+// call returns a statement that forwards d's arguments to the function other.
 func call(d *ast.FuncDecl, other string) string {
 	var args []string
 	parameters(d, func(i int, field *ast.Field, n *ast.Ident) {

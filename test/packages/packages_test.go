@@ -16,9 +16,9 @@ import (
 	"time"
 )
 
-// TestLifecycle follows a cluster from installation to removal. With -short, it installs
-// from the source tree and ends after the rolling restart.
-func TestLifecycle(t *testing.T) {
+// TestPackageLifecycle follows a cluster from installation to removal. With -short, it
+// installs from the source tree and ends after the rolling restart.
+func TestPackageLifecycle(t *testing.T) {
 	s := newSite(t, slices.Concat(servers, agents, []string{workstation})...)
 	for host := range s.hosts {
 		s.install(host, "v0.0.1")
@@ -211,8 +211,9 @@ func (s *site) uninstall() {
 	}
 }
 
-// TestOtherFormats installs in each other way, and runs the demo outside the source tree.
-func TestOtherFormats(t *testing.T) {
+// TestOtherPackageFormats installs in each other way, and runs the demo outside the source
+// tree.
+func TestOtherPackageFormats(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs the packages")
 	}

@@ -93,7 +93,7 @@ func (l lab) get(url string) {
 	check(l.t, response.Body.Close())
 }
 
-func TestCoverage(t *testing.T) {
+func TestNodeScoresAndMissingSeriesAreReported(t *testing.T) {
 	l := start(t)
 	url := l.apply("web", "east", standby+`metrics: {path: /metrics, requests: work_total, errors: 'work_total{code=~"5.."}', latency: misspelt}`)
 	check(t, l.Command("forestall", "environment", "apply", "north", "--failure-domain", "north").Run())
@@ -108,7 +108,7 @@ func TestCoverage(t *testing.T) {
 	l.expect("resource describe web-1", `errors [1-5]\d\S* % of requests`)
 }
 
-func TestHeapLeak(t *testing.T) {
+func TestJVMHeapLeakTriggersSwitchover(t *testing.T) {
 	if testing.Short() {
 		t.Skip("the leak takes 90 s")
 	}

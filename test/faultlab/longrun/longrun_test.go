@@ -23,7 +23,7 @@ func TestRunsAreHealthyUntilTheirFault(t *testing.T) {
 	}
 }
 
-func TestRulesWarnAsFarAheadAsTheyState(t *testing.T) {
+func TestReferenceRulesWarnAtDocumentedLeadTime(t *testing.T) {
 	for i, r := range []rule{new(mixin), new(netdata)} {
 		var values []float64
 		for len(values) == 0 || !r.firing(values) && len(values) < 6000 {
@@ -54,7 +54,7 @@ func replayed(t *testing.T, pattern, growth string, step time.Duration) (s Summa
 	return s
 }
 
-func TestSlowFaultIsAvertedAtAnyStepDespiteAnAgentRestart(t *testing.T) {
+func TestSlowFaultIsAvertedDespiteAgentRestart(t *testing.T) {
 	var leads []float64
 	for _, step := range []time.Duration{10 * time.Second, time.Minute} {
 		s := replayed(t, "steady disk", "linear", step)
@@ -68,7 +68,7 @@ func TestSlowFaultIsAvertedAtAnyStepDespiteAnAgentRestart(t *testing.T) {
 	}
 }
 
-func TestPausesOfAFaultDoNotReleaseItsStandby(t *testing.T) {
+func TestBurstyFaultKeepsItsStandby(t *testing.T) {
 	if s := replayed(t, "steady disk", "bursts", time.Minute); len(s.Moves[1]) != 1 || s.Standbys[1] != 1 {
 		t.Errorf("moves %.1f h ahead, with %d standbys", s.Moves[1], s.Standbys[1])
 	}

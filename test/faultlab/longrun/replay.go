@@ -68,8 +68,9 @@ func (a agent) restart(now time.Time) (agent, error) {
 	return next, next.unusual.Load(baselines, now)
 }
 
-// next returns the time of the sample after t. Where the usage changes fast, it is a second later, as
-// on an agent. A heap always changes fast, and would take too long at that step.
+// next returns the time of the sample after t. While the usage changes quickly, the step is
+// one second, as on an agent. Heaps are exempt: they always change quickly, and the replay
+// would take too long.
 func (r *Run) next(t time.Time, step time.Duration) time.Time {
 	if h := hours(t); r.collectAt == 0 && math.Abs(r.value(h+1.0/60)-r.value(h)) > 0.5 {
 		step = time.Second

@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
-// moveTakes is a minute.
+// moveTakes is the duration of a move, in hours.
 const moveTakes = 1.0 / 60
 
 // Summary counts the results of runs. Lead times are in hours.
