@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/reconcile"
 )
 
@@ -46,7 +47,7 @@ func TestATaskIsSentAgainUntilTheAgentSpeaksOfIt(t *testing.T) {
 	fence, stop := forestall.Task{ID: "op1/fence/1", Node: "n1"}, forestall.Task{ID: "op1/stop/1", Node: "n1"}
 	var sent []int       // in quarters of a second
 	for i := range 100 { // as the leader loop looks, four times a second
-		now := noon.Add(time.Duration(i) * time.Second / 4)
+		now := statetest.Noon.Add(time.Duration(i) * time.Second / 4)
 		if i == 50 {
 			a.heard(me, fence.ID)
 		}
@@ -59,18 +60,18 @@ func TestATaskIsSentAgainUntilTheAgentSpeaksOfIt(t *testing.T) {
 	if want := []int{0, 20, 40}; !slices.Equal(sent, want) {
 		t.Errorf("sent at %v, want %v: each 5 s until it is heard of at 50", sent, want)
 	}
-	a.Order(fsm.New(), stop, noon.Add(10*time.Minute))
+	a.Order(fsm.New(), stop, statetest.Noon.Add(10*time.Minute))
 	if len(me.out) != 1 || len(me.sent) != 1 {
 		t.Errorf("%d sent, %d remembered: what nobody waits for is forgotten", len(me.out), len(me.sent))
 	}
 }
 
 func TestAReportWakesTheLeaderOnlyWithWhatAnOperationCanWaitFor(t *testing.T) {
-	idle := built(t, serving()...)
-	moving := built(t, serving(failed(), repairing(forestall.Restart, forestall.Running, noon))...)
+	idle := statetest.Build(t, statetest.Serving()...)
+	moving := statetest.Build(t, statetest.Serving(statetest.Failed(), statetest.Repairing(forestall.Restart, forestall.Running, statetest.Noon))...)
 	look := func(ready bool, offset uint64, second int) []forestall.Observed {
 		return []forestall.Observed{{
-			Resource: "shop-1", Running: "yes", Ready: ready, PIDs: second, At: noon.Add(time.Duration(second) * time.Second),
+			Resource: "shop-1", Running: "yes", Ready: ready, PIDs: second, At: statetest.Noon.Add(time.Duration(second) * time.Second),
 			Data: &forestall.DataState{Replayed: forestall.Position{Timeline: 1, Offset: offset}},
 		}}
 	}
@@ -108,10 +109,10 @@ func TestAReportWakesTheLeaderOnlyWithWhatAnOperationCanWaitFor(t *testing.T) {
 }
 
 func TestANameAloneAdmitsNobodyAndARefusalTellsNothing(t *testing.T) {
-	commands := base()[:3]
+	commands := statetest.Base()[:3]
 	put := commands[2].(fsm.PutNode)
 	put.Node.Key = "key-of-i1"
-	bound := built(t, append(slices.Clone(commands[:2]), put)...)
+	bound := statetest.Build(t, append(slices.Clone(commands[:2]), put)...)
 	a := newAgents(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
 	for _, tt := range []struct {
 		name          string
@@ -123,8 +124,8 @@ func TestANameAloneAdmitsNobodyAndARefusalTellsNothing(t *testing.T) {
 		{"a host that was removed and knows the instance", bound, "key-of-i0", "i1", false},
 		{"a host that was removed", bound, "key-of-i0", "i0", false},
 		{"another data directory with the key", bound, "key-of-i1", "i0", false},
-		{"a host that joined before keys were kept", built(t, commands...), "key-of-i1", "i1", true},
-		{"another data directory then", built(t, commands...), "key-of-i1", "i0", false},
+		{"a host that joined before keys were kept", statetest.Build(t, commands...), "key-of-i1", "i1", true},
+		{"another data directory then", statetest.Build(t, commands...), "key-of-i1", "i0", false},
 	} {
 		err := a.admit("n1", tt.key, &forestallpb.Hello{Node: "n1", Cluster: "c1", InstanceId: tt.instance}, tt.state)
 		if (err == nil) != tt.admitted {
@@ -141,7 +142,7 @@ func TestANodeThatIsRemovedLosesItsSession(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	commands := base()
+	commands := statetest.Base()
 	put := commands[2].(fsm.PutNode)
 	put.Node.Key = "old"
 	commands[2] = put
@@ -158,7 +159,7 @@ func TestANodeThatIsRemovedLosesItsSession(t *testing.T) {
 	} {
 		a := newAgents(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
 		a.sessions["n1"] = &session{node: "n1", key: "old", out: make(chan *forestallpb.ConnectResponse, 1), gone: make(chan struct{})}
-		a.Assign(built(t, append(slices.Clone(commands), tt.after...)...))
+		a.Assign(statetest.Build(t, append(slices.Clone(commands), tt.after...)...))
 		if a.Connected("n1") != tt.stays {
 			t.Errorf("%s: connected %t", tt.name, a.Connected("n1"))
 		}
@@ -166,8 +167,8 @@ func TestANodeThatIsRemovedLosesItsSession(t *testing.T) {
 }
 
 func TestRoutersMayAvoidWhoDoesWorseOnlyWhereThatIsAllowed(t *testing.T) {
-	all := built(t, fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
-	old := built(t, fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Balance - 1})
+	all := statetest.Build(t, fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
+	old := statetest.Build(t, fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Balance - 1})
 	for _, c := range []struct {
 		name    string
 		s       fsm.State
@@ -193,10 +194,10 @@ func TestARouterIsToldTheScoresThatCallForSomething(t *testing.T) {
 		t.Fatal(err)
 	}
 	a := newAgents(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
-	put := base()[3].(fsm.PutGroup)
+	put := statetest.Base()[3].(fsm.PutGroup)
 	put.Spec.Listen = &forestall.ListenSpec{Address: "127.0.0.1:8088"}
-	s := built(t, serving(
-		fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Newest}, put, floor(),
+	s := statetest.Build(t, statetest.Serving(
+		fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Newest}, put, statetest.AddingStandby(),
 		fsm.AddResource{Claim: "op3", Resource: forestall.Resource{ID: "shop-2", Group: "shop", Node: "n1", Tier: forestall.Hot}},
 		fsm.PutRoute{Operation: "op3", Route: forestall.Route{Group: "shop", Version: 3, Epoch: 2, Endpoints: []forestall.Endpoint{
 			{Resource: "shop-1", Address: "10.0.0.1:80", Weight: 100}, {Resource: "shop-2", Address: "10.0.0.1:81"},
@@ -214,10 +215,10 @@ func TestARouterIsToldTheScoresThatCallForSomething(t *testing.T) {
 		seen.Tick(s, now)
 		return a.scores(s, []forestall.RouterStatus{{Group: "shop"}, {Group: "gone"}}, now)
 	}
-	if got := tell(0.1, noon); len(got) != 0 {
+	if got := tell(0.1, statetest.Noon); len(got) != 0 {
 		t.Errorf("of a healthy one: %v", got)
 	}
-	if got := tell(0.85, noon.Add(time.Second)); len(got) != 1 || got[0].GetResource() != "shop-1" || got[0].GetPercent() != 85 {
+	if got := tell(0.85, statetest.Noon.Add(time.Second)); len(got) != 1 || got[0].GetResource() != "shop-1" || got[0].GetPercent() != 85 {
 		t.Errorf("got %v", got)
 	}
 }

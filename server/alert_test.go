@@ -19,94 +19,16 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-
-// built applies commands, each of which must be accepted.
-func built(t testing.TB, commands ...fsm.Command) fsm.State {
-	t.Helper()
-	s := fsm.New()
-	for i, c := range append([]fsm.Command{fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second}}, commands...) {
-		next, results, _ := s.Apply(uint64(i+1), fsm.Entry{At: noon, Requests: []fsm.Request{{Actor: "ann", Commands: []fsm.Command{c}}}})
-		if err := results[0].Err; err != nil {
-			t.Fatalf("%T: %v", c, err)
-		}
-		s = next
-	}
-	return s
-}
-
-// base has one node, and a group that wants a standby at all times.
-func base() []fsm.Command {
-	return []fsm.Command{
-		fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"east"}}},
-		fsm.PutEnvironment{Environment: forestall.Environment{ID: "west", FailureDomain: []string{"west"}}},
-		fsm.PutNode{Node: forestall.Node{ID: "n1", Environment: "east", Address: "10.0.0.1", Slots: 2, InstanceID: "i1"}},
-		fsm.PutGroup{Spec: forestall.GroupSpec{
-			ID: "shop", Kind: forestall.Service, Driver: "fake", Home: "east", WriterPolicy: forestall.Multi,
-			Standbys: []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west"}},
-		}},
-	}
-}
-
-// provisioning is an operation of the planner, as it was started.
-func provisioning(state forestall.OperationState, since time.Time) fsm.StartOperation {
-	return fsm.StartOperation{Operation: forestall.Operation{
-		ID: "op1", Kind: forestall.PreProvision, Group: "shop", Destination: "shop-1", Environment: "east", Node: "n1", Tier: forestall.Hot,
-		State: state, Step: "place", StepSince: since, RequestedBy: "planner", Reason: "nothing carries it", CreatedAt: since,
-	}}
-}
-
-// serving is base with the first placement done: shop-1 serves on n1.
-func serving(more ...fsm.Command) []fsm.Command {
-	order := func(trigger fsm.Trigger, role forestall.Role, phase forestall.Phase, epoch uint64) fsm.Transition {
-		return fsm.Transition{
-			Resource: "shop-1", Trigger: trigger, Role: role, Phase: phase, Health: forestall.Healthy, Tier: forestall.Hot, Address: "10.0.0.1:80",
-			ReadyAt: noon, Operation: "op1", Epoch: epoch, Proof: fsm.ProofMulti,
-		}
-	}
-	activating := order(fsm.TriggerActivate, "", forestall.Activating, 2)
-	activating.Health = ""
-	all := append(base(),
-		provisioning(forestall.Running, noon),
-		fsm.AddResource{Claim: "op1", Resource: forestall.Resource{ID: "shop-1", Group: "shop", Node: "n1", Tier: forestall.Hot}},
-		order(fsm.TriggerReady, forestall.RoleStandby, forestall.Steady, 1),
-		fsm.CommitEpoch{Operation: "op1", Epoch: 2, Proof: fsm.ProofMulti},
-		activating,
-		order(fsm.TriggerActivate, forestall.RoleServing, forestall.Steady, 2),
-		fsm.PutRoute{Operation: "op1", Route: forestall.Route{Group: "shop", Version: 1, Epoch: 2, Endpoints: []forestall.Endpoint{{Resource: "shop-1", Address: "10.0.0.1:80", Weight: 100}}}},
-		fsm.EndOperation{ID: "op1", State: forestall.Succeeded},
-	)
-	return append(all, more...)
-}
-
-// failed is shop-1 seen to be gone.
-func failed() fsm.Command {
-	return fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Health: forestall.HealthFailed, Hard: true, Observers: []forestall.NodeID{"n1"}, Reason: "its process set is gone"}
-}
-
-// repairing is an operation of kind that was begun on shop-1.
-func repairing(kind forestall.OperationKind, state forestall.OperationState, since time.Time) fsm.StartOperation {
-	return fsm.StartOperation{Operation: forestall.Operation{
-		ID: "op2", Kind: kind, Group: "shop", Source: "shop-1", State: state, Step: "restart", StepSince: since, RequestedBy: "planner", Reason: "it failed", CreatedAt: since,
-	}}
-}
-
-// floor is an operation that buys the standby.
-func floor() fsm.StartOperation {
-	op := provisioning(forestall.Running, noon).Operation
-	op.ID, op.Source, op.Destination, op.Environment, op.Node = "op3", "shop-1", "shop-2", "east", "n1"
-	return fsm.StartOperation{Operation: op}
-}
-
 // soaking is an operation in a step that the policy lets last for ten minutes.
 func soaking(since time.Time) []fsm.Command {
-	all := base()
+	all := statetest.Base()
 	put := all[len(all)-1].(fsm.PutGroup)
 	put.Spec.Policy.Canary = forestall.Canary{Weight: 5, Soak: forestall.Duration(10 * time.Minute)}
-	op := provisioning(forestall.Running, since)
+	op := statetest.Provisioning(forestall.Running, since)
 	op.Operation.Step = "canary"
 	all[len(all)-1] = put
 	return append(all, op)
@@ -114,12 +36,12 @@ func soaking(since time.Time) []fsm.Command {
 
 // rollingOut is a rollout in step since noon.
 func rollingOut(step string) []fsm.Command {
-	all := serving()
+	all := statetest.Serving()
 	put := all[3].(fsm.PutGroup)
 	put.Spec.Driver, put.Spec.Process = "process", &forestall.ProcessSpec{Command: []string{"${artifact}"}, Artifact: "v1"}
 	put.Spec.Probes = []forestall.ProbeSpec{{Name: "work", Type: "tcp"}}
 	all[3] = put
-	op := repairing(forestall.Rollout, forestall.Running, noon)
+	op := statetest.Repairing(forestall.Rollout, forestall.Running, statetest.Noon)
 	op.Operation.Step, op.Operation.Destination, op.Operation.Environment, op.Operation.Node = step, "shop-2", "east", "n1"
 	op.Operation.Rollout = &forestall.RolloutSpec{Artifact: "v2", Steps: []int{5, 100}, Soak: forestall.Duration(time.Minute), Gate: "http://gate"}
 	return append(all, op)
@@ -127,13 +49,13 @@ func rollingOut(step string) []fsm.Command {
 
 // leftBehind is a web in west that depends on the shop, which moved in east.
 func leftBehind() []fsm.Command {
-	web := base()[3].(fsm.PutGroup)
+	web := statetest.Base()[3].(fsm.PutGroup)
 	web.Spec.ID, web.Spec.DependsOn = "web", []forestall.GroupID{"shop"}
 	op := func(id forestall.OperationID, kind forestall.OperationKind, g forestall.GroupID, source forestall.ResourceID) fsm.StartOperation {
 		return fsm.StartOperation{Operation: forestall.Operation{ID: id, Kind: kind, Group: g, Source: source, State: forestall.Running, Step: "begin", RequestedBy: "ann"}}
 	}
 	order := func(trigger fsm.Trigger, epoch uint64) fsm.Transition {
-		return fsm.Transition{Resource: "web-1", Trigger: trigger, Operation: "op2", Epoch: epoch, Proof: fsm.ProofMulti, Address: "10.0.0.2:80", ReadyAt: noon}
+		return fsm.Transition{Resource: "web-1", Trigger: trigger, Operation: "op2", Epoch: epoch, Proof: fsm.ProofMulti, Address: "10.0.0.2:80", ReadyAt: statetest.Noon}
 	}
 	return []fsm.Command{
 		fsm.PutNode{Node: forestall.Node{ID: "n2", Environment: "west", Address: "10.0.0.2", Slots: 2, InstanceID: "i2"}},
@@ -156,13 +78,13 @@ func TestAHumanIsToldWhatOnlyAHumanCanMend(t *testing.T) {
 	gone := func(since, lost time.Time) scheduler.View {
 		return scheduler.View{Since: since, Nodes: map[forestall.NodeID]scheduler.NodeObservation{"n1": {Since: lost}}}
 	}
-	long := noon.Add(-time.Hour)
+	long := statetest.Noon.Add(-time.Hour)
 	probed := func(failing, passing []forestall.NodeID) scheduler.View {
-		v := here(noon)
-		v.Seen = map[forestall.ResourceID]scheduler.Observation{"shop-1": {Running: "yes", FailingFrom: failing, PassingFrom: passing, At: noon}}
+		v := here(statetest.Noon)
+		v.Seen = map[forestall.ResourceID]scheduler.Observation{"shop-1": {Running: "yes", FailingFrom: failing, PassingFrom: passing, At: statetest.Noon}}
 		return v
 	}
-	observed := base()
+	observed := statetest.Base()
 	put := observed[3].(fsm.PutGroup)
 	put.Spec.Policy.Autonomy = forestall.Observe
 	observed[3] = put
@@ -179,90 +101,90 @@ func TestAHumanIsToldWhatOnlyAHumanCanMend(t *testing.T) {
 	}{
 		{
 			name: "a group is not where its unit meets", view: here(long), want: []string{"AgentSilent//n2", "NoStandbyReady/shop/", "NoStandbyReady/web/", "UnitApart/web/"},
-			commands: serving(leftBehind()...),
+			commands: statetest.Serving(leftBehind()...),
 		},
-		{name: "the standby that is always kept is missing", commands: serving(), view: here(long), want: []string{"NoStandbyReady/shop/"}},
-		{name: "a new leader has heard of no standby yet", commands: serving(), view: here(noon.Add(-time.Second))},
-		{name: "an operation provides the standby", commands: serving(floor()), view: here(long)},
+		{name: "the standby that is always kept is missing", commands: statetest.Serving(), view: here(long), want: []string{"NoStandbyReady/shop/"}},
+		{name: "a new leader has heard of no standby yet", commands: statetest.Serving(), view: here(statetest.Noon.Add(-time.Second))},
+		{name: "an operation provides the standby", commands: statetest.Serving(statetest.AddingStandby()), view: here(long)},
 		{
 			name: "an operation provides the standby that was missed already", view: here(long), want: []string{"NoStandbyReady/shop/"},
-			commands: serving(fsm.RaiseAlert{Alert: forestall.Alert{Name: "NoStandbyReady", Group: "shop", Summary: "none", Severity: "critical"}}, floor()),
+			commands: statetest.Serving(fsm.RaiseAlert{Alert: forestall.Alert{Name: "NoStandbyReady", Group: "shop", Summary: "none", Severity: "critical"}}, statetest.AddingStandby()),
 		},
-		{name: "nothing was placed", commands: base(), view: here(noon), want: []string{"GroupDown/shop/"}},
-		{name: "nothing is to be placed", commands: observed, view: here(noon)},
-		{name: "all that carries a group has failed", commands: serving(failed()), view: here(noon), want: []string{"GroupDown/shop/"}},
-		{name: "all probes of what carries a group fail", commands: serving(), view: probed([]forestall.NodeID{"n1"}, nil), want: []string{"GroupDown/shop/"}},
-		{name: "some probes of what carries a group pass", commands: serving(), view: probed([]forestall.NodeID{"n1"}, []forestall.NodeID{"n2"})},
+		{name: "nothing was placed", commands: statetest.Base(), view: here(statetest.Noon), want: []string{"GroupDown/shop/"}},
+		{name: "nothing is to be placed", commands: observed, view: here(statetest.Noon)},
+		{name: "all that carries a group has failed", commands: statetest.Serving(statetest.Failed()), view: here(statetest.Noon), want: []string{"GroupDown/shop/"}},
+		{name: "all probes of what carries a group fail", commands: statetest.Serving(), view: probed([]forestall.NodeID{"n1"}, nil), want: []string{"GroupDown/shop/"}},
+		{name: "some probes of what carries a group pass", commands: statetest.Serving(), view: probed([]forestall.NodeID{"n1"}, []forestall.NodeID{"n2"})},
 		{
-			name: "what carries a group failed under maintenance", view: here(noon),
-			commands: serving(failed(), fsm.SetHold{Hold: forestall.Hold{Mode: forestall.Maintenance, Scope: forestall.ScopeGroup, Name: "shop", Actor: "ann", Reason: "upgrade", Since: noon}}),
+			name: "what carries a group failed under maintenance", view: here(statetest.Noon),
+			commands: statetest.Serving(statetest.Failed(), fsm.SetHold{Hold: forestall.Hold{Mode: forestall.Maintenance, Scope: forestall.ScopeGroup, Name: "shop", Actor: "ann", Reason: "upgrade", Since: statetest.Noon}}),
 		},
-		{name: "a restart mends it", commands: serving(failed(), repairing(forestall.Restart, forestall.Running, noon)), view: here(noon)},
+		{name: "a restart mends it", commands: statetest.Serving(statetest.Failed(), statetest.Repairing(forestall.Restart, forestall.Running, statetest.Noon)), view: here(statetest.Noon)},
 		{
-			name: "a restart does not mend it for long", now: noon.Add(10 * time.Second), view: here(noon.Add(10 * time.Second)),
-			commands: serving(failed(), repairing(forestall.Restart, forestall.Running, noon)), want: []string{"GroupDown/shop/"},
+			name: "a restart does not mend it for long", now: statetest.Noon.Add(10 * time.Second), view: here(statetest.Noon.Add(10 * time.Second)),
+			commands: statetest.Serving(statetest.Failed(), statetest.Repairing(forestall.Restart, forestall.Running, statetest.Noon)), want: []string{"GroupDown/shop/"},
 		},
 		{
-			name: "a restart is only proposed", view: here(noon), want: []string{"ApprovalWanted/shop/op2", "GroupDown/shop/"},
-			commands: serving(failed(), repairing(forestall.Restart, forestall.AwaitingApproval, noon)),
+			name: "a restart is only proposed", view: here(statetest.Noon), want: []string{"ApprovalWanted/shop/op2", "GroupDown/shop/"},
+			commands: statetest.Serving(statetest.Failed(), statetest.Repairing(forestall.Restart, forestall.AwaitingApproval, statetest.Noon)),
 		},
-		{name: "an agent is silent", commands: base()[:3], view: gone(long, noon.Add(-16*time.Second)), want: []string{"AgentSilent//n1"}},
-		{name: "an agent was lost a moment ago", commands: base()[:3], view: gone(long, noon.Add(-10*time.Second))},
-		{name: "a new leader has not heard an agent yet", commands: base()[:3], view: gone(noon.Add(-time.Second), time.Time{})},
-		{name: "a new leader waited for an agent in vain", commands: base()[:3], view: gone(noon.Add(-16*time.Second), time.Time{}), want: []string{"AgentSilent//n1"}},
+		{name: "an agent is silent", commands: statetest.Base()[:3], view: gone(long, statetest.Noon.Add(-16*time.Second)), want: []string{"AgentSilent//n1"}},
+		{name: "an agent was lost a moment ago", commands: statetest.Base()[:3], view: gone(long, statetest.Noon.Add(-10*time.Second))},
+		{name: "a new leader has not heard an agent yet", commands: statetest.Base()[:3], view: gone(statetest.Noon.Add(-time.Second), time.Time{})},
+		{name: "a new leader waited for an agent in vain", commands: statetest.Base()[:3], view: gone(statetest.Noon.Add(-16*time.Second), time.Time{}), want: []string{"AgentSilent//n1"}},
 		{
-			name: "the planner recommends", commands: base()[:3], view: here(long),
+			name: "the planner recommends", commands: statetest.Base()[:3], view: here(long),
 			decisions: []forestall.Decision{{Group: "shop", Class: "recommend-switchover", Reason: "score 91"}, {Group: "other", Class: "steady"}, {Group: "rusty", Class: "recommend-drill"}},
 			want:      []string{"Recommendation/shop/switchover"},
 		},
 		{
-			name: "an operation waits for approval", commands: append(observed[:4:4], provisioning(forestall.AwaitingApproval, noon)), view: here(noon),
+			name: "an operation waits for approval", commands: append(observed[:4:4], statetest.Provisioning(forestall.AwaitingApproval, statetest.Noon)), view: here(statetest.Noon),
 			want: []string{"ApprovalWanted/shop/op1"},
 		},
-		{name: "an operation runs", commands: append(base(), provisioning(forestall.Running, noon)), view: here(noon)},
+		{name: "an operation runs", commands: append(statetest.Base(), statetest.Provisioning(forestall.Running, statetest.Noon)), view: here(statetest.Noon)},
 		{
-			name: "an operation soaks for as long as its policy says", now: noon.Add(9 * time.Minute), view: here(noon.Add(9 * time.Minute)),
-			commands: soaking(noon),
+			name: "an operation soaks for as long as its policy says", now: statetest.Noon.Add(9 * time.Minute), view: here(statetest.Noon.Add(9 * time.Minute)),
+			commands: soaking(statetest.Noon),
 		},
 		{
-			name: "an operation soaks for longer than its policy says", now: noon.Add(15 * time.Minute), view: here(noon.Add(15 * time.Minute)),
-			commands: soaking(noon), want: []string{"OperationStuck/shop/op1"},
+			name: "an operation soaks for longer than its policy says", now: statetest.Noon.Add(15 * time.Minute), view: here(statetest.Noon.Add(15 * time.Minute)),
+			commands: soaking(statetest.Noon), want: []string{"OperationStuck/shop/op1"},
 		},
 		{
-			name: "an operation is stuck", commands: append(base(), provisioning(forestall.Running, noon)), now: noon.Add(121 * time.Second),
-			view: here(noon.Add(120 * time.Second)), want: []string{"OperationStuck/shop/op1"},
+			name: "an operation is stuck", commands: append(statetest.Base(), statetest.Provisioning(forestall.Running, statetest.Noon)), now: statetest.Noon.Add(121 * time.Second),
+			view: here(statetest.Noon.Add(120 * time.Second)), want: []string{"OperationStuck/shop/op1"},
 		},
-		{name: "a rollout waits for a person", commands: rollingOut("pause-100"), view: here(noon), want: []string{"ApprovalWanted/shop/op2"}},
-		{name: "a rollout waits for its window", commands: rollingOut("window-100"), now: noon.Add(24 * time.Hour), view: here(noon.Add(24 * time.Hour))},
-		{name: "the gate of a rollout is closed", commands: rollingOut("gate-100"), now: noon.Add(time.Hour), view: here(noon.Add(time.Hour))},
+		{name: "a rollout waits for a person", commands: rollingOut("pause-100"), view: here(statetest.Noon), want: []string{"ApprovalWanted/shop/op2"}},
+		{name: "a rollout waits for its window", commands: rollingOut("window-100"), now: statetest.Noon.Add(24 * time.Hour), view: here(statetest.Noon.Add(24 * time.Hour))},
+		{name: "the gate of a rollout is closed", commands: rollingOut("gate-100"), now: statetest.Noon.Add(time.Hour), view: here(statetest.Noon.Add(time.Hour))},
 		{
-			name: "the gate of a rollout is closed for long", commands: rollingOut("gate-100"), now: noon.Add(61 * time.Minute), view: here(noon.Add(61 * time.Minute)),
+			name: "the gate of a rollout is closed for long", commands: rollingOut("gate-100"), now: statetest.Noon.Add(61 * time.Minute), view: here(statetest.Noon.Add(61 * time.Minute)),
 			want: []string{"ApprovalWanted/shop/op2"},
 		},
 		{
-			name: "a domain is in storm mode", commands: append(base()[:3], fsm.LatchStorm{Storm: forestall.Storm{Environment: "east", Reason: "much", Since: noon}}),
+			name: "a domain is in storm mode", commands: append(statetest.Base()[:3], fsm.LatchStorm{Storm: forestall.Storm{Environment: "east", Reason: "much", Since: statetest.Noon}}),
 			view: here(long), want: []string{"Storm//east"},
 		},
-		{name: "one more server lost would stop decisions", commands: base()[:3], view: here(long), risk: true, want: []string{"QuorumAtRisk//"}},
+		{name: "one more server lost would stop decisions", commands: statetest.Base()[:3], view: here(long), risk: true, want: []string{"QuorumAtRisk//"}},
 		{
-			name: "a router does not offer a route", commands: serving(), view: here(noon), want: []string{"RouteNotServed/shop/n1"},
+			name: "a router does not offer a route", commands: statetest.Serving(), view: here(statetest.Noon), want: []string{"RouteNotServed/shop/n1"},
 			routes: []forestall.RouteFault{{Group: "shop", Node: "n1", Error: "listen 127.0.0.1:80: address already in use"}, {Group: "deleted", Node: "n1", Error: "in use"}},
 		},
 		{
-			name: "a clock is off", commands: base()[:3], view: here(long), want: []string{"ClockOff//s2"},
+			name: "a clock is off", commands: statetest.Base()[:3], view: here(long), want: []string{"ClockOff//s2"},
 			clocks: map[forestall.ServerID]time.Duration{"s2": -3 * time.Second, "s3": 2 * time.Second},
 		},
 		{
-			name: "the leader's clock is off", commands: base()[:3], view: here(long), want: []string{"ClockOff//s1"},
+			name: "the leader's clock is off", commands: statetest.Base()[:3], view: here(long), want: []string{"ClockOff//s1"},
 			clocks: map[forestall.ServerID]time.Duration{"s2": 3 * time.Second, "s3": 4 * time.Second},
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if tt.now.IsZero() {
-				tt.now = noon
+				tt.now = statetest.Noon
 			}
 			var got []string
-			p := picture{state: built(t, tt.commands...), view: tt.view, decisions: tt.decisions, routes: tt.routes, clocks: tt.clocks, leader: "s1", quorumAtRisk: tt.risk, now: tt.now}
+			p := picture{state: statetest.Build(t, tt.commands...), view: tt.view, decisions: tt.decisions, routes: tt.routes, clocks: tt.clocks, leader: "s1", quorumAtRisk: tt.risk, now: tt.now}
 			for _, a := range p.alerts() {
 				got = append(got, strings.ReplaceAll(a.Key(), "\x00", "/"))
 				if a.Summary == "" || a.Severity != "warning" && a.Severity != "critical" {
@@ -293,7 +215,7 @@ func TestAHumanIsToldOfWhatLasts(t *testing.T) {
 		{8 * time.Second, []forestall.Alert{down}, []forestall.Alert{down}},
 	} {
 		var got []forestall.Alert
-		got, since = lasting(step.now, since, noon.Add(step.after), func(forestall.Alert) time.Duration { return 0 })
+		got, since = lasting(step.now, since, statetest.Noon.Add(step.after), func(forestall.Alert) time.Duration { return 0 })
 		if diff := cmp.Diff(step.want, got); diff != "" {
 			t.Errorf("step %d: %s", i, diff)
 		}
@@ -312,7 +234,7 @@ func TestFiringAlertDoesNotWaitAgain(t *testing.T) {
 		{2 * time.Minute, 5 * time.Minute, 1},
 	} {
 		var got []forestall.Alert
-		got, since = lasting(current, since, noon.Add(step.after), func(forestall.Alert) time.Duration { return step.wait })
+		got, since = lasting(current, since, statetest.Noon.Add(step.after), func(forestall.Alert) time.Duration { return step.wait })
 		if len(got) != step.firing {
 			t.Errorf("%+v: got %v", step, got)
 		}
@@ -343,7 +265,7 @@ var (
 )
 
 func TestANewLeaderEndsNoAlertBeforeItHasListened(t *testing.T) {
-	l := &ledger{t: t, state: built(t)}
+	l := &ledger{t: t, state: statetest.Build(t)}
 	fires := func(kept []forestall.Alert) (out []string) {
 		for _, a := range kept {
 			if a.Ended.IsZero() {
@@ -352,13 +274,13 @@ func TestANewLeaderEndsNoAlertBeforeItHasListened(t *testing.T) {
 		}
 		return out
 	}
-	if got := fires(l.settle(noon, true, storm, silent)); !slices.Equal(got, []string{"AgentSilent", "Storm"}) {
+	if got := fires(l.settle(statetest.Noon, true, storm, silent)); !slices.Equal(got, []string{"AgentSilent", "Storm"}) {
 		t.Fatalf("fires: %v", got)
 	}
-	if got := fires(l.settle(noon, false)); !slices.Equal(got, []string{"AgentSilent", "Storm"}) {
+	if got := fires(l.settle(statetest.Noon, false)); !slices.Equal(got, []string{"AgentSilent", "Storm"}) {
 		t.Errorf("a leader that has heard nothing yet ended an alert: %v fire", got)
 	}
-	if got := fires(l.settle(noon, true, storm)); !slices.Equal(got, []string{"Storm"}) {
+	if got := fires(l.settle(statetest.Noon, true, storm)); !slices.Equal(got, []string{"Storm"}) {
 		t.Errorf("fires: %v", got)
 	}
 	if c := changes(l.state.Alerts(), []forestall.Alert{storm}, true); len(c) != 0 {
@@ -428,9 +350,9 @@ func TestAnAlertIsToldWhenItBeginsAndWhenItEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &receiver{}
 		n, metric, stop := notifying(t, r)
-		l := &ledger{t: t, state: built(t)}
+		l := &ledger{t: t, state: statetest.Build(t)}
 		for _, current := range [][]forestall.Alert{{storm}, {storm}, {storm, silent}, {silent}, {}, {}} {
-			n.update(noon, l.settle(noon, true, current...))
+			n.update(statetest.Noon, l.settle(statetest.Noon, true, current...))
 			synctest.Wait()
 		}
 		want := []string{"Storm c1 true", "AgentSilent c1 true", "Storm c1 false", "AgentSilent c1 false"}
@@ -446,13 +368,13 @@ func TestAnAlertIsToldWhenItBeginsAndWhenItEnds(t *testing.T) {
 
 func TestANewLeaderTellsWhatReceiversMayNotHaveHeard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &ledger{t: t, state: built(t)}
-		l.settle(noon, true, storm, silent) // and the leader died before it told anybody
+		l := &ledger{t: t, state: statetest.Build(t)}
+		l.settle(statetest.Noon, true, storm, silent) // and the leader died before it told anybody
 		r := &receiver{}
 		n, metric, stop := notifying(t, r)
-		n.update(noon, l.settle(noon, false))
+		n.update(statetest.Noon, l.settle(statetest.Noon, false))
 		synctest.Wait()
-		n.update(noon, l.settle(noon, true, silent)) // what ended while nobody led
+		n.update(statetest.Noon, l.settle(statetest.Noon, true, silent)) // what ended while nobody led
 		synctest.Wait()
 		want := []string{"AgentSilent c1 true", "Storm c1 true", "Storm c1 false"}
 		if diff := cmp.Diff(want, r.got); diff != "" {
@@ -465,7 +387,7 @@ func TestANewLeaderTellsWhatReceiversMayNotHaveHeard(t *testing.T) {
 
 		r = &receiver{}
 		n, _, stop = notifying(t, r)
-		n.update(noon.Add(time.Minute), l.state.Alerts())
+		n.update(statetest.Noon.Add(time.Minute), l.state.Alerts())
 		synctest.Wait()
 		if diff := cmp.Diff([]string{"AgentSilent c1 true", "Storm c1 false"}, r.got); diff != "" {
 			t.Errorf("the third leader: %s", diff)
@@ -474,7 +396,7 @@ func TestANewLeaderTellsWhatReceiversMayNotHaveHeard(t *testing.T) {
 
 		r = &receiver{}
 		n, _, stop = notifying(t, r)
-		n.update(noon.Add(fsm.KeptAlert), l.state.Alerts())
+		n.update(statetest.Noon.Add(fsm.KeptAlert), l.state.Alerts())
 		synctest.Wait()
 		if diff := cmp.Diff([]string{"AgentSilent c1 true"}, r.got); diff != "" {
 			t.Errorf("much later: %s", diff)
@@ -499,9 +421,9 @@ func TestAReceiverThatIsDeadDelaysNoOther(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- n.run(ctx) }()
-		l := &ledger{t: t, state: built(t)}
-		n.update(noon, l.settle(noon, true, storm))
-		n.update(noon, l.settle(noon, true))
+		l := &ledger{t: t, state: statetest.Build(t)}
+		n.update(statetest.Noon, l.settle(statetest.Noon, true, storm))
+		n.update(statetest.Noon, l.settle(statetest.Noon, true))
 		synctest.Wait()
 		if len(r.got) != 2 {
 			t.Errorf("the other receiver was told %v", r.got)
@@ -524,18 +446,18 @@ func TestAFullQueueNeverHoldsUpPlanning(t *testing.T) {
 	for i := range hookQueue + 3 {
 		all = append(all, forestall.Alert{Name: "AgentSilent", Subject: fmt.Sprint(i)})
 	}
-	n.update(noon, all) // nobody takes from the queue
+	n.update(statetest.Noon, all) // nobody takes from the queue
 	if got := metric("forestall_webhook_failures_total"); got != 3 {
 		t.Errorf("%v are counted as failed, 3 found no room", got)
 	}
 }
 
 func TestGroupDownBlamesTheNetworkOnlyIfLocalProbesPass(t *testing.T) {
-	s := built(t, serving()...)
+	s := statetest.Build(t, statetest.Serving()...)
 	g, _ := s.Group("shop")
 	for want, failing := range map[string][]forestall.NodeID{"firewall": {"n2"}, "connection limit": {"n1", "n2"}} {
-		seen := scheduler.Observation{Running: "yes", Commits: true, Unreachable: true, FailingFrom: failing, At: noon}
-		p := picture{state: s, view: scheduler.View{Seen: map[forestall.ResourceID]scheduler.Observation{"shop-1": seen}}, now: noon}
+		seen := scheduler.Observation{Running: "yes", Commits: true, Unreachable: true, FailingFrom: failing, At: statetest.Noon}
+		p := picture{state: s, view: scheduler.View{Seen: map[forestall.ResourceID]scheduler.Observation{"shop-1": seen}}, now: statetest.Noon}
 		if got := p.down(g); !strings.Contains(got, want) {
 			t.Errorf("failing from %v: %s", failing, got)
 		}

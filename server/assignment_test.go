@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/reconcile"
 )
 
@@ -35,17 +36,17 @@ func newAssignedFleet(tb testing.TB, n int) *assignedFleet {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	f := &assignedFleet{tb: tb, state: built(tb, base()[:2]...), agents: newAgents(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))}
+	f := &assignedFleet{tb: tb, state: statetest.Build(tb, statetest.Base()[:2]...), agents: newAgents(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))}
 	for i := range n {
 		f.join(i)
 	}
 	for i := range n {
-		spec := base()[3].(fsm.PutGroup).Spec
+		spec := statetest.Base()[3].(fsm.PutGroup).Spec
 		spec.ID, spec.Listen = forestall.GroupID(fmt.Sprintf("g%d", i)), &forestall.ListenSpec{Address: fmt.Sprintf("127.0.0.1:%d", 10000+i)}
 		f.commit(fsm.PutGroup{Spec: spec})
 		for k := range 2 {
 			g, _ := f.state.Group(spec.ID)
-			node, op := fleetNode((i+k)%n), provisioning(forestall.Running, noon).Operation
+			node, op := fleetNode((i+k)%n), statetest.Provisioning(forestall.Running, statetest.Noon).Operation
 			id := fmt.Sprintf("%s-%d", spec.ID, k+1)
 			op.ID, op.Group, op.Destination, op.Node, op.Environment = forestall.OperationID(id), spec.ID, forestall.ResourceID(id), node.ID, node.Environment
 			f.commit(
@@ -53,11 +54,11 @@ func newAssignedFleet(tb testing.TB, n int) *assignedFleet {
 				fsm.AddResource{Claim: op.ID, Resource: forestall.Resource{ID: op.Destination, Group: spec.ID, Node: node.ID, Tier: forestall.Hot}},
 				fsm.Transition{
 					Resource: op.Destination, Trigger: fsm.TriggerReady, Role: forestall.RoleStandby, Phase: forestall.Steady, Health: forestall.Healthy,
-					Tier: forestall.Hot, Address: "10.0.0.1:80", ReadyAt: noon, Operation: op.ID, Epoch: g.Epoch,
+					Tier: forestall.Hot, Address: "10.0.0.1:80", ReadyAt: statetest.Noon, Operation: op.ID, Epoch: g.Epoch,
 				},
 			)
 			if k == 0 {
-				activate := fsm.Transition{Resource: op.Destination, Trigger: fsm.TriggerActivate, Phase: forestall.Activating, ReadyAt: noon, Operation: op.ID, Epoch: g.Epoch + 1, Proof: fsm.ProofMulti}
+				activate := fsm.Transition{Resource: op.Destination, Trigger: fsm.TriggerActivate, Phase: forestall.Activating, ReadyAt: statetest.Noon, Operation: op.ID, Epoch: g.Epoch + 1, Proof: fsm.ProofMulti}
 				serve := activate
 				serve.Role, serve.Phase = forestall.RoleServing, forestall.Steady
 				f.commit(fsm.CommitEpoch{Operation: op.ID, Epoch: g.Epoch + 1, Proof: fsm.ProofMulti}, activate, serve, fsm.EndOperation{ID: op.ID, State: forestall.Succeeded})
@@ -70,7 +71,7 @@ func newAssignedFleet(tb testing.TB, n int) *assignedFleet {
 
 func (f *assignedFleet) commit(commands ...fsm.Command) {
 	f.tb.Helper()
-	next, results, _ := f.state.Apply(f.state.Index()+1, fsm.Entry{At: noon, Requests: []fsm.Request{{Actor: "ann", Commands: commands}}})
+	next, results, _ := f.state.Apply(f.state.Index()+1, fsm.Entry{At: statetest.Noon, Requests: []fsm.Request{{Actor: "ann", Commands: commands}}})
 	if err := results[0].Err; err != nil {
 		f.tb.Fatal(err)
 	}
@@ -94,7 +95,7 @@ func (f *assignedFleet) reroute(id forestall.GroupID) {
 func (f *assignedFleet) flap() {
 	t := fsm.Transition{Resource: "g0-1", Trigger: fsm.TriggerExpire, Health: forestall.Unknown, Reason: "test"}
 	if r, _ := f.state.Resource(t.Resource); r.Health == forestall.Unknown {
-		t.Trigger, t.Health, t.HoldDown = fsm.TriggerRecover, forestall.Healthy, noon
+		t.Trigger, t.Health, t.HoldDown = fsm.TriggerRecover, forestall.Healthy, statetest.Noon
 	}
 	f.commit(t)
 }

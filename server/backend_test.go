@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -21,13 +22,13 @@ func TestAHostWithASilentAgentIsThereWhileOthersSeeItsResources(t *testing.T) {
 		node forestall.NodeID
 		want []string
 	}{
-		{"a probe from elsewhere passes", seen(noon, "n2"), "n1", []string{"probes of shop-1 pass from n2", weight}},
-		{"its own word is none", seen(noon, "n1"), "n1", []string{weight}},
-		{"an old one is none", seen(noon.Add(-6*time.Second), "n2"), "n1", []string{weight}},
+		{"a probe from elsewhere passes", seen(statetest.Noon, "n2"), "n1", []string{"probes of shop-1 pass from n2", weight}},
+		{"its own word is none", seen(statetest.Noon, "n1"), "n1", []string{weight}},
+		{"an old one is none", seen(statetest.Noon.Add(-6*time.Second), "n2"), "n1", []string{weight}},
 		{"nothing is seen, but the route sends it work", scheduler.View{}, "n1", []string{weight}},
-		{"nothing is on it", seen(noon, "n2"), "n2", nil},
+		{"nothing is on it", seen(statetest.Noon, "n2"), "n2", nil},
 	} {
-		if diff := cmp.Diff(tt.want, lives(built(t, serving()...), tt.view, tt.node, noon)); diff != "" {
+		if diff := cmp.Diff(tt.want, lives(statetest.Build(t, statetest.Serving()...), tt.view, tt.node, statetest.Noon)); diff != "" {
 			t.Errorf("%s: %s", tt.name, diff)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/statetest"
 )
 
 func TestWhenRoutersCloseAnEndpoint(t *testing.T) {
@@ -27,7 +28,7 @@ func TestWhenRoutersCloseAnEndpoint(t *testing.T) {
 		s := newTown(t).state
 		for _, id := range c.failed {
 			fail := fsm.Transition{Resource: forestall.ResourceID(id), Trigger: fsm.TriggerFail, Health: forestall.HealthFailed, Hard: true}
-			next, results, _ := s.Apply(s.Index()+1, fsm.Entry{At: noon, Requests: []fsm.Request{{Actor: fsm.ActorLeader, Commands: []fsm.Command{fail}}}})
+			next, results, _ := s.Apply(s.Index()+1, fsm.Entry{At: statetest.Noon, Requests: []fsm.Request{{Actor: fsm.ActorLeader, Commands: []fsm.Command{fail}}}})
 			if s = next; results[0].Err != nil {
 				t.Fatal(results[0].Err)
 			}
@@ -42,7 +43,7 @@ func TestWhenRoutersCloseAnEndpoint(t *testing.T) {
 			if after == drain {
 				want = c.later
 			}
-			if got := w.failed(s, []forestall.RouterStatus{router}, noon.Add(after)); !slices.Equal(got, want) {
+			if got := w.failed(s, []forestall.RouterStatus{router}, statetest.Noon.Add(after)); !slices.Equal(got, want) {
 				t.Errorf("%s, after %s: got %v, want %v", name, after, got, want)
 			}
 		}

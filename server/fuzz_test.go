@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -44,7 +45,7 @@ func (s *said) Recv() (*forestallpb.ConnectRequest, error) {
 // FuzzNothingThatAnAgentSaysStopsTheLeader: an agent that is broken, of another
 // release or not ours any more says anything twice; the leader still scores and plans.
 func FuzzNothingThatAnAgentSaysStopsTheLeader(f *testing.F) {
-	at := timestamppb.New(noon)
+	at := timestamppb.New(statetest.Noon)
 	far := &timestamppb.Timestamp{Seconds: math.MaxInt64, Nanos: -1}
 	for _, m := range []*forestallpb.ConnectRequest{
 		{Item: &forestallpb.ConnectRequest_Report{Report: &forestallpb.Report{Seq: 1, At: at, Evidence: []*forestallpb.Evidence{
@@ -65,7 +66,7 @@ func FuzzNothingThatAnAgentSaysStopsTheLeader(f *testing.F) {
 		f.Add(b)
 		f.Add(protowire.AppendVarint(protowire.AppendTag(b, 5000, protowire.VarintType), 1)) // of a later release
 	}
-	s := built(f, serving()...)
+	s := statetest.Build(f, statetest.Serving()...)
 	f.Fuzz(func(t *testing.T, message []byte) {
 		m := &forestallpb.ConnectRequest{}
 		if proto.Unmarshal(message, m) != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/forecasts"
+	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/reconcile"
 )
 
@@ -24,7 +25,7 @@ import (
 // 5 ms, and what it logs.
 func dark(t *testing.T, hosts int) (l *leader, commits *int, logged *bytes.Buffer) {
 	t.Helper()
-	entry := fsm.Entry{At: noon, Requests: []fsm.Request{
+	entry := fsm.Entry{At: statetest.Noon, Requests: []fsm.Request{
 		{Actor: "ann", Commands: []fsm.Command{fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"east"}}}}},
 	}}
 	for i := range hosts {
@@ -33,7 +34,7 @@ func dark(t *testing.T, hosts int) (l *leader, commits *int, logged *bytes.Buffe
 			fsm.PutNode{Node: forestall.Node{ID: forestall.NodeID(id), Environment: "east", Address: "10.0.0.1", Slots: 2, InstanceID: id}},
 		}})
 	}
-	state, _, _ := built(t).Apply(100, entry)
+	state, _, _ := statetest.Build(t).Apply(100, entry)
 	logged, commits = new(bytes.Buffer), new(int)
 	log := slog.New(slog.NewTextHandler(logged, nil))
 	registry := prometheus.NewRegistry()
@@ -100,9 +101,9 @@ func TestEndsMakeRoomBeforeNewAlertsTakeIt(t *testing.T) {
 	for i := range fsm.MaxAlerts - 2 {
 		kept = append(kept, forestall.Alert{Name: "AgentSilent", Subject: fmt.Sprint(i)})
 	}
-	kept[0].Ended, kept[1].Ended = noon.Add(-fsm.KeptAlert), noon.Add(-fsm.KeptAlert+time.Second)
+	kept[0].Ended, kept[1].Ended = statetest.Noon.Add(-fsm.KeptAlert), statetest.Noon.Add(-fsm.KeptAlert+time.Second)
 	raise := fsm.RaiseAlert{Alert: forestall.Alert{Name: "Storm"}}
-	fit, left := fitting(kept, []fsm.Command{raise, raise, raise, raise, fsm.EndAlert{Name: "AgentSilent", Subject: "7"}}, noon)
+	fit, left := fitting(kept, []fsm.Command{raise, raise, raise, raise, fsm.EndAlert{Name: "AgentSilent", Subject: "7"}}, statetest.Noon)
 	if _, ends := fit[0].(fsm.EndAlert); !ends || len(fit) != 4 || left != 1 {
 		t.Errorf("%d commands, first %T, %d left; want the end and three of four alerts", len(fit), fit[0], left)
 	}

@@ -11,11 +11,12 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/statetest"
 )
 
 func TestOnlyServersThatProvedThemselvesMakeTheCluster(t *testing.T) {
 	c := func(id, expect string, age time.Duration, proved bool) claim {
-		return claim{Server: consensus.Server{ID: forestall.ServerID(id), Address: id + ":7000"}, expect: expect, since: noon.Add(-age), proved: proved}
+		return claim{Server: consensus.Server{ID: forestall.ServerID(id), Address: id + ":7000"}, expect: expect, since: statetest.Noon.Add(-age), proved: proved}
 	}
 	three := []claim{c("s1", "3", time.Second, true), c("s2", "3", time.Second, true), c("s3", "3", time.Second, true)}
 	other := c("s1", "3", time.Second, true)
@@ -36,7 +37,7 @@ func TestOnlyServersThatProvedThemselvesMakeTheCluster(t *testing.T) {
 		{"two have one id", append(slices.Clone(three[:2]), other), nil},
 	} {
 		var got []forestall.ServerID
-		list, why := first(tt.claims, 3, noon)
+		list, why := first(tt.claims, 3, statetest.Noon)
 		for _, s := range list {
 			got = append(got, s.ID)
 		}

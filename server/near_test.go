@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/routing"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/statetest"
 )
 
 // town is a group with one endpoint in the east and one in the west, the routers of two
@@ -40,11 +41,11 @@ func newTown(t *testing.T) *town {
 		id, op, epoch := forestall.ResourceID("shop-"+node), forestall.OperationID("op-"+node), uint64(i+2)
 		address := fmt.Sprintf("10.0.0.%d:80", i+1)
 		order := func(trigger fsm.Trigger, role forestall.Role, phase forestall.Phase, health forestall.Health, epoch uint64) fsm.Transition {
-			return fsm.Transition{Resource: id, Trigger: trigger, Role: role, Phase: phase, Health: health, Tier: forestall.Hot, Address: address, ReadyAt: noon, Operation: op, Epoch: epoch, Proof: fsm.ProofMulti}
+			return fsm.Transition{Resource: id, Trigger: trigger, Role: role, Phase: phase, Health: health, Tier: forestall.Hot, Address: address, ReadyAt: statetest.Noon, Operation: op, Epoch: epoch, Proof: fsm.ProofMulti}
 		}
 		route.Version, route.Epoch = uint64(i+1), epoch
 		route.Endpoints = append(route.Endpoints, forestall.Endpoint{Resource: id, Address: address, Weight: 50})
-		start := provisioning(forestall.Running, noon)
+		start := statetest.Provisioning(forestall.Running, statetest.Noon)
 		start.Operation.ID, start.Operation.Destination, start.Operation.Node = op, id, node
 		start.Operation.Environment = map[forestall.NodeID]forestall.EnvironmentID{"e": "east", "w": "west"}[node]
 		commands = append(commands, start,
@@ -56,7 +57,7 @@ func newTown(t *testing.T) *town {
 			fsm.PutRoute{Operation: op, Route: route},
 			fsm.EndOperation{ID: op, State: forestall.Succeeded})
 	}
-	c := &town{T: t, state: built(t, commands...), shares: map[forestall.NodeID]map[string]float64{}, routers: map[forestall.NodeID]*forestall.RouterStatus{}}
+	c := &town{T: t, state: statetest.Build(t, commands...), shares: map[forestall.NodeID]map[string]float64{}, routers: map[forestall.NodeID]*forestall.RouterStatus{}}
 	for _, node := range []forestall.NodeID{"e", "w"} {
 		c.restart(node)
 	}
@@ -150,15 +151,15 @@ func TestCallersStayNearThroughAllThatHappens(t *testing.T) {
 		}
 
 		steady := c.state
-		c.state = built(t) // the same cluster without the group, then with an operation
+		c.state = statetest.Build(t) // the same cluster without the group, then with an operation
 		if c.live(1, crowd); c.shares["e"] != nil || len(c.leader.callers) != 0 {
 			t.Error("callers are counted of a group that there is not")
 		}
 		c.state = steady
 		c.live(30, even)
-		move := provisioning(forestall.Running, noon)
+		move := statetest.Provisioning(forestall.Running, statetest.Noon)
 		move.Operation.ID, move.Operation.Destination, move.Operation.Node = "op-more", "shop-more", "e"
-		next, results, _ := steady.Apply(1000, fsm.Entry{At: noon, Requests: []fsm.Request{{Actor: "ann", Commands: []fsm.Command{move}}}})
+		next, results, _ := steady.Apply(1000, fsm.Entry{At: statetest.Noon, Requests: []fsm.Request{{Actor: "ann", Commands: []fsm.Command{move}}}})
 		if results[0].Err != nil {
 			t.Fatal(results[0].Err)
 		}

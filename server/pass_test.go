@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/lease"
 	"github.com/forestall/forestall/server/reconcile"
 )
@@ -23,9 +24,9 @@ func BenchmarkPassAfterOneChange(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint("nodes=", n), func(b *testing.B) {
 			f := newAssignedFleet(b, n)
-			loop := f.loop(noon.Add(-time.Minute))
-			loop.Step(b.Context(), noon.Add(-2*evidence.TTL)) // ends the wait for reports
-			loop.Pass(b.Context(), noon)
+			loop := f.loop(statetest.Noon.Add(-time.Minute))
+			loop.Step(b.Context(), statetest.Noon.Add(-2*evidence.TTL)) // ends the wait for reports
+			loop.Pass(b.Context(), statetest.Noon)
 			for b.Loop() {
 				b.StopTimer()
 				if len(f.pass()) == 0 {
@@ -33,7 +34,7 @@ func BenchmarkPassAfterOneChange(b *testing.B) {
 				}
 				f.flap()
 				b.StartTimer()
-				loop.Pass(b.Context(), noon)
+				loop.Pass(b.Context(), statetest.Noon)
 			}
 		})
 	}
@@ -51,13 +52,13 @@ func (f *assignedFleet) loop(since time.Time) *reconcile.Loop {
 	}
 	for id, s := range f.agents.sessions {
 		s.deltas = true
-		seen.Connected(id, true, noon)
+		seen.Connected(id, true, statetest.Noon)
 	}
 	return reconcile.New(reconcile.Config{
-		Since: since, State: func() fsm.State { return f.state }, Seen: seen, Leases: lease.New(4*time.Second, noon),
+		Since: since, State: func() fsm.State { return f.state }, Seen: seen, Leases: lease.New(4*time.Second, statetest.Noon),
 		Agents: f.agents, Listener: newMetrics(registry), Log: slog.New(slog.DiscardHandler),
 		Propose: func(_ context.Context, r fsm.Request) (fsm.Result, error) {
-			next, results, _ := f.state.Apply(f.state.Index()+1, fsm.Entry{At: noon, Requests: []fsm.Request{r}})
+			next, results, _ := f.state.Apply(f.state.Index()+1, fsm.Entry{At: statetest.Noon, Requests: []fsm.Request{r}})
 			f.state = next
 			return results[0], nil
 		},
@@ -66,11 +67,11 @@ func (f *assignedFleet) loop(since time.Time) *reconcile.Loop {
 
 func TestLargeFleetWaitsForLateReportsBeforePlanning(t *testing.T) {
 	f := newAssignedFleet(t, 40)
-	loop := f.loop(noon.Add(-time.Hour))
-	loop.Step(t.Context(), noon)
+	loop := f.loop(statetest.Noon.Add(-time.Hour))
+	loop.Step(t.Context(), statetest.Noon)
 	f.pass() // empties the agents' queues
 	f.commit(fsm.Transition{Resource: "g0-1", Trigger: fsm.TriggerDegrade, Health: forestall.HealthDegraded, Reason: "test"})
-	loop.Step(t.Context(), noon.Add(time.Second))
+	loop.Step(t.Context(), statetest.Noon.Add(time.Second))
 	var planned []forestall.GroupID
 	for _, id := range f.state.GroupIDs() {
 		if _, ok := loop.Decision(id); ok {
@@ -84,12 +85,12 @@ func TestLargeFleetWaitsForLateReportsBeforePlanning(t *testing.T) {
 
 func TestNewLeaderOfALargeFleetWaitsForReportsBeforePlanning(t *testing.T) {
 	f := newAssignedFleet(t, 40)
-	loop := f.loop(noon)
+	loop := f.loop(statetest.Noon)
 	for _, step := range []struct {
 		after   time.Duration
 		planned bool
 	}{{0, false}, {evidence.TTL, false}, {2 * evidence.TTL, true}} {
-		loop.Step(t.Context(), noon.Add(step.after))
+		loop.Step(t.Context(), statetest.Noon.Add(step.after))
 		if _, planned := loop.Decision("g0"); planned != step.planned {
 			t.Errorf("after %s without reports: planned %t", step.after, planned)
 		}

@@ -3,6 +3,8 @@ package server
 import (
 	"testing"
 	"time"
+
+	"github.com/forestall/forestall/server/internal/statetest"
 )
 
 func TestAClockIsCalledOffOnlyBeyondWhatTheJourneyCanHaveMade(t *testing.T) {
@@ -17,7 +19,7 @@ func TestAClockIsCalledOffOnlyBeyondWhatTheJourneyCanHaveMade(t *testing.T) {
 		{"a slow answer proves nothing", 3 * time.Second, 6 * time.Second, 0, 3 * time.Second, 0},
 		{"perhaps ahead", 4 * time.Second, 4 * time.Second, 2 * time.Second, 2 * time.Second, 0},
 	} {
-		o := estimate(noon, noon.Add(tt.theirs), noon.Add(tt.took))
+		o := estimate(statetest.Noon, statetest.Noon.Add(tt.theirs), statetest.Noon.Add(tt.took))
 		if o.by != tt.by || o.within != tt.within || o.sure() != tt.atLeast {
 			t.Errorf("%s: %s give or take %s, surely %s; want %s, %s, %s", tt.name, o.by, o.within, o.sure(), tt.by, tt.within, tt.atLeast)
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/statetest"
 )
 
 // TestTheRulesRiseADayAfterTheLastServerKnowsThem: until then the last release can be
@@ -33,14 +34,14 @@ func TestTheRulesRiseADayAfterTheLastServerKnowsThem(t *testing.T) {
 		if c.says != "" {
 			u.known[c.says] = c.rules
 		}
-		if got := u.due(members, 0, noon.Add(time.Duration(c.hour)*time.Hour), slog.New(slog.DiscardHandler)); got != c.want {
+		if got := u.due(members, 0, statetest.Noon.Add(time.Duration(c.hour)*time.Hour), slog.New(slog.DiscardHandler)); got != c.want {
 			t.Errorf("after %d hours, %s knowing %d: %d, want %d", c.hour, c.says, c.rules, got, c.want)
 		}
 	}
-	if got := u.due(members, fsm.Newest, noon.Add(200*time.Hour), slog.New(slog.DiscardHandler)); got != 0 {
+	if got := u.due(members, fsm.Newest, statetest.Noon.Add(200*time.Hour), slog.New(slog.DiscardHandler)); got != 0 {
 		t.Errorf("raised again to %d", got)
 	}
-	if got := u.due(append(members, consensus.Server{ID: "s4"}), 0, noon.Add(200*time.Hour), slog.New(slog.DiscardHandler)); got != 0 {
+	if got := u.due(append(members, consensus.Server{ID: "s4"}), 0, statetest.Noon.Add(200*time.Hour), slog.New(slog.DiscardHandler)); got != 0 {
 		t.Errorf("raised to %d though s4 has not said what it knows", got)
 	}
 }

@@ -1,0 +1,90 @@
+// Package statetest builds small cluster states for the tests of the server's packages.
+package statetest
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// Noon is the time of all commands.
+var Noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+
+// Build applies commands, each of which must be accepted.
+func Build(t testing.TB, commands ...fsm.Command) fsm.State {
+	t.Helper()
+	s := fsm.New()
+	for i, c := range append([]fsm.Command{fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second}}, commands...) {
+		next, results, _ := s.Apply(uint64(i+1), fsm.Entry{At: Noon, Requests: []fsm.Request{{Actor: "ann", Commands: []fsm.Command{c}}}})
+		if err := results[0].Err; err != nil {
+			t.Fatalf("%T: %v", c, err)
+		}
+		s = next
+	}
+	return s
+}
+
+// Base has one node, and a group that wants a standby at all times.
+func Base() []fsm.Command {
+	return []fsm.Command{
+		fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"east"}}},
+		fsm.PutEnvironment{Environment: forestall.Environment{ID: "west", FailureDomain: []string{"west"}}},
+		fsm.PutNode{Node: forestall.Node{ID: "n1", Environment: "east", Address: "10.0.0.1", Slots: 2, InstanceID: "i1"}},
+		fsm.PutGroup{Spec: forestall.GroupSpec{
+			ID: "shop", Kind: forestall.Service, Driver: "fake", Home: "east", WriterPolicy: forestall.Multi,
+			Standbys: []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west"}},
+		}},
+	}
+}
+
+// Provisioning is an operation of the planner, as it was started.
+func Provisioning(state forestall.OperationState, since time.Time) fsm.StartOperation {
+	return fsm.StartOperation{Operation: forestall.Operation{
+		ID: "op1", Kind: forestall.PreProvision, Group: "shop", Destination: "shop-1", Environment: "east", Node: "n1", Tier: forestall.Hot,
+		State: state, Step: "place", StepSince: since, RequestedBy: "planner", Reason: "nothing carries it", CreatedAt: since,
+	}}
+}
+
+// Serving is base with the first placement done: shop-1 serves on n1.
+func Serving(more ...fsm.Command) []fsm.Command {
+	order := func(trigger fsm.Trigger, role forestall.Role, phase forestall.Phase, epoch uint64) fsm.Transition {
+		return fsm.Transition{
+			Resource: "shop-1", Trigger: trigger, Role: role, Phase: phase, Health: forestall.Healthy, Tier: forestall.Hot, Address: "10.0.0.1:80",
+			ReadyAt: Noon, Operation: "op1", Epoch: epoch, Proof: fsm.ProofMulti,
+		}
+	}
+	activating := order(fsm.TriggerActivate, "", forestall.Activating, 2)
+	activating.Health = ""
+	all := append(Base(),
+		Provisioning(forestall.Running, Noon),
+		fsm.AddResource{Claim: "op1", Resource: forestall.Resource{ID: "shop-1", Group: "shop", Node: "n1", Tier: forestall.Hot}},
+		order(fsm.TriggerReady, forestall.RoleStandby, forestall.Steady, 1),
+		fsm.CommitEpoch{Operation: "op1", Epoch: 2, Proof: fsm.ProofMulti},
+		activating,
+		order(fsm.TriggerActivate, forestall.RoleServing, forestall.Steady, 2),
+		fsm.PutRoute{Operation: "op1", Route: forestall.Route{Group: "shop", Version: 1, Epoch: 2, Endpoints: []forestall.Endpoint{{Resource: "shop-1", Address: "10.0.0.1:80", Weight: 100}}}},
+		fsm.EndOperation{ID: "op1", State: forestall.Succeeded},
+	)
+	return append(all, more...)
+}
+
+// Failed is shop-1 seen to be gone.
+func Failed() fsm.Command {
+	return fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Health: forestall.HealthFailed, Hard: true, Observers: []forestall.NodeID{"n1"}, Reason: "its process set is gone"}
+}
+
+// Repairing is an operation of kind that was begun on shop-1.
+func Repairing(kind forestall.OperationKind, state forestall.OperationState, since time.Time) fsm.StartOperation {
+	return fsm.StartOperation{Operation: forestall.Operation{
+		ID: "op2", Kind: kind, Group: "shop", Source: "shop-1", State: state, Step: "restart", StepSince: since, RequestedBy: "planner", Reason: "it failed", CreatedAt: since,
+	}}
+}
+
+// AddingStandby is an operation that buys the standby.
+func AddingStandby() fsm.StartOperation {
+	op := Provisioning(forestall.Running, Noon).Operation
+	op.ID, op.Source, op.Destination, op.Environment, op.Node = "op3", "shop-1", "shop-2", "east", "n1"
+	return fsm.StartOperation{Operation: op}
+}
