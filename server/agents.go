@@ -58,7 +58,7 @@ type agents struct {
 // for an agent that has the task.
 const againAfter = 5 * time.Second
 
-// Order is a task that was sent on a session.
+// order is a task that was sent on a session.
 type order struct {
 	at     time.Time // last
 	heard  bool      // the agent spoke of it: it will speak again

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/audit"
@@ -103,12 +104,12 @@ func (s *Server) flushAudit() bool {
 func (s *Server) writeAudit(ctx context.Context) {
 	hourly := time.NewTicker(time.Hour)
 	defer hourly.Stop()
-	for pause(ctx, auditBatch) {
+	for backoff.Sleep(ctx, auditBatch) {
 		select {
 		case <-ctx.Done():
 		case <-s.audit.Added:
 			for !s.flushAudit() {
-				if !pause(ctx, auditCopyEvery) {
+				if !backoff.Sleep(ctx, auditCopyEvery) {
 					return
 				}
 			}
@@ -122,7 +123,7 @@ func (s *Server) writeAudit(ctx context.Context) {
 
 // replicateAudit copies the other servers' records until ctx ends.
 func (s *Server) replicateAudit(ctx context.Context) {
-	for pause(ctx, auditCopyEvery) {
+	for backoff.Sleep(ctx, auditCopyEvery) {
 		s.copyAudit(ctx)
 	}
 }

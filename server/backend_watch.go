@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -11,36 +10,15 @@ import (
 )
 
 func (b backend) Events(_ context.Context, after uint64, group forestall.GroupID, limit int) ([]forestall.Event, uint64, error) {
-	index := b.events.revision() // before: what comes meanwhile is not skipped
-	events, complete, _ := b.events.since(after)
-	if !complete {
-		b.events.mu.Lock()
-		floor := b.events.floor
-		b.events.mu.Unlock()
-		events, _, _ = b.events.since(floor)
-	}
-	if group != "" {
-		events = slices.DeleteFunc(slices.Clone(events), func(e forestall.Event) bool { return e.Group != group })
-	}
-	if after == 0 && len(events) > limit { // without a revision to go on from, the newest are meant
-		return events[len(events)-limit:], index, nil
-	}
-	var out []forestall.Event
-	for _, e := range events {
-		// An index is given whole: the client goes on after it.
-		if len(out) >= limit && e.Index != out[len(out)-1].Index {
-			return out, out[len(out)-1].Index, nil
-		}
-		out = append(out, e)
-	}
-	return out, index, nil
+	events, revision := b.events.List(after, group, limit)
+	return events, revision, nil
 }
 
 // Watch sends events in order, and scores as they change, from one goroutine.
 func (b backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item) error) error {
 	after := w.After
 	if after == 0 {
-		after = b.events.revision()
+		after = b.events.Revision()
 	}
 	items := make(chan rpc.Item)
 	failed := make(chan error, 1)
@@ -55,7 +33,7 @@ func (b backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item) 
 		}
 	}
 	go func() {
-		failed <- b.events.follow(ctx, after, func(e forestall.Event) error {
+		failed <- b.events.Follow(ctx, after, func(e forestall.Event) error {
 			if w.Group != "" && e.Group != w.Group {
 				return nil
 			}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
@@ -119,7 +120,7 @@ func (f *federation) run(ctx context.Context, api *grpc.Server) {
 		running.Go(func() {
 			for err := f.takePart(session, record, api); err != nil && session.Err() == nil; err = f.takePart(session, record, api) {
 				f.local.log.Error("the federation log failed on this server; local groups are not affected", "err", err)
-				pause(session, 5*time.Second)
+				backoff.Sleep(session, 5*time.Second)
 			}
 		})
 		// While the local log is being replayed, the record may be older than the files.
@@ -189,7 +190,7 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 
 // joinPool contacts the members' servers that the WAN pool does not list as alive.
 func (f *federation) joinPool(ctx context.Context, pool *gossip.Gossip) {
-	for turn := 0; pause(ctx, 500*time.Millisecond); turn++ {
+	for turn := 0; backoff.Sleep(ctx, 500*time.Millisecond); turn++ {
 		missing := f.local.addresses() // the record is outdated if these servers have moved
 		for _, d := range f.record().Datacenters {
 			if d.Name != f.name {

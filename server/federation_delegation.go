@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/sites"
 )
@@ -49,7 +50,7 @@ func (f *federation) stillDelegated(d fsm.Delegation) bool {
 // confirmCopy sets continuity.current as soon as this datacenter has a delegation.
 func (f *federation) confirmCopy(ctx context.Context) {
 	defer f.continuity.current.Store(false)
-	for pause(ctx, 500*time.Millisecond) {
+	for backoff.Sleep(ctx, 500*time.Millisecond) {
 		if len(f.delegations(f.state())) > 0 && f.catchUp(ctx) == nil {
 			f.continuity.current.Store(true)
 			<-ctx.Done()
@@ -139,7 +140,7 @@ func (f *federation) returnGroup(ctx context.Context, d fsm.Delegation, connecte
 		res, err := f.propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.ReturnGroup{State: sites.Rename(f.qualified).GroupState(state)}}})
 		if res.Err != nil {
 			f.local.log.Warn("the federation log has not taken a group back; retrying", "group", d.Group, "err", res.Err)
-			pause(ctx, time.Second)
+			backoff.Sleep(ctx, time.Second)
 		}
 		if err := errors.Join(err, res.Err); err != nil {
 			return err

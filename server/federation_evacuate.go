@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/bulkmove"
 	"github.com/forestall/forestall/server/internal/sites"
@@ -76,7 +77,7 @@ func evacuates(op forestall.Operation, datacenter string) bool {
 // evacuate runs on the leader of the federation log. It starts the next operation of each
 // evacuation, and rolls back that of a cancelled one. It keeps no state of its own.
 func (s *Server) evacuate(ctx context.Context) {
-	for pause(ctx, time.Second) {
+	for backoff.Sleep(ctx, time.Second) {
 		for _, d := range s.node.State().Federation().Datacenters {
 			var err error
 			if e := d.Evacuation; e == nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/internal/sites"
 	"github.com/forestall/forestall/server/internal/wan"
 )
@@ -34,7 +35,7 @@ func (s *Server) voterView(within time.Duration) (ids []string, voters []sites.S
 
 // followDemand transfers the leadership whenever another site would serve more instances.
 func (s *Server) followDemand(ctx context.Context) {
-	for wait := outOfReachAfter; pause(ctx, wait); {
+	for wait := outOfReachAfter; backoff.Sleep(ctx, wait); {
 		wait = 100 * time.Millisecond
 		ids, voters := s.voterView(outOfReachAfter)
 		if !slices.ContainsFunc(voters, func(v sites.Server) bool { return !v.Healthy && !v.Witness }) {
@@ -123,7 +124,7 @@ func (s *Server) passLeadership(ctx context.Context) {
 		}
 		ideal := demand.Successor(reaching(voters, ids, ids))
 		ready := waited >= outOfReachAfter || ideal < 0 || i >= 0 && demand[voters[i].Site] == demand[voters[ideal].Site]
-		if ready && s.node.TransferLeadership(ctx, forestall.ServerID(to)) == nil || !pause(ctx, 25*time.Millisecond) {
+		if ready && s.node.TransferLeadership(ctx, forestall.ServerID(to)) == nil || !backoff.Sleep(ctx, 25*time.Millisecond) {
 			return
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/wan"
 )
@@ -101,7 +102,7 @@ func (f *federation) propose(ctx context.Context, r fsm.Request) (res fsm.Result
 		return res, err
 	}
 	for wait := 0; wait < 50 && f.state().Index() < out.GetIndex(); wait++ { // so that callers usually read their write
-		pause(ctx, 20*time.Millisecond)
+		backoff.Sleep(ctx, 20*time.Millisecond)
 	}
 	return fsm.Result{Index: out.GetIndex(), Err: convert.FromError(status.ErrorProto(&refusal))}, nil
 }

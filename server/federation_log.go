@@ -13,10 +13,12 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/events"
 	"github.com/forestall/forestall/server/internal/sites"
 	"github.com/forestall/forestall/server/internal/wan"
 )
@@ -28,11 +30,11 @@ const crossSiteTerms = 1_000_000
 // openLog opens the Server that runs the federation log. It has no port, CA or webhooks.
 func (f *federation) openLog(record fsm.Federation, self wan.Member, pool *gossip.Gossip) (_ *Server, err error) {
 	s := &Server{
-		cfg: DefaultConfig(), registry: prometheus.NewRegistry(), events: newBroker(), wake: make(chan struct{}, 1),
+		cfg: DefaultConfig(), registry: prometheus.NewRegistry(), events: events.NewBroker(), wake: make(chan struct{}, 1),
 		identity: f.local.identity, peers: f.local.peers, gossip: pool, federation: f, crossSite: true,
 	}
 	rc := f.raftConfig(self.ID(), func(state fsm.State, events []forestall.Event) {
-		s.events.publish(state.Index(), events)
+		s.events.Publish(state.Index(), events)
 		f.local.auditEvents(events)
 		notify(f.logChanged)
 	})
@@ -79,7 +81,7 @@ func (s *Server) leadFederation(ctx context.Context, term uint64) error {
 		err := s.commit(ctx, fsm.ActorLeader,
 			fsm.InitCluster{ID: federationLog, LeaseTTL: founder.LeaseTTL, Rules: founder.Rules},
 			fsm.PutFederation{Federation: fsm.Federation{ID: r.ID, Datacenters: r.Datacenters, Log: true, Rebuilding: r.Generation > 1}})
-		if err != nil && !pause(ctx, time.Second) {
+		if err != nil && !backoff.Sleep(ctx, time.Second) {
 			return nil
 		}
 	}
@@ -100,7 +102,7 @@ func (s *Server) leadFederation(ctx context.Context, term uint64) error {
 
 // keepVoters maintains the member list of the federation log until ctx ends.
 func (s *Server) keepVoters(ctx context.Context) {
-	for pause(ctx, 500*time.Millisecond) {
+	for backoff.Sleep(ctx, 500*time.Millisecond) {
 		if err := s.adjustMembers(ctx); err != nil && ctx.Err() == nil {
 			s.log.Warn("the members of the federation log were not updated", "err", err)
 		}

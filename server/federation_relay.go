@@ -13,6 +13,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/wan"
 )
@@ -151,7 +152,7 @@ func (f *federation) deliver(ctx context.Context, r *forestallpb.RelayResponse, 
 	m, state := r.GetMessage(), f.local.node.State
 	group := forestall.GroupID(m.GetTask().GetGroup())
 	for wait := 0; group != "" && !state().Shares(group) && wait < 25; wait++ { // a new group's name is about to be reserved
-		pause(ctx, 20*time.Millisecond)
+		backoff.Sleep(ctx, 20*time.Millisecond)
 	}
 	f.relay.mu.Lock()
 	defer f.relay.mu.Unlock()

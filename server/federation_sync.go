@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/sites"
 )
@@ -28,9 +29,9 @@ func (f *federation) lead(ctx context.Context) error {
 	defer running.Wait()
 	repeat := func(interval time.Duration, what string, work func() error) {
 		running.Go(func() {
-			for pause(ctx, interval) {
+			for backoff.Sleep(ctx, interval) {
 				if f.record().ID == "" {
-					pause(ctx, time.Second)
+					backoff.Sleep(ctx, time.Second)
 				} else if err := work(); err != nil {
 					f.local.log.Debug("federation: "+what+" was interrupted", "err", err)
 				}
@@ -82,7 +83,7 @@ func changeRecord(ctx context.Context, state func() fsm.State, commit func(fsm.P
 		if err := change(&next); err != nil || reflect.DeepEqual(next, old.Clone()) {
 			return err
 		}
-		if err := commit(fsm.PutFederation{Federation: next}); !errors.Is(err, forestall.ErrConflict) || !pause(ctx, 100*time.Millisecond) {
+		if err := commit(fsm.PutFederation{Federation: next}); !errors.Is(err, forestall.ErrConflict) || !backoff.Sleep(ctx, 100*time.Millisecond) {
 			return err
 		}
 	}

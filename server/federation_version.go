@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/sites"
 )
@@ -34,7 +35,7 @@ func (f *federation) memberVersions(ctx context.Context) map[string]fsm.FeatureV
 // raiseLogVersion raises the feature version of the federation log once every member has
 // raised its own. Each has then passed its time for a downgrade, so the log does not wait again.
 func (s *Server) raiseLogVersion(ctx context.Context) {
-	for s.node.State().Cluster().Rules < fsm.Newest && pause(ctx, 10*time.Second) {
+	for s.node.State().Cluster().Rules < fsm.Newest && backoff.Sleep(ctx, 10*time.Second) {
 		commands := sites.RaiseVersion(s.node.State(), s.federation.memberVersions(ctx))
 		if len(commands) == 0 {
 			continue

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 )
@@ -60,7 +61,7 @@ func (s *Server) bearer(ctx context.Context, secret string) (rpc.Caller, bool) {
 	ctx, cancel := context.WithTimeout(ctx, grantLag)
 	defer cancel()
 	t, ok := findGrant(s.node.State(), secret)
-	for t.ID == "" && pause(ctx, grantLag/50) {
+	for t.ID == "" && backoff.Sleep(ctx, grantLag/50) {
 		t, ok = findGrant(s.node.State(), secret)
 	}
 	if !ok || t.Role == forestall.TokenSignIn || s.revoked(grantee(t)) {

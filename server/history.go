@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/internal/history"
 )
 
@@ -21,7 +22,7 @@ const copyHistoryEvery = 5 * time.Second
 // leader, outside the reconcile loop.
 func (s *Server) recordHistory(ctx context.Context) {
 	var evidence []forestall.Evidence
-	for pause(ctx, history.Step-time.Duration(time.Now().UnixNano())%history.Step) {
+	for backoff.Sleep(ctx, history.Step-time.Duration(time.Now().UnixNano())%history.Step) {
 		now := time.Now()
 		for r := range s.node.State().Resources() {
 			score, ok := s.seen.Score(r.ID, now)
@@ -49,7 +50,7 @@ func (s *Server) recordHistory(ctx context.Context) {
 // becomes the leader before it has any copy takes one from a follower.
 func (s *Server) replicateHistory(ctx context.Context) {
 	var copied time.Time // the local history is complete up to here
-	for pause(ctx, copyHistoryEvery) {
+	for backoff.Sleep(ctx, copyHistoryEvery) {
 		now := time.Now()
 		s.history.Prune(now)
 		if state := s.node.State(); s.node.Stats().AppliedIndex > 0 {
@@ -98,16 +99,6 @@ func (s *Server) copyHistory(ctx context.Context, address string, since time.Tim
 		if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
 			return nil
 		}
-	}
-}
-
-// pause waits for d and reports whether ctx is still active.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/internal/keyring"
@@ -64,7 +65,7 @@ func (s *Server) followKeys(ctx context.Context) error {
 		return err
 	}
 	var installed, failed uint64
-	for pause(ctx, time.Second) {
+	for backoff.Sleep(ctx, time.Second) {
 		record := s.node.State().SecurityRecord(keyringRecord)
 		if record.Index == installed {
 			continue

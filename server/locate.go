@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/consensus"
@@ -30,7 +31,7 @@ func (s *Server) locate(id forestall.ServerID) string {
 
 // locateServers keeps the addresses of moved members current until ctx ends.
 func (s *Server) locateServers(ctx context.Context) {
-	for pause(ctx, locateEvery) {
+	for backoff.Sleep(ctx, locateEvery) {
 		var checks sync.WaitGroup
 		announced := s.announced()
 		for _, m := range s.node.Servers() {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
@@ -42,7 +43,7 @@ func (s *Server) updateNode(ctx context.Context, id forestall.NodeID, h *foresta
 // followResources records the new addresses of resources whose node has moved, until ctx ends.
 // This concerns workloads that Forestall did not restart, such as a systemd unit after a boot.
 func (s *Server) followResources(ctx context.Context) {
-	for pause(ctx, time.Second) {
+	for backoff.Sleep(ctx, time.Second) {
 		state := s.node.State()
 		if !state.Has(fsm.AddressChanges) {
 			continue
@@ -70,7 +71,7 @@ func (s *Server) followResources(ctx context.Context) {
 // inviteAgents brings connected agents back into gossip until ctx ends. If an agent and all the
 // members that it knew have moved, neither side can find the other.
 func (s *Server) inviteAgents(ctx context.Context) {
-	for pause(ctx, 2*time.Second) {
+	for backoff.Sleep(ctx, 2*time.Second) {
 		alive := map[string]bool{}
 		for _, m := range s.gossip.Members() {
 			alive[m.Name] = m.Status == gossip.Alive

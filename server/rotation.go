@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/keyring"
@@ -77,7 +78,7 @@ func (b backend) RotateKeys(ctx context.Context, w rpc.Write, ca, gossip bool, g
 
 // driveRotation advances rotations while this server is the leader.
 func (s *Server) driveRotation(ctx context.Context) {
-	for wait := reconnectTime; pause(ctx, wait); wait = time.Second {
+	for wait := reconnectTime; backoff.Sleep(ctx, wait); wait = time.Second {
 		if own := s.keys(); own.Step == "" && own.Lingering == 0 {
 			continue
 		}

@@ -45,6 +45,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/events"
 	"github.com/forestall/forestall/server/internal/forecasts"
 	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/internal/inbox"
@@ -72,7 +73,7 @@ type Server struct {
 	gossip    *gossip.Gossip
 	seen      *evidence.Store
 	agents    *agents
-	events    *broker
+	events    *events.Broker
 	metrics   *metrics
 	peers     *peers
 	webhooks  *http.Client
@@ -143,7 +144,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, log: log, registry: prometheus.NewRegistry(), events: newBroker(), ui: parts.UI, audit: newAuditLog(cfg), sso: cfg.OIDC.client(), provider: parts.Provider,
+		cfg: cfg, log: log, registry: prometheus.NewRegistry(), events: events.NewBroker(), ui: parts.UI, audit: newAuditLog(cfg), sso: cfg.OIDC.client(), provider: parts.Provider,
 		wake: make(chan struct{}, 1), peers: &peers{dial: parts.Dial, conns: map[string]*grpc.ClientConn{}}, webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
 	}
 	var undo []func()
@@ -425,7 +426,7 @@ func (s *Server) alertsNow() []forestall.Alert {
 
 // applied is called for each applied entry, in order.
 func (s *Server) applied(state fsm.State, events []forestall.Event) {
-	s.events.publish(state.Index(), events)
+	s.events.Publish(state.Index(), events)
 	s.auditEvents(events)
 	notify(s.federation.localChanged)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
@@ -62,7 +63,7 @@ func (f *federation) joinAsWitness(ctx context.Context) error {
 		switch {
 		case errors.Is(err, errNoAdmission):
 			f.local.log.Warn("cannot join the federation yet", "err", err)
-			pause(ctx, 2*time.Second)
+			backoff.Sleep(ctx, 2*time.Second)
 		case err != nil:
 			return fmt.Errorf("join the federation with join_token and servers: %w", err)
 		}

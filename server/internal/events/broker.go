@@ -1,8 +1,10 @@
-package server
+// Package events keeps the latest events of a Raft log and streams them to watchers.
+package events
 
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,9 +20,9 @@ const keptEvents = 8192
 // revision is not of this history, and the caller reads the state anew.
 const catchUp = 2 * time.Second
 
-// broker keeps the newest events and wakes those who follow. Events come in
+// Broker keeps the newest events and wakes those who follow. Events come in
 // Raft order from the one goroutine that applies entries.
-type broker struct {
+type Broker struct {
 	mu     sync.Mutex // guards all below
 	events []forestall.Event
 	floor  uint64 // highest index that is no longer kept
@@ -28,11 +30,11 @@ type broker struct {
 	more   chan struct{}
 }
 
-func newBroker() *broker { return &broker{more: make(chan struct{})} }
+func NewBroker() *Broker { return &Broker{more: make(chan struct{})} }
 
-// publish takes what one applied entry changed, or that the state was restored:
+// Publish takes what one applied entry changed, or that the state was restored:
 // then there are no events, and what happened on the way is not known here.
-func (b *broker) publish(index uint64, events []forestall.Event) {
+func (b *Broker) Publish(index uint64, events []forestall.Event) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	restored := len(events) == 0 && index > b.index+1
@@ -62,7 +64,7 @@ func (b *broker) publish(index uint64, events []forestall.Event) {
 
 // since returns the events after a revision, the revision they reach, whether
 // that history is complete, and a channel that closes when there is more.
-func (b *broker) since(after uint64) (events []forestall.Event, complete bool, more <-chan struct{}) {
+func (b *Broker) since(after uint64) (events []forestall.Event, complete bool, more <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if after < b.floor {
@@ -79,43 +81,43 @@ func (b *broker) since(after uint64) (events []forestall.Event, complete bool, m
 	return b.events[lo:len(b.events):len(b.events)], true, b.more
 }
 
-// revision is the newest published index.
-func (b *broker) revision() uint64 {
+// Revision is the newest published index.
+func (b *Broker) Revision() uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.index
 }
 
 // reaches waits, at most catchUp, until a revision is published here.
-func (b *broker) reaches(ctx context.Context, revision uint64) bool {
+func (b *Broker) reaches(ctx context.Context, revision uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, catchUp)
 	defer cancel()
 	for {
 		_, _, more := b.since(revision)
-		if b.revision() >= revision {
+		if b.Revision() >= revision {
 			return true
 		}
 		select {
 		case <-more:
 		case <-ctx.Done():
-			return b.revision() >= revision // entries without events wake nobody
+			return b.Revision() >= revision // entries without events wake nobody
 		}
 	}
 }
 
-// follow sends every event after the revision, in order and each once, until
+// Follow sends every event after the revision, in order and each once, until
 // ctx or send ends it. Where history is gone, or never was, it calls resync with
 // the revision to go on from. ErrUnavailable: this server knows of nothing yet.
-func (b *broker) follow(ctx context.Context, after uint64, send func(forestall.Event) error, resync func(uint64) error) error {
+func (b *Broker) Follow(ctx context.Context, after uint64, send func(forestall.Event) error, resync func(uint64) error) error {
 	known := b.reaches(ctx, after)
-	if !known && b.revision() == 0 {
+	if !known && b.Revision() == 0 {
 		return fmt.Errorf("watch after %d: this server has not applied any log entries yet: %w", after, forestall.ErrUnavailable)
 	}
 	for {
 		events, complete, more := b.since(after)
 		if !complete || !known {
 			known = true
-			after = b.revision()
+			after = b.Revision()
 			if err := resync(after); err != nil {
 				return err
 			}
@@ -133,4 +135,32 @@ func (b *broker) follow(ctx context.Context, after uint64, send func(forestall.E
 		case <-more:
 		}
 	}
+}
+
+// List returns about limit events after a revision, and the revision to continue from.
+// An empty group selects all groups.
+func (b *Broker) List(after uint64, group forestall.GroupID, limit int) ([]forestall.Event, uint64) {
+	index := b.Revision() // before: what comes meanwhile is not skipped
+	events, complete, _ := b.since(after)
+	if !complete {
+		b.mu.Lock()
+		floor := b.floor
+		b.mu.Unlock()
+		events, _, _ = b.since(floor)
+	}
+	if group != "" {
+		events = slices.DeleteFunc(slices.Clone(events), func(e forestall.Event) bool { return e.Group != group })
+	}
+	if after == 0 && len(events) > limit { // without a revision to go on from, the newest are meant
+		return events[len(events)-limit:], index
+	}
+	var out []forestall.Event
+	for _, e := range events {
+		// An index is given whole: the client goes on after it.
+		if len(out) >= limit && e.Index != out[len(out)-1].Index {
+			return out, out[len(out)-1].Index
+		}
+		out = append(out, e)
+	}
+	return out, index
 }

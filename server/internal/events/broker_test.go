@@ -1,4 +1,4 @@
-package server
+package events
 
 import (
 	"context"
@@ -34,13 +34,13 @@ func says(events []forestall.Event) []string {
 
 func TestAWatchGetsEveryEventOnceAndInOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		b := newBroker()
+		b := NewBroker()
 		var all []forestall.Event
 		index := rapid.Uint64Range(1, 5).Draw(t, "first")
 		for range rapid.IntRange(0, 20).Draw(t, "entries") {
 			events := happened(index, rapid.IntRange(1, 3).Draw(t, "events"))
 			all = append(all, events...)
-			b.publish(index, events)
+			b.Publish(index, events)
 			index += rapid.Uint64Range(1, 3).Draw(t, "gap") // raft's own entries lie between
 		}
 		after := rapid.Uint64Range(0, index).Draw(t, "after")
@@ -56,9 +56,9 @@ func TestAWatchGetsEveryEventOnceAndInOrder(t *testing.T) {
 }
 
 func TestHistoryIsDroppedByWholeEntriesAndSaidToBeGone(t *testing.T) {
-	b := newBroker()
+	b := NewBroker()
 	for index := uint64(1); index <= 2*keptEvents; index++ {
-		b.publish(index, happened(index, 3))
+		b.Publish(index, happened(index, 3))
 		if n := len(b.events); n > keptEvents*9/8 {
 			t.Fatalf("%d events are kept", n)
 		}
@@ -88,13 +88,13 @@ func TestAWatchFromARevisionThatNeverWasIsSentToReadAnew(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBroker()
-				b.publish(7, happened(7, 1))
+				b := NewBroker()
+				b.Publish(7, happened(7, 1))
 				var got []string
 				ctx, cancel := context.WithCancel(t.Context())
 				done := make(chan error)
 				go func() {
-					done <- b.follow(ctx, tt.after, func(e forestall.Event) error {
+					done <- b.Follow(ctx, tt.after, func(e forestall.Event) error {
 						got = append(got, says([]forestall.Event{e})...)
 						return nil
 					}, func(to uint64) error {
@@ -103,9 +103,9 @@ func TestAWatchFromARevisionThatNeverWasIsSentToReadAnew(t *testing.T) {
 					})
 				}()
 				time.Sleep(time.Second)
-				b.publish(tt.caught, happened(tt.caught, 1))
+				b.Publish(tt.caught, happened(tt.caught, 1))
 				time.Sleep(time.Minute)
-				b.publish(tt.caught+1, happened(tt.caught+1, 1))
+				b.Publish(tt.caught+1, happened(tt.caught+1, 1))
 				synctest.Wait()
 				cancel()
 				<-done
@@ -119,7 +119,7 @@ func TestAWatchFromARevisionThatNeverWasIsSentToReadAnew(t *testing.T) {
 
 func TestAServerThatHasAppliedNothingSendsWatchersElsewhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		err := newBroker().follow(t.Context(), 71, nil, func(to uint64) error { return fmt.Errorf("resync %d", to) })
+		err := NewBroker().Follow(t.Context(), 71, nil, func(to uint64) error { return fmt.Errorf("resync %d", to) })
 		if !errors.Is(err, forestall.ErrUnavailable) {
 			t.Error(err)
 		}
@@ -129,21 +129,21 @@ func TestAServerThatHasAppliedNothingSendsWatchersElsewhere(t *testing.T) {
 func TestARestoredStateSendsWatchersToReadItAnew(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
-		begin func(*broker)
+		begin func(*Broker)
 		after uint64
 	}{
-		{"at the start", func(*broker) {}, 49},
-		{"of a server that had fallen behind", func(b *broker) { b.publish(7, happened(7, 2)) }, 7},
+		{"at the start", func(*Broker) {}, 49},
+		{"of a server that had fallen behind", func(b *Broker) { b.Publish(7, happened(7, 2)) }, 7},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBroker()
+				b := NewBroker()
 				tt.begin(b)
 				got := make(chan string, 8)
 				ctx, cancel := context.WithCancel(t.Context())
 				done := make(chan error)
 				go func() {
-					done <- b.follow(ctx, tt.after, func(e forestall.Event) error {
+					done <- b.Follow(ctx, tt.after, func(e forestall.Event) error {
 						got <- fmt.Sprintf("%d.%d", e.Index, e.Seq)
 						return nil
 					}, func(to uint64) error {
@@ -157,7 +157,7 @@ func TestARestoredStateSendsWatchersToReadItAnew(t *testing.T) {
 					want   string
 				}{{50, nil, "resync 50"}, {51, happened(51, 1), "51.0"}} {
 					synctest.Wait()
-					b.publish(step.index, step.events)
+					b.Publish(step.index, step.events)
 					synctest.Wait()
 					select {
 					case have := <-got:
