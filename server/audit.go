@@ -147,7 +147,7 @@ func (s *Server) copyAudit(ctx context.Context) []string {
 }
 
 func (s *Server) copyAuditFrom(ctx context.Context, m consensus.Server) error {
-	conn, err := s.peers.to(m.Address)
+	conn, err := s.peers.Conn(m.Address)
 	if err != nil {
 		return err
 	}

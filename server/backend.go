@@ -73,7 +73,7 @@ func (b backend) LeaderConn(context.Context) (grpc.ClientConnInterface, bool, er
 	case id == b.cfg.ID:
 		return nil, true, nil
 	}
-	conn, err := b.peers.to(addr)
+	conn, err := b.peers.Conn(addr)
 	return conn, false, err
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/peers"
 )
 
 // healthyContact is how lately a server must have answered the leader.
@@ -47,7 +48,7 @@ func (l live) Waiting(id forestall.OperationID) string { return l.seen.Waiting(i
 
 func (l live) Node(id forestall.NodeID) rpc.NodeLive {
 	n, _ := l.seen.Node(id, time.Now())
-	return rpc.NodeLive{Alive: l.gossip.Alive(agentName(id)), Connected: n.Connected, ShuttingDown: n.Connected && !l.seen.ShuttingDown(id).IsZero(), Version: l.agents.version(id), LastReport: n.LastReport, Host: l.seen.Host(id, time.Now()), FenceAgent: n.FenceAgent, FenceError: n.FenceError}
+	return rpc.NodeLive{Alive: l.gossip.Alive(peers.AgentName(id)), Connected: n.Connected, ShuttingDown: n.Connected && !l.seen.ShuttingDown(id).IsZero(), Version: l.agents.version(id), LastReport: n.LastReport, Host: l.seen.Host(id, time.Now()), FenceAgent: n.FenceAgent, FenceError: n.FenceError}
 }
 
 func (l live) Servers() []rpc.Server {

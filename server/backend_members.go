@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -23,7 +24,7 @@ func (b backend) RemoveNode(ctx context.Context, w rpc.Write, r rpc.Removal) err
 		return err
 	}
 	now := time.Now().UTC()
-	gone := !b.agents.Connected(r.Node) && !b.gossip.Alive(agentName(r.Node))
+	gone := !b.agents.Connected(r.Node) && !b.gossip.Alive(peers.AgentName(r.Node))
 	if signs := lives(s, b.seen.View(s, now), r.Node, now); gone && len(signs) > 0 {
 		if !r.Lost {
 			return b.refuse(ctx, w, fmt.Errorf("remove node %s: %w: guard host: its agent is not reporting, but %s; stop the host first, or declare it lost: forestall node remove %s --lost",

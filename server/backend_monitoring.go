@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/internal/inbox"
+	"github.com/forestall/forestall/server/internal/peers"
 )
 
 const (
@@ -90,7 +91,7 @@ func (m monitoring) ListScrapeTargets(_ context.Context, r *forestallpb.ListScra
 	out := &forestallpb.ListScrapeTargetsResponse{}
 	add := func(address string, labels map[string]string) {
 		if port != 0 {
-			address = net.JoinHostPort(hostOnly(address), fmt.Sprint(port))
+			address = net.JoinHostPort(peers.Host(address), fmt.Sprint(port))
 		}
 		out.Targets = append(out.Targets, &forestallpb.ScrapeTarget{Address: address, Labels: labels})
 	}
@@ -131,12 +132,4 @@ func workloadLabels(r forestall.Resource, path string) map[string]string {
 		}
 	}
 	return labels
-}
-
-// hostOnly removes the port from address, if it has one.
-func hostOnly(address string) string {
-	if host, _, err := net.SplitHostPort(address); err == nil {
-		return host
-	}
-	return address
 }

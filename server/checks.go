@@ -17,10 +17,10 @@ import (
 	"github.com/forestall/forestall/internal/install/diagnose"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/peers"
 )
 
 const (
-	tagDomain      = "domain" // gossip tag with a server's failure domain
 	maxDomainBytes = 128
 	parallelChecks = 128
 	// checkBudget is the time after which no further node is checked.
@@ -53,7 +53,7 @@ type clusterCheck struct {
 }
 
 func (s *Server) checkCluster(ctx context.Context) []diagnose.Result {
-	c := &clusterCheck{Server: s, report: diagnose.Report{Dial: s.peers.dial}, self: "server " + string(s.cfg.ID), members: map[string]gossip.Member{}}
+	c := &clusterCheck{Server: s, report: diagnose.Report{Dial: s.peers.Dial}, self: "server " + string(s.cfg.ID), members: map[string]gossip.Member{}}
 	c.tasks.SetLimit(parallelChecks)
 	for _, m := range s.gossip.Members() {
 		c.members[m.Name] = m
@@ -62,7 +62,7 @@ func (s *Server) checkCluster(ctx context.Context) []diagnose.Result {
 	reached := make([]bool, len(servers))
 	for i, server := range servers {
 		c.tasks.Go(func() error { reached[i] = c.checkServer(ctx, server); return nil })
-		c.checkGossip(ctx, "server "+string(server.ID), serverName(server.ID))
+		c.checkGossip(ctx, "server "+string(server.ID), peers.ServerName(server.ID))
 	}
 	if leader, _ := s.node.Leader(); leader == s.cfg.ID {
 		c.checkNodes(ctx)
@@ -89,8 +89,8 @@ func (s *Server) checkCluster(ctx context.Context) []diagnose.Result {
 
 // voter locates a server by its configuration, or else by an agent on the same host.
 func (c *clusterCheck) voter(server consensus.Server, alive bool) diagnose.Voter {
-	v := diagnose.Voter{ID: string(server.ID), Host: hostOnly(server.Address), Alive: alive}
-	if domain := c.members[serverName(server.ID)].Tags[tagDomain]; domain != "" {
+	v := diagnose.Voter{ID: string(server.ID), Host: peers.Host(server.Address), Alive: alive}
+	if domain := c.members[peers.ServerName(server.ID)].Tags[peers.TagDomain]; domain != "" {
 		v.Domain = strings.Split(domain, "/")
 		return v
 	}
@@ -113,9 +113,9 @@ func (c *clusterCheck) checkServer(ctx context.Context, server consensus.Server)
 	var remote peer.Peer
 	var status *forestallpb.GetStatusResponse
 	asked := time.Now()
-	fresh := &peers{credentials: c.identity.Credentials(), dial: c.peers.dial, conns: map[string]*grpc.ClientConn{}} // shows the current certificate
-	defer fresh.close()
-	conn, err := fresh.to(server.Address)
+	fresh := c.peers.Fresh(c.identity.Credentials()) // shows the current certificate
+	defer fresh.Close()
+	conn, err := fresh.Conn(server.Address)
 	if err == nil {
 		status, err = forestallpb.NewControlPlaneClient(conn).GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: consensus.Stale}, grpc.Peer(&remote))
 	}
@@ -161,7 +161,7 @@ func (c *clusterCheck) checkNodes(ctx context.Context) {
 			skipped++
 			continue
 		}
-		c.checkGossip(ctx, subject, agentName(n.ID))
+		c.checkGossip(ctx, subject, peers.AgentName(n.ID))
 		c.tasks.Go(func() error { c.checkPeerPort(ctx, subject, n); return nil })
 	}
 	if skipped > 0 {

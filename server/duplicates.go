@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/internal/peers"
 )
 
 // A copy of an agent's data directory has the node's certificate. The leader lets one agent
@@ -240,7 +241,7 @@ func (s *ownedStream) Recv() (*forestallpb.ConnectRequest, error) {
 			return nil, err
 		}
 	}
-	s.claimant = claimant{boot: fmt.Sprintf("%.64s", h.GetBootId()), source: hostOnly(s.caller.From), address: fmt.Sprintf("%.253s", h.GetAddress())}
+	s.claimant = claimant{boot: fmt.Sprintf("%.64s", h.GetBootId()), source: peers.Host(s.caller.From), address: fmt.Sprintf("%.253s", h.GetAddress())}
 	if err := s.server.owners.claim(id, s.claimant, n.Address, h.GetCopy(), time.Now()); err != nil {
 		if errors.Is(err, errDuplicate) {
 			s.SetTrailer(metadata.Pairs(convert.DuplicateTrailer, "true"))

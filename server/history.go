@@ -78,7 +78,7 @@ func (s *Server) replicateHistory(ctx context.Context) {
 }
 
 func (s *Server) copyHistory(ctx context.Context, address string, since time.Time) error {
-	conn, err := s.peers.to(address)
+	conn, err := s.peers.Conn(address)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/wan"
 )
 
@@ -47,7 +48,7 @@ func (s *Server) locateServers(ctx context.Context) {
 func (s *Server) announced() map[forestall.ServerID]gossip.Member {
 	all := map[forestall.ServerID]gossip.Member{}
 	for _, m := range s.gossip.Members() {
-		if id := forestall.ServerID(m.Tags[gossip.TagID]); m.Status == gossip.Alive && m.Tags[gossip.TagRole] == tlsx.RoleServer && m.Name == serverName(id) {
+		if id := forestall.ServerID(m.Tags[gossip.TagID]); m.Status == gossip.Alive && m.Tags[gossip.TagRole] == tlsx.RoleServer && m.Name == peers.ServerName(id) {
 			all[id] = m
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,6 +22,7 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/peers"
 )
 
 // doubt is how long a server that gossip names, and that does not prove itself,
@@ -246,7 +246,7 @@ func (s *Server) claims(ctx context.Context, before []claim) []claim {
 		if m.Status != gossip.Alive || m.Tags[gossip.TagRole] != tlsx.RoleServer {
 			continue
 		}
-		c := claim{Server: consensus.Server{ID: forestall.ServerID(m.Tags[gossip.TagID]), Address: m.Tags[gossip.TagAPI]}, expect: m.Tags[tagExpect], since: time.Now()}
+		c := claim{Server: consensus.Server{ID: forestall.ServerID(m.Tags[gossip.TagID]), Address: m.Tags[gossip.TagAPI]}, expect: m.Tags[peers.TagExpect], since: time.Now()}
 		if i := slices.IndexFunc(before, func(b claim) bool { return b.Server == c.Server }); i >= 0 {
 			c.since, c.proved, c.warned = before[i].since, before[i].proved, before[i].warned
 		}
@@ -326,11 +326,7 @@ func (s *Server) admits(id forestall.ServerID) bool {
 func (s *Server) proves(ctx context.Context, found consensus.Server) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	dial := s.peers.dial
-	if dial == nil {
-		dial = new(net.Dialer).DialContext
-	}
-	raw, err := dial(ctx, "tcp", found.Address)
+	raw, err := s.peers.Dial(ctx, "tcp", found.Address)
 	if err != nil {
 		return err
 	}
@@ -418,7 +414,7 @@ func (s *Server) membersBy(ctx context.Context, m consensus.Server) ([]string, b
 
 // statusOf is what m, or the leader it knows, says of the cluster.
 func (s *Server) statusOf(ctx context.Context, m consensus.Server) (*forestallpb.GetStatusResponse, error) {
-	conn, err := s.peers.to(m.Address)
+	conn, err := s.peers.Conn(m.Address)
 	if err != nil {
 		return nil, err
 	}

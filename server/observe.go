@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"net"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -15,10 +14,6 @@ const maxDials = 64
 // ctx is done. It sends no data. A server never runs a group's probes, because they can
 // name programs and secret files.
 func (s *Server) observe(ctx context.Context) error {
-	dial := s.peers.dial
-	if dial == nil {
-		dial = new(net.Dialer).DialContext
-	}
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -33,7 +28,7 @@ func (s *Server) observe(ctx context.Context) error {
 			checks.Go(func() error {
 				ctx, cancel := context.WithTimeout(ctx, time.Second)
 				defer cancel()
-				conn, err := dial(ctx, "tcp", address)
+				conn, err := s.peers.Dial(ctx, "tcp", address)
 				s.seen.Dialed(id, err == nil, time.Now().UTC())
 				if err != nil {
 					return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/peers"
 )
 
 // updateNode stores what an admitted agent's configuration has changed since the node joined.
@@ -50,12 +51,12 @@ func (s *Server) followResources(ctx context.Context) {
 		}
 		for r := range state.Resources() {
 			n, _ := state.Node(r.Node)
-			if r.Address == "" || hostOnly(r.Address) == n.Address {
+			if r.Address == "" || peers.Host(r.Address) == n.Address {
 				continue
 			}
 			// Earlier releases report the new address even if nothing listens there.
 			o, ok := s.seen.Observed(r.ID)
-			if !ok || o.Running != "yes" || hostOnly(o.Address) != n.Address || time.Since(o.At) > evidence.TTL || !s.owners.hasBootID(nodeKey{n.ID, n.Key}) {
+			if !ok || o.Running != "yes" || peers.Host(o.Address) != n.Address || time.Since(o.At) > evidence.TTL || !s.owners.hasBootID(nodeKey{n.ID, n.Key}) {
 				continue
 			}
 			if g, _ := state.Group(r.Group); g.Operation != "" || g.Recovery != nil || r.Phase != forestall.Steady {
@@ -78,7 +79,7 @@ func (s *Server) inviteAgents(ctx context.Context) {
 		}
 		var missing []string
 		for id, address := range s.gossipAt.Range {
-			if id := id.(forestall.NodeID); !alive[agentName(id)] && s.agents.Connected(id) {
+			if id := id.(forestall.NodeID); !alive[peers.AgentName(id)] && s.agents.Connected(id) {
 				missing = append(missing, address.(string))
 			}
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/peers"
 )
 
 // Recover makes the stopped server described by cfg the only member of its cluster
@@ -27,7 +28,7 @@ import (
 // Recover fails if any of them responds.
 func Recover(ctx context.Context, cfg Config, lost []forestall.ServerID, log *slog.Logger) error {
 	cfg = cfg.present()
-	s := &Server{cfg: cfg, log: log, peers: &peers{}}
+	s := &Server{cfg: cfg, log: log, peers: peers.NewPool(nil, nil)}
 	if err := errors.Join(cfg.Check(), s.trust()); err != nil {
 		return err
 	}

@@ -155,7 +155,7 @@ func (s *Server) keysOf(ctx context.Context, m consensus.Server) (*forestallpb.G
 	if m.ID == s.cfg.ID {
 		return backend{s}.ServerKeys(), nil
 	}
-	conn, err := s.peers.to(m.Address)
+	conn, err := s.peers.Conn(m.Address)
 	if err != nil {
 		return nil, err
 	}

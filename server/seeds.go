@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/internal/net/gossip"
+	"github.com/forestall/forestall/server/internal/peers"
 )
 
 // withSeeds fills an empty join list with the other servers in gossip's member cache.
@@ -17,7 +18,7 @@ func (c Config) withSeeds() Config {
 	}
 	for _, generation := range []Config{c, c.present()} {
 		for _, m := range gossip.Cached(filepath.Join(generation.DataDir, "serf")) {
-			if strings.HasPrefix(m.Name, serverName("")) && m.Name != serverName(generation.ID) && !slices.Contains(c.Join, m.Address) {
+			if strings.HasPrefix(m.Name, peers.ServerName("")) && m.Name != peers.ServerName(generation.ID) && !slices.Contains(c.Join, m.Address) {
 				c.Join = append(c.Join, m.Address)
 			}
 		}

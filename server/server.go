@@ -27,7 +27,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/singleflight"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -50,6 +49,7 @@ import (
 	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/internal/inbox"
 	"github.com/forestall/forestall/server/internal/keyring"
+	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/sso"
 	"github.com/forestall/forestall/server/internal/wan"
 	"github.com/forestall/forestall/server/lease"
@@ -75,7 +75,7 @@ type Server struct {
 	agents    *agents
 	events    *events.Broker
 	metrics   *metrics
-	peers     *peers
+	peers     *peers.Pool
 	webhooks  *http.Client
 	wake      chan struct{}
 	leases    atomic.Pointer[lease.Clock]
@@ -145,7 +145,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	}
 	s := &Server{
 		cfg: cfg, log: log, registry: prometheus.NewRegistry(), events: events.NewBroker(), ui: parts.UI, audit: newAuditLog(cfg), sso: cfg.OIDC.client(), provider: parts.Provider,
-		wake: make(chan struct{}, 1), peers: &peers{dial: parts.Dial, conns: map[string]*grpc.ClientConn{}}, webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
+		wake: make(chan struct{}, 1), webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
 	}
 	var undo []func()
 	defer func() {
@@ -163,7 +163,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	}
 	undo = append(undo, func() { _ = s.lock.Close() })
 	s.certifyAddresses()
-	s.peers.credentials = s.identity.Credentials()
+	s.peers = peers.NewPool(s.identity.Credentials(), parts.Dial)
 	s.metrics = newMetrics(s.registry)
 	s.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	if s.seen, err = evidence.NewStore(s.registry); err != nil {
@@ -193,10 +193,10 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	}
 	undo = append(undo, func() { _ = s.node.Close() })
 	gc := gossip.Config{
-		Name: serverName(cfg.ID), Cluster: s.identity.Identity().Cluster, Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Host: cfg.advertise(), Key: s.gossipKey,
+		Name: peers.ServerName(cfg.ID), Cluster: s.identity.Identity().Cluster, Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Host: cfg.advertise(), Key: s.gossipKey,
 		Tags: map[string]string{
 			gossip.TagRole: tlsx.RoleServer, gossip.TagID: string(cfg.ID), gossip.TagAPI: cfg.advertise(),
-			tagExpect: fmt.Sprint(cfg.BootstrapExpect), tagVersion: version.String(), tagDomain: strings.Join(cfg.FailureDomain, "/"),
+			peers.TagExpect: fmt.Sprint(cfg.BootstrapExpect), peers.TagVersion: version.String(), peers.TagDomain: strings.Join(cfg.FailureDomain, "/"),
 		},
 		Join: cfg.Join, Snapshot: filepath.Join(cfg.DataDir, "serf"), Log: log, OnEvent: s.gossiped,
 	}
@@ -271,7 +271,7 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { s.replicateAudit(ctx); return nil })
 	g.Go(func() error { return s.tellHealth(ctx, health) })
 	g.Go(func() error { return s.node.Run(ctx, s.lead) })
-	g.Go(func() error { <-ctx.Done(); s.peers.close(); return nil })
+	g.Go(func() error { <-ctx.Done(); s.peers.Close(); return nil })
 	g.Go(func() error { s.replicateHistory(ctx); return nil })
 	for _, to := range s.cfg.Alertmanagers {
 		g.Go(func() error { return s.notifyAlertmanager(ctx, to) })
@@ -505,26 +505,17 @@ func (q quorum) lost() bool {
 	return (!q.led || q.unwritable > 0) && q.voters > 0 && q.alive <= q.voters/2
 }
 
-// Tags of our own beside those of package gossip.
-const (
-	tagExpect  = "expect"
-	tagVersion = "v"
-)
-
-func serverName(id forestall.ServerID) string { return "server." + string(id) }
-func agentName(id forestall.NodeID) string    { return "agent." + string(id) }
-
 // Alive reports to autopilot whether gossip considers a server alive.
 func (s *Server) Alive(id forestall.ServerID) bool {
 	if s.crossSite {
 		return slices.ContainsFunc(s.federation.alive(), func(m wan.Member) bool { return m.ID() == string(id) })
 	}
-	return id == s.cfg.ID || s.gossip.Alive(serverName(id))
+	return id == s.cfg.ID || s.gossip.Alive(peers.ServerName(id))
 }
 
 // gossiping reports whether gossip ever heard of a server.
 func (s *Server) gossiping(id forestall.ServerID) bool {
-	return slices.ContainsFunc(s.gossip.Members(), func(m gossip.Member) bool { return m.Name == serverName(id) })
+	return slices.ContainsFunc(s.gossip.Members(), func(m gossip.Member) bool { return m.Name == peers.ServerName(id) })
 }
 
 // gossiped takes liveness hints about agents.
@@ -564,8 +555,8 @@ func (s *Server) servers() []consensus.Server {
 
 func (s *Server) versionOf(id forestall.ServerID) string {
 	for _, m := range s.gossip.Members() {
-		if m.Name == serverName(id) {
-			return m.Tags[tagVersion]
+		if m.Name == peers.ServerName(id) {
+			return m.Tags[peers.TagVersion]
 		}
 	}
 	return ""

@@ -113,7 +113,7 @@ func (s *Server) watchServers(ctx context.Context) error {
 
 // ask has one server tell its status, and by that its clock.
 func (s *Server) ask(ctx context.Context, m consensus.Server) (*forestallpb.GetStatusResponse, skew, error) {
-	conn, err := s.peers.to(m.Address)
+	conn, err := s.peers.Conn(m.Address)
 	if err != nil {
 		return nil, skew{}, err
 	}

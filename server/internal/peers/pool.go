@@ -1,4 +1,6 @@
-package server
+// Package peers connects a server to the other servers of its datacenter, and names
+// servers and agents in gossip.
+package peers
 
 import (
 	"context"
@@ -14,17 +16,39 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// peers keeps one connection to each server that calls are forwarded to.
-type peers struct {
+// DialFunc opens a network connection.
+type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// Pool keeps one connection to each server that calls are forwarded to.
+type Pool struct {
 	credentials credentials.TransportCredentials
-	dial        func(ctx context.Context, network, address string) (net.Conn, error)
+	dial        DialFunc
 
 	mu     sync.Mutex // guards all below
 	conns  map[string]*grpc.ClientConn
 	closed bool
 }
 
-func (p *peers) to(addr string) (*grpc.ClientConn, error) {
+// NewPool returns an empty pool. A nil dial selects TCP.
+func NewPool(credentials credentials.TransportCredentials, dial DialFunc) *Pool {
+	return &Pool{credentials: credentials, dial: dial, conns: map[string]*grpc.ClientConn{}}
+}
+
+// Fresh returns an empty pool with the same dialer as p.
+func (p *Pool) Fresh(credentials credentials.TransportCredentials) *Pool {
+	return NewPool(credentials, p.dial)
+}
+
+// Dial opens a plain connection.
+func (p *Pool) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if p.dial == nil {
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
+	return p.dial(ctx, network, address)
+}
+
+// Conn returns the connection to the server at addr.
+func (p *Pool) Conn(addr string) (*grpc.ClientConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c, ok := p.conns[addr]; ok {
@@ -50,7 +74,8 @@ func (p *peers) to(addr string) (*grpc.ClientConn, error) {
 	return c, nil
 }
 
-func (p *peers) close() {
+// Close closes all connections, and makes later calls of Conn fail.
+func (p *Pool) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true

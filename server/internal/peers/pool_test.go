@@ -1,4 +1,4 @@
-package server
+package peers
 
 import (
 	"errors"
@@ -11,9 +11,9 @@ import (
 )
 
 func TestNobodyIsCalledThroughAServerThatStopped(t *testing.T) {
-	p := peers{credentials: insecure.NewCredentials(), conns: map[string]*grpc.ClientConn{}}
-	p.close()
-	if c, err := p.to("127.0.0.1:1"); !errors.Is(err, forestall.ErrUnavailable) {
+	p := Pool{credentials: insecure.NewCredentials(), conns: map[string]*grpc.ClientConn{}}
+	p.Close()
+	if c, err := p.Conn("127.0.0.1:1"); !errors.Is(err, forestall.ErrUnavailable) {
 		t.Errorf("a connection that nobody closes: %v, %v", c, err)
 	}
 }
