@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
 const (
@@ -60,7 +61,7 @@ func (b backend) SetApprovalPolicy(ctx context.Context, w rpc.Write, required bo
 	if record.Backup = true; required {
 		message = "changes now require a second person's approval"
 	}
-	return b.putSecurity(ctx, w, record, required, eventApprovalPolicy, message)
+	return b.node.PutSecurity(ctx, w, record, required, eventApprovalPolicy, message)
 }
 
 func (b backend) hasSecondApprover(state fsm.State, c rpc.Caller) bool {
@@ -101,17 +102,17 @@ func (b backend) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approva
 		return a.Approval, nil
 	case exists && !a.Used:
 		a.Used, a.RequestID, record.Expires = true, requestID, now.Add(retryTime)
-		return a.Approval, b.putSecurity(ctx, w, record, a, "", "")
+		return a.Approval, b.node.PutSecurity(ctx, w, record, a, "", "")
 	}
 	if own := slices.DeleteFunc(b.Approvals(), func(a rpc.Approval) bool { return a.Requester != c.Name }); len(own) >= maxApprovals {
 		return call, fmt.Errorf("%w: you have %d open requests; withdraw some with forestall approval reject", forestall.ErrRefused, len(own))
 	}
 	a = approval{Approval: call}
-	a.ID, a.Requester, a.Created, record.Expires = token(5), c.Name, now, now.Add(approvalTTL)
+	a.ID, a.Requester, a.Created, record.Expires = raftlog.RandomID(5), c.Name, now, now.Add(approvalTTL)
 	if t, ok := state.Token(c.Token); ok && isAPIToken(c) {
 		a.Owner = t.CreatedBy
 	}
-	return a.Approval, b.putSecurity(ctx, w, record, a, eventApprovalRequested, fmt.Sprintf("request %s by %s needs approval: %s", a.ID, c.Name, a))
+	return a.Approval, b.node.PutSecurity(ctx, w, record, a, eventApprovalRequested, fmt.Sprintf("request %s by %s needs approval: %s", a.ID, c.Name, a))
 }
 
 func (b backend) findApproval(id string) (fsm.SecurityRecord, approval, error) {
@@ -130,7 +131,7 @@ func (b backend) RestoreApproval(ctx context.Context, c rpc.Caller, used rpc.App
 		return err
 	}
 	a.Used, record.Expires = false, used.Expires
-	return b.putSecurity(ctx, rpc.Write{Caller: c}, record, a, "", "")
+	return b.node.PutSecurity(ctx, rpc.Write{Caller: c}, record, a, "", "")
 }
 
 // person reduces an actor's name to the part that a user's certificate, single sign-on
@@ -146,7 +147,7 @@ func (b backend) ReviewApproval(ctx context.Context, w rpc.Write, id string, app
 	switch reviewer := person(w.Caller.Name); {
 	case err != nil:
 	case !approve:
-		err = b.putSecurity(ctx, w, record, nil, eventApprovalReviewed, fmt.Sprintf("request %s by %s rejected: %s", id, a.Requester, a))
+		err = b.node.PutSecurity(ctx, w, record, nil, eventApprovalReviewed, fmt.Sprintf("request %s by %s rejected: %s", id, a.Requester, a))
 	case isAPIToken(w.Caller):
 		err = fmt.Errorf("%w: an API token cannot approve a request", forestall.ErrPermissionDenied)
 	case reviewer == person(a.Requester) || reviewer == person(a.Owner):
@@ -154,7 +155,7 @@ func (b backend) ReviewApproval(ctx context.Context, w rpc.Write, id string, app
 	case a.Approver == "":
 		a.Approver, a.Expires = w.Caller.Name, time.Now().UTC().Add(approvalTTL)
 		record.Expires = a.Expires
-		err = b.putSecurity(ctx, w, record, a, eventApprovalReviewed, fmt.Sprintf("request %s by %s approved: %s", id, a.Requester, a))
+		err = b.node.PutSecurity(ctx, w, record, a, eventApprovalReviewed, fmt.Sprintf("request %s by %s approved: %s", id, a.Requester, a))
 	}
 	return a.Approval, err
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/audit"
+	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
 const (
@@ -76,7 +77,7 @@ func (b backend) Audit(m *forestallpb.AuditRecord) {
 		return
 	}
 	b.addAudit(audit.Record{
-		At: time.Now().UTC(), ID: string(b.cfg.ID) + "-" + token(4), Actor: m.GetActor(), Action: m.GetAction(), Target: m.GetTarget(),
+		At: time.Now().UTC(), ID: string(b.cfg.ID) + "-" + raftlog.RandomID(4), Actor: m.GetActor(), Action: m.GetAction(), Target: m.GetTarget(),
 		Result: m.GetResult(), Message: m.GetMessage(), Reason: m.GetReason(), From: m.GetFrom(), Approver: m.GetApprover(),
 	})
 }

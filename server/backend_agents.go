@@ -33,7 +33,7 @@ func (b backend) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink
 		return nil
 	}, stream)
 	if denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied; denied && b.agents.news(node, err) {
-		b.noteRefusal(stream.Context(), "agent "+string(node), err.Error())
+		b.node.NoteRefusal(stream.Context(), "agent "+string(node), err.Error())
 	}
 	return err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/capacity"
+	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -54,7 +55,7 @@ func (b backend) checkProvider(ctx context.Context, w rpc.Write, e forestall.Env
 	case reflect.DeepEqual(old.Provider, e.Provider):
 		return cmp.Or(w.Etag, old.Index), nil
 	}
-	return 0, b.refuse(ctx, w, fmt.Errorf("environment %s: %w: only an admin may add, change or remove a provider", e.ID, forestall.ErrPermissionDenied))
+	return 0, b.node.Refuse(ctx, w, fmt.Errorf("environment %s: %w: only an admin may add, change or remove a provider", e.ID, forestall.ErrPermissionDenied))
 }
 
 // GetCost implements rpc.CostBackend.
@@ -82,7 +83,7 @@ func (b backend) PlanCost(ctx context.Context, r *forestallpb.PlanCostRequest) (
 		if only = cmp.Or(only, spec.ID); only != spec.ID {
 			return nil, &forestall.FieldError{Field: "group", Value: string(only), Remedy: "omit it, or use the spec's id"}
 		}
-		if after, err = b.change(ctx, rpc.Write{Caller: rpc.CallerOf(ctx), ValidateOnly: true}, fsm.PutGroup{Spec: spec}); err != nil {
+		if after, err = b.node.Change(ctx, rpc.Write{Caller: rpc.CallerOf(ctx), ValidateOnly: true}, fsm.PutGroup{Spec: spec}); err != nil {
 			return nil, err
 		}
 	}
@@ -103,7 +104,7 @@ func (b backend) CreateHost(ctx context.Context, w rpc.Write, environment, name 
 	if !ok {
 		return nil, &forestall.FieldError{Field: "size", Value: name, Remedy: "use a name from provider.sizes, such as " + cheapest.Name}
 	}
-	return b.putHost(ctx, w, capacity.NewHost(e.ID, size, cmp.Or(w.RequestID, token(16)), ""))
+	return b.putHost(ctx, w, capacity.NewHost(e.ID, size, cmp.Or(w.RequestID, raftlog.RandomID(16)), ""))
 }
 
 // DestroyHost implements rpc.CostBackend.
@@ -124,7 +125,7 @@ func (b backend) DestroyHost(ctx context.Context, w rpc.Write, id string, accept
 
 func (b backend) putHost(ctx context.Context, w rpc.Write, h fsm.Host) (*forestallpb.ManagedHost, error) {
 	h.Reason = "requested by " + w.Caller.Name + ": " + cmp.Or(w.Reason, "manual request")
-	s, err := b.change(ctx, w, fsm.PutHost{Host: h})
+	s, err := b.node.Change(ctx, w, fsm.PutHost{Host: h})
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/operation"
 )
 
@@ -23,7 +24,7 @@ func (b backend) checkOnNodes(ctx context.Context, s fsm.State, op forestall.Ope
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	tasks := operation.NodeChecks(s, op, forestall.TaskID(fmt.Sprintf("%s.dry-run-%s", op.Group, token(4))), within)
+	tasks := operation.NodeChecks(s, op, forestall.TaskID(fmt.Sprintf("%s.dry-run-%s", op.Group, raftlog.RandomID(4))), within)
 	for _, t := range tasks {
 		b.seen.Expect(t.ID, t.Node)
 		b.agents.Order(s, t, time.Now())

@@ -14,16 +14,17 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
 func (b backend) CreateToken(ctx context.Context, w rpc.Write, role, name string, env forestall.EnvironmentID, ttl time.Duration) (forestall.JoinToken, string, error) {
-	t, err := tlsx.NewToken(cmp.Or(name, token(6)), b.keys().Bundle())
+	t, err := tlsx.NewToken(cmp.Or(name, raftlog.RandomID(6)), b.keys().Bundle())
 	if err != nil {
 		return forestall.JoinToken{}, "", err
 	}
 	now := time.Now().UTC()
 	j := forestall.JoinToken{ID: t.ID, Hash: t.Hash(), Role: role, Environment: env, Scope: w.Scope, CreatedBy: w.Caller.Name, CreatedAt: now, ExpiresAt: now.Add(ttl)}
-	s, err := b.change(ctx, w, fsm.PutToken{Token: j})
+	s, err := b.node.Change(ctx, w, fsm.PutToken{Token: j})
 	if err != nil {
 		return forestall.JoinToken{}, "", err
 	}
@@ -34,7 +35,7 @@ func (b backend) CreateToken(ctx context.Context, w rpc.Write, role, name string
 }
 
 func (b backend) RevokeToken(ctx context.Context, w rpc.Write, id string) error {
-	_, err := b.change(ctx, w, fsm.DeleteToken{ID: id})
+	_, err := b.node.Change(ctx, w, fsm.DeleteToken{ID: id})
 	return err
 }
 
@@ -75,7 +76,7 @@ func (b backend) Enroll(ctx context.Context, from string, req *forestallpb.Enrol
 			InstanceID: req.GetInstanceId(), Version: req.GetVersion(), JoinedAt: time.Now().UTC(), Key: key,
 		}})
 	}
-	if _, err := b.change(ctx, w, commands...); err != nil {
+	if _, err := b.node.Change(ctx, w, commands...); err != nil {
 		return nil, err
 	}
 	keys := b.keys()

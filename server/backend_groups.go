@@ -18,7 +18,7 @@ func (b backend) ApplyEnvironment(ctx context.Context, w rpc.Write, e forestall.
 	if err != nil {
 		return forestall.Environment{}, err
 	}
-	s, err := b.change(ctx, w, fsm.PutEnvironment{Environment: e, IfIndex: etag})
+	s, err := b.node.Change(ctx, w, fsm.PutEnvironment{Environment: e, IfIndex: etag})
 	if err != nil {
 		return forestall.Environment{}, err
 	}
@@ -27,18 +27,18 @@ func (b backend) ApplyEnvironment(ctx context.Context, w rpc.Write, e forestall.
 }
 
 func (b backend) DeleteEnvironment(ctx context.Context, w rpc.Write, id forestall.EnvironmentID) error {
-	_, err := b.change(ctx, w, fsm.DeleteEnvironment{ID: id})
+	_, err := b.node.Change(ctx, w, fsm.DeleteEnvironment{ID: id})
 	return err
 }
 
 func (b backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (rpc.Applied, error) {
 	if err := checkSpecChange(b.node.State(), spec); err != nil {
-		return rpc.Applied{}, b.refuse(ctx, w, err)
+		return rpc.Applied{}, b.node.Refuse(ctx, w, err)
 	}
 	if !b.crossSite && b.federation.spans(spec) {
 		return b.federation.applyGroup(ctx, w, spec)
 	}
-	s, err := b.change(ctx, w, fsm.PutGroup{Spec: spec, IfIndex: w.Etag})
+	s, err := b.node.Change(ctx, w, fsm.PutGroup{Spec: spec, IfIndex: w.Etag})
 	if err != nil {
 		return rpc.Applied{}, err
 	}
@@ -60,13 +60,13 @@ func (b backend) DeleteGroup(ctx context.Context, w rpc.Write, id forestall.Grou
 	c := fsm.DeleteGroup{ID: id, IfIndex: w.Etag, Disposition: how}
 	if how == forestall.HandBack || how == forestall.HandBackAlone {
 		if err := b.reachable(s, id); err != nil {
-			return rpc.Deleted{}, b.refuse(ctx, w, err)
+			return rpc.Deleted{}, b.node.Refuse(ctx, w, err)
 		}
 	}
 	if how != forestall.Refuse && how != forestall.Release {
 		c.Operation = operationID(w, rpc.Ask{Group: id, Kind: forestall.Deprovision})
 	}
-	after, err := b.change(ctx, w, c)
+	after, err := b.node.Change(ctx, w, c)
 	if err != nil {
 		return rpc.Deleted{}, err
 	}

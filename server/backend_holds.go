@@ -14,16 +14,16 @@ func (b backend) SetHold(ctx context.Context, w rpc.Write, h forestall.Hold, las
 	if lasts > 0 {
 		h.Until = h.Since.Add(lasts)
 	}
-	_, err := b.change(ctx, w, fsm.SetHold{Hold: h})
+	_, err := b.node.Change(ctx, w, fsm.SetHold{Hold: h})
 	return h, err
 }
 
 func (b backend) LiftHold(ctx context.Context, w rpc.Write, m forestall.Mode, scope forestall.ScopeKind, name string) error {
-	_, err := b.change(ctx, w, fsm.LiftHold{Mode: m, Scope: scope, Name: name, Actor: w.Caller.Name})
+	_, err := b.node.Change(ctx, w, fsm.LiftHold{Mode: m, Scope: scope, Name: name, Actor: w.Caller.Name})
 	return err
 }
 
 func (b backend) ClearStorm(ctx context.Context, w rpc.Write, e forestall.EnvironmentID) error {
-	_, err := b.change(ctx, w, fsm.ClearStorm{Environment: e, Actor: w.Caller.Name, Reason: w.Reason})
+	_, err := b.node.Change(ctx, w, fsm.ClearStorm{Environment: e, Actor: w.Caller.Name, Reason: w.Reason})
 	return err
 }

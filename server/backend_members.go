@@ -27,12 +27,12 @@ func (b backend) RemoveNode(ctx context.Context, w rpc.Write, r rpc.Removal) err
 	gone := !b.agents.Connected(r.Node) && !b.gossip.Alive(peers.AgentName(r.Node))
 	if signs := lives(s, b.seen.View(s, now), r.Node, now); gone && len(signs) > 0 {
 		if !r.Lost {
-			return b.refuse(ctx, w, fmt.Errorf("remove node %s: %w: guard host: its agent is not reporting, but %s; stop the host first, or declare it lost: forestall node remove %s --lost",
+			return b.node.Refuse(ctx, w, fmt.Errorf("remove node %s: %w: guard host: its agent is not reporting, but %s; stop the host first, or declare it lost: forestall node remove %s --lost",
 				r.Node, forestall.ErrRefused, strings.Join(signs, "; "), r.Node))
 		}
 		b.log.Warn("removing a node that an operator declared lost", "node", r.Node, "reason", strings.Join(signs, "; "), "peer", w.Caller.Name)
 	}
-	_, err = b.change(ctx, w, fsm.DeleteNode{ID: r.Node, Gone: gone})
+	_, err = b.node.Change(ctx, w, fsm.DeleteNode{ID: r.Node, Gone: gone})
 	return err
 }
 
@@ -74,7 +74,7 @@ func (b backend) RemoveServer(ctx context.Context, w rpc.Write, id forestall.Ser
 		}
 	}
 	if len(forget) > 0 {
-		if _, err := b.change(ctx, w, forget...); err != nil {
+		if _, err := b.node.Change(ctx, w, forget...); err != nil {
 			return err
 		}
 	}

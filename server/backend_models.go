@@ -29,7 +29,7 @@ func (b backend) MarkOutcome(ctx context.Context, w rpc.Write, subject string, l
 	out := forestall.Outcome{Label: label, Reason: fmt.Sprintf("marked by %s: %s", w.Caller.Name, cmp.Or(w.Reason, "no reason given")), At: time.Now().UTC()}
 	if a, ok := s.Alarm(subject); ok {
 		a.Outcome = &out
-		_, err = b.change(ctx, w, fsm.RecordAlarm{Alarm: a})
+		_, err = b.node.Change(ctx, w, fsm.RecordAlarm{Alarm: a})
 		return a.ID, out, err
 	}
 	op, ok := s.Operation(forestall.OperationID(subject))
@@ -47,11 +47,11 @@ func (b backend) MarkOutcome(ctx context.Context, w rpc.Write, subject string, l
 	case ok && !op.SourceWasPredicted(), !ok && (!d.Predictive || !strings.HasPrefix(d.Class, "recommend-")):
 		return "", out, fmt.Errorf("mark %s: %w: it did not predict a failure; specify a predictive operation, or a decision that recommends one", subject, forestall.ErrRefused)
 	case ok:
-		_, err = b.change(ctx, w, append(behind(s, op.Source, op.CreatedAt, out), fsm.LabelOperation{ID: op.ID, Outcome: out})...)
+		_, err = b.node.Change(ctx, w, append(behind(s, op.Source, op.CreatedAt, out), fsm.LabelOperation{ID: op.ID, Outcome: out})...)
 		return string(op.ID), out, err
 	}
 	d.Outcome = &out
-	_, err = b.change(ctx, w, append(behind(s, d.Source, d.At, out), fsm.RecordDecision{Decision: d})...)
+	_, err = b.node.Change(ctx, w, append(behind(s, d.Source, d.At, out), fsm.RecordDecision{Decision: d})...)
 	return string(d.ID), out, err
 }
 
@@ -116,7 +116,7 @@ func (b backend) PromoteModel(ctx context.Context, w rpc.Write, version string) 
 		}
 		p, err := b.merit(s, *m)
 		if err != nil {
-			return b.refuse(ctx, w, fmt.Errorf("promote %s: %w: %w", m.Version, forestall.ErrRefused, err))
+			return b.node.Refuse(ctx, w, fmt.Errorf("promote %s: %w: %w", m.Version, forestall.ErrRefused, err))
 		}
 		m.Merit = &p
 		return nil
@@ -152,7 +152,7 @@ func offered(file []byte, origin string) (forestall.Model, error) {
 }
 
 func (b backend) register(ctx context.Context, w rpc.Write, m forestall.Model) (rpc.JudgedModel, error) {
-	s, err := b.change(ctx, w, fsm.PutModel{Model: m})
+	s, err := b.node.Change(ctx, w, fsm.PutModel{Model: m})
 	if err != nil {
 		return rpc.JudgedModel{}, err
 	}
@@ -183,7 +183,7 @@ func (b backend) stand(ctx context.Context, w rpc.Write, version string, change 
 		return rpc.JudgedModel{}, err
 	}
 	m.Reason = w.Reason
-	if s, err = b.change(ctx, w, fsm.PutModel{Model: m}); err != nil {
+	if s, err = b.node.Change(ctx, w, fsm.PutModel{Model: m}); err != nil {
 		return rpc.JudgedModel{}, err
 	}
 	m, _ = s.Model(m.Version)

@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/routing"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/operation"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -52,7 +53,7 @@ func (b backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 	case ask.Undo:
 		kept, err := operation.RollbackTarget(g.Spec.ID, ask.Destination, s.ResourcesOf(g.Spec.ID), s.OperationsOf(g.Spec.ID))
 		if err != nil {
-			return forestall.Operation{}, forestall.Decision{}, b.refuse(ctx, w, err)
+			return forestall.Operation{}, forestall.Decision{}, b.node.Refuse(ctx, w, err)
 		}
 		ask.Destination, ask.Rollout = kept.ID, &forestall.RolloutSpec{Artifact: kept.Artifact, Steps: []int{100}, Soak: forestall.Duration(time.Second)}
 	}
@@ -76,12 +77,12 @@ func (b backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 			is = forestall.ErrBusy
 		}
 		b.recordRefused(ctx, w, s, d)
-		return forestall.Operation{}, d, b.refuse(ctx, w, fmt.Errorf("%s of %s: %w: guard %s: %s (required: %s); to unblock: %s", ask.Kind, ask.Group, is, veto.Name, veto.Value, veto.Limit, veto.Lifts))
+		return forestall.Operation{}, d, b.node.Refuse(ctx, w, fmt.Errorf("%s of %s: %w: guard %s: %s (required: %s); to unblock: %s", ask.Kind, ask.Group, is, veto.Name, veto.Value, veto.Limit, veto.Lifts))
 	}
 	op = scheduler.StartRequested(d, asked, id, s)
 	op.Step, op.StepSince, op.Weights, op.Rollout = operation.FirstStep(ask.Kind), now, ask.Weights, ask.Rollout
 	op.Restore = operation.RouteBeforeRestart(s, g)
-	after, err := b.change(ctx, w, fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})
+	after, err := b.node.Change(ctx, w, fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})
 	if err != nil {
 		return forestall.Operation{}, d, err
 	}
@@ -108,7 +109,7 @@ func (b backend) recordRefused(ctx context.Context, w rpc.Write, s fsm.State, d 
 		}
 	}
 	w.RequestID = ""
-	if _, err := b.change(ctx, w, fsm.RecordDecision{Decision: d}); err != nil {
+	if _, err := b.node.Change(ctx, w, fsm.RecordDecision{Decision: d}); err != nil {
 		b.log.Warn("failed to record a rejected manual operation", "group", d.Group, "reason", d.Reason, "err", err)
 	}
 }
@@ -116,7 +117,7 @@ func (b backend) recordRefused(ctx context.Context, w rpc.Write, s fsm.State, d 
 // operationID is the same for the same request id, so that one who asks again
 // after an answer was lost finds what was started.
 func operationID(w rpc.Write, ask rpc.Ask) forestall.OperationID {
-	tail := token(4)
+	tail := raftlog.RandomID(4)
 	if w.RequestID != "" {
 		sum := sha256.Sum256([]byte(w.Caller.Name + "\x00" + w.RequestID))
 		tail = hex.EncodeToString(sum[:6])
@@ -142,7 +143,7 @@ func (b backend) ApproveOperation(ctx context.Context, w rpc.Write, id forestall
 	if op, ok := b.node.State().Operation(id); ok && op.Rollout != nil && op.State == forestall.Running {
 		return b.turn(ctx, w, id, operation.Resume, "approved")
 	}
-	s, err := b.change(ctx, w, fsm.ApproveOperation{ID: id, Actor: w.Caller.Name, Reason: w.Reason})
+	s, err := b.node.Change(ctx, w, fsm.ApproveOperation{ID: id, Actor: w.Caller.Name, Reason: w.Reason})
 	if err != nil {
 		return forestall.Operation{}, err
 	}
@@ -175,7 +176,7 @@ func (b backend) turn(ctx context.Context, w rpc.Write, id forestall.OperationID
 		if c == nil { // it is so already
 			return op, nil
 		}
-		if s, err = b.change(ctx, w, c); err == nil {
+		if s, err = b.node.Change(ctx, w, c); err == nil {
 			op, _ = s.Operation(id)
 			return op, nil
 		} else if !errors.Is(err, forestall.ErrConflict) {

@@ -148,7 +148,7 @@ func (f *federation) returnGroup(ctx context.Context, d fsm.Delegation, connecte
 		forget.Returned, forget.Synced = state.Revision, res.Index
 	}
 	defer f.relay.reopen() // the last assignments lacked the group
-	return f.local.commit(ctx, fsm.ActorLeader, forget)
+	return f.local.node.Commit(ctx, fsm.ActorLeader, forget)
 }
 
 // endDelegations gives up the recalled delegations of the groups that are not assumed.

@@ -87,7 +87,7 @@ func (s *Server) evacuate(ctx context.Context) {
 					}
 				}
 			} else if _, next := s.planEvacuation(d); next != nil {
-				_, err = backend{s}.change(ctx, rpc.Write{Caller: rpc.Caller{Name: e.By}}, next...)
+				_, err = s.node.Change(ctx, rpc.Write{Caller: rpc.Caller{Name: e.By}}, next...)
 			}
 			if err != nil && ctx.Err() == nil {
 				s.log.Warn("the evacuation did not advance", "peer", d.Name, "err", err)

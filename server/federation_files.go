@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/wan"
 )
 
@@ -59,7 +60,7 @@ func (f *federation) setAside() error {
 }
 
 func (f *federation) newID() string {
-	return wan.Member{Datacenter: f.name, Server: string(f.local.cfg.ID), Instance: token(4)}.ID()
+	return wan.Member{Datacenter: f.name, Server: string(f.local.cfg.ID), Instance: raftlog.RandomID(4)}.ID()
 }
 
 func (f *federation) member(id string) wan.Member {

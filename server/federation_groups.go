@@ -103,7 +103,7 @@ func (f *federation) applyGroup(ctx context.Context, w rpc.Write, spec forestall
 		}
 		if !w.ValidateOnly {
 			for _, c := range exports {
-				if _, err := (backend{f.local}).change(ctx, rpc.Write{Caller: w.Caller}, c); err != nil {
+				if _, err := f.local.node.Change(ctx, rpc.Write{Caller: w.Caller}, c); err != nil {
 					return err
 				}
 				if err := f.completeExport(ctx); err != nil {
@@ -197,7 +197,7 @@ func (f *federation) completeExport(ctx context.Context) error {
 	tr := outgoing[0]
 	res, err := f.propose(ctx, importRequest(sites.Rename(f.qualified).Transfer(tr)))
 	if err == nil && res.Err != nil {
-		err = f.local.commit(ctx, fsm.ActorLeader, fsm.ImportGroups{Transfer: tr})
+		err = f.local.node.Commit(ctx, fsm.ActorLeader, fsm.ImportGroups{Transfer: tr})
 	}
 	if err != nil {
 		return err

@@ -22,6 +22,7 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/sites"
 )
 
@@ -96,7 +97,7 @@ func (a federationAPI) CreateFederationToken(ctx context.Context, r *forestallpb
 			if share(record, r.GetShare()); record.ID != "" {
 				return nil
 			}
-			record.ID, record.Generation, record.Seed, record.Datacenters = token(16), 1, a.newID(), []fsm.Datacenter{self}
+			record.ID, record.Generation, record.Seed, record.Datacenters = raftlog.RandomID(16), 1, a.newID(), []fsm.Datacenter{self}
 			return errors.Join(a.setAside(), a.writeMembership(membership{generationOf(*record), record.Seed, record.Index + 1}))
 		})
 	})
@@ -106,7 +107,7 @@ func (a federationAPI) CreateFederationToken(ctx context.Context, r *forestallpb
 	if !a.await(ctx, func() bool { return a.record().Synced > 0 }) {
 		return nil, fmt.Errorf("%w: the federation log has not started; see the log of server %s", forestall.ErrUnavailable, a.record().Seed)
 	}
-	_, secret, err := backend{a.local}.CreateToken(ctx, w, fsm.RoleDatacenter, name+"-"+token(3), "", ttl)
+	_, secret, err := backend{a.local}.CreateToken(ctx, w, fsm.RoleDatacenter, name+"-"+raftlog.RandomID(3), "", ttl)
 	return &forestallpb.CreateFederationTokenResponse{Secret: secret, Servers: self.Servers}, err
 }
 
@@ -228,7 +229,7 @@ func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.Admit
 		return nil, &forestall.FieldError{Field: "ca", Remedy: "send the cluster's CA certificates as PEM"}
 	}
 	actor := "datacenter " + d.Name
-	if err := a.local.commit(ctx, actor, fsm.UseToken{ID: t.ID, Hash: t.Hash(), Role: fsm.RoleDatacenter, By: holder(d.Name, bundleDigest(d.CA))}); err != nil {
+	if err := a.local.node.Commit(ctx, actor, fsm.UseToken{ID: t.ID, Hash: t.Hash(), Role: fsm.RoleDatacenter, By: holder(d.Name, bundleDigest(d.CA))}); err != nil {
 		return nil, err
 	}
 	if err := a.changeLog(ctx, actor, d.Name+" joined the federation", add); err != nil {

@@ -69,7 +69,7 @@ func (l federationLink) ProposeEntry(ctx context.Context, r *forestallpb.Propose
 	if err != nil {
 		return nil, convert.Status(err).Err()
 	}
-	l.log.wakeUp()
+	l.log.node.Wake()
 	out := &forestallpb.ProposeEntryResponse{Index: res.Index}
 	if res.Err != nil {
 		out.Refusal, err = proto.Marshal(convert.Status(res.Err).Proto())

@@ -19,6 +19,7 @@ import (
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/events"
+	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/sites"
 	"github.com/forestall/forestall/server/internal/wan"
 )
@@ -30,7 +31,7 @@ const crossSiteTerms = 1_000_000
 // openLog opens the Server that runs the federation log. It has no port, CA or webhooks.
 func (f *federation) openLog(record fsm.Federation, self wan.Member, pool *gossip.Gossip) (_ *Server, err error) {
 	s := &Server{
-		cfg: DefaultConfig(), registry: prometheus.NewRegistry(), events: events.NewBroker(), wake: make(chan struct{}, 1),
+		cfg: DefaultConfig(), registry: prometheus.NewRegistry(), events: events.NewBroker(),
 		identity: f.local.identity, peers: f.local.peers, gossip: pool, federation: f, crossSite: true,
 	}
 	rc := f.raftConfig(self.ID(), func(state fsm.State, events []forestall.Event) {
@@ -38,13 +39,13 @@ func (f *federation) openLog(record fsm.Federation, self wan.Member, pool *gossi
 		f.local.auditEvents(events)
 		notify(f.logChanged)
 	})
-	s.cfg.ID, s.log, s.metrics = rc.ID, rc.Log, newMetrics(s.registry)
+	s.cfg.ID, s.log, s.node, s.metrics = rc.ID, rc.Log, raftlog.New(rc.Log), newMetrics(s.registry)
 	if s.seen, err = evidence.NewStore(s.registry); err != nil {
 		return nil, err
 	}
-	s.agents = newAgents(s.seen, s.wakeUp, func() []string { return nil }, s.log)
+	s.agents = newAgents(s.seen, s.node.Wake, func() []string { return nil }, s.log)
 	rc.Stream, rc.Locate = f.network.Raft(generationOf(record), self), locateInPool(pool)
-	if s.node, err = consensus.Open(rc); err != nil {
+	if s.node.Node, err = consensus.Open(rc); err != nil {
 		return nil, errors.Join(err, rc.Stream.Close())
 	}
 	started, err := s.node.HasState()
@@ -67,18 +68,13 @@ func (s *Server) crossSiteAPI() *grpc.Server {
 	return api
 }
 
-func (s *Server) commit(ctx context.Context, actor string, commands ...fsm.Command) error {
-	res, err := s.node.Propose(ctx, fsm.Request{Actor: actor, Commands: commands})
-	return errors.Join(err, res.Err)
-}
-
 // leadFederation is one leadership of the federation log.
 func (s *Server) leadFederation(ctx context.Context, term uint64) error {
 	local := s.federation.local
 	for s.node.State().ClusterID() == "" {
 		// Only the first generation and a rebuilt one begin with an empty log.
 		r, founder := s.federation.record(), local.node.State().Cluster()
-		err := s.commit(ctx, fsm.ActorLeader,
+		err := s.node.Commit(ctx, fsm.ActorLeader,
 			fsm.InitCluster{ID: federationLog, LeaseTTL: founder.LeaseTTL, Rules: founder.Rules},
 			fsm.PutFederation{Federation: fsm.Federation{ID: r.ID, Datacenters: r.Datacenters, Log: true, Rebuilding: r.Generation > 1}})
 		if err != nil && !backoff.Sleep(ctx, time.Second) {
@@ -149,12 +145,12 @@ func (s *Server) adjustMembers(ctx context.Context) error {
 			record = record.Clone()
 			record.Datacenters = slices.Delete(record.Datacenters, i, i+1)
 			delete(record.Received, d.Name)
-			return s.commit(ctx, fsm.ActorLeader, fsm.PutFederation{Federation: record, Message: d.Name + " left the federation"})
+			return s.node.Commit(ctx, fsm.ActorLeader, fsm.PutFederation{Federation: record, Message: d.Name + " left the federation"})
 		}
 	}
 	if automatic := sites.SurvivesSiteLoss(servers); automatic != record.Automatic {
 		record.Automatic = automatic
-		return s.commit(ctx, fsm.ActorLeader, fsm.PutFederation{Federation: record, Message: "cross-site failover is now " + failoverMode(automatic)})
+		return s.node.Commit(ctx, fsm.ActorLeader, fsm.PutFederation{Federation: record, Message: "cross-site failover is now " + failoverMode(automatic)})
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/sites"
 	"github.com/forestall/forestall/server/internal/wan"
 )
@@ -38,7 +39,7 @@ func (f *federation) rebuildLog(ctx context.Context, actor, reason string) error
 	}
 	return f.changeLocal(ctx, actor, fmt.Sprintf("the federation log is rebuilt from the nodes: %.1024s", reason), func(next *fsm.Federation) error {
 		if next.ID == "" {
-			next.ID, next.Datacenters = token(16), []fsm.Datacenter{self}
+			next.ID, next.Datacenters = raftlog.RandomID(16), []fsm.Datacenter{self}
 		}
 		next.Generation, next.Seed, next.Synced = max(next.Generation, 1)+1, f.newID(), 0
 		return nil

@@ -93,7 +93,7 @@ func changeRecord(ctx context.Context, state func() fsm.State, commit func(fsm.P
 func (f *federation) changeLocal(ctx context.Context, actor, message string, change func(*fsm.Federation) error) error {
 	return changeRecord(ctx, f.local.node.State, func(c fsm.PutFederation) error {
 		c.Message, c.EpochFloor = message, f.state().Cluster().EpochFloor
-		return f.local.commit(ctx, actor, c)
+		return f.local.node.Commit(ctx, actor, c)
 	}, change)
 }
 

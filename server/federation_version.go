@@ -40,7 +40,7 @@ func (s *Server) raiseLogVersion(ctx context.Context) {
 		if len(commands) == 0 {
 			continue
 		}
-		if err := s.commit(ctx, fsm.ActorLeader, commands...); err != nil && ctx.Err() == nil {
+		if err := s.node.Commit(ctx, fsm.ActorLeader, commands...); err != nil && ctx.Err() == nil {
 			s.log.Warn("failed to raise the feature version of the federation log", "err", err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
 const (
@@ -83,16 +84,16 @@ func (s *Server) grantEnded(c rpc.Caller) bool {
 func (b backend) CreateAPIToken(ctx context.Context, w rpc.Write, name string, access rpc.Access, ttl time.Duration) (forestall.JoinToken, string, error) {
 	t, secret := newGrant(forestall.TokenAPI, name, w.Caller.Name, forestall.Grant{Access: string(access)}, ttl)
 	t.Grant.Name, t.Scope = t.ID, w.Scope
-	_, err := b.change(ctx, w, fsm.PutToken{Token: t})
+	_, err := b.node.Change(ctx, w, fsm.PutToken{Token: t})
 	return t, secret, err
 }
 
 // CreateSignInCode implements rpc.ConsoleBackend.
 func (b backend) CreateSignInCode(ctx context.Context, c rpc.Caller) (forestall.JoinToken, string, error) {
 	grant := forestall.Grant{Name: c.Name, Access: string(c.Access), Key: c.Key, Issued: c.Issued.UTC()}
-	t, code := newGrant(forestall.TokenSignIn, token(6), c.Name, grant, signInCodeTTL)
+	t, code := newGrant(forestall.TokenSignIn, raftlog.RandomID(6), c.Name, grant, signInCodeTTL)
 	t.Scope = c.Scope
-	_, err := b.change(ctx, rpc.Write{Caller: c}, fsm.PutToken{Token: t})
+	_, err := b.node.Change(ctx, rpc.Write{Caller: c}, fsm.PutToken{Token: t})
 	return t, code, err
 }
 
@@ -108,9 +109,9 @@ func (b backend) SignIn(ctx context.Context, code string) (forestall.JoinToken, 
 	if !ok || t.Role != forestall.TokenSignIn || b.revoked(grantee(t)) {
 		return forestall.JoinToken{}, "", invalid
 	}
-	session, secret := newGrant(forestall.TokenSession, token(6), t.CreatedBy, *t.Grant, sessionTTL)
+	session, secret := newGrant(forestall.TokenSession, raftlog.RandomID(6), t.CreatedBy, *t.Grant, sessionTTL)
 	session.Scope = t.Scope
-	_, err = b.change(ctx, rpc.Write{Caller: grantee(t)}, fsm.DeleteToken{ID: t.ID}, fsm.PutToken{Token: session})
+	_, err = b.node.Change(ctx, rpc.Write{Caller: grantee(t)}, fsm.DeleteToken{ID: t.ID}, fsm.PutToken{Token: session})
 	if errors.Is(err, forestall.ErrUnknown) {
 		err = invalid
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/lease"
 )
 
@@ -63,7 +64,9 @@ func alone(t *testing.T, fn func(t *testing.T, b backend, propose func(...fsm.Co
 		propose(fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest},
 			fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"r", "east"}}},
 			fsm.PutGroup{Spec: forestall.GroupSpec{Schema: forestall.SchemaGroup, ID: "pg", Kind: forestall.Service, Driver: "process", WriterPolicy: forestall.Multi, Home: "east"}})
-		fn(t, backend{&Server{node: n, seen: seen, log: log, wake: make(chan struct{}, 1)}}, propose)
+		node := raftlog.New(log)
+		node.Node = n
+		fn(t, backend{&Server{node: node, seen: seen, log: log}}, propose)
 		cancel()
 		wg.Wait()
 		time.Sleep(time.Minute) // what raft does not wait for runs out

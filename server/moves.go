@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/bulkmove"
+	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
 // moveChecksWithin limits a dry run's checks on the nodes, so that those of the cross-site
@@ -37,7 +38,7 @@ func newMoveAPI(s *Server) moveAPI {
 		State: func() fsm.State { return s.node.State() }, Input: s.moveInput, CheckOnNodes: backend{s}.checkOnNodes, Log: s.log,
 		Propose: func(ctx context.Context, requests []fsm.Request) []error {
 			if len(requests) > 0 {
-				defer s.wakeUp()
+				defer s.node.Wake()
 			}
 			return s.node.ProposeAll(ctx, requests)
 		},
@@ -70,7 +71,7 @@ func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnv
 	defer cancel()
 	start, out, err := a.bulk.Prepare(checks, s, request, w.ValidateOnly)
 	if err == nil && !w.ValidateOnly {
-		_, err = a.change(ctx, w, start)
+		_, err = a.node.Change(ctx, w, start)
 	}
 	if err != nil {
 		return nil, err
@@ -95,7 +96,7 @@ func (a moveAPI) unfinished(s fsm.State, r fsm.MoveRequest) string {
 
 // newMoveID is the same for the same request ID, so that a retry finds its move.
 func newMoveID(w rpc.Write, kind forestall.OperationKind) string {
-	return fmt.Sprintf("%s-%.4x", kind, sha256.Sum256([]byte(cmp.Or(w.RequestID, token(16)))))
+	return fmt.Sprintf("%s-%.4x", kind, sha256.Sum256([]byte(cmp.Or(w.RequestID, raftlog.RandomID(16)))))
 }
 
 func (a moveAPI) Get(ctx context.Context, r *forestallpb.GetEnvironmentMoveRequest) (*forestallpb.EnvironmentMove, error) {
@@ -158,7 +159,7 @@ func (a moveAPI) Cancel(ctx context.Context, w rpc.Write, environment forestall.
 	local, _ := s.LatestMove(environment)
 	crossSite := a.crossSiteMove(environment)
 	if local.InEffect() || !crossSite.InEffect() {
-		if s, err = a.change(ctx, w, fsm.CancelMove{Environment: environment, Reason: w.Reason}); err != nil {
+		if s, err = a.node.Change(ctx, w, fsm.CancelMove{Environment: environment, Reason: w.Reason}); err != nil {
 			return nil, err
 		}
 		local, _ = s.LatestMove(environment)

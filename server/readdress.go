@@ -36,7 +36,7 @@ func (s *Server) updateNode(ctx context.Context, id forestall.NodeID, h *foresta
 		return
 	}
 	n.Peer = h.GetPeer()
-	if err := s.commit(ctx, fsm.ActorLeader, fsm.PutNode{Node: n}); err != nil {
+	if err := s.node.Commit(ctx, fsm.ActorLeader, fsm.PutNode{Node: n}); err != nil {
 		s.log.Warn("the node's record was not updated; restart its agent to retry", "node", id, "err", err)
 	}
 }
@@ -62,7 +62,7 @@ func (s *Server) followResources(ctx context.Context) {
 			if g, _ := state.Group(r.Group); g.Operation != "" || g.Recovery != nil || r.Phase != forestall.Steady {
 				continue
 			}
-			if err := s.commit(ctx, fsm.ActorLeader, fsm.SetAddress{Resource: r.ID, Address: o.Address}); err != nil && ctx.Err() == nil {
+			if err := s.node.Commit(ctx, fsm.ActorLeader, fsm.SetAddress{Resource: r.ID, Address: o.Address}); err != nil && ctx.Err() == nil {
 				s.log.Warn("the new address of a resource was not recorded yet", "group", r.Group, "resource", r.ID, "err", err)
 			}
 		}

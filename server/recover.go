@@ -152,7 +152,7 @@ func holdings(node forestall.NodeID, key string, h *forestallpb.Hello) (fsm.Inve
 
 // SaveSnapshot streams the committed state as a snapshot file.
 func (b backend) SaveSnapshot(ctx context.Context, w rpc.Write, send func([]byte) error) error {
-	s, err := b.change(ctx, w, fsm.NoteSnapshot{})
+	s, err := b.node.Change(ctx, w, fsm.NoteSnapshot{})
 	if err != nil {
 		return err
 	}
@@ -169,7 +169,7 @@ func (b backend) SaveSnapshot(ctx context.Context, w rpc.Write, send func([]byte
 }
 
 func (b backend) StageSnapshot(ctx context.Context, w rpc.Write, id string, part int, data []byte) error {
-	_, err := b.change(ctx, w, fsm.StageSnapshot{ID: id, Part: part, Data: data})
+	_, err := b.node.Change(ctx, w, fsm.StageSnapshot{ID: id, Part: part, Data: data})
 	return err
 }
 
@@ -186,12 +186,12 @@ func (b backend) RestoreSnapshot(ctx context.Context, w rpc.Write, id string, pa
 	case errors.Is(err, fsm.ErrTooNew):
 		return forestall.Snapshot{}, nil, fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
 	case errors.Is(err, forestall.ErrConflict): // the parts may be gone because the same request was answered
-		_, err = b.change(ctx, w, c)
+		_, err = b.node.Change(ctx, w, c)
 		return forestall.Snapshot{}, []string{"this request has already restored the snapshot"}, err
 	case err != nil:
 		return forestall.Snapshot{}, nil, err
 	}
-	_, err = b.change(ctx, w, c)
+	_, err = b.node.Change(ctx, w, c)
 	return file.Describe(), before.Changes(file), err
 }
 
@@ -207,11 +207,11 @@ func (b backend) AcceptGroup(ctx context.Context, w rpc.Write, id forestall.Grou
 		out.Cause = g.Recovery.Cause
 	}
 	out.Findings, out.Epoch = s.Findings(id)
-	_, err = b.change(ctx, w, fsm.AcceptGroup{Group: id, Reason: w.Reason})
+	_, err = b.node.Change(ctx, w, fsm.AcceptGroup{Group: id, Reason: w.Reason})
 	return out, err
 }
 
 func (b backend) WaiveNode(ctx context.Context, w rpc.Write, id forestall.NodeID) error {
-	_, err := b.change(ctx, w, fsm.WaiveNode{Node: id, Reason: w.Reason})
+	_, err := b.node.Change(ctx, w, fsm.WaiveNode{Node: id, Reason: w.Reason})
 	return err
 }

@@ -46,7 +46,7 @@ func (b backend) removeAndRevoke(ctx context.Context, w rpc.Write, id forestall.
 	if w.Caller.Role == rpc.RoleServer && w.Caller.Name == string(id) {
 		r = removal{At: r.At.Add(successionTime)}
 	}
-	if err := b.putSecurity(ctx, w, state.SecurityRecord(key), r, eventServerRemoved, fmt.Sprintf("removal of server %s requested: %s", id, w.Reason)); err != nil {
+	if err := b.node.PutSecurity(ctx, w, state.SecurityRecord(key), r, eventServerRemoved, fmt.Sprintf("removal of server %s requested: %s", id, w.Reason)); err != nil {
 		return err
 	}
 	return b.node.RemoveServer(ctx, id)

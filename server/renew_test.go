@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
 // wires are the connections of one server over a network in memory.
@@ -91,7 +92,7 @@ func TestALeaderThatReachesNobodyRenewsNoLease(t *testing.T) {
 				continue
 			}
 			ask := func() error {
-				_, err := backend{&Server{node: n}}.Renew(ctx, "e1", &forestallpb.RenewRequest{Group: "pg", Resource: "pg-1", Epoch: 7})
+				_, err := backend{&Server{node: &raftlog.Log{Node: n}}}.Renew(ctx, "e1", &forestallpb.RenewRequest{Group: "pg", Resource: "pg-1", Epoch: 7})
 				return err
 			}
 			const read = "its node is not registered yet" // who says so has read the state

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,17 +40,6 @@ func (s *Server) newestKeys(state fsm.State) (keyring.Ring, error) {
 	return own, nil
 }
 
-// putSecurity stores value as JSON in record, provided that the record is unchanged.
-func (b backend) putSecurity(ctx context.Context, w rpc.Write, record fsm.SecurityRecord, value any, event, message string) (err error) {
-	if record.Value = nil; value != nil {
-		record.Value, err = json.Marshal(value)
-	}
-	if err == nil {
-		_, err = b.change(ctx, w, fsm.PutSecurity{Record: record, Event: event, Message: message})
-	}
-	return err
-}
-
 // RotateKeys implements rpc.SecurityBackend.
 func (b backend) RotateKeys(ctx context.Context, w rpc.Write, ca, gossip bool, grace time.Duration) error {
 	state, err := b.node.Read(ctx, consensus.Default)
@@ -73,7 +61,7 @@ func (b backend) RotateKeys(ctx context.Context, w rpc.Write, ca, gossip bool, g
 	if err != nil {
 		return err
 	}
-	return b.putSecurity(ctx, w, state.SecurityRecord(keyringRecord), r, eventKeysRotated, message)
+	return b.node.PutSecurity(ctx, w, state.SecurityRecord(keyringRecord), r, eventKeysRotated, message)
 }
 
 // driveRotation advances rotations while this server is the leader.
@@ -107,7 +95,7 @@ func (s *Server) advanceRotation(ctx context.Context) error {
 	if stored, err := keyring.Parse(record.Value); err == nil && stored.Revision == next.Revision {
 		return nil
 	}
-	return backend{s}.putSecurity(ctx, rpc.Write{Caller: rpc.Caller{Name: fsm.ActorLeader}}, record, next, event, message)
+	return s.node.PutSecurity(ctx, rpc.Write{Caller: rpc.Caller{Name: fsm.ActorLeader}}, record, next, event, message)
 }
 
 // rotationProgress describes which members have installed a keyring.

@@ -50,6 +50,7 @@ import (
 	"github.com/forestall/forestall/server/internal/inbox"
 	"github.com/forestall/forestall/server/internal/keyring"
 	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/sso"
 	"github.com/forestall/forestall/server/internal/wan"
 	"github.com/forestall/forestall/server/lease"
@@ -69,7 +70,7 @@ type Server struct {
 	audit     *auditLog
 	sso       *sso.Client
 	port      *port.Port
-	node      *consensus.Node
+	node      *raftlog.Log
 	gossip    *gossip.Gossip
 	seen      *evidence.Store
 	agents    *agents
@@ -77,20 +78,20 @@ type Server struct {
 	metrics   *metrics
 	peers     *peers.Pool
 	webhooks  *http.Client
-	wake      chan struct{}
-	leases    atomic.Pointer[lease.Clock]
-	skews     skews
-	owners    owners
-	located   sync.Map                           // verified address by ID, of the servers that have moved; see locate
-	gossipAt  sync.Map                           // gossip address by node ID, as its agent reported it
-	removed   atomic.Bool                        // from the cluster: see watchMembership
-	agreed    atomic.Pointer[[]consensus.Server] // the first member list that this server agreed to: see bootstrap
-	lock      io.Closer                          // of the data directory
-	history   history.Store
-	inbox     inbox.Inbox
-	checking  singleflight.Group
-	ui        fs.FS
-	provider  provider.Func
+
+	leases   atomic.Pointer[lease.Clock]
+	skews    skews
+	owners   owners
+	located  sync.Map                           // verified address by ID, of the servers that have moved; see locate
+	gossipAt sync.Map                           // gossip address by node ID, as its agent reported it
+	removed  atomic.Bool                        // from the cluster: see watchMembership
+	agreed   atomic.Pointer[[]consensus.Server] // the first member list that this server agreed to: see bootstrap
+	lock     io.Closer                          // of the data directory
+	history  history.Store
+	inbox    inbox.Inbox
+	checking singleflight.Group
+	ui       fs.FS
+	provider provider.Func
 
 	federation *federation
 	crossSite  bool // this Server runs the federation log; see openLog
@@ -145,7 +146,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	}
 	s := &Server{
 		cfg: cfg, log: log, registry: prometheus.NewRegistry(), events: events.NewBroker(), ui: parts.UI, audit: newAuditLog(cfg), sso: cfg.OIDC.client(), provider: parts.Provider,
-		wake: make(chan struct{}, 1), webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
+		node: raftlog.New(log), webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
 	}
 	var undo []func()
 	defer func() {
@@ -169,7 +170,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	if s.seen, err = evidence.NewStore(s.registry); err != nil {
 		return nil, err
 	}
-	s.agents = newAgents(s.seen, s.wakeUp, s.addresses, log)
+	s.agents = newAgents(s.seen, s.node.Wake, s.addresses, log)
 	s.agents.keys, s.agents.validEpochs = s.keys, s.validEpochs
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
 	s.federation = newFederation(s, parts)
@@ -188,7 +189,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	if parts.Raft != nil {
 		parts.Raft(&rc)
 	}
-	if s.node, err = consensus.Open(rc); err != nil {
+	if s.node.Node, err = consensus.Open(rc); err != nil {
 		return nil, err
 	}
 	undo = append(undo, func() { _ = s.node.Close() })
@@ -360,7 +361,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 			Term: lift + term, Since: since, Propose: s.node.Propose, ProposeAll: s.node.ProposeAll, State: s.node.State, Seen: s.seen, Leases: leases, Agents: s.agents, Power: power, Listener: s.metrics, Log: s.log,
 			Lift: lift, StillDelegated: s.federation.stillDelegated,
 		}),
-		state: s.node.State, lift: lift, seen: s.seen, metrics: s.metrics, since: since, log: s.log, wake: s.wake,
+		state: s.node.State, lift: lift, seen: s.seen, metrics: s.metrics, since: since, log: s.log, wake: s.node.Woken(),
 		forecasts: &forecasts.Monitor{Store: &s.agents.forecasts, Gauges: s.metrics.forecasts, Fleet: s.fleet},
 		notify:    newNotifier(s.identity.Identity().Cluster, s.cfg.Webhooks, s.webhooks, s.metrics.alerts, s.metrics.webhooks, s.log),
 		around: func() around {
@@ -397,14 +398,6 @@ func (s *Server) tellWhoLeads(ctx context.Context, term uint64) {
 	}
 }
 
-// noteRefusal puts what somebody was refused in the log (rule 11). That it could
-// not be is no reason to answer otherwise.
-func (s *Server) noteRefusal(ctx context.Context, actor, why string) {
-	if _, err := s.node.Propose(ctx, fsm.Request{Actor: actor, Commands: []fsm.Command{fsm.NoteRefusal{Message: why}}}); err != nil {
-		s.log.Warn("failed to record a rejected request", "peer", actor, "reason", why, "err", err)
-	}
-}
-
 // alertsNow is what fires, as far as this server has heard.
 func (s *Server) alertsNow() []forestall.Alert {
 	var out []forestall.Alert
@@ -429,14 +422,6 @@ func (s *Server) applied(state fsm.State, events []forestall.Event) {
 	s.events.Publish(state.Index(), events)
 	s.auditEvents(events)
 	notify(s.federation.localChanged)
-}
-
-// wakeUp asks the leader loop for a round now; one that waits is enough.
-func (s *Server) wakeUp() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
 }
 
 // ready says what is missing before this server can answer.

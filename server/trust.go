@@ -22,6 +22,7 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/internal/keyring"
+	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
 // InitTrust creates a new cluster's CA, gossip key and certificates, offline. It
@@ -119,7 +120,7 @@ func Join(ctx context.Context, cfg Config, options ...grpc.DialOption) error {
 	}
 	pinned := tlsx.PinnedConfig(t.CAHash, "h2")
 	res, err := enroll(ctx, cfg.Servers, pinned, &forestallpb.EnrollRequest{
-		Token: cfg.JoinToken, Csr: req, Name: string(cfg.ID), InstanceId: token(8), Address: cfg.advertise(), Version: version.String(),
+		Token: cfg.JoinToken, Csr: req, Name: string(cfg.ID), InstanceId: raftlog.RandomID(8), Address: cfg.advertise(), Version: version.String(),
 	}, options)
 	if err != nil {
 		return fmt.Errorf("join %v: %w", cfg.Servers, err)
