@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/ownership"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/reconcile"
 )
@@ -56,7 +57,7 @@ func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestal
 		return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
 	}
 	if req.GetResource() != "" {
-		if err := b.owners.renew(nodeKey{node, c.Key}, req.GetBootId(), peers.Host(c.From), time.Now()); err != nil {
+		if err := b.owners.Renew(ownership.NodeKey{Node: node, Key: c.Key}, req.GetBootId(), peers.Host(c.From), time.Now()); err != nil {
 			return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/ownership"
 	"github.com/forestall/forestall/server/internal/peers"
 )
 
@@ -56,7 +57,7 @@ func (s *Server) followResources(ctx context.Context) {
 			}
 			// Earlier releases report the new address even if nothing listens there.
 			o, ok := s.seen.Observed(r.ID)
-			if !ok || o.Running != "yes" || peers.Host(o.Address) != n.Address || time.Since(o.At) > evidence.TTL || !s.owners.hasBootID(nodeKey{n.ID, n.Key}) {
+			if !ok || o.Running != "yes" || peers.Host(o.Address) != n.Address || time.Since(o.At) > evidence.TTL || !s.owners.HasBootID(ownership.NodeKey{Node: n.ID, Key: n.Key}) {
 				continue
 			}
 			if g, _ := state.Group(r.Group); g.Operation != "" || g.Recovery != nil || r.Phase != forestall.Steady {

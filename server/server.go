@@ -49,6 +49,7 @@ import (
 	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/internal/inbox"
 	"github.com/forestall/forestall/server/internal/keyring"
+	"github.com/forestall/forestall/server/internal/ownership"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/sso"
@@ -81,7 +82,7 @@ type Server struct {
 
 	leases   atomic.Pointer[lease.Clock]
 	skews    skews
-	owners   owners
+	owners   ownership.Owners
 	located  sync.Map                           // verified address by ID, of the servers that have moved; see locate
 	gossipAt sync.Map                           // gossip address by node ID, as its agent reported it
 	removed  atomic.Bool                        // from the cluster: see watchMembership
@@ -341,7 +342,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	ttl := s.node.State().Cluster().LeaseTTL
 	since := time.Now()
 	leases := lease.New(ttl, since)
-	s.owners.reset(since)
+	s.owners.Reset(since)
 	s.leases.Store(leases)
 	s.seen.Reset()
 	for _, m := range s.gossip.Members() {
@@ -365,7 +366,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 		forecasts: &forecasts.Monitor{Store: &s.agents.forecasts, Gauges: s.metrics.forecasts, Fleet: s.fleet},
 		notify:    newNotifier(s.identity.Identity().Cluster, s.cfg.Webhooks, s.webhooks, s.metrics.alerts, s.metrics.webhooks, s.log),
 		around: func() around {
-			return around{s.cfg.ID, s.quorum().atRisk(), s.skews.sure(), slices.Concat(s.federationAlerts(), s.writeAlerts(), s.owners.alerts(s.node.State().Node, time.Now()))}
+			return around{s.cfg.ID, s.quorum().atRisk(), s.skews.sure(), slices.Concat(s.federationAlerts(), s.writeAlerts(), s.owners.Alerts(s.node.State().Node, time.Now()))}
 		},
 	}
 	g, ctx := errgroup.WithContext(ctx)

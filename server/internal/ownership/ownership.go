@@ -1,0 +1,207 @@
+// Package ownership decides which agent may use a node's identity.
+//
+// A copy of an agent's data directory has the node's certificate. The leader lets one agent
+// own the node, and admits another only when the owner has stopped reporting, as after a
+// reboot. An agent that keeps trying while the owner reports is a duplicate.
+package ownership
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+const (
+	// ownerSilence is how long the owner must be silent before another agent replaces it. It is
+	// shorter than a reboot.
+	ownerSilence = 3 * time.Second
+	// ownerReturn is how long a new leader waits for the agent at a node's recorded address,
+	// before it admits one at another address.
+	ownerReturn = 5 * time.Second
+	// duplicateAfter is the number of attempts between which the owner must have been active.
+	// They must also span ownerReturn, which delayed reports from before a reboot do not.
+	duplicateAfter = 4
+	// rivalExpiry is how long after its last attempt a rejected agent is forgotten.
+	rivalExpiry = 15 * time.Second
+	maxRivals   = 8 // per node
+)
+
+// ErrDuplicate rejects an agent whose data directory is a copy.
+var ErrDuplicate = fmt.Errorf("another agent with this identity is running, so this data directory is a copy: %w: stop this agent, or empty its data directory and join under another name", forestall.ErrPermissionDenied)
+
+// Claimant is one agent that uses a node's identity.
+type Claimant struct {
+	Boot    string // Hello.boot_id; empty for earlier releases
+	Source  string // IP address from which it connects
+	Address string // its configured address; empty for the earliest release
+}
+
+func (c Claimant) String() string {
+	if c.Source == "" || c.Source == c.Address {
+		return c.Address
+	}
+	return fmt.Sprintf("%s (connecting from %s)", c.Address, c.Source)
+}
+
+// restartOf reports whether c can only be a restart or a reconnection of other.
+func (c Claimant) restartOf(other Claimant) bool {
+	if c.Boot == "" || other.Boot == "" {
+		return c.Source == other.Source && (c.Address == other.Address || c.Address == "" || other.Address == "")
+	}
+	return c.Boot == other.Boot && c.Source == other.Source
+}
+
+// ownership is the owner of one node, and the agents that were rejected in its favor.
+type ownership struct {
+	owner             Claimant
+	reported, renewed time.Time // zero if this leader has admitted no owner
+	rivals            map[Claimant]*rival
+}
+
+type rival struct {
+	first, last time.Time // attempts
+	overlaps    int       // attempts since the one before which the owner was active
+	duplicate   bool
+}
+
+// NodeKey includes the public key, because a node that was removed may still use its name.
+type NodeKey struct {
+	Node forestall.NodeID
+	Key  string
+}
+
+// Owners is the state of one leadership. The zero value is that of a server that does not lead.
+type Owners struct {
+	mu    sync.Mutex // guards all below
+	since time.Time
+	nodes map[NodeKey]*ownership
+}
+
+// Reset starts a leadership.
+func (o *Owners) Reset(now time.Time) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.since, o.nodes = now, map[NodeKey]*ownership{}
+}
+
+// of returns the ownership of a node. mu is held.
+func (o *Owners) of(id NodeKey) *ownership {
+	if o.nodes == nil {
+		o.nodes = map[NodeKey]*ownership{}
+	}
+	if o.nodes[id] == nil {
+		o.nodes[id] = &ownership{rivals: map[Claimant]*rival{}}
+	}
+	return o.nodes[id]
+}
+
+// Claim makes c the owner of a node, or returns why not. recorded is the node's address in the
+// cluster state, and copied is Hello.copy.
+func (o *Owners) Claim(id NodeKey, c Claimant, recorded string, copied bool, now time.Time) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	n := o.of(id)
+	maps.DeleteFunc(n.rivals, func(_ Claimant, r *rival) bool { return now.Sub(r.last) > rivalExpiry })
+	r := cmp.Or(n.rivals[c], &rival{first: now, last: now})
+	active := n.reported
+	if c.Boot != n.owner.Boot && c.Boot != "" && n.renewed.After(active) {
+		active = n.renewed
+	}
+	switch {
+	case copied:
+		r.duplicate = true
+	case r.duplicate && c.Boot == "": // an earlier release does not store that it is a copy
+	case r.duplicate && c.Boot != n.owner.Boot && now.Sub(active) < ownerSilence:
+	case n.reported.IsZero() && recorded != "" && c.Address != "" && c.Address != recorded && now.Sub(o.since) < ownerReturn:
+	case n.reported.IsZero(), c.restartOf(n.owner), now.Sub(active) >= ownerSilence:
+		n.owner, n.reported, n.renewed = c, now, time.Time{}
+		delete(n.rivals, c)
+		return nil
+	case active.After(r.last):
+		r.overlaps++
+		r.duplicate = r.duplicate || r.overlaps >= duplicateAfter && now.Sub(r.first) >= ownerReturn
+	}
+	if r.last = now; len(n.rivals) < maxRivals {
+		n.rivals[c] = r
+	}
+	if r.duplicate {
+		return ErrDuplicate
+	}
+	return fmt.Errorf("node %s may still have another agent: %w", id.Node, forestall.ErrUnavailable)
+}
+
+// Relayed records the owner that the leader of the node's datacenter has admitted.
+func (o *Owners) Relayed(id NodeKey, boot string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.of(id).owner.Boot = boot
+}
+
+// HasBootID reports whether a node's owner is of a release that sends Hello.boot_id.
+func (o *Owners) HasBootID(id NodeKey) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.nodes[id] != nil && o.nodes[id].owner.Boot != ""
+}
+
+// Report notes a report from c.
+func (o *Owners) Report(id NodeKey, c Claimant, now time.Time) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if n := o.nodes[id]; n != nil && n.owner == c {
+		n.reported = now
+	}
+}
+
+// Renew returns an error if a lease request does not come from the node's owner.
+func (o *Owners) Renew(id NodeKey, boot, source string, now time.Time) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	n := o.nodes[id]
+	if n == nil {
+		return nil
+	}
+	if boot != "" && n.owner.Boot != "" && boot != n.owner.Boot {
+		return ErrDuplicate
+	}
+	for c, r := range n.rivals {
+		if r.duplicate && c.Boot == boot && c.Source == source && source != n.owner.Source && now.Sub(r.last) <= rivalExpiry {
+			return ErrDuplicate
+		}
+	}
+	if boot != "" && boot == n.owner.Boot {
+		n.renewed = now
+	}
+	return nil
+}
+
+// Alerts names the duplicates that are trying to connect.
+func (o *Owners) Alerts(node func(forestall.NodeID) (forestall.Node, bool), now time.Time) (out []forestall.Alert) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for id, n := range o.nodes {
+		var copies []string
+		for c, r := range n.rivals {
+			if r.duplicate && now.Sub(r.last) <= rivalExpiry {
+				copies = append(copies, c.String())
+			}
+		}
+		if len(copies) == 0 {
+			continue
+		}
+		slices.Sort(copies)
+		recorded, _ := node(id.Node)
+		out = append(out, forestall.Alert{
+			Name: "DuplicateAgent", Severity: "critical", Node: id.Node, Subject: string(id.Node),
+			Summary: fmt.Sprintf("node %s is at %s, but an agent at %s uses a copy of its data directory and is rejected; stop that agent, or see its log if the node has moved",
+				id.Node, cmp.Or(n.owner.String(), recorded.Address), strings.Join(slices.Compact(copies), " and ")),
+		})
+	}
+	return out
+}
