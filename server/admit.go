@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/ownership"
 	"github.com/forestall/forestall/server/internal/peers"
 )
@@ -41,8 +42,8 @@ func (s *ownedStream) Recv() (*forestallpb.ConnectRequest, error) {
 	switch {
 	case s.server.leases.Load() == nil: // this leader has not applied the log yet
 		return nil, forestall.ErrNotLeader
-	case known || !unheardOf(state, s.caller):
-		if err := s.server.agents.admit(id.Node, id.Key, h, state); err != nil {
+	case known || !agentlink.MayBeUnregistered(state, s.caller):
+		if err := agentlink.Admit(id.Node, id.Key, h, state); err != nil {
 			return nil, err
 		}
 	}

@@ -8,11 +8,13 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/ownership"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/reconcile"
@@ -26,14 +28,14 @@ func (b backend) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink
 	c := rpc.CallerOf(stream.Context())
 	stream, end := b.federation.tap(node, &ownedStream{AgentLink_ConnectServer: stream, server: b.Server, caller: c})
 	defer end()
-	err := b.agents.serve(node, c.Key, b.node.State, func(h *forestallpb.Hello) error {
+	err := b.agents.Serve(node, c.Key, b.node.State, func(h *forestallpb.Hello) error {
 		if err := b.admit(stream.Context(), node, c, h); err != nil {
 			return err
 		}
 		b.updateNode(stream.Context(), node, h)
 		return nil
 	}, stream)
-	if denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied; denied && b.agents.news(node, err) {
+	if denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied; denied && b.agents.NoteRejection(node, err) {
 		b.node.NoteRefusal(stream.Context(), "agent "+string(node), err.Error())
 	}
 	return err
@@ -50,10 +52,10 @@ func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestal
 		return nil, errElsewhere
 	}
 	c := rpc.CallerOf(ctx)
-	if _, known := s.Node(node); !known && unheardOf(s, c) { // who writes there does as if nobody had answered
+	if _, known := s.Node(node); !known && agentlink.MayBeUnregistered(s, c) { // who writes there does as if nobody had answered
 		return nil, fmt.Errorf("renew for %q: %w: its node is not registered yet", req.GetResource(), forestall.ErrUnavailable)
 	}
-	if _, err := speaksFor(s, node, c.Key); err != nil {
+	if _, err := agentlink.RegisteredNode(s, node, c.Key); err != nil {
 		return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
 	}
 	if req.GetResource() != "" {
@@ -93,6 +95,23 @@ func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestal
 		b.federation.continuity.renewed.Store(d.Group, d.Index)
 	}
 	m := renewal(grant.TTL > 0, grant.TTL, grant.Reason)
-	m.OnControlLoss, m.Revision, m.Members = grant.OnControlLoss, grant.Revision, members(s, grant.Members)
+	m.OnControlLoss, m.Revision, m.Members = grant.OnControlLoss, grant.Revision, agentlink.Members(s, grant.Members)
 	return m, nil
+}
+
+// validEpochs returns the leases that are running, after a quorum has confirmed the leader.
+// The agent calls Renew for the other groups.
+func (s *Server) validEpochs(ctx context.Context, groups []forestall.GroupID) (valid []*forestallpb.ValidEpoch) {
+	state, err := s.node.Read(ctx, consensus.Linearizable)
+	clock := s.leases.Load()
+	if err != nil || clock == nil {
+		return nil
+	}
+	for g := range state.GroupsIn(groups) {
+		id := g.Spec.ID
+		if left := clock.Left(id, g.Epoch, time.Now()); left > 0 && !state.Shares(id) && !state.Recovers(id) {
+			valid = append(valid, &forestallpb.ValidEpoch{Group: string(id), Epoch: g.Epoch, Ttl: durationpb.New(left)})
+		}
+	}
+	return valid
 }

@@ -23,7 +23,7 @@ func (b backend) Forecasts(r *forestallpb.ListForecastsRequest, visible func(rpc
 	if q.Group != "" && !fleet.HasGroup(q) {
 		return nil, false
 	}
-	all := b.agents.forecasts.List(fleet, q, time.Now().UTC())
+	all := b.agents.Forecasts.List(fleet, q, time.Now().UTC())
 	return slices.DeleteFunc(all, func(f *forestallpb.SeriesForecast) bool { return !q.All && f.GetStatus() == outlook.Steady }), true
 }
 

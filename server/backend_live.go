@@ -35,7 +35,7 @@ func (l live) Routers(id forestall.GroupID) map[forestall.NodeID]forestall.Route
 }
 
 func (l live) Near(id forestall.GroupID) map[forestall.EnvironmentID]float64 {
-	return l.agents.nearWork(id)
+	return l.agents.LocalShares(id)
 }
 
 func (l live) Evidence(id forestall.ResourceID) []forestall.Evidence { return l.seen.Evidence(id) }
@@ -48,7 +48,7 @@ func (l live) Waiting(id forestall.OperationID) string { return l.seen.Waiting(i
 
 func (l live) Node(id forestall.NodeID) rpc.NodeLive {
 	n, _ := l.seen.Node(id, time.Now())
-	return rpc.NodeLive{Alive: l.gossip.Alive(peers.AgentName(id)), Connected: n.Connected, ShuttingDown: n.Connected && !l.seen.ShuttingDown(id).IsZero(), Version: l.agents.version(id), LastReport: n.LastReport, Host: l.seen.Host(id, time.Now()), FenceAgent: n.FenceAgent, FenceError: n.FenceError}
+	return rpc.NodeLive{Alive: l.gossip.Alive(peers.AgentName(id)), Connected: n.Connected, ShuttingDown: n.Connected && !l.seen.ShuttingDown(id).IsZero(), Version: l.agents.Version(id), LastReport: n.LastReport, Host: l.seen.Host(id, time.Now()), FenceAgent: n.FenceAgent, FenceError: n.FenceError}
 }
 
 func (l live) Servers() []rpc.Server {

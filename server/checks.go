@@ -151,7 +151,7 @@ func (c *clusterCheck) checkNodes(ctx context.Context) {
 	began, skipped := time.Now(), 0
 	for n := range c.node.State().Nodes() {
 		subject := "node " + string(n.ID)
-		offset, connected := c.agents.clockOffset(n.ID)
+		offset, connected := c.agents.ClockOffset(n.ID)
 		if !connected {
 			c.report.Problem(diagnose.Failed, "service", subject, "the agent is not connected", "run forestall doctor on that host, or remove the node")
 			continue
@@ -183,14 +183,4 @@ func (c *clusterCheck) checkPeerPort(ctx context.Context, subject string, n fore
 	}
 	c.report.Pass("ports")
 	c.report.Certificate(subject, leaf.NotBefore, leaf.NotAfter, diagnose.RenewAgent)
-}
-
-// clockOffset returns the correction for a connected agent's clock.
-func (a *agents) clockOffset(node forestall.NodeID) (_ time.Duration, connected bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if s := a.sessions[node]; s != nil {
-		return time.Duration(s.skew.Load()), true
-	}
-	return 0, false
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/ownership"
 	"github.com/forestall/forestall/server/internal/wan"
 )
@@ -172,9 +173,9 @@ func (l federationLink) serveAgent(ctx context.Context, datacenter string, hello
 	go func() {
 		defer a.close()
 		if n, ok := a.state().Node(forestall.NodeID(a.node)); ok && a.state().DatacenterOf(n.Environment) == datacenter {
-			err := l.log.agents.serve(n.ID, n.Key, a.state, func(h *forestallpb.Hello) error {
+			err := l.log.agents.Serve(n.ID, n.Key, a.state, func(h *forestallpb.Hello) error {
 				l.log.owners.Relayed(ownership.NodeKey{Node: n.ID, Key: n.Key}, h.GetBootId())
-				return l.log.agents.admit(n.ID, n.Key, h, a.state())
+				return agentlink.Admit(n.ID, n.Key, h, a.state())
 			}, a)
 			l.log.log.Debug("relayed session ended", "node", n.ID, "err", err)
 		}

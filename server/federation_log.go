@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/events"
 	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/sites"
@@ -43,7 +44,7 @@ func (f *federation) openLog(record fsm.Federation, self wan.Member, pool *gossi
 	if s.seen, err = evidence.NewStore(s.registry); err != nil {
 		return nil, err
 	}
-	s.agents = newAgents(s.seen, s.node.Wake, func() []string { return nil }, s.log)
+	s.agents = agentlink.NewHub(s.seen, s.node.Wake, func() []string { return nil }, s.log)
 	rc.Stream, rc.Locate = f.network.Raft(generationOf(record), self), locateInPool(pool)
 	if s.node.Node, err = consensus.Open(rc); err != nil {
 		return nil, errors.Join(err, rc.Stream.Close())

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/sites"
 	"github.com/forestall/forestall/server/internal/wan"
@@ -90,7 +91,7 @@ func (f *federation) noteInventory(node forestall.NodeID, h *forestallpb.Hello) 
 		// A group that was assumed has this datacenter's names.
 		var spec forestall.GroupSpec
 		if r := x.GetResource(); local.Shares(forestall.GroupID(r.GetGroup())) && r.GetEnvironment() == h.GetEnvironment() && json.Unmarshal(x.GetSpec(), &spec) == nil {
-			r.Environment, x.Spec = string(f.qualified(forestall.EnvironmentID(r.GetEnvironment()))), specJSON(sites.Rename(f.qualified).Spec(spec))
+			r.Environment, x.Spec = string(f.qualified(forestall.EnvironmentID(r.GetEnvironment()))), agentlink.SpecJSON(sites.Rename(f.qualified).Spec(spec))
 		}
 	}
 	groups := crossSiteGroups(h)

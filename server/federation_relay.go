@@ -183,17 +183,7 @@ func (f *federation) deliver(ctx context.Context, r *forestallpb.RelayResponse, 
 			return
 		}
 		t.tasks[m.GetTask().GetId()] = true
-		f.local.agents.sendTo(t.node, m)
-	}
-}
-
-// sendTo queues m for a node's agent, if it is connected.
-func (a *agents) sendTo(node forestall.NodeID, m *forestallpb.ConnectResponse) {
-	a.mu.Lock()
-	s := a.sessions[node]
-	a.mu.Unlock()
-	if s != nil {
-		a.send(s, m)
+		f.local.agents.SendTo(t.node, m)
 	}
 }
 
@@ -238,7 +228,7 @@ func (t *tap) close() {
 }
 
 func (t *tap) assign(as *forestallpb.Assignment) {
-	t.f.local.agents.sendTo(t.node, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_CrossSite{CrossSite: as}})
+	t.f.local.agents.SendTo(t.node, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_CrossSite{CrossSite: as}})
 }
 
 func (t *tap) Recv() (*forestallpb.ConnectRequest, error) {

@@ -1,99 +1,13 @@
 package server
 
 import (
-	"context"
 	"errors"
-	"io"
-	"log/slog"
-	"math"
 	"os"
 	"testing"
-	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/spec/conf"
-	"github.com/forestall/forestall/server/evidence"
-	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/statetest"
-	"github.com/forestall/forestall/server/scheduler"
 )
-
-// said is the stream of an agent that says all it has to say at once.
-type said struct {
-	forestallpb.AgentLink_ConnectServer
-	left []*forestallpb.ConnectRequest
-}
-
-func (s *said) Context() context.Context { return context.Background() }
-
-func (s *said) Recv() (*forestallpb.ConnectRequest, error) {
-	if len(s.left) == 0 {
-		return nil, io.EOF
-	}
-	m := s.left[0]
-	s.left = s.left[1:]
-	return m, nil
-}
-
-// FuzzNothingThatAnAgentSaysStopsTheLeader: an agent that is broken, of another
-// release or not ours any more says anything twice; the leader still scores and plans.
-func FuzzNothingThatAnAgentSaysStopsTheLeader(f *testing.F) {
-	at := timestamppb.New(statetest.Noon)
-	far := &timestamppb.Timestamp{Seconds: math.MaxInt64, Nanos: -1}
-	for _, m := range []*forestallpb.ConnectRequest{
-		{Item: &forestallpb.ConnectRequest_Report{Report: &forestallpb.Report{Seq: 1, At: at, Evidence: []*forestallpb.Evidence{
-			{Resource: "shop-1", Signal: "process.gone", Value: 1, Hard: true, Cause: "host", At: at, Ttl: durationpb.New(5 * time.Second)},
-			{Resource: "shop-1", Signal: "cpu", Value: math.NaN(), Measure: math.Inf(1), At: far, Ttl: &durationpb.Duration{Seconds: math.MinInt64}},
-			{Resource: "shop-1", Signal: "disk", Value: 0.5, Cause: "host", At: at, Ttl: durationpb.New(time.Second), ToLimit: &forestallpb.Forecast{Probability: math.NaN()}},
-		}}}},
-		{Item: &forestallpb.ConnectRequest_Report{Report: &forestallpb.Report{At: far, Observed: []*forestallpb.Observed{
-			{Resource: "shop-1", Running: "yes", Ready: true, At: at, Data: &forestallpb.DataState{LagBytes: -1, Waits: &forestallpb.Synchrony{K: -1}}},
-		}, Routers: []*forestallpb.RouterStatus{{Group: "shop", Waiting: -1, Endpoints: []*forestallpb.EndpointStatus{{Open: math.MinInt32}}}}}}},
-		{Item: &forestallpb.ConnectRequest_Task{Task: &forestallpb.TaskUpdate{Id: "x", Done: true}}},
-		{Item: &forestallpb.ConnectRequest_Hello{Hello: &forestallpb.Hello{}}},
-	} {
-		b, err := proto.Marshal(m)
-		if err != nil {
-			f.Fatal(err)
-		}
-		f.Add(b)
-		f.Add(protowire.AppendVarint(protowire.AppendTag(b, 5000, protowire.VarintType), 1)) // of a later release
-	}
-	s := statetest.Build(f, statetest.Serving()...)
-	f.Fuzz(func(t *testing.T, message []byte) {
-		m := &forestallpb.ConnectRequest{}
-		if proto.Unmarshal(message, m) != nil {
-			t.Skip("gRPC refuses it")
-		}
-		seen, err := evidence.NewStore(prometheus.NewRegistry())
-		if err != nil {
-			t.Fatal(err)
-		}
-		a := newAgents(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
-		a.lead(1)
-		now := time.Now().UTC()
-		seen.Tick(s, now)
-		me := &session{node: "n1", term: 1, out: make(chan *forestallpb.ConnectResponse, 8), gone: make(chan struct{}), sent: map[forestall.TaskID]*order{}}
-		_ = a.receive(me, func() fsm.State { return s }, &said{left: []*forestallpb.ConnectRequest{m, m}})
-		for i := range 3 {
-			at := now.Add(time.Duration(i) * time.Second)
-			seen.Tick(s, at)
-			v := seen.View(s, at)
-			if score, ok := seen.Score("shop-1", at); ok && !(score.Percent >= 0 && score.Percent <= 100) { // NaN neither
-				t.Errorf("the score is %v", score.Percent)
-			}
-			scheduler.Assess(s, v, at)
-			scheduler.Plan(s, v, at)
-		}
-	})
-}
 
 func FuzzConfig(f *testing.F) {
 	f.Add([]byte("schema: forestall.server/v1\nid: s1\ndata_dir: /d\ntls_dir: /t\nlisten: 10.0.0.1:7400\ngossip: 10.0.0.1:7500\njoin: [\"10.0.0.1:7500\"]\nbootstrap_expect: 3\n"))

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/keyring"
 )
 
@@ -94,7 +95,7 @@ func (s *Server) registered(r keyring.Ring, c rpc.Caller) bool {
 	state := s.node.State()
 	switch {
 	case c.Role == rpc.RoleAgent:
-		_, err := speaksFor(state, forestall.NodeID(c.Name), c.Key)
+		_, err := agentlink.RegisteredNode(state, forestall.NodeID(c.Name), c.Key)
 		return err == nil
 	case c.Role == rpc.RoleOperator && c.Name != forestall.FirstAdmin:
 		t, _ := state.Token(c.Name)
@@ -120,7 +121,7 @@ func (b backend) ServerKeys() *forestallpb.GetServerKeysResponse {
 
 // SyncKeys implements rpc.SecurityBackend.
 func (b backend) SyncKeys(c rpc.Caller, workloadRequest []byte) (*forestallpb.SyncKeysResponse, error) {
-	n, err := speaksFor(b.node.State(), forestall.NodeID(c.Name), c.Key)
+	n, err := agentlink.RegisteredNode(b.node.State(), forestall.NodeID(c.Name), c.Key)
 	if err != nil {
 		return nil, err
 	}
@@ -130,25 +131,4 @@ func (b backend) SyncKeys(c rpc.Caller, workloadRequest []byte) (*forestallpb.Sy
 		return nil, fmt.Errorf("workload_csr: %w: %w", forestall.ErrInvalid, err)
 	}
 	return &forestallpb.SyncKeysResponse{Version: r.Generation, CaBundle: r.Bundle(), GossipKeys: r.Gossip, WorkloadCertificate: cert, WorkloadCaBundle: r.WorkloadBundle()}, nil
-}
-
-// noteKeys records the security state in an agent's report, and returns the generation
-// of the keys that the agent should have.
-func (a *agents) noteKeys(me *session, r *forestallpb.Report) uint64 {
-	me.keys.Store(r.GetKeysVersion())
-	me.rootWorkloads.Store(r.GetRootWorkloads())
-	if a.keys == nil {
-		return 0
-	}
-	return a.keys().Generation
-}
-
-// securityOf returns what a node last reported, or zero values if it is not connected.
-func (a *agents) securityOf(n forestall.NodeID) (generation uint64, rootWorkloads bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if me := a.sessions[n]; me != nil {
-		return me.keys.Load(), me.rootWorkloads.Load()
-	}
-	return 0, false
 }

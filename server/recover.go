@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/peers"
 )
 
@@ -77,8 +78,8 @@ var errRecovered = errors.New("the cluster state was restored")
 func (s *Server) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller, h *forestallpb.Hello) error {
 	state := s.node.State()
 	n, known := state.Node(node)
-	if known || !unheardOf(state, c) {
-		if err := s.agents.admit(node, c.Key, h, state); err != nil {
+	if known || !agentlink.MayBeUnregistered(state, c) {
+		if err := agentlink.Admit(node, c.Key, h, state); err != nil {
 			return err
 		}
 	} else if state.Cluster().Known.IsZero() {
@@ -89,7 +90,7 @@ func (s *Server) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller,
 	}
 	if !h.GetComplete() {
 		if h.GetEnvironment() == "" { // an earlier release: a person says what is there
-			return s.agents.admit(node, c.Key, h, state)
+			return agentlink.Admit(node, c.Key, h, state)
 		}
 		return fmt.Errorf("node %s cannot report its writers because its guardian is not responding: %w", node, forestall.ErrUnavailable)
 	}
@@ -108,21 +109,7 @@ func (s *Server) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller,
 	if err = errors.Join(err, res.Err); err != nil {
 		return fmt.Errorf("record the inventory of node %s: %w", node, err)
 	}
-	return s.agents.admit(node, c.Key, h, s.node.State())
-}
-
-// unheardOf reports whether an agent of an unknown node may belong to the cluster all
-// the same: it joined after the state that was taken up, since its certificate is newer
-// than that, or none was taken up yet, and no node is known. One that was removed is
-// known to be no part of it.
-func unheardOf(s fsm.State, c rpc.Caller) bool {
-	if known := s.Cluster().Known; !known.IsZero() {
-		return c.Issued.After(known)
-	}
-	for range s.Nodes() {
-		return false
-	}
-	return true
+	return agentlink.Admit(node, c.Key, h, s.node.State())
 }
 
 func holdings(node forestall.NodeID, key string, h *forestallpb.Hello) (fsm.Inventory, error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/agentlink"
 )
 
 // reissue signs another certificate for an agent or a person who has proved the
@@ -33,7 +34,7 @@ func (b backend) reissue(ctx context.Context, c rpc.Caller, req *forestallpb.Enr
 		c.Scope = nil // any scope suffices
 		err = c.MayView()
 	case c.Role == rpc.RoleAgent:
-		n, err = speaksFor(s, forestall.NodeID(c.Name), c.Key)
+		n, err = agentlink.RegisteredNode(s, forestall.NodeID(c.Name), c.Key)
 		if err == nil && n.InstanceID != req.GetInstanceId() {
 			err = fmt.Errorf("%w: the node is registered with another data directory", forestall.ErrPermissionDenied)
 		}

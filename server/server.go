@@ -44,6 +44,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/events"
 	"github.com/forestall/forestall/server/internal/forecasts"
 	"github.com/forestall/forestall/server/internal/history"
@@ -74,7 +75,7 @@ type Server struct {
 	node      *raftlog.Log
 	gossip    *gossip.Gossip
 	seen      *evidence.Store
-	agents    *agents
+	agents    *agentlink.Hub
 	events    *events.Broker
 	metrics   *metrics
 	peers     *peers.Pool
@@ -171,8 +172,8 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	if s.seen, err = evidence.NewStore(s.registry); err != nil {
 		return nil, err
 	}
-	s.agents = newAgents(s.seen, s.node.Wake, s.addresses, log)
-	s.agents.keys, s.agents.validEpochs = s.keys, s.validEpochs
+	s.agents = agentlink.NewHub(s.seen, s.node.Wake, s.addresses, log)
+	s.agents.KeyGeneration, s.agents.ValidEpochs = func() uint64 { return s.keys().Generation }, s.validEpochs
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
 	s.federation = newFederation(s, parts)
 	pc.Extension = s.federation.network
@@ -348,9 +349,9 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	for _, m := range s.gossip.Members() {
 		s.gossiped(gossip.Event{Member: m})
 	}
-	s.agents.lead(term)
+	s.agents.Lead(term)
 	defer func() {
-		s.agents.lead(0)
+		s.agents.Lead(0)
 		s.seen.Reset()
 		s.leases.Store(nil)
 		s.metrics.clear()
@@ -363,7 +364,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 			Lift: lift, StillDelegated: s.federation.stillDelegated,
 		}),
 		state: s.node.State, lift: lift, seen: s.seen, metrics: s.metrics, since: since, log: s.log, wake: s.node.Woken(),
-		forecasts: &forecasts.Monitor{Store: &s.agents.forecasts, Gauges: s.metrics.forecasts, Fleet: s.fleet},
+		forecasts: &forecasts.Monitor{Store: &s.agents.Forecasts, Gauges: s.metrics.forecasts, Fleet: s.fleet},
 		notify:    newNotifier(s.identity.Identity().Cluster, s.cfg.Webhooks, s.webhooks, s.metrics.alerts, s.metrics.webhooks, s.log),
 		around: func() around {
 			return around{s.cfg.ID, s.quorum().atRisk(), s.skews.sure(), slices.Concat(s.federationAlerts(), s.writeAlerts(), s.owners.Alerts(s.node.State().Node, time.Now()))}

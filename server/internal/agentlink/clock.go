@@ -1,4 +1,4 @@
-package server
+package agentlink
 
 import (
 	"slices"
@@ -52,4 +52,14 @@ func (c *clock) read(r *forestallpb.Report, received time.Time) (evs []forestall
 		obs = append(obs, o)
 	}
 	return evs, obs, off
+}
+
+// ClockOffset returns the correction for a connected agent's clock.
+func (a *Hub) ClockOffset(node forestall.NodeID) (_ time.Duration, connected bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if s := a.sessions[node]; s != nil {
+		return time.Duration(s.skew.Load()), true
+	}
+	return 0, false
 }

@@ -1,4 +1,4 @@
-package server
+package agentlink
 
 import (
 	"bytes"
@@ -56,7 +56,7 @@ func (f *assignedFleet) loop(since time.Time) *reconcile.Loop {
 	}
 	return reconcile.New(reconcile.Config{
 		Since: since, State: func() fsm.State { return f.state }, Seen: seen, Leases: lease.New(4*time.Second, statetest.Noon),
-		Agents: f.agents, Listener: newMetrics(registry), Log: slog.New(slog.DiscardHandler),
+		Agents: f.agents, Listener: noListener{}, Log: slog.New(slog.DiscardHandler),
 		Propose: func(_ context.Context, r fsm.Request) (fsm.Result, error) {
 			next, results, _ := f.state.Apply(f.state.Index()+1, fsm.Entry{At: statetest.Noon, Requests: []fsm.Request{r}})
 			f.state = next
@@ -115,3 +115,9 @@ func TestOccupancyFollowsNodesAndResources(t *testing.T) {
 		t.Errorf("got %s (%v), want %s", got, err, want)
 	}
 }
+
+type noListener struct{}
+
+func (noListener) Decided(forestall.Decision) {}
+func (noListener) Ended(forestall.Operation)  {}
+func (noListener) Foretold(time.Duration)     {}

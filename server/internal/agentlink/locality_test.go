@@ -1,4 +1,4 @@
-package server
+package agentlink
 
 import (
 	"fmt"
@@ -19,7 +19,7 @@ import (
 // nodes, who share out callers as the leader says, and that leader.
 type town struct {
 	*testing.T
-	leader  *agents
+	leader  *Hub
 	state   fsm.State
 	routers map[forestall.NodeID]*forestall.RouterStatus
 	shares  map[forestall.NodeID]map[string]float64 // nil: by the route
@@ -70,8 +70,8 @@ func (c *town) restart(node forestall.NodeID) {
 }
 
 func (c *town) elect() {
-	c.leader = newAgents(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
-	c.leader.lead(7)
+	c.leader = NewHub(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+	c.leader.Lead(7)
 }
 
 // live lets so many callers come each second, and returns the part of all that each
@@ -110,7 +110,7 @@ func (c *town) tell(node forestall.NodeID, all []*forestallpb.NearShares) {
 
 func (c *town) near(east, west float64) {
 	c.Helper()
-	got := c.leader.nearWork("shop")
+	got := c.leader.LocalShares("shop")
 	if math.Abs(got["east"]-east) > 1.5 || math.Abs(got["west"]-west) > 1.5 {
 		c.Errorf("done near: %v, want %v and %v %%", got, east, west)
 	}

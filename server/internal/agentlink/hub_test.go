@@ -1,4 +1,4 @@
-package server
+package agentlink
 
 import (
 	"errors"
@@ -21,17 +21,17 @@ import (
 )
 
 func TestAnAgentThatIsTurnedAwayIsInTheLogOnceForEachReason(t *testing.T) {
-	a := newAgents(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+	a := NewHub(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
 	removed, other := errors.New("removed"), errors.New("another key")
-	if a.news("n1", removed) {
+	if a.NoteRejection("n1", removed) {
 		t.Error("a server that does not lead has no say")
 	}
-	a.lead(7)
+	a.Lead(7)
 	var got []bool
 	for _, why := range []error{removed, removed, other, other} {
-		got = append(got, a.news("n1", why))
+		got = append(got, a.NoteRejection("n1", why))
 	}
-	if want := []bool{true, false, true, false}; !slices.Equal(got, want) || !a.news("n2", removed) {
+	if want := []bool{true, false, true, false}; !slices.Equal(got, want) || !a.NoteRejection("n2", removed) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
@@ -41,7 +41,7 @@ func TestATaskIsSentAgainUntilTheAgentSpeaksOfIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := newAgents(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+	a := NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
 	me := &session{node: "n1", out: make(chan *forestallpb.ConnectResponse, 64), gone: make(chan struct{}), sent: map[forestall.TaskID]*order{}}
 	a.sessions["n1"] = me
 	fence, stop := forestall.Task{ID: "op1/fence/1", Node: "n1"}, forestall.Task{ID: "op1/stop/1", Node: "n1"}
@@ -113,7 +113,6 @@ func TestANameAloneAdmitsNobodyAndARefusalTellsNothing(t *testing.T) {
 	put := commands[2].(fsm.PutNode)
 	put.Node.Key = "key-of-i1"
 	bound := statetest.Build(t, append(slices.Clone(commands[:2]), put)...)
-	a := newAgents(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
 	for _, tt := range []struct {
 		name          string
 		state         fsm.State
@@ -127,7 +126,7 @@ func TestANameAloneAdmitsNobodyAndARefusalTellsNothing(t *testing.T) {
 		{"a host that joined before keys were kept", statetest.Build(t, commands...), "key-of-i1", "i1", true},
 		{"another data directory then", statetest.Build(t, commands...), "key-of-i1", "i0", false},
 	} {
-		err := a.admit("n1", tt.key, &forestallpb.Hello{Node: "n1", Cluster: "c1", InstanceId: tt.instance}, tt.state)
+		err := Admit("n1", tt.key, &forestallpb.Hello{Node: "n1", Cluster: "c1", InstanceId: tt.instance}, tt.state)
 		if (err == nil) != tt.admitted {
 			t.Errorf("%s: %v", tt.name, err)
 		}
@@ -157,7 +156,7 @@ func TestANodeThatIsRemovedLosesItsSession(t *testing.T) {
 		{"it was removed", []fsm.Command{fsm.DeleteNode{ID: "n1"}}, false},
 		{"another joined under its name", []fsm.Command{fsm.DeleteNode{ID: "n1"}, anew}, false},
 	} {
-		a := newAgents(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+		a := NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
 		a.sessions["n1"] = &session{node: "n1", key: "old", out: make(chan *forestallpb.ConnectResponse, 1), gone: make(chan struct{})}
 		a.Assign(statetest.Build(t, append(slices.Clone(commands), tt.after...)...))
 		if a.Connected("n1") != tt.stays {
@@ -193,7 +192,7 @@ func TestARouterIsToldTheScoresThatCallForSomething(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := newAgents(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+	a := NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
 	put := statetest.Base()[3].(fsm.PutGroup)
 	put.Spec.Listen = &forestall.ListenSpec{Address: "127.0.0.1:8088"}
 	s := statetest.Build(t, statetest.Serving(

@@ -1,4 +1,4 @@
-package server
+package agentlink
 
 import (
 	"fmt"
@@ -23,7 +23,7 @@ import (
 type assignedFleet struct {
 	tb     testing.TB
 	state  fsm.State
-	agents *agents
+	agents *Hub
 }
 
 func fleetNode(i int) forestall.Node {
@@ -36,7 +36,7 @@ func newAssignedFleet(tb testing.TB, n int) *assignedFleet {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	f := &assignedFleet{tb: tb, state: statetest.Build(tb, statetest.Base()[:2]...), agents: newAgents(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))}
+	f := &assignedFleet{tb: tb, state: statetest.Build(tb, statetest.Base()[:2]...), agents: NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))}
 	for i := range n {
 		f.join(i)
 	}
@@ -151,7 +151,7 @@ func TestAssignSendsExactlyWhatChanged(t *testing.T) {
 				}
 				// The group's other node probes r, and so does the first unrelated node.
 				if g, _ := f.state.Group(r.Group); member(n.ID) || slices.DeleteFunc(reconcile.ProbingNodes(r, nodes), member)[0] == n.ID {
-					want = append(want, fmt.Sprintln(r.ID, r.Node == n.ID, string(specJSON(g.Spec))))
+					want = append(want, fmt.Sprintln(r.ID, r.Node == n.ID, string(SpecJSON(g.Spec))))
 				}
 			}
 			if !slices.Equal(got, want) {

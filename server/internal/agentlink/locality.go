@@ -1,4 +1,4 @@
-package server
+package agentlink
 
 import (
 	"maps"
@@ -86,7 +86,7 @@ func (c *callers) count(now time.Time) {
 // near is how the router of node is to share out its callers, of all the routes that it
 // has: none while an operation is at work, whose weights hold exactly. A new leader that
 // does not know yet where callers are has it go on as before.
-func (a *agents) near(s fsm.State, node forestall.NodeID, routers []forestall.RouterStatus, now time.Time) (out []*forestallpb.NearShares) {
+func (a *Hub) near(s fsm.State, node forestall.NodeID, routers []forestall.RouterStatus, now time.Time) (out []*forestallpb.NearShares) {
 	here, _ := s.Node(node)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -131,9 +131,9 @@ func (a *agents) near(s fsm.State, node forestall.NodeID, routers []forestall.Ro
 	return out
 }
 
-// nearWork is the part, in percent, of what the routers of each environment did of late
+// LocalShares is the part, in percent, of what the routers of each environment did of late
 // that was done there.
-func (a *agents) nearWork(id forestall.GroupID) map[forestall.EnvironmentID]float64 {
+func (a *Hub) LocalShares(id forestall.GroupID) map[forestall.EnvironmentID]float64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := a.callers[id]

@@ -1,4 +1,4 @@
-package server
+package agentlink
 
 import (
 	"slices"
@@ -13,8 +13,12 @@ import (
 // handOvers records what a report says about its host's shutdown, and returns the progress of
 // the node's groups. node comes from the agent's certificate, so an agent can announce only
 // its own shutdown.
-func (a *agents) handOvers(s fsm.State, node forestall.NodeID, r *forestallpb.Report, now time.Time) (out []*forestallpb.HandOver) {
-	a.seen.ReportShutdown(node, r.GetShuttingDown(), retype[forestall.ResourceID](r.GetStoppedByShutdown()), now)
+func (a *Hub) handOvers(s fsm.State, node forestall.NodeID, r *forestallpb.Report, now time.Time) (out []*forestallpb.HandOver) {
+	var stopped []forestall.ResourceID
+	for _, id := range r.GetStoppedByShutdown() {
+		stopped = append(stopped, forestall.ResourceID(id))
+	}
+	a.seen.ReportShutdown(node, r.GetShuttingDown(), stopped, now)
 	if !r.GetShuttingDown() {
 		return nil
 	}

@@ -1,6 +1,8 @@
-package server
+package agentlink
 
 import (
+	"encoding/json"
+	"fmt"
 	"slices"
 	"time"
 
@@ -17,7 +19,7 @@ import (
 
 // Assign sends each connected node its assignment, if that has changed. Only the
 // leader loop calls it.
-func (a *agents) Assign(s fsm.State) {
+func (a *Hub) Assign(s fsm.State) {
 	servers := a.servers()
 	probersChanged := a.assigner.SetLost(a.losses.Nodes(a.seen, s, time.Now()))
 	a.mu.Lock()
@@ -34,7 +36,7 @@ func (a *agents) Assign(s fsm.State) {
 	sessions := a.outdated(changed, all || everyone, connected)
 	var enc assignmentEncoder
 	for _, me := range sessions {
-		if _, err := speaksFor(s, me.node, me.key); err != nil { // the node was removed or replaced
+		if _, err := RegisteredNode(s, me.node, me.key); err != nil { // the node was removed or replaced
 			a.log.Info("disconnecting agent", "node", me.node, "reason", err.Error())
 			a.mu.Lock()
 			a.drop(me)
@@ -63,7 +65,7 @@ func (a *agents) Assign(s fsm.State) {
 
 // outdated returns the sessions of the changed nodes, or all sessions. If an agent has
 // just connected, it adds those that have no assignment yet.
-func (a *agents) outdated(changed []forestall.NodeID, all, connected bool) (sessions []*session) {
+func (a *Hub) outdated(changed []forestall.NodeID, all, connected bool) (sessions []*session) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if all || connected {
@@ -120,9 +122,9 @@ func (e *assignmentEncoder) addResources(m *forestallpb.Assignment, resources []
 		r := assigned.Resource
 		spec := e.specs[r.ID]
 		if r.Node == node {
-			spec = specJSON(assigned.Spec.For(r))
+			spec = SpecJSON(assigned.Spec.For(r))
 		} else if spec == nil {
-			spec = specJSON(specref.ForProbing(assigned.Spec.For(r)))
+			spec = SpecJSON(specref.ForProbing(assigned.Spec.For(r)))
 			e.specs[r.ID] = spec
 		}
 		m.Resources = append(m.Resources, &forestallpb.AssignedResource{Resource: convert.Resource(r), Spec: spec, Own: r.Node == node})
@@ -151,4 +153,18 @@ func memberMessages(members []reconcile.Member) []*forestallpb.Member {
 		all = append(all, &forestallpb.Member{Group: string(m.Group), Node: string(m.Node), Peer: m.Peer, Key: m.Key})
 	}
 	return all
+}
+
+// Members lists the nodes that host the given resources, without duplicates.
+func Members(s fsm.State, of []forestall.Resource) []*forestallpb.Member {
+	return memberMessages(reconcile.Members(s, of))
+}
+
+// SpecJSON encodes a spec with its defaults, as agents receive it.
+func SpecJSON(spec forestall.GroupSpec) json.RawMessage {
+	b, err := json.Marshal(spec.WithDefaults())
+	if err != nil {
+		panic(fmt.Sprintf("server: spec of %s does not marshal: %v", spec.ID, err)) // it came from JSON
+	}
+	return b
 }

@@ -1,0 +1,59 @@
+package agentlink
+
+import (
+	"fmt"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// Admit refuses strangers: a node that was removed (its certificate says that it
+// had joined), another cluster's agent, and a second host under a known name.
+// What they lack they are not told.
+func Admit(node forestall.NodeID, key string, h *forestallpb.Hello, s fsm.State) error {
+	n, err := RegisteredNode(s, node, key)
+	switch {
+	case forestall.NodeID(h.GetNode()) != node:
+		return status.Errorf(codes.PermissionDenied, "the hello message is from node %q, but the certificate was issued to %q", h.GetNode(), node)
+	case h.GetCluster() != s.ClusterID():
+		return status.Errorf(codes.PermissionDenied, "the agent belongs to cluster %q, but this is cluster %q", h.GetCluster(), s.ClusterID())
+	case err != nil:
+		return err
+	case n.InstanceID != h.GetInstanceId():
+		return status.Errorf(codes.PermissionDenied, "node %q is registered with another data directory; remove the node first, or restore its directory", node)
+	}
+	return nil
+}
+
+// RegisteredNode returns the node if key is the one that it joined with
+// (docs/adr/0058): its name is also in the certificate of a host that was removed
+// before another joined under it.
+func RegisteredNode(s fsm.State, node forestall.NodeID, key string) (forestall.Node, error) {
+	n, ok := s.Node(node)
+	switch {
+	case !ok:
+		return n, fmt.Errorf("node %q was removed from the cluster: %w: join again with a new token (forestall token create)", node, forestall.ErrPermissionDenied)
+	case n.Key != "" && n.Key != key:
+		return n, fmt.Errorf("node %q has since joined with another key: %w: stop this agent, or empty its tls directory and join with a new token and a different name", node, forestall.ErrPermissionDenied)
+	}
+	return n, nil
+}
+
+// MayBeUnregistered reports whether an agent of an unknown node may belong to the cluster all
+// the same: it joined after the state that was taken up, since its certificate is newer
+// than that, or none was taken up yet, and no node is known. One that was removed is
+// known to be no part of it.
+func MayBeUnregistered(s fsm.State, c rpc.Caller) bool {
+	if known := s.Cluster().Known; !known.IsZero() {
+		return c.Issued.After(known)
+	}
+	for range s.Nodes() {
+		return false
+	}
+	return true
+}
