@@ -40,7 +40,7 @@ func (s *ownedStream) Recv() (*forestallpb.ConnectRequest, error) {
 	state := s.server.node.State()
 	n, known := state.Node(id.Node)
 	switch {
-	case s.server.leases.Load() == nil: // this leader has not applied the log yet
+	case !s.server.leases.Leading(): // this leader has not applied the log yet
 		return nil, forestall.ErrNotLeader
 	case known || !agentlink.MayBeUnregistered(state, s.caller):
 		if err := agentlink.Admit(id.Node, id.Key, h, state); err != nil {

@@ -194,3 +194,6 @@ func (f *federation) delegationProblems(local, log fsm.State) (all []string) {
 	}
 	return all
 }
+
+// noteRenewal records that a running writer has renewed its lease under d.
+func (f *federation) noteRenewal(d fsm.Delegation) { f.continuity.renewed.Store(d.Group, d.Index) }

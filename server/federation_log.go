@@ -45,6 +45,7 @@ func (f *federation) openLog(record fsm.Federation, self wan.Member, pool *gossi
 		return nil, err
 	}
 	s.agents = agentlink.NewHub(s.seen, s.node.Wake, func() []string { return nil }, s.log)
+	s.leases.Raft, s.leases.Owners = s.node, &s.owners
 	rc.Stream, rc.Locate = f.network.Raft(generationOf(record), self), locateInPool(pool)
 	if s.node.Node, err = consensus.Open(rc); err != nil {
 		return nil, errors.Join(err, rc.Stream.Close())

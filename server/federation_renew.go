@@ -14,34 +14,9 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/consensus"
-	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/renewal"
 	"github.com/forestall/forestall/server/internal/wan"
-	"github.com/forestall/forestall/server/lease"
 )
-
-// errElsewhere neither grants nor refuses a lease, so the writer follows on_control_loss.
-var errElsewhere = fmt.Errorf("%w: the group is managed by another log", forestall.ErrUnavailable)
-
-// renewedElsewhere reports whether this log must not answer a lease request.
-//
-// The federation log does not release the writer of an unknown group, which may be in transit.
-// The writer's datacenter does that once the name is no longer reserved. A datacenter whose
-// restored state predates the reservation relies on the agent.
-func renewedElsewhere(s fsm.State, req *forestallpb.RenewRequest) bool {
-	id := forestall.GroupID(req.GetGroup())
-	_, known := s.Group(id)
-	if s.Federation().Log {
-		return !known || s.Federation().Rebuilding
-	}
-	if !known && (req.GetCrossSite() || s.MayBeCrossSite(id)) {
-		return true
-	}
-	return s.Shares(id) || req.GetCrossSite() && s.Recovers(id)
-}
-
-// unassumedHeader is the metadata with which a datacenter's leader confirms that it had not assumed
-// the group when a renewal arrived. Otherwise both logs could grant the lease at the same time.
-const unassumedHeader = "forestall-unassumed"
 
 // routeRenewal returns the connection on which to forward a lease request for a cross-site group, or
 // nil if this datacenter's leader must see it first.
@@ -56,19 +31,6 @@ func (f *federation) routeRenewal(ctx context.Context, req *forestallpb.RenewReq
 	}
 	conn, err := f.toLeader(wan.Log)
 	return renewals{conn, &f.epochs, unassumed}, err
-}
-
-// mayBeAssumed reports whether the federation log cannot answer a lease request, because the group's
-// datacenter may be granting the lease. A new leader does not know whether the epoch is still in use.
-func mayBeAssumed(ctx context.Context, s fsm.State, clock *lease.Clock, req *forestallpb.RenewRequest) bool {
-	id := forestall.GroupID(req.GetGroup())
-	if _, delegated := s.Delegated(id); !delegated {
-		return false
-	}
-	if req.GetResource() == "" {
-		return clock.Granted(id) != req.GetEpoch()
-	}
-	return len(metadata.ValueFromIncomingContext(ctx, unassumedHeader)) == 0
 }
 
 // epochCache lets all routers of a datacenter share one epoch check across the WAN.
@@ -99,7 +61,7 @@ func (r renewals) Invoke(ctx context.Context, method string, in, out any, option
 	req, _ := in.(*forestallpb.RenewRequest)
 	resp, _ := out.(*forestallpb.RenewResponse)
 	if r.unassumed {
-		ctx = metadata.AppendToOutgoingContext(ctx, unassumedHeader, "true")
+		ctx = metadata.AppendToOutgoingContext(ctx, renewal.UnassumedHeader, "true")
 	}
 	if req.GetResource() != "" {
 		return r.ClientConnInterface.Invoke(ctx, method, in, out, options...)
@@ -124,6 +86,6 @@ func (r renewals) Invoke(ctx context.Context, method string, in, out any, option
 		check, _ = fresh.(epochCheck)
 	}
 	left := max(check.left(), 0)
-	proto.Merge(resp, renewal(check.response.GetGranted() && left > 0, left, check.response.GetReason()))
+	proto.Merge(resp, renewal.Response(check.response.GetGranted() && left > 0, left, check.response.GetReason()))
 	return nil
 }

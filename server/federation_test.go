@@ -10,30 +10,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/renewal"
 )
-
-func TestFederationNeverReleasesWriterInTransit(t *testing.T) {
-	for _, record := range []fsm.Federation{{ID: "f", Log: true}, {ID: "f", Shared: []forestall.GroupID{"db"}}, {Unconfirmed: []forestall.GroupID{"db"}}} {
-		s, err := sites.Try(fsm.New(), fsm.PutFederation{Federation: record})
-		if err != nil || !renewedElsewhere(s, &forestallpb.RenewRequest{Group: "db"}) {
-			t.Errorf("a log with %+v answers for a group that it does not have (%v)", record, err)
-		}
-	}
-}
-
-func TestRebuildingLogGrantsNoLease(t *testing.T) {
-	s, err := sites.Try(fsm.New(),
-		fsm.PutEnvironment{Environment: forestall.Environment{ID: "east.main", FailureDomain: []string{"east", "main"}}},
-		fsm.PutGroup{Spec: forestall.GroupSpec{ID: "db", Home: "east.main"}},
-		fsm.PutFederation{Federation: fsm.Federation{ID: "f", Log: true, Rebuilding: true}})
-	if err != nil || !renewedElsewhere(s, &forestallpb.RenewRequest{Group: "db", Holds: true}) {
-		t.Errorf("the log answers a lease request before every datacenter has reported (%v)", err)
-	}
-}
 
 // An agent of release 0f86fe7 does not list its cross-site groups.
 func TestInventoryOmitsCrossSiteResources(t *testing.T) {
@@ -55,7 +35,7 @@ type distantLeader struct {
 func (l *distantLeader) Invoke(_ context.Context, _ string, _, out any, _ ...grpc.CallOption) error {
 	l.calls++
 	time.Sleep(100 * time.Millisecond)
-	proto.Merge(out.(proto.Message), renewal(true, 4*time.Second, ""))
+	proto.Merge(out.(proto.Message), renewal.Response(true, 4*time.Second, ""))
 	return nil
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/lease"
 )
 
@@ -36,7 +37,7 @@ func alone(t *testing.T, fn func(t *testing.T, b backend, propose func(...fsm.Co
 			t.Fatal(err)
 		}
 		log := slog.New(slog.DiscardHandler)
-		n, err := consensus.Open(consensus.Config{ID: "s1", Storage: consensus.Memory, Log: log, Stream: &wires{Listener: l, host: host}})
+		n, err := consensus.Open(consensus.Config{ID: "s1", Storage: consensus.Memory, Log: log, Stream: statetest.Stream(l, host)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -189,7 +190,8 @@ func TestANodeRenewsTheLeasesOfItsOwnResourcesAlone(t *testing.T) {
 		}
 		propose(fsm.StartOperation{Operation: forestall.Operation{ID: "make", Kind: forestall.PreProvision, Group: "pg", State: forestall.Running, Step: "first", RequestedBy: "ann"}},
 			fsm.AddResource{Resource: forestall.Resource{ID: "pg-1", Group: "pg", Node: "e1", Tier: forestall.Hot}, Claim: "make"})
-		b.leases.Store(lease.New(4*time.Second, time.Now()))
+		b.leases.Raft, b.leases.Owners = b.node, &b.owners
+		b.leases.Lead(lease.New(4*time.Second, time.Now()))
 		for node, denied := range map[forestall.NodeID]bool{"e1": false, "e2": true} {
 			if _, err := b.Renew(t.Context(), node, &forestallpb.RenewRequest{Group: "pg", Resource: "pg-1", Epoch: 1}); errors.Is(err, forestall.ErrPermissionDenied) != denied {
 				t.Errorf("%s renews for pg-1, which is on e1: %v", node, err)

@@ -29,7 +29,6 @@ import (
 	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -53,6 +52,7 @@ import (
 	"github.com/forestall/forestall/server/internal/ownership"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/renewal"
 	"github.com/forestall/forestall/server/internal/sso"
 	"github.com/forestall/forestall/server/internal/wan"
 	"github.com/forestall/forestall/server/lease"
@@ -81,7 +81,7 @@ type Server struct {
 	peers     *peers.Pool
 	webhooks  *http.Client
 
-	leases   atomic.Pointer[lease.Clock]
+	leases   renewal.Service
 	skews    skews
 	owners   ownership.Owners
 	located  sync.Map                           // verified address by ID, of the servers that have moved; see locate
@@ -173,9 +173,10 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	s.agents = agentlink.NewHub(s.seen, s.node.Wake, s.addresses, log)
-	s.agents.KeyGeneration, s.agents.ValidEpochs = func() uint64 { return s.keys().Generation }, s.validEpochs
+	s.agents.KeyGeneration, s.agents.ValidEpochs = func() uint64 { return s.keys().Generation }, s.leases.ValidEpochs
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
 	s.federation = newFederation(s, parts)
+	s.leases.Raft, s.leases.Owners, s.leases.AssumedRenewed = s.node, &s.owners, s.federation.noteRenewal
 	pc.Extension = s.federation.network
 	if parts.Port != nil {
 		parts.Port(&pc)
@@ -344,7 +345,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	since := time.Now()
 	leases := lease.New(ttl, since)
 	s.owners.Reset(since)
-	s.leases.Store(leases)
+	s.leases.Lead(leases)
 	s.seen.Reset()
 	for _, m := range s.gossip.Members() {
 		s.gossiped(gossip.Event{Member: m})
@@ -353,7 +354,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	defer func() {
 		s.agents.Lead(0)
 		s.seen.Reset()
-		s.leases.Store(nil)
+		s.leases.Lead(nil)
 		s.metrics.clear()
 		s.log.Info("no longer the leader", "term", term)
 	}()
@@ -585,19 +586,4 @@ func (s *Server) sign(req *forestallpb.EnrollRequest, id tlsx.Identity, scope *f
 		return nil, "", err
 	}
 	return chain, key, nil
-}
-
-// stands answers a router: for how long epoch of g stands.
-func stands(g forestall.Group, epoch uint64, left time.Duration) *forestallpb.RenewResponse {
-	switch {
-	case epoch != g.Epoch:
-		return renewal(false, 0, fmt.Sprintf("%s is at epoch %d", g.Spec.ID, g.Epoch))
-	case left <= 0:
-		return renewal(false, 0, "the writer has not renewed its lease")
-	}
-	return renewal(true, left, "")
-}
-
-func renewal(granted bool, ttl time.Duration, reason string) *forestallpb.RenewResponse {
-	return &forestallpb.RenewResponse{Granted: granted, Ttl: durationpb.New(ttl), Reason: reason}
 }

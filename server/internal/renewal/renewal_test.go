@@ -1,58 +1,20 @@
-package server
+package renewal
 
 import (
 	"context"
-	"errors"
 	"log/slog"
-	"net"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/server/consensus"
-	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/statetest"
 )
-
-// wires are the connections of one server over a network in memory.
-type wires struct {
-	net.Listener
-	host *memnet.Host
-
-	mu   sync.Mutex // guards open
-	open []net.Conn
-}
-
-func (w *wires) keep(c net.Conn, err error) (net.Conn, error) {
-	if err == nil {
-		w.mu.Lock()
-		w.open = append(w.open, c)
-		w.mu.Unlock()
-	}
-	return c, err
-}
-
-func (w *wires) Accept() (net.Conn, error) { return w.keep(w.Listener.Accept()) }
-
-func (w *wires) Dial(a raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	return w.keep(w.host.Dial(string(a), timeout))
-}
-
-func (w *wires) Close() error {
-	err := w.Listener.Close()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, c := range w.open {
-		err = errors.Join(err, c.Close())
-	}
-	return err
-}
 
 // TestALeaderThatReachesNobodyRenewsNoLease asks one that is cut off, and still
 // believes that it leads.
@@ -67,7 +29,7 @@ func TestALeaderThatReachesNobodyRenewsNoLease(t *testing.T) {
 				t.Fatal(err)
 			}
 			n, err := consensus.Open(consensus.Config{
-				ID: forestall.ServerID(id), Storage: consensus.Memory, Log: slog.New(slog.DiscardHandler), Stream: &wires{Listener: l, host: network.Host(id)},
+				ID: forestall.ServerID(id), Storage: consensus.Memory, Log: slog.New(slog.DiscardHandler), Stream: statetest.Stream(l, network.Host(id)),
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -92,7 +54,7 @@ func TestALeaderThatReachesNobodyRenewsNoLease(t *testing.T) {
 				continue
 			}
 			ask := func() error {
-				_, err := backend{&Server{node: &raftlog.Log{Node: n}}}.Renew(ctx, "e1", &forestallpb.RenewRequest{Group: "pg", Resource: "pg-1", Epoch: 7})
+				_, err := (&Service{Raft: n}).Renew(ctx, "e1", &forestallpb.RenewRequest{Group: "pg", Resource: "pg-1", Epoch: 7})
 				return err
 			}
 			const read = "its node is not registered yet" // who says so has read the state

@@ -1,0 +1,135 @@
+// Package renewal answers the lease renewals of writers and the epoch checks of routers.
+package renewal
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/agentlink"
+	"github.com/forestall/forestall/server/internal/ownership"
+	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/lease"
+	"github.com/forestall/forestall/server/reconcile"
+)
+
+// Reader reads a Raft log's state at a consistency level.
+type Reader interface {
+	Read(ctx context.Context, consistency string) (fsm.State, error)
+}
+
+// Service answers the requests for one Raft log.
+type Service struct {
+	Raft   Reader
+	Owners *ownership.Owners
+	// AssumedRenewed is called when the running writer of an assumed cross-site group has
+	// renewed its lease. It may be nil.
+	AssumedRenewed func(fsm.Delegation)
+
+	leases atomic.Pointer[lease.Clock]
+}
+
+// Lead installs the lease clock of a leadership. A nil clock ends the leadership.
+func (b *Service) Lead(clock *lease.Clock) { b.leases.Store(clock) }
+
+// Leading reports whether this server leads and has applied the log.
+func (b *Service) Leading() bool { return b.leases.Load() != nil }
+
+// Renew handles a writer's lease renewal. It confirms leadership with a quorum after
+// the request arrives (safety rule 2), then checks the epoch.
+func (b *Service) Renew(ctx context.Context, node forestall.NodeID, req *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error) {
+	s, err := b.Raft.Read(ctx, consensus.Linearizable)
+	if err != nil {
+		return nil, err
+	}
+	if renewedElsewhere(s, req) {
+		return nil, errElsewhere
+	}
+	c := rpc.CallerOf(ctx)
+	if _, known := s.Node(node); !known && agentlink.MayBeUnregistered(s, c) { // who writes there does as if nobody had answered
+		return nil, fmt.Errorf("renew for %q: %w: its node is not registered yet", req.GetResource(), forestall.ErrUnavailable)
+	}
+	if _, err := agentlink.RegisteredNode(s, node, c.Key); err != nil {
+		return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
+	}
+	if req.GetResource() != "" {
+		if err := b.Owners.Renew(ownership.NodeKey{Node: node, Key: c.Key}, req.GetBootId(), peers.Host(c.From), time.Now()); err != nil {
+			return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
+		}
+	}
+	clock := b.leases.Load()
+	ask := reconcile.Renewal{
+		Group: forestall.GroupID(req.GetGroup()), Resource: forestall.ResourceID(req.GetResource()), Epoch: req.GetEpoch(), Revision: req.GetRevision(), Holds: req.GetHolds(),
+	}
+	g, ok := s.Group(ask.Group)
+	r, known := s.Resource(forestall.ResourceID(req.GetResource()))
+	switch {
+	case clock == nil:
+		return nil, forestall.ErrNotLeader
+	case mayBeAssumed(ctx, s, clock, req):
+		return nil, errElsewhere
+	case s.Recovers(ask.Group) && (!known || r.Node == node):
+		grant := reconcile.Renew(s, clock, ask, time.Now())
+		if grant.Unknown { // routers ask the writer's own agent then
+			return nil, fmt.Errorf("renew for %q: %w: %s", ask.Resource, forestall.ErrUnavailable, grant.Reason)
+		}
+		return Response(true, grant.TTL, ""), nil
+	case !ok:
+		return &forestallpb.RenewResponse{Released: true, Reason: "the group no longer exists"}, nil
+	case req.GetResource() == "":
+		return stands(g, req.GetEpoch(), clock.Left(g.Spec.ID, req.GetEpoch(), time.Now())), nil
+	case !known || r.Group != g.Spec.ID || r.Node != node:
+		return nil, fmt.Errorf("renew for %q on %q: %w", req.GetResource(), node, forestall.ErrPermissionDenied)
+	}
+	grant := reconcile.Renew(s, clock, ask, time.Now())
+	if grant.Unknown {
+		return nil, fmt.Errorf("renew for %q: %w: %s", ask.Resource, forestall.ErrUnavailable, grant.Reason)
+	}
+	if d, assumed := s.Assumed(ask.Group); assumed && ask.Holds && grant.TTL > 0 && b.AssumedRenewed != nil {
+		b.AssumedRenewed(d)
+	}
+	m := Response(grant.TTL > 0, grant.TTL, grant.Reason)
+	m.OnControlLoss, m.Revision, m.Members = grant.OnControlLoss, grant.Revision, agentlink.Members(s, grant.Members)
+	return m, nil
+}
+
+// ValidEpochs returns the leases that are running, after a quorum has confirmed the leader.
+// The agent calls Renew for the other groups.
+func (b *Service) ValidEpochs(ctx context.Context, groups []forestall.GroupID) (valid []*forestallpb.ValidEpoch) {
+	state, err := b.Raft.Read(ctx, consensus.Linearizable)
+	clock := b.leases.Load()
+	if err != nil || clock == nil {
+		return nil
+	}
+	for g := range state.GroupsIn(groups) {
+		id := g.Spec.ID
+		if left := clock.Left(id, g.Epoch, time.Now()); left > 0 && !state.Shares(id) && !state.Recovers(id) {
+			valid = append(valid, &forestallpb.ValidEpoch{Group: string(id), Epoch: g.Epoch, Ttl: durationpb.New(left)})
+		}
+	}
+	return valid
+}
+
+// stands answers a router: for how long epoch of g stands.
+func stands(g forestall.Group, epoch uint64, left time.Duration) *forestallpb.RenewResponse {
+	switch {
+	case epoch != g.Epoch:
+		return Response(false, 0, fmt.Sprintf("%s is at epoch %d", g.Spec.ID, g.Epoch))
+	case left <= 0:
+		return Response(false, 0, "the writer has not renewed its lease")
+	}
+	return Response(true, left, "")
+}
+
+// Response returns the response to a lease request or an epoch check.
+func Response(granted bool, ttl time.Duration, reason string) *forestallpb.RenewResponse {
+	return &forestallpb.RenewResponse{Granted: granted, Ttl: durationpb.New(ttl), Reason: reason}
+}
