@@ -15,7 +15,7 @@ import (
 	apihttp "github.com/forestall/forestall/api/http"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/net/tlsx"
-	"github.com/forestall/forestall/server/internal/wan"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 	"github.com/forestall/forestall/server/port"
 )
 

@@ -20,15 +20,13 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/wan"
+	"github.com/forestall/forestall/server/internal/federation/sites"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
 // Groups that span datacenters live in the federation log, a second Raft group with voters at
 // every site. A second Server in the same process runs it with the same state machine, planner
 // and lease clock (docs/adr/0309).
-
-// federationLog is the name of that log, as a cluster ID and as a datacenter in API calls.
-const federationLog = "federation"
 
 // Tags of the WAN gossip pool.
 const (
@@ -153,9 +151,9 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 	}()
 	key := sha256.Sum256([]byte(record.ID)) // memberlist requires a key; TLS protects the pool
 	pool, err := gossip.Open(gossip.Config{
-		Name: self.Datacenter + "." + self.Server, Cluster: federationLog, Bind: self.Address, Advertise: self.Address, Key: key[:],
+		Name: self.Datacenter + "." + self.Server, Cluster: sites.LogName, Bind: self.Address, Advertise: self.Address, Key: key[:],
 		Tags: map[string]string{tagMember: self.String(), tagGeneration: fmt.Sprint(record.Generation), tagSeed: record.Seed},
-		Log:  f.local.log.With("log", federationLog), Transport: f.network.Gossip(), Snapshot: f.path(""),
+		Log:  f.local.log.With("log", sites.LogName), Transport: f.network.Gossip(), Snapshot: f.path(""),
 	})
 	if err != nil {
 		return err

@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/federation/sites"
 )
 
 // An isolated datacenter assumes the cross-site groups that are delegated to it, and returns them

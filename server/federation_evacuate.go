@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/bulkmove"
-	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/federation/sites"
 )
 
 // stepStays is the state of a local group in an evacuation. Package bulkmove has the others.

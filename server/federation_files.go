@@ -12,8 +12,9 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/federation/sites"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 	"github.com/forestall/forestall/server/internal/raftlog"
-	"github.com/forestall/forestall/server/internal/wan"
 )
 
 // membership identifies the copy of the federation log in the data directory.
@@ -91,7 +92,7 @@ func (f *federation) prepare(record fsm.Federation) (self wan.Member, open bool,
 }
 
 func (f *federation) raftConfig(id string, applied func(fsm.State, []forestall.Event)) consensus.Config {
-	c := consensus.Config{ID: forestall.ServerID(id), Dir: f.path("raft"), Log: f.local.log.With("log", federationLog), OnApply: applied, ManualVoters: true}
+	c := consensus.Config{ID: forestall.ServerID(id), Dir: f.path("raft"), Log: f.local.log.With("log", sites.LogName), OnApply: applied, ManualVoters: true}
 	if f.raft != nil {
 		f.raft(&c)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/sites"
-	"github.com/forestall/forestall/server/internal/wan"
+	"github.com/forestall/forestall/server/internal/federation/sites"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
 // reclaimAfter is how long a group must have used only one datacenter before it returns to that
@@ -142,7 +142,7 @@ func (f *federation) planExports(log fsm.State, spec forestall.GroupSpec) (expor
 			return nil, log, fmt.Errorf("%w: group %s cannot become cross-site while the federation log has feature version %d and %s has %d; upgrade the other members (see forestall federation status)",
 				forestall.ErrRefused, id, have, f.name, need)
 		}
-		c := fsm.ExportGroups{Group: id, To: federationLog}
+		c := fsm.ExportGroups{Group: id, To: sites.LogName}
 		after, err := sites.Try(local, c)
 		if err != nil {
 			return nil, log, err

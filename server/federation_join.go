@@ -22,8 +22,8 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/internal/raftlog"
-	"github.com/forestall/forestall/server/internal/sites"
 )
 
 // federationAPI implements the Federation service.
@@ -44,7 +44,7 @@ func checkDatacenterName(name string, taken ...fsm.Datacenter) error {
 	if err := forestall.CheckName("datacenter", name); err != nil {
 		return err
 	}
-	if name == federationLog || name == allLost || len(name) > 40 {
+	if name == sites.LogName || name == allLost || len(name) > 40 {
 		return &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "use a cluster name of up to 40 characters, other than all and federation"}
 	}
 	for _, d := range taken {
@@ -61,7 +61,7 @@ func (f *federation) checkGrant(access string, share []string) error {
 	if access != "" && access != "none" && !slices.Contains(forestall.UserRoles, access) {
 		return &forestall.FieldError{Field: "access", Value: access, Remedy: "use none, " + strings.Join(forestall.UserRoles, ", ")}
 	}
-	for _, e := range retype[forestall.EnvironmentID](share) {
+	for _, e := range sites.Retype[forestall.EnvironmentID](share) {
 		if _, ok := s.Environment(e); !ok {
 			return &forestall.FieldError{Field: "share", Value: string(e), Remedy: "use an environment of " + f.name + "; see forestall environment list"}
 		}
@@ -73,7 +73,7 @@ func (f *federation) checkGrant(access string, share []string) error {
 }
 
 func share(r *fsm.Federation, environments []string) {
-	r.Environments = slices.Compact(slices.Sorted(slices.Values(append(r.Environments, retype[forestall.EnvironmentID](environments)...))))
+	r.Environments = slices.Compact(slices.Sorted(slices.Values(append(r.Environments, sites.Retype[forestall.EnvironmentID](environments)...))))
 }
 
 func (a federationAPI) CreateFederationToken(ctx context.Context, r *forestallpb.CreateFederationTokenRequest) (*forestallpb.CreateFederationTokenResponse, error) {
@@ -244,7 +244,7 @@ func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.Admit
 }
 
 func (a federationAPI) GrantFederation(ctx context.Context, r *forestallpb.GrantFederationRequest) (*forestallpb.GrantFederationResponse, error) {
-	name, unshare := r.GetDatacenter(), retype[forestall.EnvironmentID](r.GetUnshare())
+	name, unshare := r.GetDatacenter(), sites.Retype[forestall.EnvironmentID](r.GetUnshare())
 	switch record := a.record(); {
 	case record.ID == "":
 		return nil, errNotFederated

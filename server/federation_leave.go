@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/wan"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
 func (a federationAPI) LeaveFederation(ctx context.Context, r *forestallpb.LeaveFederationRequest) (*forestallpb.LeaveFederationResponse, error) {

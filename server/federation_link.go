@@ -20,8 +20,8 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/agentlink"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 	"github.com/forestall/forestall/server/internal/ownership"
-	"github.com/forestall/forestall/server/internal/wan"
 )
 
 // federationLink serves the other servers of the federation.

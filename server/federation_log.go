@@ -20,9 +20,9 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/events"
+	"github.com/forestall/forestall/server/internal/federation/sites"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 	"github.com/forestall/forestall/server/internal/raftlog"
-	"github.com/forestall/forestall/server/internal/sites"
-	"github.com/forestall/forestall/server/internal/wan"
 )
 
 // crossSiteTerms is added to the terms in the operation IDs of the federation log. Agents
@@ -77,7 +77,7 @@ func (s *Server) leadFederation(ctx context.Context, term uint64) error {
 		// Only the first generation and a rebuilt one begin with an empty log.
 		r, founder := s.federation.record(), local.node.State().Cluster()
 		err := s.node.Commit(ctx, fsm.ActorLeader,
-			fsm.InitCluster{ID: federationLog, LeaseTTL: founder.LeaseTTL, Rules: founder.Rules},
+			fsm.InitCluster{ID: sites.LogName, LeaseTTL: founder.LeaseTTL, Rules: founder.Rules},
 			fsm.PutFederation{Federation: fsm.Federation{ID: r.ID, Datacenters: r.Datacenters, Log: true, Rebuilding: r.Generation > 1}})
 		if err != nil && !backoff.Sleep(ctx, time.Second) {
 			return nil

@@ -10,8 +10,8 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/bulkmove"
-	"github.com/forestall/forestall/server/internal/sites"
-	"github.com/forestall/forestall/server/internal/wan"
+	"github.com/forestall/forestall/server/internal/federation/sites"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
 // renameMove renames the environments in a request about a move. It returns the request's

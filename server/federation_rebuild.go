@@ -14,9 +14,9 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/agentlink"
+	"github.com/forestall/forestall/server/internal/federation/sites"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 	"github.com/forestall/forestall/server/internal/raftlog"
-	"github.com/forestall/forestall/server/internal/sites"
-	"github.com/forestall/forestall/server/internal/wan"
 )
 
 // allLost is the name in RecoverFederationRequest.lost that stands for every copy of the log.
@@ -98,7 +98,7 @@ func (f *federation) noteInventory(node forestall.NodeID, h *forestallpb.Hello) 
 	h.Holdings = slices.DeleteFunc(h.Holdings, func(x *forestallpb.Holding) bool {
 		return !slices.Contains(groups, forestall.GroupID(x.GetResource().GetGroup()))
 	})
-	h.Cluster, h.CrossSite = federationLog, nil
+	h.Cluster, h.CrossSite = sites.LogName, nil
 	f.inventories.mu.Lock()
 	defer f.inventories.mu.Unlock()
 	if f.inventories.byNode == nil {

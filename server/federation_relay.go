@@ -15,7 +15,8 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/wan"
+	"github.com/forestall/forestall/server/internal/federation/sites"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
 const (
@@ -304,14 +305,14 @@ func (t *tap) connect(s fsm.State) {
 		// After a restore, the federation log may still have resources on the node.
 		if t.close(); published.InstanceID != n.InstanceID && t.withdrawn != fmt.Sprint(s.SharedGroups()) {
 			t.withdrawn = fmt.Sprint(s.SharedGroups())
-			t.assign(&forestallpb.Assignment{CrossSite: retype[string](s.SharedGroups())})
+			t.assign(&forestallpb.Assignment{CrossSite: sites.Retype[string](s.SharedGroups())})
 		}
 		return
 	}
 	if !t.open && relay.send != nil && published.InstanceID == n.InstanceID {
 		t.open, t.idle, t.withdrawn = true, nil, ""
 		t.forward(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: &forestallpb.Hello{
-			Node: string(t.node), Cluster: federationLog, InstanceId: n.InstanceID, Peer: t.hello.GetPeer(), BootId: t.hello.GetBootId(), Environment: string(published.Environment),
+			Node: string(t.node), Cluster: sites.LogName, InstanceId: n.InstanceID, Peer: t.hello.GetPeer(), BootId: t.hello.GetBootId(), Environment: string(published.Environment),
 		}}})
 	}
 }
@@ -346,12 +347,5 @@ func extract[T any](list *[]T, matches func(T) bool) (out []T) {
 		out = append(out, item)
 		return true
 	})
-	return out
-}
-
-func retype[To, From ~string](list []From) (out []To) {
-	for _, s := range list {
-		out = append(out, To(s))
-	}
 	return out
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 	"github.com/forestall/forestall/server/internal/renewal"
-	"github.com/forestall/forestall/server/internal/wan"
 )
 
 // routeRenewal returns the connection on which to forward a lease request for a cross-site group, or

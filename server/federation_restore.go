@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/federation/sites"
 )
 
 // reportWithin is how long the leader of a restored cluster waits for nodes that joined after the
@@ -20,7 +20,7 @@ const reportWithin = 10 * time.Minute
 // crossSiteGroups returns the groups that an agent runs or routes for the federation log. Agents
 // of release 0f86fe7 do not list them, but such a resource's environment names its datacenter.
 func crossSiteGroups(h *forestallpb.Hello) []forestall.GroupID {
-	ids := retype[forestall.GroupID](h.GetCrossSite())
+	ids := sites.Retype[forestall.GroupID](h.GetCrossSite())
 	qualified := sites.Qualified(h.GetCluster(), forestall.EnvironmentID(h.GetEnvironment()))
 	for _, x := range h.GetHoldings() {
 		if r := x.GetResource(); r.GetEnvironment() == string(qualified) {
@@ -59,7 +59,7 @@ func (f *federation) catchUp(ctx context.Context) error {
 // rejoinAdvice describes how a restored datacenter gets its cross-site groups back.
 func (f *federation) rejoinAdvice() string {
 	record := f.record()
-	problem := fmt.Sprintf("%s was restored and has not reached the federation log, which manages %s", f.name, strings.Join(retype[string](record.Unconfirmed), ", "))
+	problem := fmt.Sprintf("%s was restored and has not reached the federation log, which manages %s", f.name, strings.Join(sites.Retype[string](record.Unconfirmed), ", "))
 	remedy := "check the other datacenters, and without a witness run there: forestall federation recover --lost " + f.name
 	if record.ID == "" {
 		remedy = "to rejoin, run in another datacenter: forestall federation token " + f.name + ", and then here: forestall federation join"

@@ -14,8 +14,8 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/sites"
-	"github.com/forestall/forestall/server/internal/wan"
+	"github.com/forestall/forestall/server/internal/federation/sites"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
 var _ rpc.FederationBackend = backend{}
@@ -41,7 +41,7 @@ func (b backend) Route(ctx context.Context, datacenter, method string, req any) 
 	}
 	supported := slices.Contains(crossSiteMethods, path.Base(method))
 	switch {
-	case (b.crossSite || datacenter == federationLog) && !supported:
+	case (b.crossSite || datacenter == sites.LogName) && !supported:
 		return nil, fmt.Errorf("%w: %s is not available for the federation log; call it in a datacenter", forestall.ErrRefused, path.Base(method))
 	case b.crossSite:
 		renameMove(req, sites.Resolve(s, wan.Caller(ctx)))
@@ -51,7 +51,7 @@ func (b backend) Route(ctx context.Context, datacenter, method string, req any) 
 		return nil, nil
 	case here && !(supported && f.concerns(s, req)):
 		return nil, nil
-	case !here && (datacenter != federationLog || s.Federation().ID == ""):
+	case !here && (datacenter != sites.LogName || s.Federation().ID == ""):
 		return f.toDatacenter(datacenter)
 	}
 	if r, ok := req.(*forestallpb.GetGroupRequest); ok && r.GetConsistency() != string(rpc.Linearizable) && f.leader().Address == "" {

@@ -15,8 +15,8 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/evidence"
-	"github.com/forestall/forestall/server/internal/sites"
-	"github.com/forestall/forestall/server/internal/wan"
+	"github.com/forestall/forestall/server/internal/federation/sites"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
 // describeFederation describes the federation log. Only its leader knows the replication lag and
@@ -111,7 +111,7 @@ func (f *federation) ownAlerts() (all []forestall.Alert) {
 		}
 	}
 	if advice := f.rebuildAdvice(); advice != "" {
-		all = append(all, forestall.Alert{Name: "StateRecovered", Subject: federationLog, Severity: "critical", Summary: advice})
+		all = append(all, forestall.Alert{Name: "StateRecovered", Subject: sites.LogName, Severity: "critical", Summary: advice})
 	}
 	switch {
 	case f.leader().Address != "":

@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/federation/sites"
 )
 
 // lead is the local leader's work for the federation. It keeps the two logs in step and relays

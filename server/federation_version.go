@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/federation/sites"
 )
 
 // memberVersions returns the feature version of each reachable member's own cluster.

@@ -11,8 +11,8 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 	"github.com/forestall/forestall/server/internal/peers"
-	"github.com/forestall/forestall/server/internal/wan"
 )
 
 // Only a leader can change an address in Raft's member list, and electing one needs the

@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/scheduler"
 )
 

@@ -349,12 +349,12 @@ var table = []row{
 		why:   "keeps the AWS SDK out of the server and the agent",
 	},
 	{
-		from: "server/internal/sites",
+		from: "server/internal/federation/sites",
 		may:  []string{".", "server/fsm"},
 		why:  "federation policies are pure functions of the two logs",
 	},
 	{
-		from:  "server/internal/wan",
+		from:  "server/internal/federation/wan",
 		may:   []string{".", "internal/net/tlsx"},
 		third: []string{anyone},
 		why:   "transports between datacenters know nothing about groups",

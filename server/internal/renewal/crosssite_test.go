@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/sites"
+	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/lease"
 )
 
@@ -19,7 +19,7 @@ func TestFederationLogNeedsDatacenterLeadersCheckOfDelegatedLease(t *testing.T) 
 		return forestall.Resource{ID: id, Group: "db", Node: "e1", Environment: "main", Role: role, Phase: forestall.Steady}
 	}
 	s, results, _ := fsm.New().Apply(1, fsm.Entry{Requests: []fsm.Request{{Commands: []fsm.Command{
-		fsm.InitCluster{ID: "federation", LeaseTTL: 4 * time.Second, Rules: fsm.Newest},
+		fsm.InitCluster{ID: sites.LogName, LeaseTTL: 4 * time.Second, Rules: fsm.Newest},
 		fsm.PutFederation{Federation: fsm.Federation{ID: "f", Log: true}},
 		fsm.PutEnvironment{Environment: forestall.Environment{ID: "main", FailureDomain: []string{"east"}}},
 		fsm.PutNode{Node: forestall.Node{ID: "e1", Environment: "main", Slots: 2, InstanceID: "i-1"}},
