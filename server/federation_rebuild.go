@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/admission"
 	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/internal/federation/wan"
@@ -94,7 +95,7 @@ func (f *federation) noteInventory(node forestall.NodeID, h *forestallpb.Hello) 
 			r.Environment, x.Spec = string(f.qualified(forestall.EnvironmentID(r.GetEnvironment()))), agentlink.SpecJSON(sites.Rename(f.qualified).Spec(spec))
 		}
 	}
-	groups := crossSiteGroups(h)
+	groups := admission.CrossSiteGroups(h)
 	h.Holdings = slices.DeleteFunc(h.Holdings, func(x *forestallpb.Holding) bool {
 		return !slices.Contains(groups, forestall.GroupID(x.GetResource().GetGroup()))
 	})
@@ -152,7 +153,7 @@ func (f *federation) reportInventories(ctx context.Context) error {
 		if published, _ := f.state().Node(n.ID); x == nil || x.committed || !x.hello.GetComplete() || published.InstanceID != n.InstanceID || x.hello.GetInstanceId() != n.InstanceID {
 			continue
 		}
-		found, err := holdings(n.ID, n.Key, x.hello)
+		found, err := admission.Inventory(n.ID, n.Key, x.hello)
 		if err == nil {
 			err = f.commit(ctx, fsm.ActorLeader, fsm.NoteHoldings{Node: n.ID, Holdings: found})
 		}

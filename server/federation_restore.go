@@ -3,12 +3,10 @@ package server
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/federation/sites"
 )
@@ -16,20 +14,6 @@ import (
 // reportWithin is how long the leader of a restored cluster waits for nodes that joined after the
 // snapshot, before the federation log forgets them and their resources.
 const reportWithin = 10 * time.Minute
-
-// crossSiteGroups returns the groups that an agent runs or routes for the federation log. Agents
-// of release 0f86fe7 do not list them, but such a resource's environment names its datacenter.
-func crossSiteGroups(h *forestallpb.Hello) []forestall.GroupID {
-	ids := sites.Retype[forestall.GroupID](h.GetCrossSite())
-	qualified := sites.Qualified(h.GetCluster(), forestall.EnvironmentID(h.GetEnvironment()))
-	for _, x := range h.GetHoldings() {
-		if r := x.GetResource(); r.GetEnvironment() == string(qualified) {
-			ids = append(ids, forestall.GroupID(r.GetGroup()))
-		}
-	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
-}
 
 // confirmGroups checks the unconfirmed names of a restored state against the federation log.
 func (f *federation) confirmGroups(ctx context.Context) error {

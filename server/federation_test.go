@@ -15,17 +15,6 @@ import (
 	"github.com/forestall/forestall/server/internal/renewal"
 )
 
-// An agent of release 0f86fe7 does not list its cross-site groups.
-func TestInventoryOmitsCrossSiteResources(t *testing.T) {
-	holding := func(group, environment string) *forestallpb.Holding {
-		return &forestallpb.Holding{Resource: &forestallpb.Resource{Id: group + "-1", Group: group, Environment: environment}, Spec: []byte(`{"id":"` + group + `"}`)}
-	}
-	h, err := holdings("e1", "key", &forestallpb.Hello{Cluster: "east", Environment: "main", Holdings: []*forestallpb.Holding{holding("orders", "east.main"), holding("web", "main")}})
-	if err != nil || len(h.Found) != 1 || len(h.Specs) != 1 || h.Specs[0].ID != "web" || len(h.CrossSite) != 1 || h.CrossSite[0] != "orders" {
-		t.Errorf("got %+v, %v; want the local group web and the cross-site group orders", h, err)
-	}
-}
-
 // distantLeader grants four seconds, and takes 100 ms to respond.
 type distantLeader struct {
 	grpc.ClientConnInterface

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -14,13 +13,10 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/convert"
-	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/peers"
 )
 
@@ -72,70 +68,6 @@ func joinIDs(ids []forestall.ServerID) string {
 // errRecovered ends what a leader remembers: the state is an older one, and its agents
 // are to say what they have.
 var errRecovered = errors.New("the cluster state was restored")
-
-// admit lets an agent in, and, where an older state was taken up, has that know what
-// the agent's node has.
-func (s *Server) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller, h *forestallpb.Hello) error {
-	state := s.node.State()
-	n, known := state.Node(node)
-	if known || !agentlink.MayBeUnregistered(state, c) {
-		if err := agentlink.Admit(node, c.Key, h, state); err != nil {
-			return err
-		}
-	} else if state.Cluster().Known.IsZero() {
-		return fmt.Errorf("%w: this is a new cluster in which node %s is not registered; restore a snapshot, or join again with a token", forestall.ErrUnavailable, node)
-	}
-	if known && n.Recovery == "" && len(state.Recovering()) == 0 {
-		return nil
-	}
-	if !h.GetComplete() {
-		if h.GetEnvironment() == "" { // an earlier release: a person says what is there
-			return agentlink.Admit(node, c.Key, h, state)
-		}
-		return fmt.Errorf("node %s cannot report its writers because its guardian is not responding: %w", node, forestall.ErrUnavailable)
-	}
-	what, err := holdings(node, c.Key, h)
-	if err != nil {
-		return err
-	}
-	if !state.Has(fsm.FederatedRecovery) { // new and recovered servers have it; others have a current federation record
-		what.CrossSite = nil
-	}
-	has := fsm.NoteHoldings{Node: node, Holdings: what}
-	if err := state.MayWrite(has); err != nil {
-		return fmt.Errorf("record the inventory of node %s: %w", node, err)
-	}
-	res, err := s.node.Propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{has}})
-	if err = errors.Join(err, res.Err); err != nil {
-		return fmt.Errorf("record the inventory of node %s: %w", node, err)
-	}
-	return agentlink.Admit(node, c.Key, h, s.node.State())
-}
-
-func holdings(node forestall.NodeID, key string, h *forestallpb.Hello) (fsm.Inventory, error) {
-	out := fsm.Inventory{Epochs: map[forestall.GroupID]uint64{}, CrossSite: crossSiteGroups(h), Node: forestall.Node{
-		ID: node, Environment: forestall.EnvironmentID(h.GetEnvironment()), Address: h.GetAddress(), Slots: int(h.GetSlots()),
-		InstanceID: h.GetInstanceId(), Version: h.GetVersion(), Key: key,
-	}}
-	for g, e := range h.GetEpochs() {
-		out.Epochs[forestall.GroupID(g)] = e
-	}
-	for _, x := range h.GetHoldings() {
-		if slices.Contains(out.CrossSite, forestall.GroupID(x.GetResource().GetGroup())) {
-			continue
-		}
-		var spec forestall.GroupSpec
-		if err := json.Unmarshal(x.GetSpec(), &spec); err != nil {
-			return out, fmt.Errorf("spec of %s on %s: %w: %w", x.GetResource().GetId(), node, forestall.ErrInvalid, err)
-		}
-		r := convert.FromResource(x.GetResource())
-		out.Found = append(out.Found, forestall.InventoryItem{Resource: r, Writes: x.GetWrites(), OnControlLoss: spec.WithDefaults().Policy.OnControlLoss})
-		if spec.ID == r.Group && !slices.ContainsFunc(out.Specs, func(s forestall.GroupSpec) bool { return s.ID == spec.ID }) {
-			out.Specs = append(out.Specs, spec)
-		}
-	}
-	return out, nil
-}
 
 // SaveSnapshot streams the committed state as a snapshot file.
 func (b backend) SaveSnapshot(ctx context.Context, w rpc.Write, send func([]byte) error) error {

@@ -43,6 +43,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/admission"
 	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/events"
 	"github.com/forestall/forestall/server/internal/federation/wan"
@@ -84,8 +85,8 @@ type Server struct {
 	leases   renewal.Service
 	skews    skews
 	owners   ownership.Owners
-	located  sync.Map                           // verified address by ID, of the servers that have moved; see locate
-	gossipAt sync.Map                           // gossip address by node ID, as its agent reported it
+	located  sync.Map // verified address by ID, of the servers that have moved; see locate
+	gate     *admission.Gate
 	removed  atomic.Bool                        // from the cluster: see watchMembership
 	agreed   atomic.Pointer[[]consensus.Server] // the first member list that this server agreed to: see bootstrap
 	lock     io.Closer                          // of the data directory
@@ -177,6 +178,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
 	s.federation = newFederation(s, parts)
 	s.leases.Raft, s.leases.Owners, s.leases.AssumedRenewed = s.node, &s.owners, s.federation.noteRenewal
+	s.gate = &admission.Gate{ID: cfg.ID, Raft: s.node, Agents: s.agents, Owners: &s.owners, Leading: s.leases.Leading, Tap: s.federation.tap, Log: log}
 	pc.Extension = s.federation.network
 	if parts.Port != nil {
 		parts.Port(&pc)
@@ -386,7 +388,7 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 	}
 	g.Go(func() error { return s.federation.lead(ctx) })
 	g.Go(func() error { return s.admitServers(ctx) })
-	g.Go(func() error { s.inviteAgents(ctx); return nil })
+	g.Go(func() error { s.gate.InviteAgents(ctx, s.gossip); return nil })
 	g.Go(func() error { s.driveRotation(ctx); return nil })
 	g.Go(func() error { return s.watchServers(ctx) })
 	g.Go(func() error { s.tellWhoLeads(ctx, term); return nil })

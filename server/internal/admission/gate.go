@@ -1,0 +1,101 @@
+// Package admission decides whether an agent may connect to the leader, and records its
+// address and, during a recovery, its inventory.
+package admission
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/internal/agentlink"
+	"github.com/forestall/forestall/server/internal/ownership"
+	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/internal/raftlog"
+)
+
+// Gate admits the agents of one datacenter.
+type Gate struct {
+	ID     forestall.ServerID
+	Raft   *raftlog.Log
+	Agents *agentlink.Hub
+	Owners *ownership.Owners
+	// Leading reports whether this server leads and has applied the log.
+	Leading func() bool
+	// Tap wraps an admitted stream. The Gate calls end when the stream has ended.
+	Tap func(forestall.NodeID, forestallpb.AgentLink_ConnectServer) (_ forestallpb.AgentLink_ConnectServer, end func())
+	Log *slog.Logger
+
+	gossipAt sync.Map // gossip address by node ID, as its agent reported it
+}
+
+// AgentStream hands a node's stream to the leader loop.
+func (s *Gate) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink_ConnectServer) error {
+	if id, addr := s.Raft.Leader(); id != s.ID {
+		return stream.Send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Redirect{Redirect: &forestallpb.Redirect{Address: addr}}})
+	}
+	c := rpc.CallerOf(stream.Context())
+	stream, end := s.Tap(node, &ownedStream{AgentLink_ConnectServer: stream, gate: s, caller: c})
+	defer end()
+	err := s.Agents.Serve(node, c.Key, s.Raft.State, func(h *forestallpb.Hello) error {
+		if err := s.admit(stream.Context(), node, c, h); err != nil {
+			return err
+		}
+		s.updateNode(stream.Context(), node, h)
+		return nil
+	}, stream)
+	if denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied; denied && s.Agents.NoteRejection(node, err) {
+		s.Raft.NoteRefusal(stream.Context(), "agent "+string(node), err.Error())
+	}
+	return err
+}
+
+// ownedStream is an agent's stream that fails at the hello message unless the agent owns its
+// node. Nothing that a duplicate sends therefore reaches the cluster state.
+type ownedStream struct {
+	forestallpb.AgentLink_ConnectServer
+	gate     *Gate
+	caller   rpc.Caller
+	claimant ownership.Claimant
+	greeted  bool
+}
+
+func (s *ownedStream) Recv() (*forestallpb.ConnectRequest, error) {
+	m, err := s.AgentLink_ConnectServer.Recv()
+	id := ownership.NodeKey{Node: forestall.NodeID(s.caller.Name), Key: s.caller.Key}
+	if m.GetReport() != nil {
+		s.gate.Owners.Report(id, s.claimant, time.Now())
+	}
+	h := m.GetHello()
+	if h == nil || s.greeted {
+		return m, err
+	}
+	s.greeted = true
+	state := s.gate.Raft.State()
+	n, known := state.Node(id.Node)
+	switch {
+	case !s.gate.Leading(): // this leader has not applied the log yet
+		return nil, forestall.ErrNotLeader
+	case known || !agentlink.MayBeUnregistered(state, s.caller):
+		if err := agentlink.Admit(id.Node, id.Key, h, state); err != nil {
+			return nil, err
+		}
+	}
+	s.claimant = ownership.Claimant{Boot: fmt.Sprintf("%.64s", h.GetBootId()), Source: peers.Host(s.caller.From), Address: fmt.Sprintf("%.253s", h.GetAddress())}
+	if err := s.gate.Owners.Claim(id, s.claimant, n.Address, h.GetCopy(), time.Now()); err != nil {
+		if errors.Is(err, ownership.ErrDuplicate) {
+			s.SetTrailer(metadata.Pairs(convert.DuplicateTrailer, "true"))
+		}
+		return nil, err
+	}
+	return m, nil
+}
