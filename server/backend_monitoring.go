@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/inbox"
 	"github.com/forestall/forestall/server/internal/peers"
 )
@@ -39,7 +40,7 @@ func (m monitoring) ReceiveAlerts(ctx context.Context, r *forestallpb.ReceiveAle
 	var denied error
 	for _, a := range r.GetAlerts() {
 		err := errors.New("it is one of Forestall's own alerts")
-		if a.GetLabels()[clusterLabel] == "" {
+		if a.GetLabels()[alerting.ClusterLabel] == "" {
 			err = m.inbox.Receive(state, inbox.Alert{
 				Labels: a.GetLabels(), Summary: a.GetSummary(), Sender: rpc.CallerOf(ctx).Name, Firing: a.GetFiring(), Received: time.Now(), Ends: convert.FromTime(a.GetEndsAt()),
 			})

@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/alerting"
 )
 
 // A datacenter that cannot reach the leader of the federation log has only an outdated copy of
@@ -66,7 +67,7 @@ func (f *federation) isolationAlerts() (all []forestall.Alert) {
 	log := f.state()
 	for g := range log.Groups() {
 		if why := f.downHere(log, g); why != "" && !f.assumed(g.Spec.ID) {
-			all = append(all, forestall.Alert{Name: groupDown, Group: g.Spec.ID, Severity: "critical", Summary: fmt.Sprintf(
+			all = append(all, forestall.Alert{Name: alerting.GroupDown, Group: g.Spec.ID, Severity: "critical", Summary: fmt.Sprintf(
 				"%s is down in %s: %s, and no leader of the federation log is reachable; check whether another datacenter has taken over", g.Spec.ID, f.name, why)})
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/agentlink"
+	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/events"
 	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/internal/federation/wan"
@@ -41,6 +42,7 @@ func (f *federation) openLog(record fsm.Federation, self wan.Member, pool *gossi
 		notify(f.logChanged)
 	})
 	s.cfg.ID, s.log, s.node, s.metrics = rc.ID, rc.Log, raftlog.New(rc.Log), newMetrics(s.registry)
+	s.alertMetrics = alerting.NewMetrics(s.registry)
 	if s.seen, err = evidence.NewStore(s.registry); err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
@@ -131,7 +132,7 @@ func (s *Server) federationAlerts() []forestall.Alert {
 	}
 	all := append(s.federation.ownAlerts(), s.federation.isolationAlerts()...)
 	for _, a := range s.federation.state().Alerts() {
-		if (a.Group != "" || a.Name == environmentLost) && a.Ended.IsZero() && !s.federation.assumed(a.Group) && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
+		if (a.Group != "" || a.Name == alerting.EnvironmentLost) && a.Ended.IsZero() && !s.federation.assumed(a.Group) && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
 			all = append(all, forestall.Alert{Name: a.Name, Group: a.Group, Node: a.Node, Subject: a.Subject, Severity: a.Severity, Summary: a.Summary})
 		}
 	}

@@ -2,7 +2,6 @@ package server
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"regexp"
 	"slices"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/power"
 )
 
@@ -81,17 +79,4 @@ func (s *Server) newPowerController() *power.Controller {
 			return n.LastReport
 		},
 	})
-}
-
-// fenceAlerts returns an alert for each node whose fence device failed its last use.
-func (l *leader) fenceAlerts(s fsm.State, now time.Time) (alerts []forestall.Alert) {
-	for n := range s.Nodes() {
-		if seen, _ := l.seen.Node(n.ID, now); seen.FenceError != "" && len(alerts) < maxSurveyAlerts {
-			alerts = append(alerts, forestall.Alert{
-				Name: "FenceDeviceFailing", Severity: "warning", Node: n.ID, Subject: string(n.ID),
-				Summary: fmt.Sprintf("the fence device of %s is not working; run forestall node describe %[1]s", n.ID),
-			})
-		}
-	}
-	return alerts
 }

@@ -13,7 +13,6 @@ import (
 
 // metrics are the leader's; a follower's stand still.
 type metrics struct {
-	survey     surveyMetrics
 	forecasts  *forecasts.Gauges
 	resources  *prometheus.GaugeVec
 	running    prometheus.Gauge
@@ -22,15 +21,11 @@ type metrics struct {
 	operations *prometheus.CounterVec
 	leadTime   prometheus.Histogram
 	round      prometheus.Histogram
-	alerts     *prometheus.GaugeVec
-	webhooks   prometheus.Counter
-	untold     prometheus.Gauge
 	counted    map[[2]string]int // the values of resources
 }
 
 func newMetrics(r prometheus.Registerer) *metrics {
 	m := &metrics{
-		survey:     newSurveyMetrics(r),
 		forecasts:  forecasts.NewGauges(r),
 		resources:  prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "forestall_resources", Help: "Number of resources, by group and state."}, []string{"group", "state"}),
 		running:    prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_operations_running", Help: "Number of unfinished operations."}),
@@ -39,11 +34,8 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		operations: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "forestall_operations_total", Help: "Number of finished operations, by kind and outcome."}, []string{"operation", "outcome"}),
 		leadTime:   prometheus.NewHistogram(prometheus.HistogramOpts{Name: "forestall_activation_lead_time_seconds", Help: "Time between the completion of a predictive move and the failure of its source.", Buckets: []float64{1, 3, 10, 30, 100, 300, 1000, 3600, 10800}}),
 		round:      prometheus.NewHistogram(prometheus.HistogramOpts{Name: "forestall_leader_round_seconds", Help: "Duration of the leader's reconcile passes.", Buckets: prometheus.ExponentialBuckets(0.001, 3, 8)}),
-		alerts:     prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "forestall_alert", Help: "Currently firing alerts, by name and group."}, []string{"name", "group"}),
-		webhooks:   prometheus.NewCounter(prometheus.CounterOpts{Name: "forestall_webhook_failures_total", Help: "Number of alerts that could not be delivered to a webhook."}),
-		untold:     prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_alerts_untold", Help: "Number of alerts not sent because the limit of stored alerts was reached."}),
 	}
-	r.MustRegister(m.resources, m.running, m.connected, m.decisions, m.operations, m.leadTime, m.round, m.alerts, m.webhooks, m.untold)
+	r.MustRegister(m.resources, m.running, m.connected, m.decisions, m.operations, m.leadTime, m.round)
 	return m
 }
 
@@ -77,12 +69,9 @@ func (m *metrics) gauges(s fsm.State, v scheduler.View) {
 func (m *metrics) clear() {
 	m.counted = nil
 	m.resources.Reset()
-	m.alerts.Reset()
-	m.survey.clear()
 	m.forecasts.Set(nil)
 	m.running.Set(0)
 	m.connected.Set(0)
-	m.untold.Set(0)
 }
 
 // Decided implements reconcile.Listener.

@@ -45,6 +45,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/admission"
 	"github.com/forestall/forestall/server/internal/agentlink"
+	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/events"
 	"github.com/forestall/forestall/server/internal/federation/wan"
 	"github.com/forestall/forestall/server/internal/forecasts"
@@ -63,24 +64,25 @@ import (
 
 // Server is one running server.
 type Server struct {
-	cfg       Config
-	log       *slog.Logger
-	registry  *prometheus.Registry
-	identity  *tlsx.Keeper
-	ca        *tlsx.CA                     // as loaded at the start; see keys
-	gossipKey []byte                       // likewise
-	ring      atomic.Pointer[keyring.Ring] // nil until the first rotation
-	audit     *auditLog
-	sso       *sso.Client
-	port      *port.Port
-	node      *raftlog.Log
-	gossip    *gossip.Gossip
-	seen      *evidence.Store
-	agents    *agentlink.Hub
-	events    *events.Broker
-	metrics   *metrics
-	peers     *peers.Pool
-	webhooks  *http.Client
+	cfg          Config
+	log          *slog.Logger
+	registry     *prometheus.Registry
+	identity     *tlsx.Keeper
+	ca           *tlsx.CA                     // as loaded at the start; see keys
+	gossipKey    []byte                       // likewise
+	ring         atomic.Pointer[keyring.Ring] // nil until the first rotation
+	audit        *auditLog
+	sso          *sso.Client
+	port         *port.Port
+	node         *raftlog.Log
+	gossip       *gossip.Gossip
+	seen         *evidence.Store
+	agents       *agentlink.Hub
+	events       *events.Broker
+	metrics      *metrics
+	alertMetrics *alerting.Metrics
+	peers        *peers.Pool
+	webhooks     *http.Client
 
 	leases   renewal.Service
 	skews    skews
@@ -168,7 +170,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	undo = append(undo, func() { _ = s.lock.Close() })
 	s.certifyAddresses()
 	s.peers = peers.NewPool(s.identity.Credentials(), parts.Dial)
-	s.metrics = newMetrics(s.registry)
+	s.metrics, s.alertMetrics = newMetrics(s.registry), alerting.NewMetrics(s.registry)
 	s.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	if s.seen, err = evidence.NewStore(s.registry); err != nil {
 		return nil, err
@@ -358,26 +360,31 @@ func (s *Server) leadOn(ctx context.Context, term uint64) error {
 		s.seen.Reset()
 		s.leases.Lead(nil)
 		s.metrics.clear()
+		s.alertMetrics.Clear()
 		s.log.Info("no longer the leader", "term", term)
 	}()
 	power := s.newPowerController()
-	l := &leader{
-		rounds: reconcile.New(reconcile.Config{
-			Term: lift + term, Since: since, Propose: s.node.Propose, ProposeAll: s.node.ProposeAll, State: s.node.State, Seen: s.seen, Leases: leases, Agents: s.agents, Power: power, Listener: s.metrics, Log: s.log,
-			Lift: lift, StillDelegated: s.federation.stillDelegated,
-		}),
-		state: s.node.State, lift: lift, seen: s.seen, metrics: s.metrics, since: since, log: s.log, wake: s.node.Woken(),
-		forecasts: &forecasts.Monitor{Store: &s.agents.Forecasts, Gauges: s.metrics.forecasts, Fleet: s.fleet},
-		notify:    newNotifier(s.identity.Identity().Cluster, s.cfg.Webhooks, s.webhooks, s.metrics.alerts, s.metrics.webhooks, s.log),
-		around: func() around {
-			return around{s.cfg.ID, s.quorum().atRisk(), s.skews.sure(), slices.Concat(s.federationAlerts(), s.writeAlerts(), s.owners.Alerts(s.node.State().Node, time.Now()))}
+	passes := reconcile.New(reconcile.Config{
+		Term: lift + term, Since: since, Propose: s.node.Propose, ProposeAll: s.node.ProposeAll, State: s.node.State, Seen: s.seen, Leases: leases, Agents: s.agents, Power: power, Listener: s.metrics, Log: s.log,
+		Lift: lift, StillDelegated: s.federation.stillDelegated,
+	})
+	hosts := s.newCapacityController(passes.Commit)
+	alerts := alerting.NewMonitor(alerting.Config{
+		Cluster: s.identity.Identity().Cluster, Since: since, State: s.node.State, Planner: passes, Evidence: s.seen,
+		Forecasts: &forecasts.Monitor{Store: &s.agents.Forecasts, Gauges: s.metrics.forecasts, Fleet: s.fleet},
+		Servers: func() alerting.ServerHealth {
+			return alerting.ServerHealth{
+				Leader: s.cfg.ID, QuorumAtRisk: s.quorum().atRisk(), Clocks: s.skews.sure(),
+				Alerts: slices.Concat(s.federationAlerts(), s.writeAlerts(), s.owners.Alerts(s.node.State().Node, time.Now())),
+			}
 		},
-	}
+		Capacity: hosts.Alerts, Scanned: s.metrics.gauges, Receivers: s.cfg.receivers(), Client: s.webhooks, Metrics: s.alertMetrics, Log: s.log,
+	})
 	g, ctx := errgroup.WithContext(ctx)
-	l.capacity = s.newCapacityController(l.rounds.Commit)
-	g.Go(func() error { l.capacity.Run(ctx); return nil })
+	g.Go(func() error { hosts.Run(ctx); return nil })
 	g.Go(func() error { newMoveAPI(s).bulk.Run(ctx); return nil })
-	g.Go(func() error { return l.run(ctx) })
+	g.Go(func() error { return alerts.Run(ctx) })
+	g.Go(func() error { return s.loop(ctx, passes, lift) })
 	g.Go(func() error { power.Run(ctx); return nil })
 	g.Go(func() error { s.recordHistory(ctx); return nil })
 	g.Go(func() error { s.applyAlerts(ctx); return nil })
@@ -588,4 +595,12 @@ func (s *Server) sign(req *forestallpb.EnrollRequest, id tlsx.Identity, scope *f
 		return nil, "", err
 	}
 	return chain, key, nil
+}
+
+func (s *Server) notifyAlertmanager(ctx context.Context, to Webhook) error {
+	return alerting.NotifyAlertmanager(ctx, alerting.AlertmanagerConfig{
+		Receiver: alerting.Receiver(to), Client: s.webhooks, Server: s.cfg.ID, Cluster: s.identity.Identity().Cluster, Link: backend{s}.WebURL() + "/ui/",
+		Raft: s.node, QuorumLost: func() bool { return s.quorum().lost() && s.serves() == nil }, WriteAlerts: s.writeAlerts,
+		Metrics: s.alertMetrics, Log: s.log,
+	})
 }

@@ -1,41 +1,16 @@
-package server
+package alerting
 
 import (
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/scheduler"
 )
-
-var _ rpc.ProtectionReporter = backend{}
-
-// Protection implements rpc.ProtectionReporter.
-func (b backend) Protection() func(forestall.Group) forestall.Protection {
-	s, now := b.node.State(), time.Now().UTC()
-	view, units := b.seen.ViewGroups(nil, now), s.Units()
-	survey := sync.OnceValue(func() scheduler.Survey {
-		view.Nodes = b.seen.ViewNodes(now)
-		return scheduler.NewSurvey(s, view, now)
-	})
-	return func(g forestall.Group) forestall.Protection { // reads only the groups that are asked for
-		b.seen.Extend(view, append([]forestall.GroupID{g.Spec.ID}, units[g.Spec.ID]...), now)
-		p := survey().Protection(g)
-		if p.State != "" {
-			p.Exposure = sites.Warning(s, g, now)
-		}
-		return p
-	}
-}
 
 // Alerts about risks to groups that are still serving.
 const (
@@ -66,10 +41,10 @@ func (r *surveyResult) alerts() []forestall.Alert {
 
 // survey checks the protection and configuration status of every group until ctx ends. It
 // runs beside the reconcile loop, so that it never delays a failover.
-func (l *leader) survey(ctx context.Context) error {
+func (l *Monitor) survey(ctx context.Context) error {
 	tick := time.NewTicker(surveyEvery)
 	defer tick.Stop()
-	s := surveyor{leader: l}
+	s := surveyor{Monitor: l}
 	for {
 		select {
 		case <-ctx.Done():
@@ -82,7 +57,7 @@ func (l *leader) survey(ctx context.Context) error {
 }
 
 type surveyor struct {
-	*leader
+	*Monitor
 	// exposedSince has an entry for each group of the last pass. It is zero unless the
 	// group was unprotected.
 	exposedSince map[forestall.GroupID]time.Time
@@ -90,8 +65,8 @@ type surveyor struct {
 
 // pass updates the metrics of every group and returns the alerts.
 func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
-	state := s.state()
-	survey := scheduler.NewSurvey(state, s.seen.View(state, now), now)
+	state := s.cfg.State()
+	survey := scheduler.NewSurvey(state, s.cfg.Evidence.View(state, now), now)
 	counts := map[string]int{}
 	add := func(name string, group forestall.GroupID, format string, args ...any) {
 		switch counts[name]++; {
@@ -129,11 +104,11 @@ func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
 		if rejected != "" {
 			add(configRejected, id, "the spec of %s is not in effect: %s", id, rejected)
 		}
-		s.metrics.survey.set(id, p.State == forestall.Protected, pending)
+		s.cfg.Metrics.survey.set(id, p.State == forestall.Protected, pending)
 	}
 	for id := range previous {
-		s.metrics.survey.protected.DeleteLabelValues(string(id))
-		s.metrics.survey.pending.DeleteLabelValues(string(id))
+		s.cfg.Metrics.survey.protected.DeleteLabelValues(string(id))
+		s.cfg.Metrics.survey.pending.DeleteLabelValues(string(id))
 	}
 	return append(alerts, s.fenceAlerts(state, now)...)
 }
@@ -143,7 +118,7 @@ func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
 func (s *surveyor) configuration(state fsm.State, g forestall.Group) (pending int, rejected string) {
 	members := state.ResourcesOf(g.Spec.ID)
 	for _, r := range members {
-		seen, _ := s.seen.Observed(r.ID)
+		seen, _ := s.cfg.Evidence.Observed(r.ID)
 		status, config := specdiff.StatusOf(g.Spec, members, r, seen)
 		if specdiff.Worse(status, specdiff.Applied) != specdiff.Applied {
 			pending++
@@ -155,31 +130,15 @@ func (s *surveyor) configuration(state fsm.State, g forestall.Group) (pending in
 	return pending, rejected
 }
 
-type surveyMetrics struct{ protected, pending *prometheus.GaugeVec }
-
-func newSurveyMetrics(r prometheus.Registerer) surveyMetrics {
-	m := surveyMetrics{
-		protected: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "forestall_group_protected", Help: "1 if the group would recover automatically from the loss of its active host, otherwise 0.",
-		}, []string{"group"}),
-		pending: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "forestall_group_config_pending", Help: "Number of the group's resources on which the current spec is not fully in effect.",
-		}, []string{"group"}),
+// fenceAlerts returns an alert for each node whose fence device failed its last use.
+func (l *Monitor) fenceAlerts(s fsm.State, now time.Time) (alerts []forestall.Alert) {
+	for n := range s.Nodes() {
+		if seen, _ := l.cfg.Evidence.Node(n.ID, now); seen.FenceError != "" && len(alerts) < maxSurveyAlerts {
+			alerts = append(alerts, forestall.Alert{
+				Name: "FenceDeviceFailing", Severity: "warning", Node: n.ID, Subject: string(n.ID),
+				Summary: fmt.Sprintf("the fence device of %s is not working; run forestall node describe %[1]s", n.ID),
+			})
+		}
 	}
-	r.MustRegister(m.protected, m.pending)
-	return m
-}
-
-func (m surveyMetrics) set(group forestall.GroupID, protected bool, pending int) {
-	value := 0.0
-	if protected {
-		value = 1
-	}
-	m.protected.WithLabelValues(string(group)).Set(value)
-	m.pending.WithLabelValues(string(group)).Set(float64(pending))
-}
-
-func (m surveyMetrics) clear() {
-	m.protected.Reset()
-	m.pending.Reset()
+	return alerts
 }

@@ -1,4 +1,4 @@
-package server
+package alerting
 
 import (
 	"bytes"
@@ -26,37 +26,20 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Webhook is one receiver of alerts. Its files are read for each request.
-type Webhook struct {
-	// URL is the address of the receiver. Required.
-	URL string `json:"url"`
-	// Timeout is the timeout of each request. Default: 5s.
-	Timeout forestall.Duration `json:"timeout,omitempty"`
-	// SecretFile is a file that contains the key with which requests are signed.
-	// Default: no signature.
-	SecretFile string `json:"secret_file,omitempty"`
-	// TokenFile is a file that contains a bearer token.
-	TokenFile string `json:"token_file,omitempty"`
-	// Username is the user for basic authentication.
-	Username string `json:"username,omitempty"`
-	// PasswordFile is a file that contains the password for basic authentication.
-	PasswordFile string `json:"password_file,omitempty"`
-	// CAFile is a PEM file with the CAs to trust. Default: the system's CAs.
-	CAFile string `json:"ca_file,omitempty"`
-	// CertFile is a client certificate in PEM format.
-	CertFile string `json:"cert_file,omitempty"`
-	// KeyFile is the private key of the client certificate.
-	KeyFile string `json:"key_file,omitempty"`
+// Receiver is a webhook or an Alertmanager. Type server.Webhook documents its fields.
+type Receiver struct {
+	URL                                                                      string
+	Timeout                                                                  forestall.Duration
+	SecretFile, TokenFile, Username, PasswordFile, CAFile, CertFile, KeyFile string
 }
 
-func (w Webhook) credentials() httpauth.Config {
+// Check reports each invalid setting, as a part of field.
+func (w Receiver) Check(field string, fault func(field, value, remedy string)) {
+	w.credentials().Check(field, w.URL, fault)
+}
+
+func (w Receiver) credentials() httpauth.Config {
 	return httpauth.Config{TokenFile: w.TokenFile, Username: w.Username, PasswordFile: w.PasswordFile, CAFile: w.CAFile, CertFile: w.CertFile, KeyFile: w.KeyFile}
-}
-
-func checkReceivers(field string, receivers []Webhook, fault func(field, value, remedy string)) {
-	for i, w := range receivers {
-		w.credentials().Check(fmt.Sprintf("%s[%d]", field, i), w.URL, fault)
-	}
 }
 
 // statusError is a response other than 2xx.
@@ -81,7 +64,7 @@ func (e statusError) permanent() bool {
 const maxRetryAfter = 5 * time.Minute
 
 // post makes one attempt to deliver payload as JSON.
-func (w Webhook) post(ctx context.Context, client *http.Client, payload any) error {
+func (w Receiver) post(ctx context.Context, client *http.Client, payload any) error {
 	body, err := json.Marshal(payload)
 	if err != nil {
 		return err
@@ -112,7 +95,7 @@ func (w Webhook) post(ctx context.Context, client *http.Client, payload any) err
 }
 
 // sign adds the headers of the Standard Webhooks specification.
-func (w Webhook) sign(header http.Header, id string, now time.Time, body []byte) error {
+func (w Receiver) sign(header http.Header, id string, now time.Time, body []byte) error {
 	header.Set("Webhook-Id", id)
 	header.Set("Webhook-Timestamp", strconv.FormatInt(now.Unix(), 10))
 	if w.SecretFile == "" {
@@ -141,7 +124,7 @@ const hookQueue = fsm.MaxAlerts + 256
 // hook delivers alerts to one webhook, in order. Each has its own queue, so an
 // unreachable receiver delays no other.
 type hook struct {
-	Webhook
+	Receiver
 	client *http.Client
 	log    *slog.Logger
 	failed prometheus.Counter

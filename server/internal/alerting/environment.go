@@ -1,4 +1,4 @@
-package server
+package alerting
 
 import (
 	"fmt"
@@ -9,8 +9,8 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// environmentLost fires while the failovers out of a lost environment wait for an operator.
-const environmentLost = "EnvironmentLost"
+// EnvironmentLost fires while the failovers out of a lost environment wait for an operator.
+const EnvironmentLost = "EnvironmentLost"
 
 func (p picture) environmentAlerts() (out []forestall.Alert) {
 	waiting := map[forestall.EnvironmentID]bool{}
@@ -27,7 +27,7 @@ func (p picture) environmentAlerts() (out []forestall.Alert) {
 	}
 	for _, e := range slices.Sorted(maps.Keys(waiting)) {
 		out = append(out, forestall.Alert{
-			Name: environmentLost, Severity: "critical", Subject: string(e),
+			Name: EnvironmentLost, Severity: "critical", Subject: string(e),
 			Summary: fmt.Sprintf("all hosts of %s are lost, and its failover needs approval; run forestall environment failover %[1]s", e),
 		})
 	}

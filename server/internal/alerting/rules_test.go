@@ -1,4 +1,4 @@
-package server
+package alerting
 
 import (
 	"context"
@@ -313,9 +313,9 @@ func (r *receiver) RoundTrip(q *http.Request) (*http.Response, error) {
 }
 
 // measured is metrics, and the sum of one of them by name.
-func measured(t *testing.T) (*metrics, func(name string) float64) {
+func measured(t *testing.T) (*Metrics, func(name string) float64) {
 	reg := prometheus.NewRegistry()
-	return newMetrics(reg), func(name string) (sum float64) {
+	return NewMetrics(reg), func(name string) (sum float64) {
 		families, err := reg.Gather()
 		if err != nil {
 			t.Fatal(err)
@@ -334,7 +334,7 @@ func measured(t *testing.T) (*metrics, func(name string) float64) {
 // notifying runs a notifier with r as its hook until stop.
 func notifying(t *testing.T, r *receiver) (n *notifier, metric func(string) float64, stop func()) {
 	m, metric := measured(t)
-	n = newNotifier("c1", []Webhook{{URL: "http://pager/alerts"}}, &http.Client{Transport: r}, m.alerts, m.webhooks, slog.New(slog.DiscardHandler))
+	n = newNotifier("c1", []Receiver{{URL: "http://pager/alerts"}}, &http.Client{Transport: r}, m.alerts, m.webhooks, slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- n.run(ctx) }()
@@ -416,7 +416,7 @@ func TestAReceiverThatIsDeadDelaysNoOther(t *testing.T) {
 			<-q.Context().Done()
 			return nil, q.Context().Err()
 		}
-		hooks := []Webhook{{URL: "http://dead/"}, {URL: "http://pager/alerts"}}
+		hooks := []Receiver{{URL: "http://dead/"}, {URL: "http://pager/alerts"}}
 		n := newNotifier("c1", hooks, &http.Client{Transport: transport(dead)}, m.alerts, m.webhooks, slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
@@ -441,7 +441,7 @@ func (f transport) RoundTrip(q *http.Request) (*http.Response, error) { return f
 
 func TestAFullQueueNeverHoldsUpPlanning(t *testing.T) {
 	m, metric := measured(t)
-	n := newNotifier("c1", []Webhook{{URL: "http://pager"}}, nil, m.alerts, m.webhooks, slog.New(slog.DiscardHandler))
+	n := newNotifier("c1", []Receiver{{URL: "http://pager"}}, nil, m.alerts, m.webhooks, slog.New(slog.DiscardHandler))
 	var all []forestall.Alert
 	for i := range hookQueue + 3 {
 		all = append(all, forestall.Alert{Name: "AgentSilent", Subject: fmt.Sprint(i)})

@@ -1,4 +1,4 @@
-package server
+package alerting
 
 import (
 	"bytes"
@@ -19,11 +19,12 @@ import (
 	"github.com/forestall/forestall/server/internal/forecasts"
 	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/reconcile"
+	"github.com/forestall/forestall/server/scheduler"
 )
 
 // dark is a leader all of whose agents are silent, each commit of which takes
 // 5 ms, and what it logs.
-func dark(t *testing.T, hosts int) (l *leader, commits *int, logged *bytes.Buffer) {
+func dark(t *testing.T, hosts int) (l *Monitor, commits *int, logged *bytes.Buffer) {
 	t.Helper()
 	entry := fsm.Entry{At: statetest.Noon, Requests: []fsm.Request{
 		{Actor: "ann", Commands: []fsm.Command{fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"east"}}}}},
@@ -38,25 +39,25 @@ func dark(t *testing.T, hosts int) (l *leader, commits *int, logged *bytes.Buffe
 	logged, commits = new(bytes.Buffer), new(int)
 	log := slog.New(slog.NewTextHandler(logged, nil))
 	registry := prometheus.NewRegistry()
-	m := newMetrics(registry)
+	m := NewMetrics(registry)
 	seen, err := evidence.NewStore(registry)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &leader{
-		rounds: reconcile.New(reconcile.Config{Propose: func(_ context.Context, r fsm.Request) (fsm.Result, error) {
+	return NewMonitor(Config{
+		Planner: reconcile.New(reconcile.Config{Propose: func(_ context.Context, r fsm.Request) (fsm.Result, error) {
 			time.Sleep(5 * time.Millisecond)
 			*commits++
 			next, results, _ := state.Apply(state.Index()+1, fsm.Entry{At: time.Now().UTC(), Requests: []fsm.Request{r}})
 			state = next
 			return results[0], nil
 		}}),
-		state: func() fsm.State { return state }, seen: seen, metrics: m, log: log,
-		forecasts: &forecasts.Monitor{Store: new(forecasts.Store), Gauges: m.forecasts, Fleet: func() forecasts.Fleet { return forecasts.Fleet{Local: state} }},
-		notify:    newNotifier("c1", nil, nil, m.alerts, m.webhooks, log),
-		around:    func() around { return around{self: "s1"} },
-		since:     time.Now(), alerts: make(chan bulletin, 1),
-	}, commits, logged
+		State: func() fsm.State { return state }, Evidence: seen, Metrics: m, Log: log,
+		Forecasts: &forecasts.Monitor{Store: new(forecasts.Store), Gauges: forecasts.NewGauges(registry), Fleet: func() forecasts.Fleet { return forecasts.Fleet{Local: state} }},
+		Servers:   func() ServerHealth { return ServerHealth{Leader: "s1"} },
+		Capacity:  func() []forestall.Alert { return nil }, Scanned: func(fsm.State, scheduler.View) {},
+		Cluster: "c1", Since: time.Now(),
+	}), commits, logged
 }
 
 func TestHoweverManyAlertsThereAreTheLeadersRoundDoesNotWaitForThem(t *testing.T) {
@@ -82,11 +83,11 @@ func TestHoweverManyAlertsThereAreTheLeadersRoundDoesNotWaitForThem(t *testing.T
 			}
 			cancel()
 			<-done
-			if kept := len(l.state().Alerts()); kept != tt.kept || *commits != tt.commits {
+			if kept := len(l.cfg.State().Alerts()); kept != tt.kept || *commits != tt.commits {
 				t.Errorf("%d hosts: %d alerts kept after %d commits, want %d after %d", tt.hosts, kept, *commits, tt.kept, tt.commits)
 			}
 			var untold dto.Metric
-			if err := l.metrics.untold.Write(&untold); err != nil || int(untold.GetGauge().GetValue()) != tt.hosts-tt.kept {
+			if err := l.cfg.Metrics.untold.Write(&untold); err != nil || int(untold.GetGauge().GetValue()) != tt.hosts-tt.kept {
 				t.Errorf("%d hosts: %v alerts untold, %v", tt.hosts, untold.GetGauge().GetValue(), err)
 			}
 			if said := strings.Count(logged.String(), "level=WARN"); said != min(1, tt.hosts-tt.kept) {
@@ -114,18 +115,18 @@ func TestOneScanCommitsAllAlertsMostUrgentFirst(t *testing.T) {
 		l, _, _ := dark(t, 0)
 		var alerts []forestall.Alert
 		for i := range 1000 {
-			alerts = append(alerts, forestall.Alert{Name: groupDown, Severity: "critical", Group: forestall.GroupID(fmt.Sprint("g", i))})
+			alerts = append(alerts, forestall.Alert{Name: GroupDown, Severity: "critical", Group: forestall.GroupID(fmt.Sprint("g", i))})
 		}
 		storm := forestall.Alert{Name: "Storm", Severity: "critical", Subject: "east"}
 		l.alerts <- bulletin{alerts: append(alerts, storm), at: time.Now()}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		first := l.state().Index() + 1
+		first := l.cfg.State().Index() + 1
 		if err := l.agree(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if a, _ := l.state().Alert(storm.Key()); a.Index != first || len(l.state().Alerts()) != 1001 {
-			t.Errorf("%d alerts, with the storm at index %d; want 1001 and index %d", len(l.state().Alerts()), a.Index, first)
+		if a, _ := l.cfg.State().Alert(storm.Key()); a.Index != first || len(l.cfg.State().Alerts()) != 1001 {
+			t.Errorf("%d alerts, with the storm at index %d; want 1001 and index %d", len(l.cfg.State().Alerts()), a.Index, first)
 		}
 	})
 }

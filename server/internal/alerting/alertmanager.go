@@ -1,4 +1,4 @@
-package server
+package alerting
 
 import (
 	"context"
@@ -22,8 +22,8 @@ const (
 	alertRepeat   = 30 * time.Second
 	alertValidity = 5 * time.Minute
 	alertBatch    = 256
-	// clusterLabel marks Forestall's own alerts, which never count as evidence.
-	clusterLabel = "forestall_cluster"
+	// ClusterLabel marks Forestall's own alerts, which never count as evidence.
+	ClusterLabel = "forestall_cluster"
 )
 
 // postableAlert is an alert in Alertmanager's API v2.
@@ -37,7 +37,7 @@ type postableAlert struct {
 
 // alertmanager keeps one Alertmanager up to date.
 type alertmanager struct {
-	Webhook
+	Receiver
 	client        *http.Client
 	cluster, link string
 	alerts        func(now time.Time) []forestall.Alert
@@ -45,25 +45,44 @@ type alertmanager struct {
 	log           *slog.Logger
 }
 
-// notifyAlertmanager runs on every server until ctx is done. The leader sends the
+// AlertmanagerConfig holds the inputs of NotifyAlertmanager.
+type AlertmanagerConfig struct {
+	Receiver Receiver
+	Client   *http.Client
+	Server   forestall.ServerID
+	Cluster  string
+	Link     string // URL of the web UI
+	Raft     interface {
+		State() fsm.State
+		Leader() (forestall.ServerID, string)
+	}
+	// QuorumLost reports whether this server is a member that cannot reach a majority.
+	QuorumLost func() bool
+	// WriteAlerts names the servers that cannot write their log.
+	WriteAlerts func() []forestall.Alert
+	Metrics     *Metrics
+	Log         *slog.Logger
+}
+
+// NotifyAlertmanager runs on every server until ctx is done. The leader sends the
 // alerts. A server without a quorum also sends them, together with QuorumLost.
-func (s *Server) notifyAlertmanager(ctx context.Context, to Webhook) error {
+func NotifyAlertmanager(ctx context.Context, c AlertmanagerConfig) error {
 	var lost forestall.Alert
 	healthy := time.Now()
 	return alertmanager{
-		Webhook: to, client: s.webhooks, cluster: s.identity.Identity().Cluster, link: backend{s}.WebURL() + "/ui/", failed: s.metrics.webhooks, log: s.log,
+		Receiver: c.Receiver, client: c.Client, cluster: c.Cluster, link: c.Link, failed: c.Metrics.webhooks, log: c.Log,
 		alerts: func(now time.Time) (alerts []forestall.Alert) {
-			if !s.quorum().lost() || s.removed.Load() {
+			if !c.QuorumLost() {
 				healthy = now
 			}
 			isolated, firing := now.Sub(healthy) > silentAfter, lost.Name != "" && lost.Ended.IsZero()
 			switch {
 			case isolated && !firing:
 				lost = forestall.Alert{
-					Name: "QuorumLost", Severity: "critical", Subject: string(s.cfg.ID), Since: healthy,
-					Summary: "server " + string(s.cfg.ID) + " cannot reach a majority of the servers; without one, no failover is possible",
+					Name: "QuorumLost", Severity: "critical", Subject: string(c.Server), Since: healthy,
+					Summary: "server " + string(c.Server) + " cannot reach a majority of the servers; without one, no failover is possible",
 				}
-				for _, a := range s.writeAlerts() {
+				for _, a := range c.WriteAlerts() {
 					lost.Summary += "; " + a.Summary
 				}
 			case firing && !isolated:
@@ -72,8 +91,8 @@ func (s *Server) notifyAlertmanager(ctx context.Context, to Webhook) error {
 			if lost.Name != "" {
 				alerts = append(alerts, lost)
 			}
-			if leader, _ := s.node.Leader(); leader == s.cfg.ID || isolated {
-				alerts = append(alerts, s.node.State().Alerts()...)
+			if leader, _ := c.Raft.Leader(); leader == c.Server || isolated {
+				alerts = append(alerts, c.Raft.State().Alerts()...)
 			}
 			return alerts
 		},
@@ -117,7 +136,7 @@ func (m alertmanager) send(ctx context.Context, alerts []forestall.Alert, now ti
 		payload := make([]postableAlert, len(batch))
 		for i, a := range batch {
 			labels := map[string]string{
-				"alertname": a.Name, "severity": a.Severity, clusterLabel: m.cluster, "group": string(a.Group), "node": string(a.Node), "subject": a.Subject,
+				"alertname": a.Name, "severity": a.Severity, ClusterLabel: m.cluster, "group": string(a.Group), "node": string(a.Node), "subject": a.Subject,
 			}
 			maps.DeleteFunc(labels, func(_, value string) bool { return value == "" })
 			if a.Ended.IsZero() {

@@ -1,17 +1,11 @@
-package server
+package alerting
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/evidence"
@@ -19,13 +13,6 @@ import (
 	"github.com/forestall/forestall/server/operation"
 	"github.com/forestall/forestall/server/scheduler"
 )
-
-// Alert is the webhook payload that is sent when an alert starts or stops firing.
-type Alert struct {
-	forestall.Alert
-	Firing  bool   `json:"firing"`
-	Cluster string `json:"cluster"`
-}
 
 // Alert thresholds. See docs/troubleshooting.md.
 const (
@@ -96,7 +83,7 @@ func (p picture) alerts() []forestall.Alert {
 	for g := range p.state.Groups() {
 		about := forestall.Alert{Group: g.Spec.ID}
 		if why := p.down(g); why != "" {
-			add(groupDown, critical, about, "%s is down: %s", g.Spec.ID, why)
+			add(GroupDown, critical, about, "%s is down: %s", g.Spec.ID, why)
 		}
 		if floor := p.floorLost(g); floor > 0 {
 			add(noStandbyReady, critical, about, "%s has no ready standby (required: %d)", g.Spec.ID, floor)
@@ -147,7 +134,7 @@ func (p picture) alerts() []forestall.Alert {
 
 // The alerts that one operation may give cause for and the next one end.
 const (
-	groupDown      = "GroupDown"
+	GroupDown      = "GroupDown"
 	noStandbyReady = "NoStandbyReady"
 	unitApart      = "UnitApart"
 	writesWait     = "WritesWait"
@@ -157,7 +144,7 @@ const (
 // between two operations of a group there is a moment in which none runs.
 func lasts(name string) time.Duration {
 	switch name {
-	case groupDown:
+	case GroupDown:
 		return 3 * time.Second
 	case noStandbyReady, writesWait:
 		return evidence.TTL
@@ -239,7 +226,7 @@ func (p picture) down(g forestall.Group) string {
 			return ""
 		}
 	}
-	if p.provided(g) && !p.fires(groupDown, g) {
+	if p.provided(g) && !p.fires(GroupDown, g) {
 		return ""
 	}
 	switch {
@@ -312,114 +299,4 @@ func (p picture) running(g forestall.Group) (forestall.Operation, bool) {
 func (p picture) fires(name string, g forestall.Group) bool {
 	a, known := p.state.Alert(forestall.Alert{Name: name, Group: g.Spec.ID}.Key())
 	return known && a.Ended.IsZero()
-}
-
-// changes is what to commit so that the alerts kept are those
-// that are true now; mayEnd is false while a leader is too new to know that one is over.
-func changes(kept, current []forestall.Alert, mayEnd bool) []fsm.Command {
-	var out []fsm.Command
-	fires := map[string]bool{}
-	for _, a := range kept {
-		fires[a.Key()] = a.Ended.IsZero()
-	}
-	now := map[string]bool{}
-	for _, a := range current {
-		if now[a.Key()] = true; !fires[a.Key()] {
-			out = append(out, fsm.RaiseAlert{Alert: a})
-		}
-	}
-	for _, a := range kept {
-		if mayEnd && a.Ended.IsZero() && !now[a.Key()] {
-			out = append(out, fsm.EndAlert{Name: a.Name, Group: a.Group, Subject: a.Subject})
-		}
-	}
-	return out
-}
-
-// maxChanges bounds one request, and so one entry of the log: hundreds of alerts
-// when a domain goes dark are agreed on in a few rounds.
-const maxChanges = 128
-
-// fitting is what of commands goes into one request and finds room, ends first,
-// and how many new alerts find none: they are not proposed, since one that is
-// refused would take the whole request with it, every round anew.
-func fitting(kept []forestall.Alert, commands []fsm.Command, now time.Time) (fit []fsm.Command, left int) {
-	room := fsm.MaxAlerts
-	for _, a := range kept {
-		if a.Ended.IsZero() || now.Sub(a.Ended) < fsm.KeptAlert { // the others make room
-			room--
-		}
-	}
-	var raise []fsm.Command
-	for _, c := range commands {
-		if _, ok := c.(fsm.RaiseAlert); ok {
-			raise = append(raise, c)
-		} else {
-			fit = append(fit, c)
-		}
-	}
-	slices.SortStableFunc(raise, func(a, b fsm.Command) int {
-		return urgency(b.(fsm.RaiseAlert).Alert) - urgency(a.(fsm.RaiseAlert).Alert)
-	})
-	n := min(len(raise), max(0, room))
-	fit = append(fit, raise[:n]...)
-	return fit[:min(len(fit), maxChanges)], len(raise) - n
-}
-
-// urgency ranks the cause of a mass failure, such as Storm, above its many symptoms.
-func urgency(a forestall.Alert) int {
-	switch {
-	case a.Severity != "critical":
-		return 0
-	case a.Group != "":
-		return 1
-	}
-	return 2
-}
-
-// notifier tells receivers what changed among the alerts that are agreed on. It
-// belongs to one leadership: a new leader tells once more of what fires, and of
-// what ended lately, since the one before may have died before it could.
-type notifier struct {
-	cluster string
-	hooks   []*hook
-	gauge   *prometheus.GaugeVec
-	told    map[string]forestall.Alert
-}
-
-func newNotifier(cluster string, hooks []Webhook, client *http.Client, gauge *prometheus.GaugeVec, failed prometheus.Counter, log *slog.Logger) *notifier {
-	n := &notifier{cluster: cluster, gauge: gauge, told: map[string]forestall.Alert{}}
-	for _, h := range hooks {
-		n.hooks = append(n.hooks, &hook{Webhook: h, client: client, log: log, failed: failed, wake: make(chan struct{}, 1)})
-	}
-	return n
-}
-
-// update takes the alerts that are agreed on and queues what is new of them.
-func (n *notifier) update(now time.Time, kept []forestall.Alert) {
-	n.gauge.Reset()
-	told := map[string]forestall.Alert{}
-	for _, a := range kept {
-		if a.Ended.IsZero() {
-			n.gauge.WithLabelValues(a.Name, string(a.Group)).Inc()
-		}
-		told[a.Key()] = a
-		last, known := n.told[a.Key()]
-		if known && last.Index == a.Index || !known && !a.Ended.IsZero() && now.Sub(a.Ended) >= fsm.KeptAlert {
-			continue
-		}
-		for _, h := range n.hooks {
-			h.send(Alert{Alert: a, Firing: a.Ended.IsZero(), Cluster: n.cluster})
-		}
-	}
-	n.told = told
-}
-
-// run posts until ctx ends, to each receiver in order.
-func (n *notifier) run(ctx context.Context) error {
-	g, ctx := errgroup.WithContext(ctx)
-	for _, h := range n.hooks {
-		g.Go(func() error { return h.run(ctx) })
-	}
-	return g.Wait()
 }

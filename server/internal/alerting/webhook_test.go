@@ -1,4 +1,4 @@
-package server
+package alerting
 
 import (
 	"bytes"
@@ -54,7 +54,7 @@ func TestWebhookRetries(t *testing.T) {
 				})}
 				var log bytes.Buffer
 				m, metric := measured(t)
-				n := newNotifier("c1", []Webhook{{URL: "http://hidden:hidden@pager/hidden?key=hidden"}}, client, m.alerts, m.webhooks, slog.New(slog.NewTextHandler(&log, nil)))
+				n := newNotifier("c1", []Receiver{{URL: "http://hidden:hidden@pager/hidden?key=hidden"}}, client, m.alerts, m.webhooks, slog.New(slog.NewTextHandler(&log, nil)))
 				n.update(began, []forestall.Alert{storm})
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
 				defer cancel()
@@ -89,7 +89,7 @@ func TestWebhookSignatureTokenAndCA(t *testing.T) {
 	for _, c := range []struct{ secret, ca, problem string }{
 		{"key\n", ca, ""}, {"whsec_a2V5", ca, ""}, {"other", ca, "401"}, {"\n", ca, "is empty"}, {"key", "", "certificate"},
 	} {
-		err := Webhook{URL: receiver.URL, Timeout: forestall.Duration(time.Minute), SecretFile: file(c.secret), TokenFile: file("token\n"), CAFile: c.ca}.post(t.Context(), http.DefaultClient, storm)
+		err := Receiver{URL: receiver.URL, Timeout: forestall.Duration(time.Minute), SecretFile: file(c.secret), TokenFile: file("token\n"), CAFile: c.ca}.post(t.Context(), http.DefaultClient, storm)
 		if (err == nil) != (c.problem == "") || err != nil && !strings.Contains(err.Error(), c.problem) {
 			t.Errorf("secret %q: got %v, want %q", c.secret, err, c.problem)
 		}
@@ -105,7 +105,7 @@ func TestAlertmanagerGetsAlertsUntilResolved(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
 		defer cancel()
 		err := alertmanager{
-			Webhook: Webhook{URL: "http://am/prefix/"}, failed: m.webhooks, log: slog.New(slog.DiscardHandler),
+			Receiver: Receiver{URL: "http://am/prefix/"}, failed: m.webhooks, log: slog.New(slog.DiscardHandler),
 			alerts: func(now time.Time) []forestall.Alert {
 				if now.Before(resolved) {
 					return []forestall.Alert{{Name: "GroupDown", Since: began}}

@@ -1,0 +1,68 @@
+package alerting
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// Alert is the webhook payload that is sent when an alert starts or stops firing.
+type Alert struct {
+	forestall.Alert
+	Firing  bool   `json:"firing"`
+	Cluster string `json:"cluster"`
+}
+
+// notifier tells receivers what changed among the alerts that are agreed on. It
+// belongs to one leadership: a new leader tells once more of what fires, and of
+// what ended lately, since the one before may have died before it could.
+type notifier struct {
+	cluster string
+	hooks   []*hook
+	gauge   *prometheus.GaugeVec
+	told    map[string]forestall.Alert
+}
+
+func newNotifier(cluster string, hooks []Receiver, client *http.Client, gauge *prometheus.GaugeVec, failed prometheus.Counter, log *slog.Logger) *notifier {
+	n := &notifier{cluster: cluster, gauge: gauge, told: map[string]forestall.Alert{}}
+	for _, h := range hooks {
+		n.hooks = append(n.hooks, &hook{Receiver: h, client: client, log: log, failed: failed, wake: make(chan struct{}, 1)})
+	}
+	return n
+}
+
+// update takes the alerts that are agreed on and queues what is new of them.
+func (n *notifier) update(now time.Time, kept []forestall.Alert) {
+	n.gauge.Reset()
+	told := map[string]forestall.Alert{}
+	for _, a := range kept {
+		if a.Ended.IsZero() {
+			n.gauge.WithLabelValues(a.Name, string(a.Group)).Inc()
+		}
+		told[a.Key()] = a
+		last, known := n.told[a.Key()]
+		if known && last.Index == a.Index || !known && !a.Ended.IsZero() && now.Sub(a.Ended) >= fsm.KeptAlert {
+			continue
+		}
+		for _, h := range n.hooks {
+			h.send(Alert{Alert: a, Firing: a.Ended.IsZero(), Cluster: n.cluster})
+		}
+	}
+	n.told = told
+}
+
+// run posts until ctx ends, to each receiver in order.
+func (n *notifier) run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, h := range n.hooks {
+		g.Go(func() error { return h.run(ctx) })
+	}
+	return g.Wait()
+}
