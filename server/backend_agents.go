@@ -9,7 +9,7 @@ import (
 
 // Renew implements rpc.Backend.
 func (b backend) Renew(ctx context.Context, node forestall.NodeID, req *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error) {
-	return b.leases.Renew(ctx, node, req)
+	return b.replica.Leases.Renew(ctx, node, req)
 }
 
 // AgentStream implements rpc.Backend.

@@ -12,38 +12,13 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
-	"github.com/forestall/forestall/internal/provider"
-	"github.com/forestall/forestall/internal/provider/libvirt"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/capacity"
 	"github.com/forestall/forestall/server/internal/raftlog"
-	"github.com/forestall/forestall/server/scheduler"
 )
 
 var _ rpc.CostBackend = backend{}
-
-func callProvider(ctx context.Context, p *forestall.HostProvider, r provider.Request) (provider.Response, error) {
-	switch p.Type {
-	case "libvirt":
-		return libvirt.Call(ctx, p, r)
-	case "ec2":
-		return provider.EC2(ctx, p, r)
-	}
-	return provider.Exec(ctx, p, r)
-}
-
-func (s *Server) newCapacityController(commit func(context.Context, ...fsm.Command) error) *capacity.Controller {
-	cfg := capacity.Config{
-		State: s.node.State, Routers: s.seen.Routers, Commit: commit, Provider: s.provider, Servers: backend{s}.addresses, Log: s.log,
-		CA:   func() []byte { return s.keys().Bundle() },
-		View: func(state fsm.State, now time.Time) scheduler.View { return s.seen.View(state, now) },
-	}
-	if cfg.Provider == nil {
-		cfg.Provider = callProvider
-	}
-	return capacity.New(cfg)
-}
 
 // checkProvider lets only an admin change a provider, which runs on the servers. It returns
 // the etag that keeps another user from reverting a concurrent change.
@@ -65,7 +40,7 @@ func (b backend) GetCost(ctx context.Context, r *forestallpb.GetCostRequest) (*f
 		return nil, err
 	}
 	now := time.Now().UTC()
-	return capacity.Report(s, b.seen.View(s, now), now, forestall.GroupID(r.GetGroup()))
+	return capacity.Report(s, b.replica.Evidence.View(s, now), now, forestall.GroupID(r.GetGroup()))
 }
 
 // PlanCost implements rpc.CostBackend.
@@ -87,7 +62,7 @@ func (b backend) PlanCost(ctx context.Context, r *forestallpb.PlanCostRequest) (
 			return nil, err
 		}
 	}
-	return capacity.WhatIf(before, after, b.seen.View(before, now), now, only, r)
+	return capacity.WhatIf(before, after, b.replica.Evidence.View(before, now), now, only, r)
 }
 
 // CreateHost implements rpc.CostBackend.

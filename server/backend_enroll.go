@@ -80,7 +80,7 @@ func (b backend) Enroll(ctx context.Context, from string, req *forestallpb.Enrol
 		return nil, err
 	}
 	keys := b.keys()
-	out := &forestallpb.EnrollResponse{Certificate: chain, Ca: keys.Bundle(), Cluster: s.ClusterID(), Environment: string(j.Environment), Servers: b.addresses()}
+	out := &forestallpb.EnrollResponse{Certificate: chain, Ca: keys.Bundle(), Cluster: s.ClusterID(), Environment: string(j.Environment), Servers: b.replica.Addresses()}
 	if id.Role == tlsx.RoleOperator {
 		return out, nil
 	}

@@ -27,7 +27,7 @@ func (b backend) Plan(ctx context.Context, id forestall.GroupID, spec *forestall
 		s = after
 	}
 	var out []forestall.Decision
-	for d := range scheduler.Drafts(s, b.seen.View(s, now), now) {
+	for d := range scheduler.Drafts(s, b.replica.Evidence.View(s, now), now) {
 		if id == "" || d.Group == id {
 			out = append(out, d.Sealed())
 		}
@@ -55,13 +55,13 @@ func (b backend) Explain(ctx context.Context, subject string) (rpc.Explanation, 
 			return out, fmt.Errorf("decisions of %q: %w yet; the planner runs every second, so retry shortly", subject, forestall.ErrUnknown)
 		}
 		for _, r := range s.ResourcesOf(g.Spec.ID) {
-			if sc, ok := b.seen.Score(r.ID, time.Now()); ok {
+			if sc, ok := b.replica.Evidence.Score(r.ID, time.Now()); ok {
 				out.Scores = append(out.Scores, sc)
 			}
 		}
 	}
 	out.Decision = d
-	out.Decision.Waited = max(d.Waited, b.seen.Repeats(d.Group, d.ID))
+	out.Decision.Waited = max(d.Waited, b.replica.Evidence.Repeats(d.Group, d.ID))
 	for _, op := range s.OperationsOf(d.Group) {
 		if op.Decision == d.ID || !ok && !op.State.Final() {
 			out.Operation = &op

@@ -16,17 +16,13 @@ var _ rpc.ForecastBackend = backend{}
 
 // Forecasts implements rpc.ForecastBackend.
 func (b backend) Forecasts(r *forestallpb.ListForecastsRequest, visible func(rpc.State, forestall.GroupID) bool) ([]*forestallpb.SeriesForecast, bool) {
-	fleet, q := b.fleet(), forecasts.Query{Group: forestall.GroupID(r.GetGroup()), All: r.GetAll(), Charts: r.GetCharts()}
+	fleet, q := b.replica.Fleet(), forecasts.Query{Group: forestall.GroupID(r.GetGroup()), All: r.GetAll(), Charts: r.GetCharts()}
 	if visible != nil {
 		q.Visible = func(s fsm.State, g forestall.GroupID) bool { return visible(s, g) }
 	}
 	if q.Group != "" && !fleet.HasGroup(q) {
 		return nil, false
 	}
-	all := b.agents.Forecasts.List(fleet, q, time.Now().UTC())
+	all := b.replica.Agents.Forecasts.List(fleet, q, time.Now().UTC())
 	return slices.DeleteFunc(all, func(f *forestallpb.SeriesForecast) bool { return !q.All && f.GetStatus() == outlook.Steady }), true
-}
-
-func (s *Server) fleet() forecasts.Fleet {
-	return forecasts.Fleet{Local: s.node.State(), CrossSite: s.federation.state(), View: s.seen.ViewOf}
 }

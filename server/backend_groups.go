@@ -45,7 +45,7 @@ func (b backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.Gro
 	g, _ := s.Group(spec.ID)
 	out := rpc.Applied{Group: g, Departures: conf.Departures(spec)}
 	now := time.Now().UTC()
-	out.Plan = scheduler.Decide(scheduler.NewSnapshot(s, b.seen.ViewOf(s, spec.ID, now), g, now))
+	out.Plan = scheduler.Decide(scheduler.NewSnapshot(s, b.replica.Evidence.ViewOf(s, spec.ID, now), g, now))
 	return out, nil
 }
 
@@ -83,7 +83,7 @@ func (b backend) reachable(s fsm.State, id forestall.GroupID) error {
 		return nil
 	}
 	for _, r := range s.ResourcesOf(id) {
-		if !b.agents.Connected(r.Node) {
+		if !b.replica.Agents.Connected(r.Node) {
 			return fmt.Errorf("release group %s: %w: guard agents: the agent on %s, which runs %s (%s), is not connected; bring it back, or remove %s first: forestall group standby remove %s %s; or release the group without reverting Forestall's changes: forestall group release %s --as-is",
 				id, forestall.ErrRefused, r.Node, r.ID, r.State(), r.ID, id, r.ID, id)
 		}

@@ -21,34 +21,36 @@ func (b backend) Live() rpc.Live { return live{b} }
 type live struct{ backend }
 
 func (l live) Score(id forestall.ResourceID) (forestall.FailureScore, bool) {
-	return l.seen.Score(id, time.Now())
+	return l.replica.Evidence.Score(id, time.Now())
 }
 
 func (l live) Needless(id forestall.GroupID) forestall.FalsePositiveMoves {
-	return l.seen.FalsePositiveMoves(id, time.Now())
+	return l.replica.Evidence.FalsePositiveMoves(id, time.Now())
 }
 
-func (l live) RouteFaults() []forestall.RouteFault { return l.seen.RouteFaults(time.Now()) }
+func (l live) RouteFaults() []forestall.RouteFault { return l.replica.Evidence.RouteFaults(time.Now()) }
 
 func (l live) Routers(id forestall.GroupID) map[forestall.NodeID]forestall.RouterStatus {
-	return l.seen.Routers(id)
+	return l.replica.Evidence.Routers(id)
 }
 
 func (l live) Near(id forestall.GroupID) map[forestall.EnvironmentID]float64 {
-	return l.agents.LocalShares(id)
+	return l.replica.Agents.LocalShares(id)
 }
 
-func (l live) Evidence(id forestall.ResourceID) []forestall.Evidence { return l.seen.Evidence(id) }
+func (l live) Evidence(id forestall.ResourceID) []forestall.Evidence {
+	return l.replica.Evidence.Evidence(id)
+}
 
 func (l live) Observed(id forestall.ResourceID) (forestall.Observed, bool) {
-	return l.seen.Observed(id)
+	return l.replica.Evidence.Observed(id)
 }
 
-func (l live) Waiting(id forestall.OperationID) string { return l.seen.Waiting(id) }
+func (l live) Waiting(id forestall.OperationID) string { return l.replica.Evidence.Waiting(id) }
 
 func (l live) Node(id forestall.NodeID) rpc.NodeLive {
-	n, _ := l.seen.Node(id, time.Now())
-	return rpc.NodeLive{Alive: l.gossip.Alive(peers.AgentName(id)), Connected: n.Connected, ShuttingDown: n.Connected && !l.seen.ShuttingDown(id).IsZero(), Version: l.agents.Version(id), LastReport: n.LastReport, Host: l.seen.Host(id, time.Now()), FenceAgent: n.FenceAgent, FenceError: n.FenceError}
+	n, _ := l.replica.Evidence.Node(id, time.Now())
+	return rpc.NodeLive{Alive: l.gossip.Alive(peers.AgentName(id)), Connected: n.Connected, ShuttingDown: n.Connected && !l.replica.Evidence.ShuttingDown(id).IsZero(), Version: l.replica.Agents.Version(id), LastReport: n.LastReport, Host: l.replica.Evidence.Host(id, time.Now()), FenceAgent: n.FenceAgent, FenceError: n.FenceError}
 }
 
 func (l live) Servers() []rpc.Server {
@@ -56,7 +58,7 @@ func (l live) Servers() []rpc.Server {
 	leader, _ := l.node.Leader()
 	for _, m := range l.node.Servers() {
 		sv := rpc.Server{ID: m.ID, Address: m.Address, Leader: m.ID == leader, Voter: m.Voter, Version: l.versionOf(m.ID), ClockOffset: forestall.Duration(l.skews.of(m.ID)), WriteError: m.WriteError}
-		alive := l.Server.Alive(m.ID)
+		alive := l.replica.Alive(m.ID)
 		if m.ID == l.cfg.ID || l.gossiping(m.ID) {
 			sv.Alive = &alive
 		}
@@ -76,6 +78,6 @@ func (l live) Servers() []rpc.Server {
 
 func (l live) Status() rpc.Status {
 	leader, _ := l.node.Leader()
-	q := l.quorum()
-	return rpc.Status{Rules: uint32(max(l.node.State().Cluster().Rules, 1)), Known: uint32(fsm.Newest), Leader: leader, Term: l.node.Stats().Term, Server: l.cfg.ID, Version: version.String(), QuorumAtRisk: q.atRisk(), QuorumLost: q.lost(), Alerts: l.alertsNow(), Agreed: l.agreedMembers()}
+	q := l.replica.Quorum()
+	return rpc.Status{Rules: uint32(max(l.node.State().Cluster().Rules, 1)), Known: uint32(fsm.Newest), Leader: leader, Term: l.node.Stats().Term, Server: l.cfg.ID, Version: version.String(), QuorumAtRisk: q.AtRisk(), QuorumLost: q.Lost(), Alerts: l.replica.FiringAlerts(), Agreed: l.agreedMembers()}
 }

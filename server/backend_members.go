@@ -24,8 +24,8 @@ func (b backend) RemoveNode(ctx context.Context, w rpc.Write, r rpc.Removal) err
 		return err
 	}
 	now := time.Now().UTC()
-	gone := !b.agents.Connected(r.Node) && !b.gossip.Alive(peers.AgentName(r.Node))
-	if signs := lives(s, b.seen.View(s, now), r.Node, now); gone && len(signs) > 0 {
+	gone := !b.replica.Agents.Connected(r.Node) && !b.gossip.Alive(peers.AgentName(r.Node))
+	if signs := lives(s, b.replica.Evidence.View(s, now), r.Node, now); gone && len(signs) > 0 {
 		if !r.Lost {
 			return b.node.Refuse(ctx, w, fmt.Errorf("remove node %s: %w: guard host: its agent is not reporting, but %s; stop the host first, or declare it lost: forestall node remove %s --lost",
 				r.Node, forestall.ErrRefused, strings.Join(signs, "; "), r.Node))

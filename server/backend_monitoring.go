@@ -41,7 +41,7 @@ func (m monitoring) ReceiveAlerts(ctx context.Context, r *forestallpb.ReceiveAle
 	for _, a := range r.GetAlerts() {
 		err := errors.New("it is one of Forestall's own alerts")
 		if a.GetLabels()[alerting.ClusterLabel] == "" {
-			err = m.inbox.Receive(state, inbox.Alert{
+			err = m.replica.Inbox.Receive(state, inbox.Alert{
 				Labels: a.GetLabels(), Summary: a.GetSummary(), Sender: rpc.CallerOf(ctx).Name, Firing: a.GetFiring(), Received: time.Now(), Ends: convert.FromTime(a.GetEndsAt()),
 			})
 		}
@@ -61,23 +61,6 @@ func (m monitoring) ReceiveAlerts(ctx context.Context, r *forestallpb.ReceiveAle
 	}
 	m.log.Debug("received alerts", "accepted", out.Accepted, "ignored", out.Ignored)
 	return out, nil
-}
-
-// applyAlerts keeps the evidence from received alerts current while this server leads.
-func (s *Server) applyAlerts(ctx context.Context) {
-	defer s.inbox.Clear()
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-tick.C:
-			for id, evidence := range s.inbox.Evidence(s.node.State(), now) {
-				s.seen.SetExternal(id, evidence)
-			}
-		}
-	}
 }
 
 // ListScrapeTargets uses this server's copy of the state, so it works without a quorum.

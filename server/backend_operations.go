@@ -26,7 +26,7 @@ func (b backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 	if err != nil || !w.ValidateOnly {
 		return op, d, err
 	}
-	guards, err := b.checkOnNodes(ctx, b.node.State(), op)
+	guards, err := b.replica.CheckOnNodes(ctx, b.node.State(), op)
 	if d.Guards = slices.Concat(d.Guards, guards); err != nil {
 		return forestall.Operation{}, d, err
 	}
@@ -64,7 +64,7 @@ func (b backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 	if ask.Rollout != nil {
 		asked.Artifact, asked.Baseline = ask.Rollout.Artifact, ask.Rollout.Baseline
 	}
-	d := scheduler.Decide(scheduler.NewRequestSnapshot(s, b.seen.ViewOf(s, g.Spec.ID, now), g, now, asked))
+	d := scheduler.Decide(scheduler.NewRequestSnapshot(s, b.replica.Evidence.ViewOf(s, g.Spec.ID, now), g, now, asked))
 	if again { // what it needed then need not be there any more
 		return op, d, nil
 	}

@@ -36,7 +36,7 @@ func (b backend) TrainModel(ctx context.Context, w rpc.Write) (rpc.JudgedModel, 
 	if err := scoringEnabled(s); err != nil {
 		return rpc.JudgedModel{}, err
 	}
-	examples, failures, refuted := b.seen.TrainingSet(s.Alarms(), time.Now())
+	examples, failures, refuted := b.replica.Evidence.TrainingSet(s.Alarms(), time.Now())
 	if failures+refuted < leastOutcomes {
 		return rpc.JudgedModel{}, fmt.Errorf("train a model: %w: %d predictions or failures have an outcome and recorded evidence, and training requires %d; wait for more, or label open predictions with forestall operation mark", forestall.ErrRefused, failures+refuted, leastOutcomes)
 	}

@@ -33,26 +33,3 @@ func TestAHostWithASilentAgentIsThereWhileOthersSeeItsResources(t *testing.T) {
 		}
 	}
 }
-
-func TestAQuorumIsLostWhenNobodyLeadsAndNoMajorityIsThere(t *testing.T) {
-	for _, tt := range []struct {
-		q            quorum
-		atRisk, lost bool
-	}{
-		{quorum{voters: 3, alive: 3, led: true}, false, false},
-		{quorum{voters: 3, alive: 2, led: true}, true, false},
-		{quorum{voters: 3, alive: 1, led: true}, true, false}, // gossip is behind
-		{quorum{voters: 3, alive: 2}, true, false},            // an election
-		{quorum{voters: 3, alive: 1}, false, true},
-		{quorum{voters: 2, alive: 2, led: true}, true, false}, // a third joins
-		{quorum{voters: 5, alive: 4, led: true}, false, false},
-		{quorum{voters: 5, alive: 2}, false, true},
-		{quorum{voters: 1, alive: 1, led: true}, false, false},
-		{quorum{voters: 1, alive: 1}, false, false},
-		{quorum{}, false, false}, // no cluster yet
-	} {
-		if tt.q.atRisk() != tt.atRisk || tt.q.lost() != tt.lost {
-			t.Errorf("%+v: at risk %t, lost %t", tt.q, tt.q.atRisk(), tt.q.lost())
-		}
-	}
-}

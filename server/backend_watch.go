@@ -10,7 +10,7 @@ import (
 )
 
 func (b backend) Events(_ context.Context, after uint64, group forestall.GroupID, limit int) ([]forestall.Event, uint64, error) {
-	events, revision := b.events.List(after, group, limit)
+	events, revision := b.replica.Events.List(after, group, limit)
 	return events, revision, nil
 }
 
@@ -18,7 +18,7 @@ func (b backend) Events(_ context.Context, after uint64, group forestall.GroupID
 func (b backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item) error) error {
 	after := w.After
 	if after == 0 {
-		after = b.events.Revision()
+		after = b.replica.Events.Revision()
 	}
 	items := make(chan rpc.Item)
 	failed := make(chan error, 1)
@@ -33,7 +33,7 @@ func (b backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item) 
 		}
 	}
 	go func() {
-		failed <- b.events.Follow(ctx, after, func(e forestall.Event) error {
+		failed <- b.replica.Events.Follow(ctx, after, func(e forestall.Event) error {
 			if w.Group != "" && e.Group != w.Group {
 				return nil
 			}
@@ -86,7 +86,7 @@ func (b backend) scores(group forestall.GroupID) []forestall.FailureScore {
 		if group != "" && r.Group != group {
 			continue
 		}
-		if sc, ok := b.seen.Score(r.ID, time.Now()); ok {
+		if sc, ok := b.replica.Evidence.Score(r.ID, time.Now()); ok {
 			out = append(out, sc)
 		}
 	}

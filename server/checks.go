@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/internal/replica"
 )
 
 const (
@@ -73,7 +74,7 @@ func (s *Server) checkCluster(ctx context.Context) []diagnose.Result {
 	var voters []diagnose.Voter
 	for i, server := range servers {
 		if server.WriteError != "" {
-			c.report.Problem(diagnose.Failed, "disk", "server "+string(server.ID), "it cannot write its Raft log: "+server.WriteError, writeErrorRemedy)
+			c.report.Problem(diagnose.Failed, "disk", "server "+string(server.ID), "it cannot write its Raft log: "+server.WriteError, replica.WriteErrorRemedy)
 		}
 		if server.Voter {
 			voters = append(voters, c.voter(server, reached[i]))
@@ -151,7 +152,7 @@ func (c *clusterCheck) checkNodes(ctx context.Context) {
 	began, skipped := time.Now(), 0
 	for n := range c.node.State().Nodes() {
 		subject := "node " + string(n.ID)
-		offset, connected := c.agents.ClockOffset(n.ID)
+		offset, connected := c.replica.Agents.ClockOffset(n.ID)
 		if !connected {
 			c.report.Problem(diagnose.Failed, "service", subject, "the agent is not connected", "run forestall doctor on that host, or remove the node")
 			continue

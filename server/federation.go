@@ -162,7 +162,6 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 	if err != nil {
 		return errors.Join(err, pool.Close())
 	}
-	log.ca = f.local.ca // a leader reads it, but this log issues no certificates
 	f.log.Store(log)
 	defer f.log.Store(nil)
 
@@ -189,7 +188,7 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 // joinPool contacts the members' servers that the WAN pool does not list as alive.
 func (f *federation) joinPool(ctx context.Context, pool *gossip.Gossip) {
 	for turn := 0; backoff.Sleep(ctx, 500*time.Millisecond); turn++ {
-		missing := f.local.addresses() // the record is outdated if these servers have moved
+		missing := f.local.replica.Addresses() // the record is outdated if these servers have moved
 		for _, d := range f.record().Datacenters {
 			if d.Name != f.name {
 				missing = append(missing, d.Servers...)

@@ -120,7 +120,7 @@ func (s *Server) planEvacuation(d fsm.Datacenter) (steps []*forestallpb.Evacuati
 			users = append(users, g.Spec.ID)
 		}
 	}
-	for _, step := range bulkmove.Plan(s.moveInput(log), job, users) {
+	for _, step := range bulkmove.Plan(s.replica.MoveInput(log), job, users) {
 		steps = append(steps, &forestallpb.EvacuationStep{Group: string(step.Group), State: step.State, Detail: step.Detail})
 		if next == nil {
 			next = step.Commands

@@ -167,7 +167,7 @@ func (f *federation) checkRelayed(local fsm.State, tr fsm.Transfer) error {
 			return fmt.Errorf("group %s, which depends_on links with this one: %w", g.Spec.ID, err)
 		}
 		for n := range local.Nodes() {
-			routes := g.Spec.RoutedBy(n) && f.local.agents.Connected(n.ID)
+			routes := g.Spec.RoutedBy(n) && f.local.replica.Agents.Connected(n.ID)
 			hosts := slices.ContainsFunc(tr.Resources, func(r forestall.Resource) bool { return r.Node == n.ID })
 			if (routes || hosts) && !f.relay.relays(n.ID) {
 				return fmt.Errorf("%w: node %s runs or routes %s but is not connected to the federation; share its environment (forestall federation grant --share %s), start or upgrade its agent, and check forestall federation status",

@@ -84,7 +84,7 @@ func (f *federation) downHere(log fsm.State, g forestall.Group) string {
 			return ""
 		case f.reports.stopped(r):
 			causes = append(causes, fmt.Sprintf("%s has stopped", r.ID))
-		case r.Fenceable != "" && !f.local.agents.Connected(r.Node): // without its agent, the lease expires
+		case r.Fenceable != "" && !f.local.replica.Agents.Connected(r.Node): // without its agent, the lease expires
 			causes = append(causes, fmt.Sprintf("the agent of %s is not reporting", r.ID))
 		default:
 			return ""

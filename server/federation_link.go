@@ -173,8 +173,8 @@ func (l federationLink) serveAgent(ctx context.Context, datacenter string, hello
 	go func() {
 		defer a.close()
 		if n, ok := a.state().Node(forestall.NodeID(a.node)); ok && a.state().DatacenterOf(n.Environment) == datacenter {
-			err := l.log.agents.Serve(n.ID, n.Key, a.state, func(h *forestallpb.Hello) error {
-				l.log.owners.Relayed(ownership.NodeKey{Node: n.ID, Key: n.Key}, h.GetBootId())
+			err := l.log.replica.Agents.Serve(n.ID, n.Key, a.state, func(h *forestallpb.Hello) error {
+				l.log.replica.Owners.Relayed(ownership.NodeKey{Node: n.ID, Key: n.Key}, h.GetBootId())
 				return agentlink.Admit(n.ID, n.Key, h, a.state())
 			}, a)
 			l.log.log.Debug("relayed session ended", "node", n.ID, "err", err)

@@ -16,14 +16,10 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/consensus"
-	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/agentlink"
-	"github.com/forestall/forestall/server/internal/alerting"
-	"github.com/forestall/forestall/server/internal/events"
 	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/internal/federation/wan"
-	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/replica"
 )
 
 // crossSiteTerms is added to the terms in the operation IDs of the federation log. Agents
@@ -33,23 +29,28 @@ const crossSiteTerms = 1_000_000
 // openLog opens the Server that runs the federation log. It has no port, CA or webhooks.
 func (f *federation) openLog(record fsm.Federation, self wan.Member, pool *gossip.Gossip) (_ *Server, err error) {
 	s := &Server{
-		cfg: DefaultConfig(), registry: prometheus.NewRegistry(), events: events.NewBroker(),
+		cfg: DefaultConfig(), log: f.local.log.With("log", sites.LogName), registry: prometheus.NewRegistry(),
 		identity: f.local.identity, peers: f.local.peers, gossip: pool, federation: f, crossSite: true,
 	}
-	rc := f.raftConfig(self.ID(), func(state fsm.State, events []forestall.Event) {
-		s.events.Publish(state.Index(), events)
-		f.local.auditEvents(events)
-		notify(f.logChanged)
+	s.cfg.ID = forestall.ServerID(self.ID())
+	s.replica, err = replica.New(replica.Config{
+		ID: s.cfg.ID, CrossSite: f.state, Peers: f.local.peers, Registry: s.registry, Log: s.log,
+		Servers: func() []string { return nil },
+		Alive: func(id forestall.ServerID) bool {
+			return slices.ContainsFunc(f.alive(), func(m wan.Member) bool { return m.ID() == string(id) })
+		},
+		Applied: func(events []forestall.Event) {
+			f.local.auditEvents(events)
+			notify(f.logChanged)
+		},
 	})
-	s.cfg.ID, s.log, s.node, s.metrics = rc.ID, rc.Log, raftlog.New(rc.Log), newMetrics(s.registry)
-	s.alertMetrics = alerting.NewMetrics(s.registry)
-	if s.seen, err = evidence.NewStore(s.registry); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	s.agents = agentlink.NewHub(s.seen, s.node.Wake, func() []string { return nil }, s.log)
-	s.leases.Raft, s.leases.Owners = s.node, &s.owners
+	s.node = s.replica.Raft
+	rc := f.raftConfig(self.ID(), s.replica.OnApply)
 	rc.Stream, rc.Locate = f.network.Raft(generationOf(record), self), locateInPool(pool)
-	if s.node.Node, err = consensus.Open(rc); err != nil {
+	if err = s.replica.Open(rc); err != nil {
 		return nil, errors.Join(err, rc.Stream.Close())
 	}
 	started, err := s.node.HasState()
@@ -97,7 +98,9 @@ func (s *Server) leadFederation(ctx context.Context, term uint64) error {
 	running.Go(func() { s.followDemand(ctx) })
 	running.Go(func() { s.evacuate(ctx) })
 	running.Go(func() { s.raiseLogVersion(ctx) })
-	return s.lead(ctx, crossSiteTerms+term)
+	return s.replica.Lead(ctx, crossSiteTerms+term, replica.Duties{
+		Cluster: sites.LogName, CA: func() []byte { return local.keys().Bundle() }, StillDelegated: s.federation.stillDelegated,
+	})
 }
 
 // keepVoters maintains the member list of the federation log until ctx ends.

@@ -56,7 +56,7 @@ func (f *federation) continueWithout(ctx context.Context, actor, lost, reason st
 	if slices.ContainsFunc(f.copies(ctx, lost, record.Datacenter(lost).Servers), func(c sites.Copy) bool { return c.Index > 0 }) { // restored servers have an empty log
 		return errNotLost(lost)
 	}
-	newest, complete := sites.Newest(f.copies(ctx, f.name, f.local.addresses()))
+	newest, complete := sites.Newest(f.copies(ctx, f.name, f.local.replica.Addresses()))
 	if !complete {
 		return fmt.Errorf("%w: the responding servers of %s have less than half of the votes (%s), so the others may have continued without them; bring another voter back, or if their data is lost, run: forestall federation recover --lost all",
 			forestall.ErrRefused, f.name, strings.Join(newest.Voters, ", "))

@@ -184,7 +184,7 @@ func (f *federation) deliver(ctx context.Context, r *forestallpb.RelayResponse, 
 			return
 		}
 		t.tasks[m.GetTask().GetId()] = true
-		f.local.agents.SendTo(t.node, m)
+		f.local.replica.Agents.SendTo(t.node, m)
 	}
 }
 
@@ -229,7 +229,7 @@ func (t *tap) close() {
 }
 
 func (t *tap) assign(as *forestallpb.Assignment) {
-	t.f.local.agents.SendTo(t.node, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_CrossSite{CrossSite: as}})
+	t.f.local.replica.Agents.SendTo(t.node, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_CrossSite{CrossSite: as}})
 }
 
 func (t *tap) Recv() (*forestallpb.ConnectRequest, error) {

@@ -47,7 +47,7 @@ func (s *Server) describeFederation(plan string) *forestallpb.GetFederationRespo
 	}
 	for g := range log.Groups() {
 		e := sites.Expose(log, g, time.Now(), func(id forestall.ResourceID) *forestall.DataState {
-			if o, ok := s.seen.Observed(id); ok && time.Since(o.At) <= evidence.TTL {
+			if o, ok := s.replica.Evidence.Observed(id); ok && time.Since(o.At) <= evidence.TTL {
 				return o.Data
 			}
 			return nil
@@ -127,9 +127,6 @@ func (f *federation) ownAlerts() (all []forestall.Alert) {
 // federationAlerts returns the alerts that a datacenter raises for the federation. They include
 // those of the cross-site groups, so that each datacenter's receivers get them.
 func (s *Server) federationAlerts() []forestall.Alert {
-	if s.crossSite {
-		return nil
-	}
 	all := append(s.federation.ownAlerts(), s.federation.isolationAlerts()...)
 	for _, a := range s.federation.state().Alerts() {
 		if (a.Group != "" || a.Name == alerting.EnvironmentLost) && a.Ended.IsZero() && !s.federation.assumed(a.Group) && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {

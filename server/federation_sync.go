@@ -150,7 +150,7 @@ func (f *federation) publish(ctx context.Context, keepNodes bool) error {
 
 func (f *federation) describeSelf() (fsm.Datacenter, error) {
 	ca, err := f.local.identity.TrustBundle()
-	return fsm.Datacenter{Name: f.name, CA: ca, Servers: f.local.addresses(), Witness: f.local.cfg.Witness}, err
+	return fsm.Datacenter{Name: f.name, CA: ca, Servers: f.local.replica.Addresses(), Witness: f.local.cfg.Witness}, err
 }
 
 // publishSelf keeps this datacenter's trust bundle and addresses current in the federation log.

@@ -59,24 +59,13 @@ func (d FenceDevice) check(path string, fault func(field, value, remedy string))
 	checkOptions("option_files", d.OptionFiles)
 }
 
-// newPowerController returns the controller for a new leadership, and registers the
-// devices with the evidence store.
-func (s *Server) newPowerController() *power.Controller {
+// fenceDevices groups the configured devices by node.
+func (c Config) fenceDevices() map[forestall.NodeID][]power.Device {
 	devices := map[forestall.NodeID][]power.Device{}
-	for _, d := range s.cfg.Fencing {
+	for _, d := range c.Fencing {
 		devices[d.Node] = append(devices[d.Node], power.Device{
 			Agent: d.Agent, Options: d.Options, OptionFiles: d.OptionFiles, Timeout: cmp.Or(d.Timeout.D(), time.Minute),
 		})
 	}
-	checked := func(node forestall.NodeID, err error) { s.seen.SetFenceDevice(node, devices[node][0].Agent, err) }
-	for node := range devices {
-		checked(node, nil)
-	}
-	return power.New(power.Config{
-		Devices: devices, Confirm: s.node.Confirm, Checked: checked, Log: s.log,
-		LastReport: func(node forestall.NodeID) time.Time {
-			n, _ := s.seen.Node(node, time.Now())
-			return n.LastReport
-		},
-	})
+	return devices
 }

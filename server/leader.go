@@ -2,31 +2,62 @@ package server
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"time"
 
-	"github.com/forestall/forestall/server/reconcile"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/net/gossip"
+	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/alerting"
+	"github.com/forestall/forestall/server/internal/replica"
 )
 
-// loop runs reconcile passes. Hard faults and finished tasks wake it between ticks.
-func (s *Server) loop(ctx context.Context, passes *reconcile.Loop, lift uint64) error {
-	tick := time.NewTicker(reconcile.TickEvery)
-	defer tick.Stop()
-	for ctx.Err() == nil {
-		if s.node.State().Cluster().Lift != lift {
-			return errRecovered
-		}
-		now := time.Now()
-		more := passes.Pass(ctx, now)
-		s.metrics.round.Observe(time.Since(now).Seconds())
-		if more {
-			continue
-		}
-		select {
-		case <-ctx.Done():
-		case <-tick.C:
-			passes.Tick()
-		case <-s.node.Woken():
-		}
+// lead is one leadership of the datacenter's own log. ctx ends when the leadership does.
+func (s *Server) lead(ctx context.Context, term uint64) error {
+	return s.replica.Lead(ctx, term, replica.Duties{
+		Cluster: s.identity.Identity().Cluster, LeaseTTL: s.cfg.LeaseTTL.D(), FenceDevices: s.cfg.fenceDevices(),
+		Receivers: s.cfg.receivers(), Client: s.webhooks, Provider: s.provider,
+		CA: func() []byte { return s.keys().Bundle() }, StillDelegated: s.federation.stillDelegated,
+		Begin: func() {
+			for _, m := range s.gossip.Members() {
+				s.gossiped(gossip.Event{Member: m})
+			}
+		},
+		Health: func(h *alerting.ServerHealth) {
+			h.Clocks, h.Alerts = s.skews.sure(), slices.Concat(s.federationAlerts(), h.Alerts)
+		},
+		Run: s.manageDatacenter,
+	})
+}
+
+// manageDatacenter is the leader's work on the datacenter's own servers, keys and gossip.
+func (s *Server) manageDatacenter(ctx context.Context, term uint64) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return s.federation.lead(ctx) })
+	g.Go(func() error { return s.admitServers(ctx) })
+	g.Go(func() error { s.gate.InviteAgents(ctx, s.gossip); return nil })
+	g.Go(func() error { s.driveRotation(ctx); return nil })
+	g.Go(func() error { return s.watchServers(ctx) })
+	g.Go(func() error { s.tellWhoLeads(ctx, term); return nil })
+	return g.Wait()
+}
+
+// tellWhoLeads puts the change of leader in the log.
+func (s *Server) tellWhoLeads(ctx context.Context, term uint64) {
+	lead := fsm.Request{ID: fmt.Sprintf("lead-%d", term), Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.TakeLead{Server: s.cfg.ID, Term: term}}}
+	if res, err := s.node.Propose(ctx, lead); errors.Join(err, res.Err) != nil && ctx.Err() == nil {
+		s.log.Warn("failed to record the leader change", "term", term, "err", errors.Join(err, res.Err))
 	}
-	return nil
+}
+
+// gossiped takes liveness hints about agents.
+func (s *Server) gossiped(e gossip.Event) {
+	if e.Member.Tags[gossip.TagRole] == tlsx.RoleAgent {
+		s.replica.Evidence.Alive(forestall.NodeID(e.Member.Tags[gossip.TagID]), e.Member.Status == gossip.Alive && !e.Gone, time.Now().UTC())
+	}
 }

@@ -21,9 +21,8 @@ import (
 	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/scoring/consolidate"
 	"github.com/forestall/forestall/server/consensus"
-	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/replica"
 	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/lease"
 )
@@ -44,7 +43,7 @@ func alone(t *testing.T, fn func(t *testing.T, b backend, propose func(...fsm.Co
 		if err := n.Bootstrap([]consensus.Server{{ID: "s1", Address: "s1:1"}}); err != nil {
 			t.Fatal(err)
 		}
-		seen, err := evidence.NewStore(prometheus.NewRegistry())
+		r, err := replica.New(replica.Config{ID: "s1", Registry: prometheus.NewRegistry(), Log: log})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -65,9 +64,8 @@ func alone(t *testing.T, fn func(t *testing.T, b backend, propose func(...fsm.Co
 		propose(fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest},
 			fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"r", "east"}}},
 			fsm.PutGroup{Spec: forestall.GroupSpec{Schema: forestall.SchemaGroup, ID: "pg", Kind: forestall.Service, Driver: "process", WriterPolicy: forestall.Multi, Home: "east"}})
-		node := raftlog.New(log)
-		node.Node = n
-		fn(t, backend{&Server{node: node, seen: seen, log: log}}, propose)
+		r.Raft.Node = n
+		fn(t, backend{&Server{node: r.Raft, replica: r, log: log}}, propose)
 		cancel()
 		wg.Wait()
 		time.Sleep(time.Minute) // what raft does not wait for runs out
@@ -78,7 +76,7 @@ func TestAPersonPromotesAModelOnceItWasRightMoreOften(t *testing.T) {
 	alone(t, func(t *testing.T, b backend, propose func(...fsm.Command)) {
 		ann := rpc.Write{Caller: rpc.Caller{Name: "ann"}, Reason: "it was right"}
 		var acting, learned string
-		for _, m := range b.seen.Models()[:2] {
+		for _, m := range b.replica.Evidence.Models()[:2] {
 			propose(fsm.PutModel{Model: m})
 			acting, learned = learned, m.Version
 		}
@@ -190,8 +188,8 @@ func TestANodeRenewsTheLeasesOfItsOwnResourcesAlone(t *testing.T) {
 		}
 		propose(fsm.StartOperation{Operation: forestall.Operation{ID: "make", Kind: forestall.PreProvision, Group: "pg", State: forestall.Running, Step: "first", RequestedBy: "ann"}},
 			fsm.AddResource{Resource: forestall.Resource{ID: "pg-1", Group: "pg", Node: "e1", Tier: forestall.Hot}, Claim: "make"})
-		b.leases.Raft, b.leases.Owners = b.node, &b.owners
-		b.leases.Lead(lease.New(4*time.Second, time.Now()))
+
+		b.replica.Leases.Lead(lease.New(4*time.Second, time.Now()))
 		for node, denied := range map[forestall.NodeID]bool{"e1": false, "e2": true} {
 			if _, err := b.Renew(t.Context(), node, &forestallpb.RenewRequest{Group: "pg", Resource: "pg-1", Epoch: 1}); errors.Is(err, forestall.ErrPermissionDenied) != denied {
 				t.Errorf("%s renews for pg-1, which is on e1: %v", node, err)

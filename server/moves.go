@@ -33,23 +33,6 @@ var _ rpc.MoveBackend = backend{}
 // Moves implements rpc.MoveBackend.
 func (b backend) Moves() rpc.EnvironmentMover { return newMoveAPI(b.Server) }
 
-func newMoveAPI(s *Server) moveAPI {
-	return moveAPI{backend{s}, bulkmove.Config{
-		State: func() fsm.State { return s.node.State() }, Input: s.moveInput, CheckOnNodes: backend{s}.checkOnNodes, Log: s.log,
-		Propose: func(ctx context.Context, requests []fsm.Request) []error {
-			if len(requests) > 0 {
-				defer s.node.Wake()
-			}
-			return s.node.ProposeAll(ctx, requests)
-		},
-	}}
-}
-
-func (s *Server) moveInput(state fsm.State) bulkmove.Input {
-	now := time.Now().UTC()
-	return bulkmove.Input{State: state, View: s.seen.View(state, now), Now: now, Observed: s.seen.Observed, Waiting: s.seen.Waiting}
-}
-
 func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnvironmentMoveRequest) (*forestallpb.EnvironmentMove, error) {
 	s, err := a.node.Read(ctx, consensus.Default)
 	if err != nil {
@@ -113,7 +96,7 @@ func (a moveAPI) Get(ctx context.Context, r *forestallpb.GetEnvironmentMoveReque
 	}
 	var local *forestallpb.EnvironmentMove
 	if m, ok := s.Move(id); ok && m.Environment == environment {
-		local = bulkmove.Report(s, m, a.seen.Waiting, time.Now())
+		local = bulkmove.Report(s, m, a.replica.Evidence.Waiting, time.Now())
 	}
 	crossSite := a.getCrossSite(ctx, environment, id, r.GetConsistency())
 	if crossSite == nil && local != nil && id == latest.ID && a.hasCrossSite(environment) {
@@ -171,3 +154,5 @@ func (a moveAPI) Cancel(ctx context.Context, w rpc.Write, environment forestall.
 	more, err := a.cancelCrossSite(ctx, w, environment)
 	return bulkmove.Merge(out, more), err
 }
+
+func newMoveAPI(s *Server) moveAPI { return moveAPI{backend{s}, s.replica.Mover()} }

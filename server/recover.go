@@ -65,10 +65,6 @@ func joinIDs(ids []forestall.ServerID) string {
 	return cmp.Or(strings.Join(names, ", "), "nobody")
 }
 
-// errRecovered ends what a leader remembers: the state is an older one, and its agents
-// are to say what they have.
-var errRecovered = errors.New("the cluster state was restored")
-
 // SaveSnapshot streams the committed state as a snapshot file.
 func (b backend) SaveSnapshot(ctx context.Context, w rpc.Write, send func([]byte) error) error {
 	s, err := b.node.Change(ctx, w, fsm.NoteSnapshot{})

@@ -108,8 +108,8 @@ type rotationProgress struct {
 func (s *Server) rotationProgress(ctx context.Context, r keyring.Ring) (p rotationProgress) {
 	var connected []string
 	for n := range s.node.State().Nodes() {
-		if generation, _ := s.agents.SecurityOf(n.ID); generation != r.Generation {
-			if p.behind = append(p.behind, n.ID); s.agents.Connected(n.ID) {
+		if generation, _ := s.replica.Agents.SecurityOf(n.ID); generation != r.Generation {
+			if p.behind = append(p.behind, n.ID); s.replica.Agents.Connected(n.ID) {
 				connected = append(connected, string(n.ID))
 			}
 		}
@@ -176,7 +176,7 @@ func (b backend) SecurityStatus(ctx context.Context) (*forestallpb.GetSecuritySt
 	}
 	var root []string
 	for n := range state.Nodes() {
-		if _, asRoot := b.agents.SecurityOf(n.ID); asRoot {
+		if _, asRoot := b.replica.Agents.SecurityOf(n.ID); asRoot {
 			root = append(root, string(n.ID))
 		}
 	}

@@ -41,59 +41,41 @@ import (
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/consensus"
-	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/admission"
-	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/alerting"
-	"github.com/forestall/forestall/server/internal/events"
-	"github.com/forestall/forestall/server/internal/federation/wan"
-	"github.com/forestall/forestall/server/internal/forecasts"
-	"github.com/forestall/forestall/server/internal/history"
-	"github.com/forestall/forestall/server/internal/inbox"
 	"github.com/forestall/forestall/server/internal/keyring"
-	"github.com/forestall/forestall/server/internal/ownership"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/raftlog"
-	"github.com/forestall/forestall/server/internal/renewal"
+	"github.com/forestall/forestall/server/internal/replica"
 	"github.com/forestall/forestall/server/internal/sso"
-	"github.com/forestall/forestall/server/lease"
 	"github.com/forestall/forestall/server/port"
-	"github.com/forestall/forestall/server/reconcile"
 )
 
 // Server is one running server.
 type Server struct {
-	cfg          Config
-	log          *slog.Logger
-	registry     *prometheus.Registry
-	identity     *tlsx.Keeper
-	ca           *tlsx.CA                     // as loaded at the start; see keys
-	gossipKey    []byte                       // likewise
-	ring         atomic.Pointer[keyring.Ring] // nil until the first rotation
-	audit        *auditLog
-	sso          *sso.Client
-	port         *port.Port
-	node         *raftlog.Log
-	gossip       *gossip.Gossip
-	seen         *evidence.Store
-	agents       *agentlink.Hub
-	events       *events.Broker
-	metrics      *metrics
-	alertMetrics *alerting.Metrics
-	peers        *peers.Pool
-	webhooks     *http.Client
+	cfg       Config
+	log       *slog.Logger
+	registry  *prometheus.Registry
+	identity  *tlsx.Keeper
+	ca        *tlsx.CA                     // as loaded at the start; see keys
+	gossipKey []byte                       // likewise
+	ring      atomic.Pointer[keyring.Ring] // nil until the first rotation
+	audit     *auditLog
+	sso       *sso.Client
+	port      *port.Port
+	replica   *replica.Replica
+	node      *raftlog.Log // of replica
+	gossip    *gossip.Gossip
+	peers     *peers.Pool
+	webhooks  *http.Client
 
-	leases   renewal.Service
 	skews    skews
-	owners   ownership.Owners
 	located  sync.Map // verified address by ID, of the servers that have moved; see locate
 	gate     *admission.Gate
 	removed  atomic.Bool                        // from the cluster: see watchMembership
 	agreed   atomic.Pointer[[]consensus.Server] // the first member list that this server agreed to: see bootstrap
 	lock     io.Closer                          // of the data directory
-	history  history.Store
-	inbox    inbox.Inbox
 	checking singleflight.Group
 	ui       fs.FS
 	provider provider.Func
@@ -150,8 +132,8 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, log: log, registry: prometheus.NewRegistry(), events: events.NewBroker(), ui: parts.UI, audit: newAuditLog(cfg), sso: cfg.OIDC.client(), provider: parts.Provider,
-		node: raftlog.New(log), webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
+		cfg: cfg, log: log, registry: prometheus.NewRegistry(), ui: parts.UI, audit: newAuditLog(cfg), sso: cfg.OIDC.client(), provider: parts.Provider,
+		webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
 	}
 	var undo []func()
 	defer func() {
@@ -170,17 +152,25 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	undo = append(undo, func() { _ = s.lock.Close() })
 	s.certifyAddresses()
 	s.peers = peers.NewPool(s.identity.Credentials(), parts.Dial)
-	s.metrics, s.alertMetrics = newMetrics(s.registry), alerting.NewMetrics(s.registry)
 	s.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	if s.seen, err = evidence.NewStore(s.registry); err != nil {
+	s.replica, err = replica.New(replica.Config{
+		ID: cfg.ID, Alive: s.Alive, Peers: s.peers, Registry: s.registry, Log: log,
+		Servers:   func() []string { return s.replica.Addresses() },
+		CrossSite: func() fsm.State { return s.federation.state() },
+		Applied: func(events []forestall.Event) {
+			s.auditEvents(events)
+			notify(s.federation.localChanged)
+		},
+	})
+	if err != nil {
 		return nil, err
 	}
-	s.agents = agentlink.NewHub(s.seen, s.node.Wake, s.addresses, log)
-	s.agents.KeyGeneration, s.agents.ValidEpochs = func() uint64 { return s.keys().Generation }, s.leases.ValidEpochs
+	s.node = s.replica.Raft
+	s.replica.Agents.KeyGeneration, s.replica.Agents.ValidEpochs = func() uint64 { return s.keys().Generation }, s.replica.Leases.ValidEpochs
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
 	s.federation = newFederation(s, parts)
-	s.leases.Raft, s.leases.Owners, s.leases.AssumedRenewed = s.node, &s.owners, s.federation.noteRenewal
-	s.gate = &admission.Gate{ID: cfg.ID, Raft: s.node, Agents: s.agents, Owners: &s.owners, Leading: s.leases.Leading, Tap: s.federation.tap, Log: log}
+	s.replica.Leases.AssumedRenewed = s.federation.noteRenewal
+	s.gate = &admission.Gate{ID: cfg.ID, Raft: s.node, Agents: s.replica.Agents, Owners: &s.replica.Owners, Leading: s.replica.Leases.Leading, Tap: s.federation.tap, Log: log}
 	pc.Extension = s.federation.network
 	if parts.Port != nil {
 		parts.Port(&pc)
@@ -191,12 +181,12 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	undo = append(undo, func() { _ = s.port.Close() })
 	rc := consensus.Config{
 		ID: cfg.ID, Dir: filepath.Join(cfg.DataDir, "raft"), Storage: consensus.Storage(cfg.Storage), Profile: consensus.Profile(cfg.Profile), Log: log, Metrics: s.registry,
-		Stream: s.port.StreamLayer(), Locate: s.locate, Liveness: s, OnApply: s.applied,
+		Stream: s.port.StreamLayer(), Locate: s.locate, Liveness: s, OnApply: s.replica.OnApply,
 	}
 	if parts.Raft != nil {
 		parts.Raft(&rc)
 	}
-	if s.node.Node, err = consensus.Open(rc); err != nil {
+	if err = s.replica.Open(rc); err != nil {
 		return nil, err
 	}
 	undo = append(undo, func() { _ = s.node.Close() })
@@ -280,7 +270,7 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { return s.tellHealth(ctx, health) })
 	g.Go(func() error { return s.node.Run(ctx, s.lead) })
 	g.Go(func() error { <-ctx.Done(); s.peers.Close(); return nil })
-	g.Go(func() error { s.replicateHistory(ctx); return nil })
+	g.Go(func() error { s.replica.ReplicateHistory(ctx); return nil })
 	for _, to := range s.cfg.Alertmanagers {
 		g.Go(func() error { return s.notifyAlertmanager(ctx, to) })
 	}
@@ -325,117 +315,6 @@ func (s *Server) plainMetrics(ctx context.Context) error {
 	return nil
 }
 
-// lead is one leadership, from consensus.Node.Run: ctx ends when it does. It begins
-// anew when an older state is taken up.
-func (s *Server) lead(ctx context.Context, term uint64) error {
-	for {
-		if err := s.leadOn(ctx, term); !errors.Is(err, errRecovered) || ctx.Err() != nil {
-			return err
-		}
-	}
-}
-
-func (s *Server) leadOn(ctx context.Context, term uint64) error {
-	s.log.Info("became leader", "term", term)
-	if s.node.State().ClusterID() == "" {
-		init := fsm.InitCluster{ID: s.identity.Identity().Cluster, LeaseTTL: s.cfg.LeaseTTL.D(), Rules: fsm.Newest}
-		if res, err := s.node.Propose(ctx, fsm.Request{ID: "init-cluster", Actor: "leader", Commands: []fsm.Command{init}}); errors.Join(err, res.Err) != nil {
-			s.log.Warn("cluster not initialised yet", "err", errors.Join(err, res.Err))
-			return nil
-		}
-	}
-	lift := s.node.State().Cluster().Lift // above it no term is given twice either
-	ttl := s.node.State().Cluster().LeaseTTL
-	since := time.Now()
-	leases := lease.New(ttl, since)
-	s.owners.Reset(since)
-	s.leases.Lead(leases)
-	s.seen.Reset()
-	for _, m := range s.gossip.Members() {
-		s.gossiped(gossip.Event{Member: m})
-	}
-	s.agents.Lead(term)
-	defer func() {
-		s.agents.Lead(0)
-		s.seen.Reset()
-		s.leases.Lead(nil)
-		s.metrics.clear()
-		s.alertMetrics.Clear()
-		s.log.Info("no longer the leader", "term", term)
-	}()
-	power := s.newPowerController()
-	passes := reconcile.New(reconcile.Config{
-		Term: lift + term, Since: since, Propose: s.node.Propose, ProposeAll: s.node.ProposeAll, State: s.node.State, Seen: s.seen, Leases: leases, Agents: s.agents, Power: power, Listener: s.metrics, Log: s.log,
-		Lift: lift, StillDelegated: s.federation.stillDelegated,
-	})
-	hosts := s.newCapacityController(passes.Commit)
-	alerts := alerting.NewMonitor(alerting.Config{
-		Cluster: s.identity.Identity().Cluster, Since: since, State: s.node.State, Planner: passes, Evidence: s.seen,
-		Forecasts: &forecasts.Monitor{Store: &s.agents.Forecasts, Gauges: s.metrics.forecasts, Fleet: s.fleet},
-		Servers: func() alerting.ServerHealth {
-			return alerting.ServerHealth{
-				Leader: s.cfg.ID, QuorumAtRisk: s.quorum().atRisk(), Clocks: s.skews.sure(),
-				Alerts: slices.Concat(s.federationAlerts(), s.writeAlerts(), s.owners.Alerts(s.node.State().Node, time.Now())),
-			}
-		},
-		Capacity: hosts.Alerts, Scanned: s.metrics.gauges, Receivers: s.cfg.receivers(), Client: s.webhooks, Metrics: s.alertMetrics, Log: s.log,
-	})
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { hosts.Run(ctx); return nil })
-	g.Go(func() error { newMoveAPI(s).bulk.Run(ctx); return nil })
-	g.Go(func() error { return alerts.Run(ctx) })
-	g.Go(func() error { return s.loop(ctx, passes, lift) })
-	g.Go(func() error { power.Run(ctx); return nil })
-	g.Go(func() error { s.recordHistory(ctx); return nil })
-	g.Go(func() error { s.applyAlerts(ctx); return nil })
-	g.Go(func() error { return s.observe(ctx) })
-	g.Go(func() error { s.followResources(ctx); return nil })
-	if s.crossSite { // the rest manages a datacenter's own servers, certificates and hosts
-		return g.Wait()
-	}
-	g.Go(func() error { return s.federation.lead(ctx) })
-	g.Go(func() error { return s.admitServers(ctx) })
-	g.Go(func() error { s.gate.InviteAgents(ctx, s.gossip); return nil })
-	g.Go(func() error { s.driveRotation(ctx); return nil })
-	g.Go(func() error { return s.watchServers(ctx) })
-	g.Go(func() error { s.tellWhoLeads(ctx, term); return nil })
-	return g.Wait()
-}
-
-// tellWhoLeads puts the change of leader in the log.
-func (s *Server) tellWhoLeads(ctx context.Context, term uint64) {
-	lead := fsm.Request{ID: fmt.Sprintf("lead-%d", term), Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.TakeLead{Server: s.cfg.ID, Term: term}}}
-	if res, err := s.node.Propose(ctx, lead); errors.Join(err, res.Err) != nil && ctx.Err() == nil {
-		s.log.Warn("failed to record the leader change", "term", term, "err", errors.Join(err, res.Err))
-	}
-}
-
-// alertsNow is what fires, as far as this server has heard.
-func (s *Server) alertsNow() []forestall.Alert {
-	var out []forestall.Alert
-	if s.quorum().lost() { // nobody can agree on it, so each says it
-		out = append(out, forestall.Alert{Name: "QuorumLost", Severity: "critical", Summary: "quorum is LOST: no failover or other change is possible; agents continue with their last assignments"})
-	}
-	for _, a := range s.node.State().Alerts() {
-		if a.Ended.IsZero() {
-			out = append(out, a)
-		}
-	}
-	for _, a := range s.writeAlerts() { // it cannot be committed if a majority is affected
-		if !slices.ContainsFunc(out, func(known forestall.Alert) bool { return known.Key() == a.Key() }) {
-			out = append(out, a)
-		}
-	}
-	return out
-}
-
-// applied is called for each applied entry, in order.
-func (s *Server) applied(state fsm.State, events []forestall.Event) {
-	s.events.Publish(state.Index(), events)
-	s.auditEvents(events)
-	notify(s.federation.localChanged)
-}
-
 // ready says what is missing before this server can answer.
 func (s *Server) ready(context.Context) error {
 	if err := s.serves(); err != nil {
@@ -465,72 +344,14 @@ func (s *Server) tellHealth(ctx context.Context, h *health.Server) error {
 	}
 }
 
-// quorum counts the voters, and records whether there is a leader.
-type quorum struct {
-	voters     int
-	alive      int // according to gossip, and able to write
-	unwritable int
-	led        bool
-}
-
-func (s *Server) quorum() quorum {
-	leader, _ := s.node.Leader()
-	q := quorum{led: leader != ""}
-	for _, m := range s.node.Servers() {
-		if !m.Voter {
-			continue
-		}
-		q.voters++
-		if m.WriteError != "" {
-			q.unwritable++
-		} else if s.Alive(m.ID) {
-			q.alive++
-		}
-	}
-	return q
-}
-
-// atRisk reports that one more server lost would stop decisions: also while all two
-// voters live, and a third is yet to get its vote.
-func (q quorum) atRisk() bool {
-	return !q.lost() && q.voters > 1 && q.alive <= q.voters/2+1
-}
-
-// lost reports that nothing can be committed, and that no election can change that. A leader
-// has a majority whatever gossip reports, unless that includes servers that cannot write.
-func (q quorum) lost() bool {
-	return (!q.led || q.unwritable > 0) && q.voters > 0 && q.alive <= q.voters/2
-}
-
 // Alive reports to autopilot whether gossip considers a server alive.
 func (s *Server) Alive(id forestall.ServerID) bool {
-	if s.crossSite {
-		return slices.ContainsFunc(s.federation.alive(), func(m wan.Member) bool { return m.ID() == string(id) })
-	}
 	return id == s.cfg.ID || s.gossip.Alive(peers.ServerName(id))
 }
 
 // gossiping reports whether gossip ever heard of a server.
 func (s *Server) gossiping(id forestall.ServerID) bool {
 	return slices.ContainsFunc(s.gossip.Members(), func(m gossip.Member) bool { return m.Name == peers.ServerName(id) })
-}
-
-// gossiped takes liveness hints about agents.
-func (s *Server) gossiped(e gossip.Event) {
-	if e.Member.Tags[gossip.TagRole] == tlsx.RoleAgent {
-		s.seen.Alive(forestall.NodeID(e.Member.Tags[gossip.TagID]), e.Member.Status == gossip.Alive && !e.Gone, time.Now().UTC())
-	}
-}
-
-// addresses are where the API of each member of the cluster is.
-func (s *Server) addresses() []string {
-	var all []string
-	for _, m := range s.node.Servers() {
-		if m.Located() {
-			all = append(all, m.Address)
-		}
-	}
-	return all
 }
 
 // servers are the alive servers by gossip, by id.
@@ -600,7 +421,7 @@ func (s *Server) sign(req *forestallpb.EnrollRequest, id tlsx.Identity, scope *f
 func (s *Server) notifyAlertmanager(ctx context.Context, to Webhook) error {
 	return alerting.NotifyAlertmanager(ctx, alerting.AlertmanagerConfig{
 		Receiver: alerting.Receiver(to), Client: s.webhooks, Server: s.cfg.ID, Cluster: s.identity.Identity().Cluster, Link: backend{s}.WebURL() + "/ui/",
-		Raft: s.node, QuorumLost: func() bool { return s.quorum().lost() && s.serves() == nil }, WriteAlerts: s.writeAlerts,
-		Metrics: s.alertMetrics, Log: s.log,
+		Raft: s.node, QuorumLost: func() bool { return s.replica.Quorum().Lost() && s.serves() == nil }, WriteAlerts: s.replica.WriteAlerts,
+		Metrics: s.replica.AlertMetrics, Log: s.log,
 	})
 }

@@ -1,4 +1,4 @@
-package server
+package replica
 
 import (
 	"context"
@@ -15,23 +15,23 @@ import (
 // nodeCheckWithin limits a dry run's checks on the nodes. It is below the CLI's timeout.
 const nodeCheckWithin = 12 * time.Second
 
-// checkOnNodes runs the checks that the drivers would make before op affects clients, and
+// CheckOnNodes runs the checks that the drivers would make before op affects clients, and
 // returns each as a guard. The error is the refusal that op would end with.
-func (b backend) checkOnNodes(ctx context.Context, s fsm.State, op forestall.Operation) (guards []forestall.Guard, refusal error) {
+func (s *Replica) CheckOnNodes(ctx context.Context, state fsm.State, op forestall.Operation) (guards []forestall.Guard, refusal error) {
 	within := nodeCheckWithin
 	if deadline, ok := ctx.Deadline(); ok {
 		within = min(within, time.Until(deadline)*3/4)
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	tasks := operation.NodeChecks(s, op, forestall.TaskID(fmt.Sprintf("%s.dry-run-%s", op.Group, raftlog.RandomID(4))), within)
+	tasks := operation.NodeChecks(state, op, forestall.TaskID(fmt.Sprintf("%s.dry-run-%s", op.Group, raftlog.RandomID(4))), within)
 	for _, t := range tasks {
-		b.seen.Expect(t.ID, t.Node)
-		b.agents.Order(s, t, time.Now())
+		s.Evidence.Expect(t.ID, t.Node)
+		s.Agents.Order(state, t, time.Now())
 	}
 	for _, t := range tasks {
 		g := forestall.Guard{Name: "node-check", Limit: "no objection from the driver", Lifts: "resolve this on " + string(t.Node)}
-		res := b.awaitTask(ctx, t)
+		res := s.awaitTask(ctx, t)
 		_, warning, warns := strings.Cut(res.Message, "warning: ")
 		switch {
 		case res.Refused:
@@ -52,14 +52,14 @@ func (b backend) checkOnNodes(ctx context.Context, s fsm.State, op forestall.Ope
 }
 
 // awaitTask returns the result of t, or a failure if there is none when ctx ends.
-func (b backend) awaitTask(ctx context.Context, t forestall.Task) forestall.TaskResult {
+func (s *Replica) awaitTask(ctx context.Context, t forestall.Task) forestall.TaskResult {
 	ticks := time.NewTicker(20 * time.Millisecond)
 	defer ticks.Stop()
 	for {
-		if res, _ := b.seen.Task(t.ID); res.Done {
+		if res, _ := s.Evidence.Task(t.ID); res.Done {
 			return res
 		}
-		if ctx.Err() != nil || !b.agents.Connected(t.Node) {
+		if ctx.Err() != nil || !s.Agents.Connected(t.Node) {
 			return forestall.TaskResult{Message: fmt.Sprintf("the agent on %s did not respond", t.Node)}
 		}
 		<-ticks.C

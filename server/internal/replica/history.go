@@ -1,0 +1,103 @@
+package replica
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/backoff"
+	"github.com/forestall/forestall/server/internal/history"
+)
+
+// copyHistoryEvery bounds how much history is lost with the leader.
+const copyHistoryEvery = 5 * time.Second
+
+// recordHistory samples the scores and their metrics until ctx ends. It runs on the
+// leader, outside the reconcile loop.
+func (s *Replica) recordHistory(ctx context.Context) {
+	var evidence []forestall.Evidence
+	for backoff.Sleep(ctx, history.Step-time.Duration(time.Now().UnixNano())%history.Step) {
+		now := time.Now()
+		for r := range s.Raft.State().Resources() {
+			score, ok := s.Evidence.Score(r.ID, now)
+			if !ok || score.Stale {
+				continue
+			}
+			m := history.Meta{Group: string(r.Group), Resource: string(r.ID), Signal: history.Score, Unit: "percent"}
+			s.History.Record(m, now, score.Percent, true)
+			evidence = s.Evidence.AppendEvidence(evidence[:0], r.ID)
+			for _, e := range evidence {
+				if e.Vantage != r.Node || e.Unit == "" || !e.Fresh(now, time.Second) {
+					continue
+				}
+				contributes := slices.ContainsFunc(score.Why, func(c forestall.Contribution) bool { return c.Signal == e.Signal && c.Percent >= 1 })
+				if contributes || e.Limit > 0 || e.Signal == "errors.rate" || strings.HasPrefix(e.Signal, "probe.") {
+					m.Signal, m.Unit, m.Limit = e.Signal, e.Unit, e.Limit
+					s.History.Record(m, now, e.Measure, contributes)
+				}
+			}
+		}
+	}
+}
+
+// ReplicateHistory copies new history from the leader until ctx ends. A server that
+// becomes the leader before it has any copy takes one from a follower.
+func (s *Replica) ReplicateHistory(ctx context.Context) {
+	var copied time.Time // the local history is complete up to here
+	for backoff.Sleep(ctx, copyHistoryEvery) {
+		now := time.Now()
+		s.History.Prune(now)
+		if state := s.Raft.State(); s.Raft.Stats().AppliedIndex > 0 {
+			s.History.DropDeleted(now, func(group string) bool { _, ok := state.Group(forestall.GroupID(group)); return ok })
+			s.History.DropReplaced(now, func(id string) bool { _, ok := state.Resource(forestall.ResourceID(id)); return ok })
+		}
+		leader, _ := s.Raft.Leader()
+		leads := leader == s.ID
+		if leads && !copied.IsZero() {
+			copied = now
+			continue
+		}
+		for _, m := range s.Raft.Servers() {
+			if m.ID == s.ID || !leads && m.ID != leader || !s.Alive(m.ID) {
+				continue
+			}
+			if err := s.copyHistory(ctx, m.Address, copied); err != nil {
+				s.Log.Debug("history was not copied", "peer", m.ID, "err", err)
+				continue
+			}
+			copied = now
+			break
+		}
+	}
+}
+
+func (s *Replica) copyHistory(ctx context.Context, address string, since time.Time) error {
+	conn, err := s.Peers.Conn(address)
+	if err != nil {
+		return err
+	}
+	for req := (&forestallpb.ListHistoryRequest{}); ; {
+		req.Window = durationpb.New(min(time.Since(since), history.Retention) + history.Step)
+		call, cancel := context.WithTimeout(ctx, rpc.ReadDeadline)
+		page, err := forestallpb.NewConsoleClient(conn).ListHistory(call, req)
+		cancel()
+		if err != nil {
+			return err
+		}
+		for _, m := range page.GetSeries() {
+			s.History.Merge(history.Series{
+				Meta: history.Meta{Group: m.GetGroup(), Resource: m.GetResource(), Signal: m.GetSignal(), Unit: m.GetUnit(), Limit: m.GetLimit()},
+				Step: m.GetStep().AsDuration(), Times: m.GetTimes(), Values: m.GetValues(),
+			})
+		}
+		if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
+			return nil
+		}
+	}
+}

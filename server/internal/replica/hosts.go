@@ -1,0 +1,52 @@
+package replica
+
+import (
+	"context"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/provider"
+	"github.com/forestall/forestall/internal/provider/libvirt"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/capacity"
+	"github.com/forestall/forestall/server/internal/power"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// newPowerController returns the controller for a new leadership, and registers the
+// devices with the evidence store.
+func (s *Replica) newPowerController(devices map[forestall.NodeID][]power.Device) *power.Controller {
+	checked := func(node forestall.NodeID, err error) { s.Evidence.SetFenceDevice(node, devices[node][0].Agent, err) }
+	for node := range devices {
+		checked(node, nil)
+	}
+	return power.New(power.Config{
+		Devices: devices, Confirm: s.Raft.Confirm, Checked: checked, Log: s.Log,
+		LastReport: func(node forestall.NodeID) time.Time {
+			n, _ := s.Evidence.Node(node, time.Now())
+			return n.LastReport
+		},
+	})
+}
+
+func (s *Replica) newCapacityController(d Duties, commit func(context.Context, ...fsm.Command) error) *capacity.Controller {
+	cfg := capacity.Config{
+		State: s.Raft.State, Routers: s.Evidence.Routers, Commit: commit, Provider: d.Provider, Servers: s.Addresses, Log: s.Log,
+		CA:   d.CA,
+		View: func(state fsm.State, now time.Time) scheduler.View { return s.Evidence.View(state, now) },
+	}
+	if cfg.Provider == nil {
+		cfg.Provider = callProvider
+	}
+	return capacity.New(cfg)
+}
+
+func callProvider(ctx context.Context, p *forestall.HostProvider, r provider.Request) (provider.Response, error) {
+	switch p.Type {
+	case "libvirt":
+		return libvirt.Call(ctx, p, r)
+	case "ec2":
+		return provider.EC2(ctx, p, r)
+	}
+	return provider.Exec(ctx, p, r)
+}

@@ -1,0 +1,98 @@
+// Package replica runs one Raft log of a server: its state, the evidence from agents, and
+// the leader's work. A datacenter's own log and the federation log are both a Replica.
+package replica
+
+import (
+	"log/slog"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/agentlink"
+	"github.com/forestall/forestall/server/internal/alerting"
+	"github.com/forestall/forestall/server/internal/events"
+	"github.com/forestall/forestall/server/internal/forecasts"
+	"github.com/forestall/forestall/server/internal/history"
+	"github.com/forestall/forestall/server/internal/inbox"
+	"github.com/forestall/forestall/server/internal/ownership"
+	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/renewal"
+)
+
+// Config holds what differs between the replicas of the two logs on every server.
+type Config struct {
+	ID forestall.ServerID // Raft ID
+	// Alive reports whether gossip considers a member alive.
+	Alive func(forestall.ServerID) bool
+	// Servers returns the addresses that assignments give to agents.
+	Servers func() []string
+	// CrossSite returns this server's copy of the federation log.
+	CrossSite func() fsm.State
+	// Applied is called with the events of each applied entry, in order.
+	Applied  func([]forestall.Event)
+	Peers    *peers.Pool
+	Registry prometheus.Registerer
+	Log      *slog.Logger
+}
+
+// Replica is one server's copy of a Raft log, with the unreplicated state that belongs to it.
+type Replica struct {
+	Config
+	Raft         *raftlog.Log
+	Evidence     *evidence.Store
+	Agents       *agentlink.Hub
+	Events       *events.Broker
+	AlertMetrics *alerting.Metrics
+	Owners       ownership.Owners
+	Leases       renewal.Service
+	History      history.Store
+	Inbox        inbox.Inbox
+
+	metrics *metrics
+}
+
+// New returns a replica whose log is not open yet.
+func New(cfg Config) (_ *Replica, err error) {
+	s := &Replica{
+		Config: cfg, Raft: raftlog.New(cfg.Log), Events: events.NewBroker(),
+		AlertMetrics: alerting.NewMetrics(cfg.Registry), metrics: newMetrics(cfg.Registry),
+	}
+	if s.Evidence, err = evidence.NewStore(cfg.Registry); err != nil {
+		return nil, err
+	}
+	s.Agents = agentlink.NewHub(s.Evidence, s.Raft.Wake, cfg.Servers, cfg.Log)
+	s.Leases.Raft, s.Leases.Owners = s.Raft, &s.Owners
+	return s, nil
+}
+
+// Open opens the log. cfg.OnApply must call OnApply.
+func (s *Replica) Open(cfg consensus.Config) (err error) {
+	s.Raft.Node, err = consensus.Open(cfg)
+	return err
+}
+
+// OnApply publishes the events of an applied entry.
+func (s *Replica) OnApply(state fsm.State, applied []forestall.Event) {
+	s.Events.Publish(state.Index(), applied)
+	s.Applied(applied)
+}
+
+// Addresses are where the API of each member of the cluster is.
+func (s *Replica) Addresses() []string {
+	var all []string
+	for _, m := range s.Raft.Servers() {
+		if m.Located() {
+			all = append(all, m.Address)
+		}
+	}
+	return all
+}
+
+// Fleet returns the groups for which forecasts are listed.
+func (s *Replica) Fleet() forecasts.Fleet {
+	return forecasts.Fleet{Local: s.Raft.State(), CrossSite: s.CrossSite(), View: s.Evidence.ViewOf}
+}
