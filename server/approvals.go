@@ -44,12 +44,12 @@ func readApproval(record fsm.SecurityRecord) (a approval, ok bool) {
 }
 
 // ApprovalRequired implements rpc.SecurityBackend.
-func (b backend) ApprovalRequired() bool {
+func (b api) ApprovalRequired() bool {
 	return string(b.node.State().SecurityRecord(policyRecord).Value) == "true"
 }
 
 // SetApprovalPolicy implements rpc.SecurityBackend.
-func (b backend) SetApprovalPolicy(ctx context.Context, w rpc.Write, required bool) error {
+func (b api) SetApprovalPolicy(ctx context.Context, w rpc.Write, required bool) error {
 	state, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return err
@@ -64,7 +64,7 @@ func (b backend) SetApprovalPolicy(ctx context.Context, w rpc.Write, required bo
 	return b.node.PutSecurity(ctx, w, record, required, eventApprovalPolicy, message)
 }
 
-func (b backend) hasSecondApprover(state fsm.State, c rpc.Caller) bool {
+func (b api) hasSecondApprover(state fsm.State, c rpc.Caller) bool {
 	approves := func(role string) bool { return role == string(rpc.Approver) || role == string(rpc.Admin) }
 	for t := range state.Tokens() {
 		if approves(t.Role) && t.UsedBy != "" && t.Scope == nil {
@@ -78,7 +78,7 @@ func (b backend) hasSecondApprover(state fsm.State, c rpc.Caller) bool {
 func isAPIToken(c rpc.Caller) bool { return strings.HasPrefix(c.Name, forestall.TokenAPI+".") }
 
 // Approvals implements rpc.SecurityBackend.
-func (b backend) Approvals() (open []rpc.Approval) {
+func (b api) Approvals() (open []rpc.Approval) {
 	for _, record := range b.node.State().SecurityRecords(approvalPrefix) {
 		if a, ok := readApproval(record); ok && !a.Used {
 			open = append(open, a.Approval)
@@ -89,7 +89,7 @@ func (b backend) Approvals() (open []rpc.Approval) {
 }
 
 // UseApproval implements rpc.SecurityBackend.
-func (b backend) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approval, requestID string) (rpc.Approval, error) {
+func (b api) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approval, requestID string) (rpc.Approval, error) {
 	state, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return call, err
@@ -115,7 +115,7 @@ func (b backend) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approva
 	return a.Approval, b.node.PutSecurity(ctx, w, record, a, eventApprovalRequested, fmt.Sprintf("request %s by %s needs approval: %s", a.ID, c.Name, a))
 }
 
-func (b backend) findApproval(id string) (fsm.SecurityRecord, approval, error) {
+func (b api) findApproval(id string) (fsm.SecurityRecord, approval, error) {
 	for _, record := range b.node.State().SecurityRecords(approvalPrefix) {
 		if a, ok := readApproval(record); ok && a.ID == id {
 			return record, a, nil
@@ -125,7 +125,7 @@ func (b backend) findApproval(id string) (fsm.SecurityRecord, approval, error) {
 }
 
 // RestoreApproval implements rpc.SecurityBackend.
-func (b backend) RestoreApproval(ctx context.Context, c rpc.Caller, used rpc.Approval) error {
+func (b api) RestoreApproval(ctx context.Context, c rpc.Caller, used rpc.Approval) error {
 	record, a, err := b.findApproval(used.ID)
 	if err != nil || time.Until(used.Expires) <= retryTime { // a retry, whose first attempt may have succeeded
 		return err
@@ -142,7 +142,7 @@ func person(name string) string {
 }
 
 // ReviewApproval implements rpc.SecurityBackend.
-func (b backend) ReviewApproval(ctx context.Context, w rpc.Write, id string, approve bool) (rpc.Approval, error) {
+func (b api) ReviewApproval(ctx context.Context, w rpc.Write, id string, approve bool) (rpc.Approval, error) {
 	record, a, err := b.findApproval(id)
 	switch reviewer := person(w.Caller.Name); {
 	case err != nil:

@@ -72,7 +72,7 @@ func (s *Server) auditEvents(events []forestall.Event) {
 }
 
 // Audit implements rpc.SecurityBackend.
-func (b backend) Audit(m *forestallpb.AuditRecord) {
+func (b api) Audit(m *forestallpb.AuditRecord) {
 	if b.crossSite { // the caller's datacenter records the call
 		return
 	}
@@ -86,7 +86,7 @@ func (b backend) Audit(m *forestallpb.AuditRecord) {
 // It skips reads without a bearer token, which every signed-out browser makes.
 func (s *Server) auditUnauthenticated(r *http.Request) {
 	if (r.Method != http.MethodGet || r.Header.Get("Authorization") != "") && s.audit.anonymous.Allow() {
-		backend{s}.Audit(&forestallpb.AuditRecord{
+		s.api().Audit(&forestallpb.AuditRecord{
 			Actor: "anonymous", Action: r.Method, Target: fmt.Sprintf("%.128s", r.URL.EscapedPath()), Result: "denied", From: r.RemoteAddr,
 			Message: "the credentials are missing, expired or revoked",
 		})
@@ -170,14 +170,14 @@ func (s *Server) copyAuditFrom(ctx context.Context, m consensus.Server) error {
 }
 
 // TailAudit implements rpc.SecurityBackend.
-func (b backend) TailAudit(offsets map[string]int64) (*forestallpb.CopyAuditLogResponse, error) {
+func (b api) TailAudit(offsets map[string]int64) (*forestallpb.CopyAuditLogResponse, error) {
 	b.flushAudit()
 	lines, file, offset, err := b.audit.Tail(offsets)
 	return &forestallpb.CopyAuditLogResponse{Lines: lines, File: file, Offset: offset}, err
 }
 
 // ListAudit implements rpc.SecurityBackend.
-func (b backend) ListAudit(ctx context.Context, r *forestallpb.ListAuditRecordsRequest) (*forestallpb.ListAuditRecordsResponse, error) {
+func (b api) ListAudit(ctx context.Context, r *forestallpb.ListAuditRecordsRequest) (*forestallpb.ListAuditRecordsResponse, error) {
 	out := &forestallpb.ListAuditRecordsResponse{Unreachable: b.copyAudit(ctx)}
 	if !b.flushAudit() {
 		out.Unreachable = append(out.Unreachable, string(b.cfg.ID))

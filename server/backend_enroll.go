@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
-func (b backend) CreateToken(ctx context.Context, w rpc.Write, role, name string, env forestall.EnvironmentID, ttl time.Duration) (forestall.JoinToken, string, error) {
+func (b api) CreateToken(ctx context.Context, w rpc.Write, role, name string, env forestall.EnvironmentID, ttl time.Duration) (forestall.JoinToken, string, error) {
 	t, err := tlsx.NewToken(cmp.Or(name, raftlog.RandomID(6)), b.keys().Bundle())
 	if err != nil {
 		return forestall.JoinToken{}, "", err
@@ -34,14 +34,14 @@ func (b backend) CreateToken(ctx context.Context, w rpc.Write, role, name string
 	return j, t.String(), nil
 }
 
-func (b backend) RevokeToken(ctx context.Context, w rpc.Write, id string) error {
+func (b api) RevokeToken(ctx context.Context, w rpc.Write, id string) error {
 	_, err := b.node.Change(ctx, w, fsm.DeleteToken{ID: id})
 	return err
 }
 
 // Enroll exchanges a join token for a certificate. Any server can sign it. The token
 // is consumed through Raft, so it can be used only once across the cluster.
-func (b backend) Enroll(ctx context.Context, from string, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
+func (b api) Enroll(ctx context.Context, from string, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
 	if c := rpc.CallerOf(ctx); req.GetToken() == "" {
 		return b.reissue(ctx, c, req)
 	}

@@ -30,7 +30,7 @@ type monitoring struct {
 }
 
 // Monitoring implements rpc.MonitoringBackend.
-func (b backend) Monitoring() forestallpb.MonitoringServer { return monitoring{Server: b.Server} }
+func (b api) Monitoring() forestallpb.MonitoringServer { return monitoring{Server: b.Server} }
 
 func (m monitoring) ReceiveAlerts(ctx context.Context, r *forestallpb.ReceiveAlertsRequest) (*forestallpb.ReceiveAlertsResponse, error) {
 	if n := len(r.GetAlerts()); n > maxReceivedAlerts {

@@ -83,7 +83,7 @@ func (s *Server) evacuate(ctx context.Context) {
 			if e := d.Evacuation; e == nil {
 				for _, op := range s.node.State().RunningOperations() {
 					if evacuates(op, d.Name) && op.State == forestall.Running && !op.NoReturn {
-						_, err = backend{s}.CancelOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: op.RequestedBy}, Reason: evacuationCancelled}, op.ID)
+						_, err = s.api().CancelOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: op.RequestedBy}, Reason: evacuationCancelled}, op.ID)
 					}
 				}
 			} else if _, next := s.planEvacuation(d); next != nil {

@@ -24,7 +24,7 @@ const reclaimAfter = 15 * time.Second
 
 // ResolveSpec implements rpc.FederationBackend. Names without a datacenter belong to the one in
 // which the request was made.
-func (b backend) ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
+func (b api) ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
 	f, s := b.federation, b.node.State()
 	switch {
 	case b.crossSite:
@@ -38,7 +38,7 @@ func (b backend) ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (for
 		}
 		return f.unqualified(e)
 	}).Spec(spec)
-	if f.spans(spec) {
+	if f.Spans(spec) {
 		return spec.AcrossDatacenters()
 	}
 	return spec, spec.Validate()
@@ -73,8 +73,8 @@ func crossSiteSpec(log fsm.State, from string, spec forestall.GroupSpec) (forest
 	return spec, spec.Validate()
 }
 
-// spans reports whether a spec names another datacenter or depends on a cross-site group.
-func (f *federation) spans(spec forestall.GroupSpec) bool {
+// Spans reports whether a spec names another datacenter or depends on a cross-site group.
+func (f *federation) Spans(spec forestall.GroupSpec) bool {
 	s := f.local.node.State()
 	return slices.ContainsFunc(spec.DependsOn, s.Shares) || slices.ContainsFunc(sites.Named(spec), func(e forestall.EnvironmentID) bool {
 		_, own := s.Environment(e)
@@ -83,8 +83,8 @@ func (f *federation) spans(spec forestall.GroupSpec) bool {
 	})
 }
 
-// applyGroup creates a cross-site group, or turns a running local group into one.
-func (f *federation) applyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (out rpc.Applied, err error) {
+// ApplyGroup creates a cross-site group, or turns a running local group into one.
+func (f *federation) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (out rpc.Applied, err error) {
 	err = f.exclusively(ctx, func() error {
 		if _, err := f.describe(ctx, f.leader(), &forestallpb.DescribeLogRequest{}); err != nil {
 			return err // an export would leave the group without a leader

@@ -33,7 +33,7 @@ type federationAPI struct {
 }
 
 // Federation implements rpc.FederationBackend.
-func (b backend) Federation() forestallpb.FederationServer {
+func (b api) Federation() forestallpb.FederationServer {
 	return federationAPI{federation: b.federation}
 }
 
@@ -107,7 +107,7 @@ func (a federationAPI) CreateFederationToken(ctx context.Context, r *forestallpb
 	if !a.await(ctx, func() bool { return a.record().Synced > 0 }) {
 		return nil, fmt.Errorf("%w: the federation log has not started; see the log of server %s", forestall.ErrUnavailable, a.record().Seed)
 	}
-	_, secret, err := backend{a.local}.CreateToken(ctx, w, fsm.RoleDatacenter, name+"-"+raftlog.RandomID(3), "", ttl)
+	_, secret, err := a.local.api().CreateToken(ctx, w, fsm.RoleDatacenter, name+"-"+raftlog.RandomID(3), "", ttl)
 	return &forestallpb.CreateFederationTokenResponse{Secret: secret, Servers: self.Servers}, err
 }
 

@@ -66,7 +66,7 @@ func (f *federation) openLog(record fsm.Federation, self wan.Member, pool *gossi
 // crossSiteAPI returns the API of the federation log. The servers of all datacenters may
 // forward calls to it, but a witness may not.
 func (s *Server) crossSiteAPI() *grpc.Server {
-	api, _ := rpc.New(rpc.Config{Backend: backend{s}, Log: s.log, Metrics: s.registry, Identify: func(ctx context.Context) (rpc.Caller, bool) {
+	api, _ := rpc.New(rpc.Config{Backend: s.api(), Log: s.log, Metrics: s.registry, Identify: func(ctx context.Context) (rpc.Caller, bool) {
 		d := s.federation.record().Datacenter(wan.Caller(ctx))
 		return rpc.Caller{Name: wan.Caller(ctx), Role: rpc.RoleServer}, d != nil && !d.Witness
 	}})

@@ -9,6 +9,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/backend"
 	"github.com/forestall/forestall/server/internal/bulkmove"
 	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/internal/federation/wan"
@@ -49,26 +50,24 @@ func (f *federation) foreignMove(s fsm.State, req any) bool {
 	return !own && f.state().DatacenterOf(e) != ""
 }
 
-// crossSiteMove returns the latest move of a local environment in this server's copy of the
+// LatestMove returns the latest move of a local environment in this server's copy of the
 // federation log, or the zero value.
-func (a moveAPI) crossSiteMove(e forestall.EnvironmentID) (m fsm.Move) {
-	if !a.crossSite {
-		m, _ = a.federation.state().LatestMove(a.federation.qualified(e))
-	}
+func (f *federation) LatestMove(e forestall.EnvironmentID) fsm.Move {
+	m, _ := f.state().LatestMove(f.qualified(e))
 	return m
 }
 
-// hasCrossSite reports whether cross-site groups may run in a local environment.
-func (a moveAPI) hasCrossSite(e forestall.EnvironmentID) bool {
-	record := a.federation.record()
-	return !a.crossSite && len(record.Shared) > 0 && slices.Contains(record.Environments, e)
+// Hosts reports whether cross-site groups may run in a local environment.
+func (f *federation) Hosts(e forestall.EnvironmentID) bool {
+	record := f.record()
+	return len(record.Shared) > 0 && slices.Contains(record.Environments, e)
 }
 
-// startCrossSite repeats a request on the federation log, and adds the result to the local one.
+// StartMove repeats a request on the federation log, and adds the result to the local one.
 // A failure is a warning, because the local groups must not depend on the WAN.
-func (a moveAPI) startCrossSite(ctx context.Context, w rpc.Write, r fsm.MoveRequest, local *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
-	f, log := a.federation, a.federation.state()
-	if !a.hasCrossSite(r.Environment) && !a.crossSiteMove(r.Environment).Evacuated {
+func (f *federation) StartMove(ctx context.Context, w rpc.Write, r fsm.MoveRequest, local *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
+	log := f.state()
+	if !f.Hosts(r.Environment) && !f.LatestMove(r.Environment).Evacuated {
 		return local
 	}
 	request := &forestallpb.StartEnvironmentMoveRequest{
@@ -83,7 +82,7 @@ func (a moveAPI) startCrossSite(ctx context.Context, w rpc.Write, r fsm.MoveRequ
 	var response *forestallpb.StartEnvironmentMoveResponse
 	conn, err := f.toLeader(wan.Log)
 	if err == nil {
-		ctx, cancel := context.WithTimeout(ctx, moveChecksWithin)
+		ctx, cancel := context.WithTimeout(ctx, backend.MoveChecksWithin)
 		defer cancel()
 		response, err = forestallpb.NewEnvironmentMovesClient(conn).StartEnvironmentMove(ctx, request)
 	}
@@ -93,42 +92,48 @@ func (a moveAPI) startCrossSite(ctx context.Context, w rpc.Write, r fsm.MoveRequ
 	return bulkmove.Merge(local, response.GetMove())
 }
 
-func (a moveAPI) getCrossSite(ctx context.Context, e forestall.EnvironmentID, id, consistency string) *forestallpb.EnvironmentMove {
-	if id == "" || !a.hasCrossSite(e) {
+func (f *federation) GetMove(ctx context.Context, e forestall.EnvironmentID, id, consistency string) *forestallpb.EnvironmentMove {
+	if id == "" || !f.Hosts(e) {
 		return nil
 	}
-	request := &forestallpb.GetEnvironmentMoveRequest{Environment: string(a.federation.qualified(e)), Id: id, Consistency: consistency}
-	return a.localNames(readLog(ctx, a.federation, forestallpb.EnvironmentMoves_GetEnvironmentMove_FullMethodName, request, &forestallpb.GetEnvironmentMoveResponse{}).GetMove())
+	request := &forestallpb.GetEnvironmentMoveRequest{Environment: string(f.qualified(e)), Id: id, Consistency: consistency}
+	return f.localNames(readLog(ctx, f, forestallpb.EnvironmentMoves_GetEnvironmentMove_FullMethodName, request, &forestallpb.GetEnvironmentMoveResponse{}).GetMove())
 }
 
-func (a moveAPI) listCrossSite(ctx context.Context, consistency string) []*forestallpb.EnvironmentMove {
-	if a.crossSite || len(a.federation.state().Moves()) == 0 {
+func (f *federation) ListMoves(ctx context.Context, consistency string) []*forestallpb.EnvironmentMove {
+	if len(f.state().Moves()) == 0 {
 		return nil
 	}
 	request := &forestallpb.ListEnvironmentMovesRequest{Consistency: consistency}
-	all := readLog(ctx, a.federation, forestallpb.EnvironmentMoves_ListEnvironmentMoves_FullMethodName, request, &forestallpb.ListEnvironmentMovesResponse{}).GetMoves()
+	all := readLog(ctx, f, forestallpb.EnvironmentMoves_ListEnvironmentMoves_FullMethodName, request, &forestallpb.ListEnvironmentMovesResponse{}).GetMoves()
 	for _, m := range all {
-		a.localNames(m)
+		f.localNames(m)
 	}
 	return all
 }
 
-func (a moveAPI) cancelCrossSite(ctx context.Context, w rpc.Write, e forestall.EnvironmentID) (*forestallpb.EnvironmentMove, error) {
+func (f *federation) CancelMove(ctx context.Context, w rpc.Write, e forestall.EnvironmentID) (*forestallpb.EnvironmentMove, error) {
 	var response *forestallpb.CancelEnvironmentMoveResponse
-	conn, err := a.federation.toLeader(wan.Log)
+	conn, err := f.toLeader(wan.Log)
 	if err == nil {
-		request := &forestallpb.CancelEnvironmentMoveRequest{Environment: string(a.federation.qualified(e)), Reason: w.Reason, RequestId: w.RequestID}
+		request := &forestallpb.CancelEnvironmentMoveRequest{Environment: string(f.qualified(e)), Reason: w.Reason, RequestId: w.RequestID}
 		response, err = forestallpb.NewEnvironmentMovesClient(conn).CancelEnvironmentMove(ctx, request)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cancel the move of the cross-site groups: %w", err)
 	}
-	return a.localNames(response.GetMove()), nil
+	return f.localNames(response.GetMove()), nil
 }
 
-func (a moveAPI) localNames(m *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
+func (f *federation) localNames(m *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
 	if m != nil {
-		m.Environment = string(a.federation.unqualified(forestall.EnvironmentID(m.GetEnvironment())))
+		m.Environment = string(f.unqualified(forestall.EnvironmentID(m.GetEnvironment())))
 	}
 	return m
+}
+
+// HasEnvironment reports whether the federation log has an environment of that name.
+func (f *federation) HasEnvironment(e forestall.EnvironmentID) bool {
+	_, shared := f.state().Environment(e)
+	return shared
 }

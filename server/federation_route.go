@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
-var _ rpc.FederationBackend = backend{}
+var _ rpc.FederationBackend = api{}
 
 // crossSiteMethods are the calls that the federation log answers.
 var crossSiteMethods = strings.Fields(`
@@ -29,11 +29,11 @@ var crossSiteMethods = strings.Fields(`
 	Plan Explain ListDecisions ListHolds SetHold LiftHold ClearStorm AcceptGroup ListModels GetModel AddModel PromoteModel DemoteModel`)
 
 // Datacenter implements rpc.FederationBackend.
-func (b backend) Datacenter() string { return b.federation.name }
+func (b api) Datacenter() string { return b.federation.name }
 
 // Route implements rpc.FederationBackend. A call about a cross-site group goes to the leader of
 // the federation log.
-func (b backend) Route(ctx context.Context, datacenter, method string, req any) (grpc.ClientConnInterface, error) {
+func (b api) Route(ctx context.Context, datacenter, method string, req any) (grpc.ClientConnInterface, error) {
 	f, s := b.federation, b.node.State()
 	here := datacenter == "" || datacenter == f.name
 	if here && s.Federation().ID == "" && !b.crossSite {

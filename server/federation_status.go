@@ -137,7 +137,7 @@ func (s *Server) federationAlerts() []forestall.Alert {
 }
 
 // AddCrossSite implements rpc.FederationBackend. Cross-site items follow the local ones.
-func (b backend) AddCrossSite(ctx context.Context, method string, req, resp proto.Message) {
+func (b api) AddCrossSite(ctx context.Context, method string, req, resp proto.Message) {
 	f := b.federation
 	if f.record().ID == "" {
 		return

@@ -26,7 +26,7 @@ const (
 	grantLag = time.Second
 )
 
-var _ rpc.ConsoleBackend = backend{}
+var _ rpc.ConsoleBackend = api{}
 
 // newGrant returns a token and its secret. The secret is the token's ID, an
 // underscore and 130 random bits. Only its hash is stored.
@@ -81,7 +81,7 @@ func (s *Server) grantEnded(c rpc.Caller) bool {
 }
 
 // CreateAPIToken implements rpc.ConsoleBackend.
-func (b backend) CreateAPIToken(ctx context.Context, w rpc.Write, name string, access rpc.Access, ttl time.Duration) (forestall.JoinToken, string, error) {
+func (b api) CreateAPIToken(ctx context.Context, w rpc.Write, name string, access rpc.Access, ttl time.Duration) (forestall.JoinToken, string, error) {
 	t, secret := newGrant(forestall.TokenAPI, name, w.Caller.Name, forestall.Grant{Access: string(access)}, ttl)
 	t.Grant.Name, t.Scope = t.ID, w.Scope
 	_, err := b.node.Change(ctx, w, fsm.PutToken{Token: t})
@@ -89,7 +89,7 @@ func (b backend) CreateAPIToken(ctx context.Context, w rpc.Write, name string, a
 }
 
 // CreateSignInCode implements rpc.ConsoleBackend.
-func (b backend) CreateSignInCode(ctx context.Context, c rpc.Caller) (forestall.JoinToken, string, error) {
+func (b api) CreateSignInCode(ctx context.Context, c rpc.Caller) (forestall.JoinToken, string, error) {
 	grant := forestall.Grant{Name: c.Name, Access: string(c.Access), Key: c.Key, Issued: c.Issued.UTC()}
 	t, code := newGrant(forestall.TokenSignIn, raftlog.RandomID(6), c.Name, grant, signInCodeTTL)
 	t.Scope = c.Scope
@@ -99,7 +99,7 @@ func (b backend) CreateSignInCode(ctx context.Context, c rpc.Caller) (forestall.
 
 // SignIn implements rpc.ConsoleBackend. One Raft entry deletes the code and creates
 // the session, so a code works once even if it is presented twice at the same time.
-func (b backend) SignIn(ctx context.Context, code string) (forestall.JoinToken, string, error) {
+func (b api) SignIn(ctx context.Context, code string) (forestall.JoinToken, string, error) {
 	invalid := fmt.Errorf("%w: this sign-in link has expired or was already used; run forestall ui for a new one", forestall.ErrPermissionDenied)
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {

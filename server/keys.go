@@ -105,7 +105,7 @@ func (s *Server) registered(r keyring.Ring, c rpc.Caller) bool {
 }
 
 // CAFingerprints implements rpc.SecurityBackend.
-func (b backend) CAFingerprints() (hashes []string) {
+func (b api) CAFingerprints() (hashes []string) {
 	if r := b.ring.Load(); r != nil {
 		for _, ca := range r.CAs {
 			hashes = append(hashes, ca.Fingerprint())
@@ -115,12 +115,12 @@ func (b backend) CAFingerprints() (hashes []string) {
 }
 
 // ServerKeys implements rpc.SecurityBackend.
-func (b backend) ServerKeys() *forestallpb.GetServerKeysResponse {
+func (b api) ServerKeys() *forestallpb.GetServerKeysResponse {
 	return &forestallpb.GetServerKeysResponse{Generation: b.keys().Generation, KeyId: tlsx.KeyID(b.identity.Certificate().Leaf)}
 }
 
 // SyncKeys implements rpc.SecurityBackend.
-func (b backend) SyncKeys(c rpc.Caller, workloadRequest []byte) (*forestallpb.SyncKeysResponse, error) {
+func (b api) SyncKeys(c rpc.Caller, workloadRequest []byte) (*forestallpb.SyncKeysResponse, error) {
 	n, err := agentlink.RegisteredNode(b.node.State(), forestall.NodeID(c.Name), c.Key)
 	if err != nil {
 		return nil, err

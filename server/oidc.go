@@ -108,17 +108,17 @@ func (o OIDCConfig) caller(user sso.User) rpc.Caller {
 }
 
 // HasOIDC implements rpc.SecurityBackend.
-func (b backend) HasOIDC() bool { return b.cfg.OIDC.Issuer != "" }
+func (b api) HasOIDC() bool { return b.cfg.OIDC.Issuer != "" }
 
 // StartOIDC implements rpc.SecurityBackend.
-func (b backend) StartOIDC(ctx context.Context, redirect string) (out *forestallpb.StartOIDCResponse, err error) {
+func (b api) StartOIDC(ctx context.Context, redirect string) (out *forestallpb.StartOIDCResponse, err error) {
 	out = &forestallpb.StartOIDCResponse{State: rand.Text()}
 	out.Url, out.Verifier, err = b.sso.Start(ctx, redirect, out.GetState())
 	return out, err
 }
 
 // FinishOIDC implements rpc.SecurityBackend.
-func (b backend) FinishOIDC(ctx context.Context, r *forestallpb.FinishOIDCRequest) (string, error) {
+func (b api) FinishOIDC(ctx context.Context, r *forestallpb.FinishOIDCRequest) (string, error) {
 	user, err := b.sso.Finish(ctx, r.GetRedirectUri(), r.GetCode(), r.GetVerifier())
 	if err != nil {
 		return "", err

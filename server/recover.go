@@ -1,7 +1,6 @@
 package server
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -13,8 +12,6 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/rpc"
-	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/peers"
@@ -63,70 +60,4 @@ func joinIDs(ids []forestall.ServerID) string {
 		names = append(names, string(id))
 	}
 	return cmp.Or(strings.Join(names, ", "), "nobody")
-}
-
-// SaveSnapshot streams the committed state as a snapshot file.
-func (b backend) SaveSnapshot(ctx context.Context, w rpc.Write, send func([]byte) error) error {
-	s, err := b.node.Change(ctx, w, fsm.NoteSnapshot{})
-	if err != nil {
-		return err
-	}
-	var file bytes.Buffer
-	if err := (fsm.Backup{Term: b.node.Stats().Term, At: time.Now().UTC(), Server: b.cfg.ID, Version: version.String(), State: s}).Write(&file); err != nil {
-		return err
-	}
-	for part := range slices.Chunk(file.Bytes(), fsm.MaxPartBytes) {
-		if err := send(part); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (b backend) StageSnapshot(ctx context.Context, w rpc.Write, id string, part int, data []byte) error {
-	_, err := b.node.Change(ctx, w, fsm.StageSnapshot{ID: id, Part: part, Data: data})
-	return err
-}
-
-// RestoreSnapshot restores the staged snapshot file. The returned changes are computed
-// just before the restore.
-func (b backend) RestoreSnapshot(ctx context.Context, w rpc.Write, id string, parts int, sum []byte) (forestall.Snapshot, []string, error) {
-	before, err := b.node.Read(ctx, consensus.Default)
-	if err != nil {
-		return forestall.Snapshot{}, nil, err
-	}
-	c := fsm.RestoreSnapshot{ID: id, Parts: parts, SHA256: sum, Reason: w.Reason}
-	file, err := before.Staged(c)
-	switch {
-	case errors.Is(err, fsm.ErrTooNew):
-		return forestall.Snapshot{}, nil, fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
-	case errors.Is(err, forestall.ErrConflict): // the parts may be gone because the same request was answered
-		_, err = b.node.Change(ctx, w, c)
-		return forestall.Snapshot{}, []string{"this request has already restored the snapshot"}, err
-	case err != nil:
-		return forestall.Snapshot{}, nil, err
-	}
-	_, err = b.node.Change(ctx, w, c)
-	return file.Describe(), before.Changes(file), err
-}
-
-// AcceptGroup adopts the nodes' inventories as a group's state. It returns the
-// findings even if the request is rejected.
-func (b backend) AcceptGroup(ctx context.Context, w rpc.Write, id forestall.GroupID) (rpc.Accepted, error) {
-	s, err := b.node.Read(ctx, consensus.Default)
-	if err != nil {
-		return rpc.Accepted{}, err
-	}
-	var out rpc.Accepted
-	if g, ok := s.Group(id); ok && g.Recovery != nil {
-		out.Cause = g.Recovery.Cause
-	}
-	out.Findings, out.Epoch = s.Findings(id)
-	_, err = b.node.Change(ctx, w, fsm.AcceptGroup{Group: id, Reason: w.Reason})
-	return out, err
-}
-
-func (b backend) WaiveNode(ctx context.Context, w rpc.Write, id forestall.NodeID) error {
-	_, err := b.node.Change(ctx, w, fsm.WaiveNode{Node: id, Reason: w.Reason})
-	return err
 }

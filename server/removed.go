@@ -37,7 +37,7 @@ func (s *Server) isMember(id forestall.ServerID) bool {
 
 // removeAndRevoke removes a server from Raft and ends its access. The record comes
 // first, because it has no effect while the server is a member.
-func (b backend) removeAndRevoke(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
+func (b api) removeAndRevoke(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
 	state, key := b.node.State(), removedPrefix+string(id)
 	if !state.Has(fsm.Security) || !b.isMember(id) {
 		return b.node.RemoveServer(ctx, id)
@@ -98,4 +98,24 @@ func (s *Server) exposedTo(keys keyring.Ring) (ids []string) {
 		}
 	}
 	return ids
+}
+
+// RemoveServer removes a server and its join record, so that it is not added again
+// while it is still running. It needs a new token to rejoin.
+func (b api) RemoveServer(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
+	if w.ValidateOnly {
+		return nil
+	}
+	var forget []fsm.Command
+	for t := range b.node.State().Tokens() {
+		if joined(t, id) {
+			forget = append(forget, fsm.DeleteToken{ID: t.ID})
+		}
+	}
+	if len(forget) > 0 {
+		if _, err := b.node.Change(ctx, w, forget...); err != nil {
+			return err
+		}
+	}
+	return b.removeAndRevoke(ctx, w, id)
 }

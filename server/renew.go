@@ -15,7 +15,7 @@ import (
 // reissue signs another certificate for an agent or a person who has proved the
 // present one by the connection that asks (docs/adr/0058). A node that was removed,
 // or whose directory is another, gets none, nor does a person whose access was revoked.
-func (b backend) reissue(ctx context.Context, c rpc.Caller, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
+func (b api) reissue(ctx context.Context, c rpc.Caller, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ const (
 	maxNamed      = 10 // nodes in one message
 )
 
-var _ rpc.SecurityBackend = backend{}
+var _ rpc.SecurityBackend = api{}
 
 // newestKeys returns the replicated keyring, or this server's if that is newer, as it
 // is after a recovery from an older state.
@@ -41,7 +41,7 @@ func (s *Server) newestKeys(state fsm.State) (keyring.Ring, error) {
 }
 
 // RotateKeys implements rpc.SecurityBackend.
-func (b backend) RotateKeys(ctx context.Context, w rpc.Write, ca, gossip bool, grace time.Duration) error {
+func (b api) RotateKeys(ctx context.Context, w rpc.Write, ca, gossip bool, grace time.Duration) error {
 	state, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return err
@@ -141,7 +141,7 @@ func (s *Server) rotationProgress(ctx context.Context, r keyring.Ring) (p rotati
 
 func (s *Server) keysOf(ctx context.Context, m consensus.Server) (*forestallpb.GetServerKeysResponse, error) {
 	if m.ID == s.cfg.ID {
-		return backend{s}.ServerKeys(), nil
+		return s.api().ServerKeys(), nil
 	}
 	conn, err := s.peers.Conn(m.Address)
 	if err != nil {
@@ -160,7 +160,7 @@ func abridged(names []string) string {
 }
 
 // SecurityStatus implements rpc.SecurityBackend.
-func (b backend) SecurityStatus(ctx context.Context) (*forestallpb.GetSecurityStatusResponse, error) {
+func (b api) SecurityStatus(ctx context.Context) (*forestallpb.GetSecurityStatusResponse, error) {
 	state, own := b.node.State(), b.keys()
 	r, err := b.newestKeys(state)
 	if err != nil {

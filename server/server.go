@@ -235,7 +235,7 @@ func (s *Server) run(ctx context.Context) error {
 		return err
 	}
 	gateway := hex.EncodeToString(secret)
-	grpcServer, health := rpc.New(rpc.Config{Backend: backend{s}, Identify: s.identify, GatewaySecret: gateway, Log: s.log, Metrics: s.registry})
+	grpcServer, health := rpc.New(rpc.Config{Backend: s.api(), Identify: s.identify, GatewaySecret: gateway, Log: s.log, Metrics: s.registry})
 	handler, err := apihttp.New(apihttp.Config{
 		GRPC: grpcServer, UI: s.ui, SessionCookie: s.sessionCookie(),
 		OnBehalf: func(ctx context.Context, r *http.Request) (context.Context, bool) {
@@ -420,7 +420,7 @@ func (s *Server) sign(req *forestallpb.EnrollRequest, id tlsx.Identity, scope *f
 
 func (s *Server) notifyAlertmanager(ctx context.Context, to Webhook) error {
 	return alerting.NotifyAlertmanager(ctx, alerting.AlertmanagerConfig{
-		Receiver: alerting.Receiver(to), Client: s.webhooks, Server: s.cfg.ID, Cluster: s.identity.Identity().Cluster, Link: backend{s}.WebURL() + "/ui/",
+		Receiver: alerting.Receiver(to), Client: s.webhooks, Server: s.cfg.ID, Cluster: s.identity.Identity().Cluster, Link: s.api().WebURL() + "/ui/",
 		Raft: s.node, QuorumLost: func() bool { return s.replica.Quorum().Lost() && s.serves() == nil }, WriteAlerts: s.replica.WriteAlerts,
 		Metrics: s.replica.AlertMetrics, Log: s.log,
 	})

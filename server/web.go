@@ -53,7 +53,7 @@ func (w WebConfig) check(fault func(field, value, remedy string)) {
 }
 
 // WebURL implements rpc.ConsoleBackend.
-func (b backend) WebURL() string {
+func (b api) WebURL() string {
 	w := b.cfg.Web
 	switch {
 	case w.URL != "":

@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"context"
@@ -21,7 +21,7 @@ import (
 
 // StartOperation starts a manual operation. It checks the same guards as the planner,
 // except those that only restrict automation.
-func (b backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (forestall.Operation, forestall.Decision, error) {
+func (b *Backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (forestall.Operation, forestall.Decision, error) {
 	op, d, err := b.startOperation(ctx, w, ask)
 	if err != nil || !w.ValidateOnly {
 		return op, d, err
@@ -34,7 +34,7 @@ func (b backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 }
 
 // startOperation is StartOperation without a dry run's checks on the nodes, which take time.
-func (b backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (forestall.Operation, forestall.Decision, error) {
+func (b *Backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (forestall.Operation, forestall.Decision, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return forestall.Operation{}, forestall.Decision{}, err
@@ -64,7 +64,7 @@ func (b backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 	if ask.Rollout != nil {
 		asked.Artifact, asked.Baseline = ask.Rollout.Artifact, ask.Rollout.Baseline
 	}
-	d := scheduler.Decide(scheduler.NewRequestSnapshot(s, b.replica.Evidence.ViewOf(s, g.Spec.ID, now), g, now, asked))
+	d := scheduler.Decide(scheduler.NewRequestSnapshot(s, b.seen.ViewOf(s, g.Spec.ID, now), g, now, asked))
 	if again { // what it needed then need not be there any more
 		return op, d, nil
 	}
@@ -97,7 +97,7 @@ func (b backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (
 // push the others out, and each refusal is an event besides. It is best effort,
 // since the refusal stands either way. It bears no request id: the same request
 // may be granted later.
-func (b backend) recordRefused(ctx context.Context, w rpc.Write, s fsm.State, d forestall.Decision) {
+func (b *Backend) recordRefused(ctx context.Context, w rpc.Write, s fsm.State, d forestall.Decision) {
 	if w.ValidateOnly {
 		return
 	}
@@ -110,7 +110,7 @@ func (b backend) recordRefused(ctx context.Context, w rpc.Write, s fsm.State, d 
 	}
 	w.RequestID = ""
 	if _, err := b.node.Change(ctx, w, fsm.RecordDecision{Decision: d}); err != nil {
-		b.log.Warn("failed to record a rejected manual operation", "group", d.Group, "reason", d.Reason, "err", err)
+		b.replica.Log.Warn("failed to record a rejected manual operation", "group", d.Group, "reason", d.Reason, "err", err)
 	}
 }
 
@@ -139,7 +139,7 @@ func redirectable(g forestall.Group, ask rpc.Ask) error {
 }
 
 // ApproveOperation starts a proposed operation or resumes a paused rollout.
-func (b backend) ApproveOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
+func (b *Backend) ApproveOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
 	if op, ok := b.node.State().Operation(id); ok && op.Rollout != nil && op.State == forestall.Running {
 		return b.turn(ctx, w, id, operation.Resume, "approved")
 	}
@@ -152,13 +152,13 @@ func (b backend) ApproveOperation(ctx context.Context, w rpc.Write, id forestall
 }
 
 // PauseOperation pauses a rollout at its current stage.
-func (b backend) PauseOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
+func (b *Backend) PauseOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
 	return b.turn(ctx, w, id, operation.Pause, "paused")
 }
 
 // turn does to a running operation what how says, for a person. It needs no request id:
 // what is so already is no change.
-func (b backend) turn(ctx context.Context, w rpc.Write, id forestall.OperationID, how func(forestall.Operation, string) (fsm.Command, error), what string) (op forestall.Operation, err error) {
+func (b *Backend) turn(ctx context.Context, w rpc.Write, id forestall.OperationID, how func(forestall.Operation, string) (fsm.Command, error), what string) (op forestall.Operation, err error) {
 	w.RequestID = ""
 	for range turns { // the step may end while we ask
 		s, readErr := b.node.Read(ctx, consensus.Default)
@@ -191,7 +191,7 @@ const turns = 5
 
 // CancelOperation cancels an operation that awaits approval, or rolls back a running
 // one.
-func (b backend) CancelOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
+func (b *Backend) CancelOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
 	return b.turn(ctx, w, id, cancel, "cancelled")
 }
 

@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"cmp"
@@ -18,11 +18,11 @@ import (
 	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
-var _ rpc.CostBackend = backend{}
+var _ rpc.CostBackend = (*Backend)(nil)
 
 // checkProvider lets only an admin change a provider, which runs on the servers. It returns
 // the etag that keeps another user from reverting a concurrent change.
-func (b backend) checkProvider(ctx context.Context, w rpc.Write, e forestall.Environment) (uint64, error) {
+func (b *Backend) checkProvider(ctx context.Context, w rpc.Write, e forestall.Environment) (uint64, error) {
 	old, _ := b.node.State().Environment(e.ID)
 	switch {
 	case w.Caller.May(rpc.Admin), old.Provider == nil && e.Provider == nil:
@@ -34,17 +34,17 @@ func (b backend) checkProvider(ctx context.Context, w rpc.Write, e forestall.Env
 }
 
 // GetCost implements rpc.CostBackend.
-func (b backend) GetCost(ctx context.Context, r *forestallpb.GetCostRequest) (*forestallpb.GetCostResponse, error) {
+func (b *Backend) GetCost(ctx context.Context, r *forestallpb.GetCostRequest) (*forestallpb.GetCostResponse, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return nil, err
 	}
 	now := time.Now().UTC()
-	return capacity.Report(s, b.replica.Evidence.View(s, now), now, forestall.GroupID(r.GetGroup()))
+	return capacity.Report(s, b.seen.View(s, now), now, forestall.GroupID(r.GetGroup()))
 }
 
 // PlanCost implements rpc.CostBackend.
-func (b backend) PlanCost(ctx context.Context, r *forestallpb.PlanCostRequest) (*forestallpb.PlanCostResponse, error) {
+func (b *Backend) PlanCost(ctx context.Context, r *forestallpb.PlanCostRequest) (*forestallpb.PlanCostResponse, error) {
 	before, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return nil, err
@@ -62,11 +62,11 @@ func (b backend) PlanCost(ctx context.Context, r *forestallpb.PlanCostRequest) (
 			return nil, err
 		}
 	}
-	return capacity.WhatIf(before, after, b.replica.Evidence.View(before, now), now, only, r)
+	return capacity.WhatIf(before, after, b.seen.View(before, now), now, only, r)
 }
 
 // CreateHost implements rpc.CostBackend.
-func (b backend) CreateHost(ctx context.Context, w rpc.Write, environment, name string) (*forestallpb.ManagedHost, error) {
+func (b *Backend) CreateHost(ctx context.Context, w rpc.Write, environment, name string) (*forestallpb.ManagedHost, error) {
 	e, ok := b.node.State().Environment(forestall.EnvironmentID(environment))
 	switch {
 	case !ok:
@@ -83,7 +83,7 @@ func (b backend) CreateHost(ctx context.Context, w rpc.Write, environment, name 
 }
 
 // DestroyHost implements rpc.CostBackend.
-func (b backend) DestroyHost(ctx context.Context, w rpc.Write, id string, acceptDataLoss bool) (*forestallpb.ManagedHost, error) {
+func (b *Backend) DestroyHost(ctx context.Context, w rpc.Write, id string, acceptDataLoss bool) (*forestallpb.ManagedHost, error) {
 	s := b.node.State()
 	h, ok := s.Host(forestall.NodeID(id))
 	switch {
@@ -98,7 +98,7 @@ func (b backend) DestroyHost(ctx context.Context, w rpc.Write, id string, accept
 	return b.putHost(ctx, w, h)
 }
 
-func (b backend) putHost(ctx context.Context, w rpc.Write, h fsm.Host) (*forestallpb.ManagedHost, error) {
+func (b *Backend) putHost(ctx context.Context, w rpc.Write, h fsm.Host) (*forestallpb.ManagedHost, error) {
 	h.Reason = "requested by " + w.Caller.Name + ": " + cmp.Or(w.Reason, "manual request")
 	s, err := b.node.Change(ctx, w, fsm.PutHost{Host: h})
 	if err != nil {

@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"sync"
@@ -10,18 +10,18 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-var _ rpc.ProtectionReporter = backend{}
+var _ rpc.ProtectionReporter = (*Backend)(nil)
 
 // Protection implements rpc.ProtectionReporter.
-func (b backend) Protection() func(forestall.Group) forestall.Protection {
+func (b *Backend) Protection() func(forestall.Group) forestall.Protection {
 	s, now := b.node.State(), time.Now().UTC()
-	view, units := b.replica.Evidence.ViewGroups(nil, now), s.Units()
+	view, units := b.seen.ViewGroups(nil, now), s.Units()
 	survey := sync.OnceValue(func() scheduler.Survey {
-		view.Nodes = b.replica.Evidence.ViewNodes(now)
+		view.Nodes = b.seen.ViewNodes(now)
 		return scheduler.NewSurvey(s, view, now)
 	})
 	return func(g forestall.Group) forestall.Protection { // reads only the groups that are asked for
-		b.replica.Evidence.Extend(view, append([]forestall.GroupID{g.Spec.ID}, units[g.Spec.ID]...), now)
+		b.seen.Extend(view, append([]forestall.GroupID{g.Spec.ID}, units[g.Spec.ID]...), now)
 		p := survey().Protection(g)
 		if p.State != "" {
 			p.Exposure = sites.Warning(s, g, now)

@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"cmp"
@@ -17,21 +17,21 @@ import (
 	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
-// moveChecksWithin limits a dry run's checks on the nodes, so that those of the cross-site
+// MoveChecksWithin limits a dry run's checks on the nodes, so that those of the cross-site
 // groups also fit within the CLI's timeout.
-const moveChecksWithin = 8 * time.Second
+const MoveChecksWithin = 8 * time.Second
 
 // moveAPI serves the failover and failback of environments. A move of a shared environment has
 // two parts with one ID: this datacenter's, and that of the federation log.
 type moveAPI struct {
-	backend
+	*Backend
 	bulk bulkmove.Config
 }
 
-var _ rpc.MoveBackend = backend{}
+var _ rpc.MoveBackend = (*Backend)(nil)
 
 // Moves implements rpc.MoveBackend.
-func (b backend) Moves() rpc.EnvironmentMover { return newMoveAPI(b.Server) }
+func (b *Backend) Moves() rpc.EnvironmentMover { return moveAPI{b, b.replica.Mover()} }
 
 func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnvironmentMoveRequest) (*forestallpb.EnvironmentMove, error) {
 	s, err := a.node.Read(ctx, consensus.Default)
@@ -47,10 +47,10 @@ func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnv
 	}
 	request.ID = cmp.Or(r.GetId(), a.unfinished(s, request), newMoveID(w, request.Kind))
 	_, own := s.Environment(request.To)
-	if _, shared := a.federation.state().Environment(request.To); request.To != "" && !own && !shared && r.GetId() == "" {
+	if request.To != "" && !own && !a.cfg.CrossSite.HasEnvironment(request.To) && r.GetId() == "" {
 		return nil, fmt.Errorf("environment %q: %w", request.To, forestall.ErrUnknown)
 	}
-	checks, cancel := context.WithTimeout(ctx, moveChecksWithin)
+	checks, cancel := context.WithTimeout(ctx, MoveChecksWithin)
 	defer cancel()
 	start, out, err := a.bulk.Prepare(checks, s, request, w.ValidateOnly)
 	if err == nil && !w.ValidateOnly {
@@ -59,7 +59,7 @@ func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnv
 	if err != nil {
 		return nil, err
 	}
-	out = a.startCrossSite(ctx, w, start.Request, out)
+	out = a.cfg.CrossSite.StartMove(ctx, w, start.Request, out)
 	if w.ValidateOnly {
 		out.Id, out.State, out.Evacuated, out.StartedAt = "", bulkmove.Planned, s.Evacuated(request.Environment), nil
 	}
@@ -69,7 +69,7 @@ func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnv
 // unfinished returns the ID of the move that r continues, if any.
 func (a moveAPI) unfinished(s fsm.State, r fsm.MoveRequest) string {
 	local, _ := s.LatestMove(r.Environment)
-	for _, m := range []fsm.Move{local, a.crossSiteMove(r.Environment)} {
+	for _, m := range []fsm.Move{local, a.cfg.CrossSite.LatestMove(r.Environment)} {
 		if m.Kind == r.Kind && (m.State == fsm.MoveRunning || m.State == fsm.MoveIncomplete && m.ID == local.ID) {
 			return m.ID
 		}
@@ -90,16 +90,16 @@ func (a moveAPI) Get(ctx context.Context, r *forestallpb.GetEnvironmentMoveReque
 	environment, id := forestall.EnvironmentID(r.GetEnvironment()), r.GetId()
 	latest, _ := s.LatestMove(environment)
 	if id == "" || id == "latest" {
-		if id = latest.ID; a.crossSiteMove(environment).StartedAt.After(latest.StartedAt) {
-			id = a.crossSiteMove(environment).ID
+		if id = latest.ID; a.cfg.CrossSite.LatestMove(environment).StartedAt.After(latest.StartedAt) {
+			id = a.cfg.CrossSite.LatestMove(environment).ID
 		}
 	}
 	var local *forestallpb.EnvironmentMove
 	if m, ok := s.Move(id); ok && m.Environment == environment {
-		local = bulkmove.Report(s, m, a.replica.Evidence.Waiting, time.Now())
+		local = bulkmove.Report(s, m, a.seen.Waiting, time.Now())
 	}
-	crossSite := a.getCrossSite(ctx, environment, id, r.GetConsistency())
-	if crossSite == nil && local != nil && id == latest.ID && a.hasCrossSite(environment) {
+	crossSite := a.cfg.CrossSite.GetMove(ctx, environment, id, r.GetConsistency())
+	if crossSite == nil && local != nil && id == latest.ID && a.cfg.CrossSite.Hosts(environment) {
 		local.Warnings = []string{"cross-site groups are not included; check forestall federation status, then repeat the command"}
 	}
 	if out := bulkmove.Merge(local, crossSite); out != nil {
@@ -116,7 +116,7 @@ func (a moveAPI) List(ctx context.Context, r *forestallpb.ListEnvironmentMovesRe
 	for _, m := range s.Moves() {
 		all = append(all, bulkmove.Summary(m))
 	}
-	for _, m := range a.listCrossSite(ctx, r.GetConsistency()) {
+	for _, m := range a.cfg.CrossSite.ListMoves(ctx, r.GetConsistency()) {
 		if i := slices.IndexFunc(all, func(own *forestallpb.EnvironmentMove) bool { return own.GetId() == m.GetId() }); i >= 0 {
 			all[i] = bulkmove.Merge(all[i], m)
 		} else {
@@ -140,7 +140,7 @@ func (a moveAPI) Cancel(ctx context.Context, w rpc.Write, environment forestall.
 		return nil, fmt.Errorf("environment %q: %w", environment, forestall.ErrUnknown)
 	}
 	local, _ := s.LatestMove(environment)
-	crossSite := a.crossSiteMove(environment)
+	crossSite := a.cfg.CrossSite.LatestMove(environment)
 	if local.InEffect() || !crossSite.InEffect() {
 		if s, err = a.node.Change(ctx, w, fsm.CancelMove{Environment: environment, Reason: w.Reason}); err != nil {
 			return nil, err
@@ -151,8 +151,6 @@ func (a moveAPI) Cancel(ctx context.Context, w rpc.Write, environment forestall.
 	if !crossSite.InEffect() {
 		return out, nil
 	}
-	more, err := a.cancelCrossSite(ctx, w, environment)
+	more, err := a.cfg.CrossSite.CancelMove(ctx, w, environment)
 	return bulkmove.Merge(out, more), err
 }
-
-func newMoveAPI(s *Server) moveAPI { return moveAPI{backend{s}, s.replica.Mover()} }

@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-func (b backend) ApplyEnvironment(ctx context.Context, w rpc.Write, e forestall.Environment) (forestall.Environment, error) {
+func (b *Backend) ApplyEnvironment(ctx context.Context, w rpc.Write, e forestall.Environment) (forestall.Environment, error) {
 	etag, err := b.checkProvider(ctx, w, e)
 	if err != nil {
 		return forestall.Environment{}, err
@@ -26,17 +26,17 @@ func (b backend) ApplyEnvironment(ctx context.Context, w rpc.Write, e forestall.
 	return e, nil
 }
 
-func (b backend) DeleteEnvironment(ctx context.Context, w rpc.Write, id forestall.EnvironmentID) error {
+func (b *Backend) DeleteEnvironment(ctx context.Context, w rpc.Write, id forestall.EnvironmentID) error {
 	_, err := b.node.Change(ctx, w, fsm.DeleteEnvironment{ID: id})
 	return err
 }
 
-func (b backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (rpc.Applied, error) {
+func (b *Backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (rpc.Applied, error) {
 	if err := checkSpecChange(b.node.State(), spec); err != nil {
 		return rpc.Applied{}, b.node.Refuse(ctx, w, err)
 	}
-	if !b.crossSite && b.federation.spans(spec) {
-		return b.federation.applyGroup(ctx, w, spec)
+	if b.cfg.CrossSite.Spans(spec) {
+		return b.cfg.CrossSite.ApplyGroup(ctx, w, spec)
 	}
 	s, err := b.node.Change(ctx, w, fsm.PutGroup{Spec: spec, IfIndex: w.Etag})
 	if err != nil {
@@ -45,13 +45,13 @@ func (b backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.Gro
 	g, _ := s.Group(spec.ID)
 	out := rpc.Applied{Group: g, Departures: conf.Departures(spec)}
 	now := time.Now().UTC()
-	out.Plan = scheduler.Decide(scheduler.NewSnapshot(s, b.replica.Evidence.ViewOf(s, spec.ID, now), g, now))
+	out.Plan = scheduler.Decide(scheduler.NewSnapshot(s, b.seen.ViewOf(s, spec.ID, now), g, now))
 	return out, nil
 }
 
 // DeleteGroup deletes a group and its route. If the group has resources, the caller
 // must choose whether to stop them or leave them running.
-func (b backend) DeleteGroup(ctx context.Context, w rpc.Write, id forestall.GroupID, how forestall.Disposition) (rpc.Deleted, error) {
+func (b *Backend) DeleteGroup(ctx context.Context, w rpc.Write, id forestall.GroupID, how forestall.Disposition) (rpc.Deleted, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return rpc.Deleted{}, err
@@ -78,7 +78,7 @@ func (b backend) DeleteGroup(ctx context.Context, w rpc.Write, id forestall.Grou
 
 // reachable refuses to begin to hand a group back while an agent that would have
 // to do it is away: from then on nobody would take over from a writer that fails.
-func (b backend) reachable(s fsm.State, id forestall.GroupID) error {
+func (b *Backend) reachable(s fsm.State, id forestall.GroupID) error {
 	if g, ok := s.Group(id); !ok || g.Deleting {
 		return nil
 	}

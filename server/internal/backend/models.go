@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"bytes"
@@ -21,7 +21,7 @@ import (
 // MarkOutcome labels the operation, decision or prediction whose ID is subject. For a
 // decision, it labels the operation that the decision started, or else the
 // recommendation. The prediction that was open at the time gets the same label.
-func (b backend) MarkOutcome(ctx context.Context, w rpc.Write, subject string, label forestall.OutcomeLabel) (string, forestall.Outcome, error) {
+func (b *Backend) MarkOutcome(ctx context.Context, w rpc.Write, subject string, label forestall.OutcomeLabel) (string, forestall.Outcome, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return "", forestall.Outcome{}, err
@@ -68,7 +68,7 @@ func behind(s fsm.State, source forestall.ResourceID, at time.Time, out forestal
 }
 
 // Models returns each model's accuracy on this cluster.
-func (b backend) Models(ctx context.Context, c rpc.Consistency) (rpc.Models, error) {
+func (b *Backend) Models(ctx context.Context, c rpc.Consistency) (rpc.Models, error) {
 	s, err := b.node.Read(ctx, string(c))
 	if err != nil {
 		return rpc.Models{}, err
@@ -83,7 +83,7 @@ func (b backend) Models(ctx context.Context, c rpc.Consistency) (rpc.Models, err
 
 // judged is m with how it did since it runs here, and the one that makes the score beside
 // it.
-func (b backend) judged(s fsm.State, m forestall.Model) rpc.JudgedModel {
+func (b *Backend) judged(s fsm.State, m forestall.Model) rpc.JudgedModel {
 	alarms := calibrate.Since(m.Since, s.Alarms())
 	// A promoted model is compared with the one that it replaced.
 	acting := evidence.Acting(slices.DeleteFunc(s.Models(), func(other forestall.Model) bool {
@@ -97,7 +97,7 @@ func (b backend) judged(s fsm.State, m forestall.Model) rpc.JudgedModel {
 }
 
 // merit is why m may be promoted, or what it lacks.
-func (b backend) merit(s fsm.State, m forestall.Model) (forestall.Promotion, error) {
+func (b *Backend) merit(s fsm.State, m forestall.Model) (forestall.Promotion, error) {
 	if err := consolidate.Runnable(m); err != nil {
 		return forestall.Promotion{}, fmt.Errorf("this release cannot run the model: %w", err)
 	}
@@ -108,7 +108,7 @@ func (b backend) merit(s fsm.State, m forestall.Model) (forestall.Promotion, err
 }
 
 // PromoteModel lets a model contribute to the Failure Score, if it is precise enough.
-func (b backend) PromoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
+func (b *Backend) PromoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
 	return b.stand(ctx, w, version, func(s fsm.State, m *forestall.Model) error {
 		was := m.Standing
 		if m.Standing = forestall.Promoted; was != forestall.ModelShadow { // nothing to do, or nothing to promote
@@ -124,7 +124,7 @@ func (b backend) PromoteModel(ctx context.Context, w rpc.Write, version string) 
 }
 
 // AddModel adds a model file written by backtest --train or model train, in shadow mode.
-func (b backend) AddModel(ctx context.Context, w rpc.Write, file []byte) (rpc.JudgedModel, error) {
+func (b *Backend) AddModel(ctx context.Context, w rpc.Write, file []byte) (rpc.JudgedModel, error) {
 	m, err := offered(file, origin(w))
 	if err != nil {
 		return rpc.JudgedModel{}, fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
@@ -151,7 +151,7 @@ func offered(file []byte, origin string) (forestall.Model, error) {
 	return evidence.Model(l, origin)
 }
 
-func (b backend) register(ctx context.Context, w rpc.Write, m forestall.Model) (rpc.JudgedModel, error) {
+func (b *Backend) register(ctx context.Context, w rpc.Write, m forestall.Model) (rpc.JudgedModel, error) {
 	s, err := b.node.Change(ctx, w, fsm.PutModel{Model: m})
 	if err != nil {
 		return rpc.JudgedModel{}, err
@@ -161,14 +161,14 @@ func (b backend) register(ctx context.Context, w rpc.Write, m forestall.Model) (
 }
 
 // DemoteModel returns a model to shadow mode immediately.
-func (b backend) DemoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
+func (b *Backend) DemoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
 	return b.stand(ctx, w, version, func(_ fsm.State, m *forestall.Model) error {
 		m.Standing = forestall.ModelShadow
 		return nil
 	})
 }
 
-func (b backend) stand(ctx context.Context, w rpc.Write, version string, change func(fsm.State, *forestall.Model) error) (rpc.JudgedModel, error) {
+func (b *Backend) stand(ctx context.Context, w rpc.Write, version string, change func(fsm.State, *forestall.Model) error) (rpc.JudgedModel, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return rpc.JudgedModel{}, err

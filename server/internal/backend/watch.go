@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"context"
@@ -9,13 +9,13 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 )
 
-func (b backend) Events(_ context.Context, after uint64, group forestall.GroupID, limit int) ([]forestall.Event, uint64, error) {
+func (b *Backend) Events(_ context.Context, after uint64, group forestall.GroupID, limit int) ([]forestall.Event, uint64, error) {
 	events, revision := b.replica.Events.List(after, group, limit)
 	return events, revision, nil
 }
 
 // Watch sends events in order, and scores as they change, from one goroutine.
-func (b backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item) error) error {
+func (b *Backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item) error) error {
 	after := w.After
 	if after == 0 {
 		after = b.replica.Events.Revision()
@@ -58,10 +58,10 @@ func (b backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item) 
 				return err
 			}
 		case <-scores.C:
-			if err := b.serves(); err != nil {
+			if err := b.Serves(); err != nil {
 				return err
 			}
-			if c := rpc.CallerOf(ctx); b.revoked(c) {
+			if c := rpc.CallerOf(ctx); b.Revoked(c) {
 				return fmt.Errorf("watch: %w: the access of %s was revoked or has expired", forestall.ErrPermissionDenied, c.Name)
 			}
 			if !w.Scores {
@@ -80,13 +80,13 @@ func (b backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item) 
 	}
 }
 
-func (b backend) scores(group forestall.GroupID) []forestall.FailureScore {
+func (b *Backend) scores(group forestall.GroupID) []forestall.FailureScore {
 	var out []forestall.FailureScore
 	for r := range b.node.State().Resources() {
 		if group != "" && r.Group != group {
 			continue
 		}
-		if sc, ok := b.replica.Evidence.Score(r.ID, time.Now()); ok {
+		if sc, ok := b.seen.Score(r.ID, time.Now()); ok {
 			out = append(out, sc)
 		}
 	}

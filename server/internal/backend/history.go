@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"time"
@@ -11,7 +11,7 @@ import (
 )
 
 // History implements rpc.ConsoleBackend.
-func (b backend) History(group forestall.GroupID, window time.Duration) ([]*forestallpb.HistorySeries, error) {
+func (b *Backend) History(group forestall.GroupID, window time.Duration) ([]*forestallpb.HistorySeries, error) {
 	if window <= 0 || window > history.Retention {
 		return nil, &forestall.FieldError{Field: "window", Value: window.String(), Remedy: "use a positive duration of at most 24h"}
 	}
@@ -23,7 +23,7 @@ func (b backend) History(group forestall.GroupID, window time.Duration) ([]*fore
 }
 
 // ExportHistory implements rpc.ConsoleBackend.
-func (b backend) ExportHistory(window time.Duration, after string) ([]*forestallpb.HistorySeries, string) {
+func (b *Backend) ExportHistory(window time.Duration, after string) ([]*forestallpb.HistorySeries, string) {
 	page, next := b.replica.History.Export(time.Now(), window, after)
 	return historyMessages(page), next
 }

@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"slices"
@@ -12,10 +12,10 @@ import (
 	"github.com/forestall/forestall/server/internal/forecasts"
 )
 
-var _ rpc.ForecastBackend = backend{}
+var _ rpc.ForecastBackend = (*Backend)(nil)
 
 // Forecasts implements rpc.ForecastBackend.
-func (b backend) Forecasts(r *forestallpb.ListForecastsRequest, visible func(rpc.State, forestall.GroupID) bool) ([]*forestallpb.SeriesForecast, bool) {
+func (b *Backend) Forecasts(r *forestallpb.ListForecastsRequest, visible func(rpc.State, forestall.GroupID) bool) ([]*forestallpb.SeriesForecast, bool) {
 	fleet, q := b.replica.Fleet(), forecasts.Query{Group: forestall.GroupID(r.GetGroup()), All: r.GetAll(), Charts: r.GetCharts()}
 	if visible != nil {
 		q.Visible = func(s fsm.State, g forestall.GroupID) bool { return visible(s, g) }

@@ -1,15 +1,12 @@
-package server
+package backend
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
-	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,8 +14,6 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
-	"github.com/forestall/forestall/internal/net/tlsx"
-	"github.com/forestall/forestall/internal/testkit/memnet"
 	"github.com/forestall/forestall/scoring/consolidate"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
@@ -27,56 +22,23 @@ import (
 	"github.com/forestall/forestall/server/lease"
 )
 
-// alone calls fn with the API of a cluster of one, which has a group pg.
-func alone(t *testing.T, fn func(t *testing.T, b backend, propose func(...fsm.Command))) {
-	synctest.Test(t, func(t *testing.T) {
-		host := memnet.New(1).Host("s1")
-		l, err := host.Listen(1)
+// alone calls fn with the backend of a cluster of one server, which has a group pg.
+func alone(t *testing.T, fn func(t *testing.T, b *Backend, propose func(...fsm.Command))) {
+	statetest.SingleServer(t, func(t *testing.T, n *consensus.Node, propose func(...fsm.Command)) {
+		r, err := replica.New(replica.Config{ID: "s1", Registry: prometheus.NewRegistry(), Log: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		log := slog.New(slog.DiscardHandler)
-		n, err := consensus.Open(consensus.Config{ID: "s1", Storage: consensus.Memory, Log: log, Stream: statetest.Stream(l, host)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := n.Bootstrap([]consensus.Server{{ID: "s1", Address: "s1:1"}}); err != nil {
-			t.Fatal(err)
-		}
-		r, err := replica.New(replica.Config{ID: "s1", Registry: prometheus.NewRegistry(), Log: log})
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		var wg sync.WaitGroup
-		wg.Go(func() {
-			if err := n.Run(ctx, func(ctx context.Context, _ uint64) error { <-ctx.Done(); return ctx.Err() }); err != nil {
-				t.Error(err)
-			}
-		})
-		time.Sleep(10 * time.Second)
-		propose := func(commands ...fsm.Command) {
-			t.Helper()
-			if r, err := n.Propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: commands}); err != nil || r.Err != nil {
-				t.Fatal(err, r.Err)
-			}
-		}
-		propose(fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest},
-			fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"r", "east"}}},
-			fsm.PutGroup{Spec: forestall.GroupSpec{Schema: forestall.SchemaGroup, ID: "pg", Kind: forestall.Service, Driver: "process", WriterPolicy: forestall.Multi, Home: "east"}})
 		r.Raft.Node = n
-		fn(t, backend{&Server{node: r.Raft, replica: r, log: log}}, propose)
-		cancel()
-		wg.Wait()
-		time.Sleep(time.Minute) // what raft does not wait for runs out
+		fn(t, New(r, Config{}), propose)
 	})
 }
 
 func TestAPersonPromotesAModelOnceItWasRightMoreOften(t *testing.T) {
-	alone(t, func(t *testing.T, b backend, propose func(...fsm.Command)) {
+	alone(t, func(t *testing.T, b *Backend, propose func(...fsm.Command)) {
 		ann := rpc.Write{Caller: rpc.Caller{Name: "ann"}, Reason: "it was right"}
 		var acting, learned string
-		for _, m := range b.replica.Evidence.Models()[:2] {
+		for _, m := range b.seen.Models()[:2] {
 			propose(fsm.PutModel{Model: m})
 			acting, learned = learned, m.Version
 		}
@@ -124,7 +86,7 @@ func TestAPersonPromotesAModelOnceItWasRightMoreOften(t *testing.T) {
 }
 
 func TestAModelThatSomebodyBringsRunsInShadow(t *testing.T) {
-	alone(t, func(t *testing.T, b backend, _ func(...fsm.Command)) {
+	alone(t, func(t *testing.T, b *Backend, _ func(...fsm.Command)) {
 		ann := rpc.Write{Caller: rpc.Caller{Name: "ann"}, Reason: "learned from last year"}
 		l, err := consolidate.Shipped()
 		if err != nil {
@@ -153,7 +115,7 @@ func TestAModelThatSomebodyBringsRunsInShadow(t *testing.T) {
 
 // TestWhoMarksARecommendationMarksItsAlarm: there is one truth about it.
 func TestWhoMarksARecommendationMarksItsAlarm(t *testing.T) {
-	alone(t, func(t *testing.T, b backend, propose func(...fsm.Command)) {
+	alone(t, func(t *testing.T, b *Backend, propose func(...fsm.Command)) {
 		now := time.Now().UTC()
 		ended := &forestall.Outcome{Label: forestall.Verified, At: now.Add(-time.Minute)}
 		propose(fsm.RecordDecision{Decision: forestall.Decision{ID: "d", Group: "pg", Source: "pg-1", At: now, Predictive: true, Class: "recommend-switchover"}},
@@ -182,7 +144,7 @@ func TestWhoMarksARecommendationMarksItsAlarm(t *testing.T) {
 }
 
 func TestANodeRenewsTheLeasesOfItsOwnResourcesAlone(t *testing.T) {
-	alone(t, func(t *testing.T, b backend, propose func(...fsm.Command)) {
+	alone(t, func(t *testing.T, b *Backend, propose func(...fsm.Command)) {
 		for _, node := range []forestall.NodeID{"e1", "e2"} {
 			propose(fsm.PutNode{Node: forestall.Node{ID: node, Environment: "east", Address: "10.0.0.1", Slots: 9, InstanceID: string(node)}})
 		}
@@ -194,24 +156,6 @@ func TestANodeRenewsTheLeasesOfItsOwnResourcesAlone(t *testing.T) {
 			if _, err := b.Renew(t.Context(), node, &forestallpb.RenewRequest{Group: "pg", Resource: "pg-1", Epoch: 1}); errors.Is(err, forestall.ErrPermissionDenied) != denied {
 				t.Errorf("%s renews for pg-1, which is on e1: %v", node, err)
 			}
-		}
-	})
-}
-
-// TestASecretThatAdmitsNobodyIsNotGiven: the answer to the first call is lost, and the
-// client asks again.
-func TestASecretThatAdmitsNobodyIsNotGiven(t *testing.T) {
-	alone(t, func(t *testing.T, b backend, _ func(...fsm.Command)) {
-		var err error
-		if b.ca, err = tlsx.NewCA("test"); err != nil {
-			t.Fatal(err)
-		}
-		w := rpc.Write{Caller: rpc.Caller{Name: "admin"}, RequestID: "r-1"}
-		if _, _, err := b.CreateToken(t.Context(), w, "viewer", "ann", "", time.Hour); err != nil {
-			t.Fatal(err)
-		}
-		if _, secret, err := b.CreateToken(t.Context(), w, "viewer", "ann", "", time.Hour); !errors.Is(err, forestall.ErrExists) {
-			t.Errorf("asked again: %q, %v", secret, err)
 		}
 	})
 }

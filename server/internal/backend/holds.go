@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func (b backend) SetHold(ctx context.Context, w rpc.Write, h forestall.Hold, lasts time.Duration) (forestall.Hold, error) {
+func (b *Backend) SetHold(ctx context.Context, w rpc.Write, h forestall.Hold, lasts time.Duration) (forestall.Hold, error) {
 	h.Actor, h.Since, h.Reason = w.Caller.Name, time.Now().UTC(), w.Reason
 	if lasts > 0 {
 		h.Until = h.Since.Add(lasts)
@@ -18,12 +18,12 @@ func (b backend) SetHold(ctx context.Context, w rpc.Write, h forestall.Hold, las
 	return h, err
 }
 
-func (b backend) LiftHold(ctx context.Context, w rpc.Write, m forestall.Mode, scope forestall.ScopeKind, name string) error {
+func (b *Backend) LiftHold(ctx context.Context, w rpc.Write, m forestall.Mode, scope forestall.ScopeKind, name string) error {
 	_, err := b.node.Change(ctx, w, fsm.LiftHold{Mode: m, Scope: scope, Name: name, Actor: w.Caller.Name})
 	return err
 }
 
-func (b backend) ClearStorm(ctx context.Context, w rpc.Write, e forestall.EnvironmentID) error {
+func (b *Backend) ClearStorm(ctx context.Context, w rpc.Write, e forestall.EnvironmentID) error {
 	_, err := b.node.Change(ctx, w, fsm.ClearStorm{Environment: e, Actor: w.Caller.Name, Reason: w.Reason})
 	return err
 }

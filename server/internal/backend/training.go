@@ -1,4 +1,4 @@
-package server
+package backend
 
 import (
 	"cmp"
@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-var _ rpc.ScoringBackend = backend{}
+var _ rpc.ScoringBackend = (*Backend)(nil)
 
 // leastOutcomes is the number of labelled alarms that training requires.
 const leastOutcomes = 5
@@ -28,7 +28,7 @@ func scoringEnabled(s fsm.State) error {
 
 // TrainModel implements rpc.ScoringBackend. It always starts from the shipped model, so
 // that repeated training does not count an incident twice.
-func (b backend) TrainModel(ctx context.Context, w rpc.Write) (rpc.JudgedModel, error) {
+func (b *Backend) TrainModel(ctx context.Context, w rpc.Write) (rpc.JudgedModel, error) {
 	s, err := b.node.Read(ctx, consensus.Default)
 	if err != nil {
 		return rpc.JudgedModel{}, err
@@ -36,7 +36,7 @@ func (b backend) TrainModel(ctx context.Context, w rpc.Write) (rpc.JudgedModel, 
 	if err := scoringEnabled(s); err != nil {
 		return rpc.JudgedModel{}, err
 	}
-	examples, failures, refuted := b.replica.Evidence.TrainingSet(s.Alarms(), time.Now())
+	examples, failures, refuted := b.seen.TrainingSet(s.Alarms(), time.Now())
 	if failures+refuted < leastOutcomes {
 		return rpc.JudgedModel{}, fmt.Errorf("train a model: %w: %d predictions or failures have an outcome and recorded evidence, and training requires %d; wait for more, or label open predictions with forestall operation mark", forestall.ErrRefused, failures+refuted, leastOutcomes)
 	}
@@ -61,7 +61,7 @@ func (b backend) TrainModel(ctx context.Context, w rpc.Write) (rpc.JudgedModel, 
 func origin(w rpc.Write) string { return w.Caller.Name + ": " + cmp.Or(w.Reason, "no reason given") }
 
 // UseModel implements rpc.ScoringBackend.
-func (b backend) UseModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
+func (b *Backend) UseModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
 	return b.stand(ctx, w, version, func(s fsm.State, m *forestall.Model) error {
 		if !consolidate.IsScorer(m.Version) {
 			return fmt.Errorf("use %s: %w: an anomaly model cannot compute the score; choose %s or a trained/ model from forestall model list", m.Version, forestall.ErrRefused, consolidate.Baseline)

@@ -1,0 +1,34 @@
+package server
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/statetest"
+)
+
+// TestASecretThatAdmitsNobodyIsNotGiven: the answer to the first call is lost, and the
+// client asks again.
+func TestASecretThatAdmitsNobodyIsNotGiven(t *testing.T) {
+	statetest.SingleServer(t, func(t *testing.T, n *consensus.Node, _ func(...fsm.Command)) {
+		b := api{Server: &Server{node: &raftlog.Log{Node: n}}}
+		var err error
+		if b.ca, err = tlsx.NewCA("test"); err != nil {
+			t.Fatal(err)
+		}
+		w := rpc.Write{Caller: rpc.Caller{Name: "admin"}, RequestID: "r-1"}
+		if _, _, err := b.CreateToken(t.Context(), w, "viewer", "ann", "", time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		if _, secret, err := b.CreateToken(t.Context(), w, "viewer", "ann", "", time.Hour); !errors.Is(err, forestall.ErrExists) {
+			t.Errorf("asked again: %q, %v", secret, err)
+		}
+	})
+}

@@ -1,0 +1,82 @@
+package backend
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/version"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// healthyContact is how lately a server must have answered the leader.
+const healthyContact = 5 * time.Second
+
+// Live returns this server's in-memory, unreplicated view of the cluster.
+func (b *Backend) Live() rpc.Live { return live{b} }
+
+type live struct{ *Backend }
+
+func (l live) Score(id forestall.ResourceID) (forestall.FailureScore, bool) {
+	return l.seen.Score(id, time.Now())
+}
+
+func (l live) Needless(id forestall.GroupID) forestall.FalsePositiveMoves {
+	return l.seen.FalsePositiveMoves(id, time.Now())
+}
+
+func (l live) RouteFaults() []forestall.RouteFault { return l.seen.RouteFaults(time.Now()) }
+
+func (l live) Routers(id forestall.GroupID) map[forestall.NodeID]forestall.RouterStatus {
+	return l.seen.Routers(id)
+}
+
+func (l live) Near(id forestall.GroupID) map[forestall.EnvironmentID]float64 {
+	return l.replica.Agents.LocalShares(id)
+}
+
+func (l live) Evidence(id forestall.ResourceID) []forestall.Evidence {
+	return l.seen.Evidence(id)
+}
+
+func (l live) Observed(id forestall.ResourceID) (forestall.Observed, bool) {
+	return l.seen.Observed(id)
+}
+
+func (l live) Waiting(id forestall.OperationID) string { return l.seen.Waiting(id) }
+
+func (l live) Node(id forestall.NodeID) rpc.NodeLive {
+	n, _ := l.seen.Node(id, time.Now())
+	return rpc.NodeLive{Alive: l.cfg.Members.AgentAlive(id), Connected: n.Connected, ShuttingDown: n.Connected && !l.seen.ShuttingDown(id).IsZero(), Version: l.replica.Agents.Version(id), LastReport: n.LastReport, Host: l.seen.Host(id, time.Now()), FenceAgent: n.FenceAgent, FenceError: n.FenceError}
+}
+
+func (l live) Servers() []rpc.Server {
+	var out []rpc.Server
+	leader, _ := l.node.Leader()
+	for _, m := range l.node.Servers() {
+		sv := rpc.Server{ID: m.ID, Address: m.Address, Leader: m.ID == leader, Voter: m.Voter, Version: l.cfg.Members.Version(m.ID), ClockOffset: forestall.Duration(l.cfg.Members.ClockOffset(m.ID)), WriteError: m.WriteError}
+		alive := l.replica.Alive(m.ID)
+		if m.ID == l.replica.ID || l.cfg.Members.InGossip(m.ID) {
+			sv.Alive = &alive
+		}
+		if m.WriteError != "" {
+			sv.Healthy = new(false)
+		} else if leader == l.replica.ID { // only the leader measures contact with the followers
+			sv.Healthy = new(alive && m.Contact >= 0 && m.Contact < healthyContact)
+		}
+		if m.ID == l.replica.ID {
+			sv.LastIndex = l.node.Stats().LastIndex
+		}
+		out = append(out, sv)
+	}
+	slices.SortFunc(out, func(x, y rpc.Server) int { return cmp.Compare(x.ID, y.ID) })
+	return out
+}
+
+func (l live) Status() rpc.Status {
+	leader, _ := l.node.Leader()
+	q := l.replica.Quorum()
+	return rpc.Status{Rules: uint32(max(l.node.State().Cluster().Rules, 1)), Known: uint32(fsm.Newest), Leader: leader, Term: l.node.Stats().Term, Server: l.replica.ID, Version: version.String(), QuorumAtRisk: q.AtRisk(), QuorumLost: q.Lost(), Alerts: l.replica.FiringAlerts(), Agreed: l.cfg.Members.InitialMembers()}
+}
