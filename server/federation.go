@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/federation/relay"
 	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
@@ -42,7 +43,7 @@ type federation struct {
 	network *wan.Network
 	raft    func(*consensus.Config) // see Parts.FederationRaft
 	log     atomic.Pointer[Server]  // runs the federation log; nil if it is not open
-	relay   relay
+	relay   relay.Relay
 	epochs  epochCache
 	reports localReports
 
@@ -57,6 +58,9 @@ func newFederation(s *Server, parts Parts) *federation {
 	f := &federation{
 		local: s, name: s.identity.Identity().Cluster, raft: parts.FederationRaft,
 		localChanged: make(chan struct{}, 1), logChanged: make(chan struct{}, 1), changing: make(chan struct{}, 1),
+	}
+	f.relay.Config = relay.Config{
+		Local: func() fsm.State { return s.node.State() }, Log: f.state, SendTo: s.replica.Agents.SendTo, Observer: observer{f}, Logger: s.log,
 	}
 	f.network = &wan.Network{Certificate: s.identity.Certificate, Bundle: f.bundle, Dial: parts.Dial}
 	if parts.Dial == nil {

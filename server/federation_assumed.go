@@ -23,17 +23,17 @@ func omitAssumed(local fsm.State, response proto.Message) {
 	}
 	switch r := response.(type) {
 	case *forestallpb.ListGroupsResponse:
-		extract(&r.Groups, func(g *forestallpb.Group) bool { return assumed(g.GetSpec().GetId()) })
+		removeMatching(&r.Groups, func(g *forestallpb.Group) bool { return assumed(g.GetSpec().GetId()) })
 	case *forestallpb.ListGroupSummariesResponse:
-		r.Total -= int32(len(extract(&r.Groups, func(g *forestallpb.GroupSummary) bool { return assumed(g.GetId()) }))) //nolint:gosec // at most Total
+		r.Total -= int32(removeMatching(&r.Groups, func(g *forestallpb.GroupSummary) bool { return assumed(g.GetId()) })) //nolint:gosec // at most Total
 	case *forestallpb.ListResourcesResponse:
-		extract(&r.Resources, ofAssumed)
+		removeMatching(&r.Resources, ofAssumed)
 	case *forestallpb.GetNodeResponse:
-		extract(&r.Resources, ofAssumed)
+		removeMatching(&r.Resources, ofAssumed)
 	case *forestallpb.ListHoldsResponse:
-		extract(&r.Holds, onAssumed)
+		removeMatching(&r.Holds, onAssumed)
 	case *forestallpb.GetStatusResponse:
-		extract(&r.Holds, onAssumed)
+		removeMatching(&r.Holds, onAssumed)
 		for _, d := range local.Delegations() {
 			r.Groups = max(r.Groups-1, 0)
 			for _, counts := range []*[]*forestallpb.GroupsInState{&r.GroupStates, &r.ConfigStates, &r.ProtectionStates} {
@@ -51,7 +51,14 @@ func uncount(counts *[]*forestallpb.GroupsInState, group string) {
 	}
 	if i >= 0 {
 		(*counts)[i].Count--
-		extract(&(*counts)[i].Groups, func(id string) bool { return id == group })
-		extract(counts, func(in *forestallpb.GroupsInState) bool { return in.GetCount() == 0 })
+		removeMatching(&(*counts)[i].Groups, func(id string) bool { return id == group })
+		removeMatching(counts, func(in *forestallpb.GroupsInState) bool { return in.GetCount() == 0 })
 	}
+}
+
+// removeMatching removes the matching items from list, and returns their number.
+func removeMatching[T any](list *[]T, matches func(T) bool) int {
+	before := len(*list)
+	*list = slices.DeleteFunc(*list, matches)
+	return before - len(*list)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/federation/relay"
 	"github.com/forestall/forestall/server/internal/federation/sites"
 )
 
@@ -71,8 +72,8 @@ func (f *federation) assumed(id forestall.GroupID) bool {
 
 // tendDelegations is one pass of the local leader, whose leadership began at began.
 func (f *federation) tendDelegations(ctx context.Context, began time.Time) error {
-	switch since, last := f.relay.contact(); {
-	case time.Since(last) <= relayTimeout:
+	switch since, last := f.relay.Contact(); {
+	case time.Since(last) <= relay.Timeout:
 		return errors.Join(f.returnGroups(ctx, time.Since(since)), f.endDelegations(ctx))
 	case time.Since(last) > assumeAfter && time.Since(began) > assumeAfter:
 		return f.assumeGroups(ctx)
@@ -147,7 +148,7 @@ func (f *federation) returnGroup(ctx context.Context, d fsm.Delegation, connecte
 		}
 		forget.Returned, forget.Synced = state.Revision, res.Index
 	}
-	defer f.relay.reopen() // the last assignments lacked the group
+	defer f.relay.Reopen() // the last assignments lacked the group
 	return f.local.node.Commit(ctx, fsm.ActorLeader, forget)
 }
 

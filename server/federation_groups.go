@@ -169,7 +169,7 @@ func (f *federation) checkRelayed(local fsm.State, tr fsm.Transfer) error {
 		for n := range local.Nodes() {
 			routes := g.Spec.RoutedBy(n) && f.local.replica.Agents.Connected(n.ID)
 			hosts := slices.ContainsFunc(tr.Resources, func(r forestall.Resource) bool { return r.Node == n.ID })
-			if (routes || hosts) && !f.relay.relays(n.ID) {
+			if (routes || hosts) && !f.relay.Relays(n.ID) {
 				return fmt.Errorf("%w: node %s runs or routes %s but is not connected to the federation; share its environment (forestall federation grant --share %s), start or upgrade its agent, and check forestall federation status",
 					forestall.ErrRefused, n.ID, g.Spec.ID, n.Environment)
 			}

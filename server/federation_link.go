@@ -4,13 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"slices"
-	"sync"
 	"time"
 
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -19,9 +15,8 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/agentlink"
+	"github.com/forestall/forestall/server/internal/federation/relay"
 	"github.com/forestall/forestall/server/internal/federation/wan"
-	"github.com/forestall/forestall/server/internal/ownership"
 )
 
 // federationLink serves the other servers of the federation.
@@ -138,110 +133,6 @@ func (l federationLink) Relay(stream forestallpb.FederationLink_RelayServer) err
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancel(stream.Context())
-	defer cancel()
-	out := make(chan *forestallpb.RelayResponse, relayQueue)
-	sessions := map[string]*relayedAgent{}
-	return exchange(ctx, stream.Send, stream.Recv, out, l.log.node.Leading, func(m *forestallpb.RelayRequest) {
-		a := sessions[m.GetNode()]
-		switch hello := m.GetMessage().GetHello(); {
-		case m.GetNode() == "":
-			for _, a := range sessions {
-				a.deliver(a.idle)
-			}
-		case hello != nil || m.GetMessage() == nil:
-			if delete(sessions, m.GetNode()); a != nil {
-				a.end()
-			}
-			if hello != nil {
-				sessions[m.GetNode()] = l.serveAgent(ctx, from.Name, m, out)
-			}
-		case a != nil:
-			if r := m.GetMessage().GetReport(); r != nil {
-				a.idle = idleReport(r)
-			}
-			a.deliver(m.GetMessage())
-		}
-	})
-}
-
-func (l federationLink) serveAgent(ctx context.Context, datacenter string, hello *forestallpb.RelayRequest, out chan<- *forestallpb.RelayResponse) *relayedAgent {
-	ctx, end := context.WithCancel(ctx)
-	a := &relayedAgent{node: hello.GetNode(), state: l.log.node.State, context: func() context.Context { return ctx }, end: end, in: make(chan *forestallpb.ConnectRequest, 256), out: out}
-	a.overrun = sync.OnceFunc(func() { go a.close() })
-	a.deliver(hello.GetMessage())
-	go func() {
-		defer a.close()
-		if n, ok := a.state().Node(forestall.NodeID(a.node)); ok && a.state().DatacenterOf(n.Environment) == datacenter {
-			err := l.log.replica.Agents.Serve(n.ID, n.Key, a.state, func(h *forestallpb.Hello) error {
-				l.log.replica.Owners.Relayed(ownership.NodeKey{Node: n.ID, Key: n.Key}, h.GetBootId())
-				return agentlink.Admit(n.ID, n.Key, h, a.state())
-			}, a)
-			l.log.log.Debug("relayed session ended", "node", n.ID, "err", err)
-		}
-	}()
-	return a
-}
-
-// relayedAgent presents the relayed messages of one agent as its stream.
-type relayedAgent struct {
-	grpc.ServerStream // nil; sessions use only the methods below
-
-	node         string
-	state        func() fsm.State
-	context      func() context.Context
-	end, overrun func()
-	in           chan *forestallpb.ConnectRequest
-	out          chan<- *forestallpb.RelayResponse
-	idle         *forestallpb.ConnectRequest // repeated at each heartbeat; nil if the agent is not idle
-}
-
-func (a *relayedAgent) deliver(m *forestallpb.ConnectRequest) {
-	if m == nil {
-		return
-	}
-	select {
-	case a.in <- m:
-	default:
-		a.overrun()
-	}
-}
-
-// close ends the session, and has the relay open a new one.
-func (a *relayedAgent) close() {
-	if a.Context().Err() == nil {
-		_ = a.Send(nil) // fails only if the session has ended
-	}
-	a.end()
-}
-
-func (a *relayedAgent) Context() context.Context { return a.context() }
-
-func (a *relayedAgent) Recv() (*forestallpb.ConnectRequest, error) {
-	select {
-	case m := <-a.in:
-		return m, nil
-	case <-a.Context().Done():
-		return nil, io.EOF
-	}
-}
-
-func (a *relayedAgent) Send(m *forestallpb.ConnectResponse) error {
-	if ack := m.GetAck(); ack != nil && len(ack.GetScores())+len(ack.GetNear()) == 0 {
-		return nil
-	}
-	if as := m.GetAssignment(); as != nil {
-		s := a.state()
-		for g := range s.Groups() {
-			if s.Federation().Arrived[g.Spec.ID] <= as.GetRevision() && !slices.Contains(as.GetKeep(), string(g.Spec.ID)) {
-				as.CrossSite = append(as.CrossSite, string(g.Spec.ID))
-			}
-		}
-	}
-	select {
-	case a.out <- &forestallpb.RelayResponse{Node: a.node, Message: m}:
-		return nil
-	case <-a.Context().Done():
-		return a.Context().Err()
-	}
+	r := l.log.replica
+	return relay.Leader{State: r.Raft.State, Leading: r.Raft.Leading, Agents: r.Agents, Owners: &r.Owners, Logger: r.Log}.Serve(from.Name, stream)
 }

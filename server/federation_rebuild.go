@@ -118,9 +118,6 @@ func (f *federation) inventoryOf(node forestall.NodeID) *inventory {
 	return nil
 }
 
-// errInventoryNeeded ends an agent's session, because it sends its inventory only when it connects.
-var errInventoryNeeded = fmt.Errorf("%w: the federation log is being rebuilt and needs this node's inventory", forestall.ErrUnavailable)
-
 // missingInventory describes what keeps this datacenter's report incomplete, or returns "".
 func (f *federation) missingInventory() string {
 	local, log := f.local.node.State(), f.state()

@@ -12,9 +12,11 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/federation/sites"
+	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
 // lead is the local leader's work for the federation. It keeps the two logs in step and relays
@@ -182,3 +184,26 @@ func (f *federation) lacking(bundle []byte) (names []string) {
 	}
 	return names
 }
+
+// relayTo relays until the link fails, or the leader or the trust bundles change.
+func (f *federation) relayTo(ctx context.Context, leader wan.Member) error {
+	conn, err := f.toLeader(wan.Link)
+	if err != nil {
+		return err
+	}
+	return f.relay.Run(ctx, conn, func() bool { return f.leader() == leader })
+}
+
+// observer implements relay.Observer.
+type observer struct{ f *federation }
+
+func (o observer) Hello(node forestall.NodeID, h *forestallpb.Hello) {
+	o.f.noteInventory(node, h)
+	o.f.reports.epochs.Store(node, h.GetEpochs())
+}
+
+func (o observer) Observed(node forestall.NodeID, observed []*forestallpb.Observed) {
+	o.f.reports.note(node, observed)
+}
+
+func (o observer) HasInventory(node forestall.NodeID) bool { return o.f.inventoryOf(node) != nil }

@@ -170,7 +170,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
 	s.federation = newFederation(s, parts)
 	s.replica.Leases.AssumedRenewed = s.federation.noteRenewal
-	s.gate = &admission.Gate{ID: cfg.ID, Raft: s.node, Agents: s.replica.Agents, Owners: &s.replica.Owners, Leading: s.replica.Leases.Leading, Tap: s.federation.tap, Log: log}
+	s.gate = &admission.Gate{ID: cfg.ID, Raft: s.node, Agents: s.replica.Agents, Owners: &s.replica.Owners, Leading: s.replica.Leases.Leading, Tap: s.federation.relay.Tap, Log: log}
 	pc.Extension = s.federation.network
 	if parts.Port != nil {
 		parts.Port(&pc)
